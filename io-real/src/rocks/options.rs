@@ -81,7 +81,9 @@ impl Shared {
         options.set_allow_concurrent_memtable_write(false);
         options.set_max_background_jobs(self.config.background_jobs);
         options.set_bytes_per_sync(1 << 20);
-        options.set_auto_tuned_ratelimiter(256 << 20, 100_000, 10);
+        // A fixed rate. An auto-tuned one falls to a twentieth in an idle store and needs minutes to rise again. Flushes
+        // then lag behind a load, and RocksDB stops the writes.
+        options.set_ratelimiter(256 << 20, 100_000, 10);
         options.set_paranoid_checks(true);
         options.set_max_open_files(512);
         options.set_max_log_file_size(4 << 20);

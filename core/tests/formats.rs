@@ -7,6 +7,8 @@
 
 #![allow(unreachable_pub, reason = "the module is this binary's own")]
 
+#[path = "formats/spills.rs"]
+mod spills;
 #[path = "formats/values.rs"]
 mod values;
 
@@ -57,7 +59,7 @@ fn check(case: &Case) -> Result<(), String> {
 
 #[test]
 fn every_version_is_decoded_and_the_newest_is_written() {
-    let cases = values::cases();
+    let cases: Vec<Case> = values::cases().into_iter().chain(spills::cases()).collect();
     let errors: Vec<String> = cases.iter().filter_map(|case| check(case).err()).collect();
     assert!(errors.is_empty(), "{}", errors.join("\n"));
     let checked: BTreeSet<&str> = cases.iter().map(|case| case.format.name).collect();

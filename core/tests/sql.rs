@@ -24,6 +24,8 @@ mod savepoints;
 mod schema;
 #[path = "sql/scripts.rs"]
 mod scripts;
+#[path = "sql/sessions.rs"]
+mod sessions;
 #[path = "sql/strengths.rs"]
 mod strengths;
 #[path = "sql/upsert.rs"]

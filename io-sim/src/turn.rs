@@ -202,18 +202,23 @@ fn bytes_in(input: &Input) -> usize {
     match input {
         Input::PeerMessageReceived(frame) => frame.messages.iter().map(|m| m.len()).sum(),
         Input::ClientRequested { request: ClientRequest::Query(sql), .. } => sql.len(),
-        Input::StorageCompleted(StorageEvent::Read(_, Ok(reply))) => match reply {
-            ReadReply::Value(value) => value.as_ref().map_or(0, |value| value.len()),
-            ReadReply::Pairs { pairs, .. } => pairs.iter().map(|(_, value)| value.len()).sum(),
-            ReadReply::Versions(found) => found.iter().flatten().map(|v| v.value.len()).sum(),
-            ReadReply::VersionRows { rows, .. } => rows.iter().map(|(_, v)| v.value.len()).sum(),
-            ReadReply::Changed { .. } => 0,
-        },
+        Input::StorageCompleted(StorageEvent::Read(_, Ok(reply))) => bytes_read(reply),
         Input::StorageCompleted(StorageEvent::SnapshotChunk(_, Ok(pairs))) => {
             pairs.iter().map(|(_, _, value)| value.len()).sum()
         }
         Input::Booted(image) => image.segments.values().map(|segment| segment.len()).sum(),
         _ => 0, // all others are small
+    }
+}
+
+fn bytes_read(reply: &ReadReply) -> usize {
+    match reply {
+        ReadReply::Value(value) => value.as_ref().map_or(0, |value| value.len()),
+        ReadReply::Pairs { pairs, .. } => pairs.iter().map(|(_, value)| value.len()).sum(),
+        ReadReply::Versions(found) => found.iter().flatten().map(|v| v.value.len()).sum(),
+        ReadReply::VersionRows { rows, .. } => rows.iter().map(|(_, v)| v.value.len()).sum(),
+        ReadReply::Changed { .. } => 0,
+        ReadReply::Filtered { reply, .. } => bytes_read(reply),
     }
 }
 

@@ -73,6 +73,12 @@ formats! {
     PREPARED: "prepared", version 1, oldest 1;
     /// The timestamp up to which a shard's old row versions may be removed.
     THRESHOLD: "threshold", version 1, oldest 1;
+    /// A transaction that has written to a shard before its commit: `replica::spill::SpillRecord`.
+    SPILL: "spill", version 1, oldest 1;
+    /// The transaction of a batch of provisional versions, and whether the batch is aborted.
+    SPILL_BATCH: "spill-batch", version 1, oldest 1;
+    /// The keys of such a batch.
+    SPILL_KEYS: "spill-keys", version 1, oldest 1;
 
     /// A stored version of a key, without a version byte: `mvcc::version`.
     ROW_VERSION: "row-version", version 1, oldest 1;
@@ -100,6 +106,8 @@ formats! {
     COMMENT: "comment", version 1, oldest 1;
     /// An extension that was created in a database.
     EXTENSION: "extension", version 1, oldest 1;
+    /// A transaction of PREPARE TRANSACTION: `sql::catalog::two_phase`.
+    PREPARED_TRANSACTION: "prepared-transaction", version 1, oldest 1;
     /// A role: `auth::principal`.
     ROLE: "role", version 1, oldest 1;
 

@@ -28,7 +28,13 @@ pub const KEY_BYTES_MAX: usize = 8 << 10;
 pub const ROW_BYTES_MAX: usize = 8 << 20;
 /// Memory of an array during the evaluation of an expression, in bytes. Enough for two million integers.
 pub const ARRAY_BYTES_MAX: usize = 64 << 20;
-/// Buffered writes of a transaction, in bytes. They are in the memory of its gateway until the commit.
+/// Size from which on a transaction sends its buffered rows to their shards before the commit, in bytes.
+pub const SPILL_BYTES: usize = 2 << 20;
+/// Size of one batch of these rows, in bytes.
+pub const SPILL_BATCH_BYTES: usize = 512 << 10;
+/// Batches whose state a shard stores. With batches of full size this is 500 GiB.
+pub const SPILL_BATCHES_MAX: usize = 1_000_000;
+/// Buffered writes of a transaction, in bytes. Only changes of the catalog can reach this limit.
 pub const TXN_BYTES_MAX: usize = 256 << 20;
 /// Writes in one request of a commit, in bytes. More writes are divided into several requests, each with one log entry.
 pub const COMMIT_PIECE_BYTES: usize = 4 << 20;

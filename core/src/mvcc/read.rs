@@ -1,5 +1,7 @@
 //! Requests to read versions from a store, and functions that unpack the replies.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::base::id::IndexId;
@@ -68,4 +70,16 @@ pub fn expect_changed(reply: ReadReply) -> (Option<(Bytes, Timestamp)>, Option<S
         panic!("the store returned the reply of another request")
     };
     (found, resume)
+}
+
+/// Unpacks the reply to `Filtered`: the reply to the read itself, and the pending batches that it has skipped.
+///
+/// # Panics
+///
+/// If the reply belongs to another request.
+pub fn expect_filtered(reply: ReadReply) -> (ReadReply, BTreeSet<Timestamp>) {
+    let ReadReply::Filtered { reply, skipped } = reply else {
+        panic!("the store returned the reply of another request")
+    };
+    (*reply, skipped)
 }

@@ -200,7 +200,11 @@ fn transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
     let cache = Rc::new(ShardCache::new(map));
     let router = Rc::new(Router::new(shared.me, calls, shared.step.clone(), cache));
     let oracle = OracleClient::new(Rc::clone(&router));
-    let config = TxnConfig { faults: shared.config.faults.clone(), ..TxnConfig::default() };
+    let config = TxnConfig {
+        spill_bytes: shared.config.spill_bytes,
+        faults: shared.config.faults.clone(),
+        ..TxnConfig::default()
+    };
     TxnSource::new(shared.me, shared.incarnation.get(), router, oracle, config)
 }
 

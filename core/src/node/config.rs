@@ -51,6 +51,8 @@ pub struct CoreConfig {
     pub versions_ttl: Duration,
     /// Number of writes after which the old versions of a small table are removed.
     pub versions_min: u64,
+    /// Size of a transaction's write buffer from which on its rows are sent to the shards before the commit, in bytes.
+    pub spill_bytes: usize,
     /// Maximum duration of a statement. 0 means no limit.
     pub statement_timeout: Duration,
     /// `status` shows a node as not live if no message from it has arrived for this long.
@@ -86,6 +88,7 @@ impl Default for CoreConfig {
             log_transfer_bytes: limit::LOG_TRANSFER_BYTES_MAX,
             versions_ttl: VERSIONS_TTL,
             versions_min: DEAD_MIN,
+            spill_bytes: limit::SPILL_BYTES,
             statement_timeout: Duration::ZERO,
             liveness_timeout: Duration::from_secs(1),
             sessions_max: limit::SESSIONS_MAX,

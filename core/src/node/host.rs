@@ -94,6 +94,7 @@ pub(super) async fn open(
         collecting: Cell::new(false),
         flush_wanted: Cell::new(false),
     });
+    watch_backlog(shared, &host);
     watch_leader(shared, &host);
     if shard == SYSTEM_SHARD {
         watch_verdicts(shared, &host);
@@ -150,6 +151,14 @@ fn open_group(
         machine: machine.clone(),
     };
     RaftGroup::open(config, &shared.step, recovered, ports).map_err(|error| error.to_string())
+}
+
+/// Slows large writes down while the log in memory is over its limit, because a flush has not ended yet.
+fn watch_backlog(shared: &Shared, host: &Rc<ShardHost>) {
+    let (weak, bytes_max) = (Rc::downgrade(host), shared.config.log_memory_bytes);
+    host.replica.watch_backlog(Box::new(move || {
+        weak.upgrade().is_some_and(|host| host.flushing.get() && bytes_max < host.unflushed_bytes())
+    }));
 }
 
 /// Starts a task that reports each change of the leader or the term to the replica and to callers.

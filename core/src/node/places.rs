@@ -20,6 +20,7 @@ use crate::base::key::{Key, Span};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
 use crate::replica::ports::StoreHandle;
+use crate::replica::spill::MARKERS;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::storage::port::{Family, ReadReply, ReadRequest, StorageError};
 use crate::txn::error::TxnError;
@@ -133,7 +134,9 @@ async fn places_of(host: &ShardHost) -> Result<Vec<Place>, StorageError> {
             let Some((table, rest)) = key.split_first_chunk::<4>() else { break };
             let Some(index) = rest.first_chunk::<4>() else { break };
             let (table, index) = (u32::from_be_bytes(*table), u32::from_be_bytes(*index));
-            places.push((host.shard, TableId(table), IndexId(index)));
+            if TableId(table) != MARKERS.table {
+                places.push((host.shard, TableId(table), IndexId(index)));
+            }
             let Some(next) = Key(key.slice(..8)).prefix_end() else { break };
             start = next;
         }

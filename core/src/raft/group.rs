@@ -28,7 +28,7 @@ use super::types::{CommittedLeader, PositionCell, ProposalCloser, ProposedComman
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId, ShardId};
 use crate::base::limit;
-use crate::base::time::Mono;
+use crate::base::time::{Mono, Now};
 use crate::bug;
 use crate::step::channel::watch;
 use crate::step::{Mutex, StepHandle, ambient};
@@ -140,6 +140,8 @@ pub(super) struct Inner {
     pub(super) transfer_bytes: Cell<usize>,
     /// The term whose lease is void because this node started a leadership transfer.
     pub(super) void_term: Cell<Option<u64>>,
+    /// When the last reply of a peer arrived. Only planted bugs read it.
+    pub(super) last_reply: Cell<Now>,
     leader: watch::Sender<LeaderState>,
     /// Cached membership for [`RaftGroup::status`].
     pub(super) members: RefCell<Rc<StoredMembership>>,
@@ -245,6 +247,7 @@ impl RaftGroup {
             incoming: RefCell::default(),
             transfer_bytes: Cell::new(limit::LOG_TRANSFER_BYTES_MAX),
             void_term: Cell::new(None),
+            last_reply: Cell::new(step.now()),
             leader: watch::channel(LeaderState::default()).0,
             members: RefCell::default(),
             turns: Mutex::new(()),
@@ -504,7 +507,22 @@ impl RaftGroup {
         // B51: the leader's lease is longer than the time for which voters refuse other candidates.
         let lease = self.0.config.lease();
         let lease = bug!(self.0.config.faults, 51, 3 * lease, lease);
-        acked.is_some_and(|acked| now < lease_end(acked.into_inner().0, lease))
+        let Some(acked) = acked else { return false };
+        // B14: the lease begins when a reply arrives, not when its request was sent.
+        let sent =
+            bug!(self.0.config.faults, 14, self.0.last_reply.get().mono, acked.into_inner().0);
+        // B17: the time since then is measured with the wall clock.
+        let now = bug!(
+            self.0.config.faults,
+            17,
+            {
+                let then = self.0.last_reply.get();
+                let lead = |time: Now| time.wall.0 - (time.mono.0 / 1_000).cast_signed();
+                Mono(now.0.saturating_add_signed((lead(self.0.step.now()) - lead(then)) * 1_000))
+            },
+            now
+        );
+        now < lease_end(sent, lease)
     }
 
     fn is_sole_voter(&self) -> bool {

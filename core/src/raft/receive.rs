@@ -12,7 +12,10 @@ impl RaftGroup {
     /// Handles a message from a peer. An invalid message has no more effect than a lost one.
     pub fn receive(&self, from: NodeId, message: RaftMessage) {
         match message {
-            RaftMessage::Reply { id, reply } => self.inner().peers.answered(from, id, reply),
+            RaftMessage::Reply { id, reply } => {
+                self.inner().last_reply.set(self.inner().step.now());
+                self.inner().peers.answered(from, id, reply);
+            }
             RaftMessage::Request { id, request } => {
                 let group = self.clone();
                 let answer = async move {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::request::{ClientSequence, Participant};
+use super::spill::SpillChange;
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format;
 use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, TableId, TxnId};
@@ -117,6 +118,15 @@ pub enum Part {
         /// The index. 0 stands for the table's own rows.
         index: IndexId,
     },
+    /// Changes a transaction that writes before its commit.
+    Spill {
+        /// The transaction.
+        txn: TxnId,
+        /// The timestamp of the batch, or another one of the transaction.
+        at: Timestamp,
+        /// The change.
+        change: SpillChange,
+    },
 }
 
 /// One version to write.
@@ -141,6 +151,7 @@ impl Part {
                 let keys = participants.iter().map(|p| p.key.0.len() + 32).sum::<usize>();
                 64 + keys + writes.iter().map(|w| w.key.0.len() + w.value.len() + 12).sum::<usize>()
             }
+            Self::Spill { change, .. } => 64 + change.size(),
             Self::Ingest { rows, .. } => 64 + rows.len(),
             Self::RemoveCommitted { transactions } => 64 + 10 * transactions.len(),
             Self::OracleLimit(_)

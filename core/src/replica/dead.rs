@@ -39,13 +39,13 @@ struct Place {
 }
 
 impl Place {
-    fn written(&mut self, at: Timestamp, dead_min: u64) {
+    fn written(&mut self, at: Timestamp, count: u64, dead_min: u64) {
         self.newest = self.newest.max(at);
         if self.due.is_some() {
-            self.later += 1;
+            self.later += count;
             return;
         }
-        self.counted += 1;
+        self.counted += count;
         self.schedule(dead_min);
     }
 
@@ -72,6 +72,8 @@ pub struct DeadVersions {
     places: RefCell<BTreeMap<(Family, u64), Place>>,
     /// Families that must be cleaned as a whole, because of a `VACUUM`.
     whole: RefCell<Vec<Family>>,
+    /// Whether a write was not counted, because there were too many tables.
+    is_incomplete: Cell<bool>,
 }
 
 impl Default for DeadVersions {
@@ -80,6 +82,7 @@ impl Default for DeadVersions {
             dead_min: Cell::new(DEAD_MIN),
             places: RefCell::default(),
             whole: RefCell::default(),
+            is_incomplete: Cell::new(false),
         }
     }
 }
@@ -92,12 +95,29 @@ impl DeadVersions {
 
     /// Counts a write. Most writes replace a version, and the others are found to be the only ones.
     pub(super) fn written(&self, family: Family, key: &[u8], at: Timestamp) {
+        self.written_many(family, key, at, 1);
+    }
+
+    /// Whether a write above `after` may have been applied to the table or index of a key since the counts began.
+    pub(super) fn is_written_after(&self, family: Family, key: &[u8], after: Timestamp) -> bool {
+        let Some(head) = key.first_chunk::<PLACE_BYTES>() else { return true };
+        let places = self.places.borrow();
+        self.is_incomplete.get()
+            || places
+                .get(&(family, u64::from_be_bytes(*head)))
+                .is_some_and(|place| after < place.newest)
+    }
+
+    /// Counts several writes to the table or index of a key.
+    pub(super) fn written_many(&self, family: Family, key: &[u8], at: Timestamp, count: u64) {
         let Some(head) = key.first_chunk::<PLACE_BYTES>() else { return };
         let (place, mut places) = ((family, u64::from_be_bytes(*head)), self.places.borrow_mut());
         if let Some(known) = places.get_mut(&place) {
-            known.written(at, self.dead_min.get());
+            known.written(at, count, self.dead_min.get());
         } else if places.len() < PLACES_MAX {
-            places.entry(place).or_default().written(at, self.dead_min.get());
+            places.entry(place).or_default().written(at, count, self.dead_min.get());
+        } else {
+            self.is_incomplete.set(true);
         }
     }
 

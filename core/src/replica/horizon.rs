@@ -23,6 +23,7 @@ use super::request::{Horizon, HorizonBody, ShardResponse};
 use crate::base::id::{IndexId, NodeId, TableId};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
+use crate::storage::provisional::{OWN_VERSION, commit_timestamp};
 
 /// How long old versions remain for readers, unless configured otherwise.
 pub const VERSIONS_TTL: Duration = Duration::from_mins(10);
@@ -86,10 +87,15 @@ impl Replica {
     /// above the threshold. A tombstone at or below the threshold equals no version, because it may have been removed in
     /// the meantime.
     pub(super) fn is_seen(&self, newest: NewestVersion, seen: Option<Timestamp>) -> bool {
+        if newest.at == seen || newest.at == Some(OWN_VERSION) {
+            return true;
+        }
+        let committed = |at| commit_timestamp(self.ports.machine.spills().states(), at);
         let threshold = self.ports.machine.threshold();
         let is_old = |at: Option<Timestamp>| at.is_none_or(|at| at <= threshold);
         // If the transaction has seen a row at or below the threshold, only a version above it can have replaced the row.
-        newest.at == seen || (!newest.live && is_old(newest.at) && is_old(seen))
+        newest.at.map(committed) == seen.map(committed)
+            || (!newest.live && is_old(newest.at) && is_old(seen))
     }
 
     /// Records a node's report and returns the resulting horizon. For the system shard.
@@ -124,7 +130,12 @@ impl Replica {
     /// follower.
     pub async fn expire(&self, up_to: Timestamp) {
         let threshold = self.ports.machine.threshold();
-        if self.is_serving() && self.ports.machine.dead_versions().wants(threshold, up_to) {
+        let is_useful = || {
+            let spills = self.ports.machine.spills();
+            let allowed = spills.allowed_threshold(up_to);
+            self.ports.machine.dead_versions().wants(threshold, allowed) || spills.wants(allowed)
+        };
+        if self.is_serving() && is_useful() {
             // The next report leads to another attempt.
             let _ = self.raise_threshold(up_to, false).await;
         }

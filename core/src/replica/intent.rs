@@ -39,6 +39,13 @@ pub struct PreparedPart {
     pub committed: bool,
 }
 
+impl PreparedPart {
+    /// Returns the key of its first write.
+    pub(super) fn first_key(&self) -> Option<&Key> {
+        self.keys.first().map(|(_, key)| key)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Unsettled {
     parts: Vec<Rc<PreparedPart>>,

@@ -24,11 +24,13 @@ use smallvec::SmallVec;
 use super::error::ReplicaError;
 use super::request::{LockMode, LockToken, TxnRef};
 use super::wait::{Answer, Resolver, promise};
+use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId, TxnId};
 use crate::base::key::Key;
 use crate::base::limit;
 use crate::base::map::{FixedMap, FixedSet};
 use crate::base::time::Mono;
+use crate::bug;
 
 /// Keys that are locked or waited for at one leader.
 pub const LOCKS_MAX: usize = 1_000_000;
@@ -80,6 +82,7 @@ pub enum Acquired {
 /// The locks of one leader.
 #[derive(Debug, Default)]
 pub struct LockTable {
+    faults: Faults,
     term: u64,
     next: u64,
     now: Mono,
@@ -141,7 +144,10 @@ impl Entry {
     fn blockers(&self, txn: TxnId, mode: LockMode, ahead: usize) -> Vec<TxnId> {
         let holders = self.holders.iter().map(|holder| (holder.txn, holder.mode));
         let waiters = self.waiters.iter().take(ahead).map(|waiter| (waiter.txn.id, waiter.mode));
-        let all = holders.chain(waiters);
+        // A waiter without a stronger mode only waits for those that this transaction waits for too. With these waiters, the
+        // number of edges would grow with the square of the queue's length.
+        let is_holder = self.holder(txn).is_some();
+        let all = holders.chain(waiters.filter(|(_, wanted)| is_holder || !mode.covers(*wanted)));
         all.filter(|(id, held)| *id != txn && !held.is_compatible(mode)).map(|(id, _)| id).collect()
     }
 }
@@ -150,6 +156,11 @@ impl LockTable {
     /// Creates the empty table of the leader of `term`.
     pub fn new(term: u64) -> Self {
         Self { term, ..Self::default() }
+    }
+
+    /// Enables planted bugs.
+    pub fn with_faults(self, faults: &Faults) -> Self {
+        Self { faults: faults.clone(), ..self }
     }
 
     /// Grants a lock, or adds the transaction to the lock's queue. A request may be repeated.
@@ -227,6 +238,7 @@ impl LockTable {
             let waiter = Waiter { txn, mode, resolver };
             if first { entry.waiters.push_front(waiter) } else { entry.waiters.push_back(waiter) }
         }
+        self.elsewhere.remove(&txn.id);
         self.waiting.insert(txn.id, key.clone());
         // A waiter may have changed to a weaker mode that can be granted now.
         self.grant_waiters(key);
@@ -328,6 +340,11 @@ impl LockTable {
         }
     }
 
+    /// Whether a transaction has ended recently.
+    pub fn has_ended(&self, txn: TxnId) -> bool {
+        self.ended.contains(&txn)
+    }
+
     fn release_keys(&mut self, txn: TxnId) {
         self.elsewhere.remove(&txn);
         if let Some(resolver) = self.stop_waiting(txn) {
@@ -426,7 +443,8 @@ impl LockTable {
     /// last one for the first.
     fn find_cycle(&self, start: TxnId) -> Option<Vec<TxnId>> {
         let mut seen = BTreeSet::from([start]);
-        let mut path = vec![(start, self.blockers_of(start))];
+        // B33: no deadlock is found.
+        let mut path = bug!(self.faults, 33, Vec::new(), vec![(start, self.blockers_of(start))]);
         while let Some((_, blockers)) = path.last_mut() {
             match blockers.pop() {
                 Some(next) if next == start => {

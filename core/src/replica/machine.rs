@@ -9,7 +9,7 @@
 //! * The state in memory is the state that a restart would load once all returned batches are written.
 //! * The applied position never moves back.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
@@ -21,11 +21,12 @@ use super::command::{Command, Part, VersionWrite};
 use super::dead::DeadVersions;
 use super::intent::{Intents, PreparedPart};
 use super::newest::Newest;
+use super::spill::{SpillChange, Spills};
 use crate::base::buggify::Faults;
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format;
 use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
-use crate::base::key::Span;
+use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::bug;
 use crate::mvcc::load;
@@ -60,6 +61,7 @@ struct Replicated {
     fences: BTreeMap<TableId, Fence>,
     dead: BTreeMap<NodeId, Incarnation>,
     intents: Intents,
+    spills: Spills,
     threshold: Timestamp,
 }
 
@@ -115,6 +117,9 @@ impl Machine {
     /// [`CodecError`] if a pair cannot be decoded. The state is then unchanged.
     pub fn reload(&self, pairs: &[(Bytes, Bytes)]) -> Result<(), CodecError> {
         let state = Replicated::load(pairs)?;
+        // B30: a snapshot does not restore which transactions are prepared.
+        let state =
+            bug!(self.faults, 30, Replicated { intents: Intents::default(), ..state }, state);
         let mut old = self.state.replace(state);
         old.intents.wake_all();
         self.newest.borrow_mut().stop();
@@ -204,6 +209,11 @@ impl Machine {
         look(&mut self.state.borrow_mut().intents)
     }
 
+    /// Returns the transactions that have written before their commit.
+    pub(super) fn spills(&self) -> Ref<'_, Spills> {
+        Ref::map(self.state.borrow(), |state| &state.spills)
+    }
+
     /// Returns the cache of newest versions.
     pub(super) fn newest(&self) -> &RefCell<Newest> {
         &self.newest
@@ -263,6 +273,7 @@ impl Machine {
             Part::Commit { at, writes, .. } => {
                 self.commits.set(self.commits.get() + 1);
                 self.note_newest(at, &writes);
+                self.apply_marker(writes.first().map(|write| &write.key), at, batch);
                 apply_versions(at, writes, batch);
             }
             Part::Prepare { txn, at, piece, writes, participants } => {
@@ -316,12 +327,33 @@ impl Machine {
             }
             Part::RaiseThreshold { up_to, all } => self.raise_threshold(up_to, all, batch),
             Part::RemovePlace { table, index } => self.remove_place(table, index, batch),
+            Part::Spill { txn, at, change } => self.spill(txn, at, change, batch),
+        }
+    }
+
+    fn spill(&self, txn: TxnId, at: Timestamp, change: SpillChange, batch: &mut WriteBatch) {
+        let mut newest = self.newest.borrow_mut();
+        match &change {
+            SpillChange::Write { writes, .. } => {
+                writes.iter().for_each(|write| newest.removed(&write.key))
+            }
+            SpillChange::Purge(keys) => keys.iter().for_each(|key| newest.removed(key)),
+            SpillChange::Undo(_) | SpillChange::Guard(_) | SpillChange::Abort => {}
+        }
+        self.state.borrow_mut().spills.apply(txn, at, change, batch);
+    }
+
+    /// Changes the phase of a spilled transaction if the first key of a commit is its marker.
+    fn apply_marker(&self, first: Option<&Key>, at: Timestamp, batch: &mut WriteBatch) {
+        if let Some(key) = first {
+            self.state.borrow_mut().spills.committed(key, at, &self.dead_versions, batch);
         }
     }
 
     fn place_fence(&self, table: TableId, version: u32, txn: TxnId, batch: &mut WriteBatch) {
-        let mut state = self.state.borrow_mut();
+        let state = &mut *self.state.borrow_mut();
         let fence = state.fences.entry(table).or_default();
+        state.spills.fenced(txn, table, (fence.version, version), batch);
         // If two transactions proposed the same version, the first one has failed.
         if fence.version <= version {
             *fence = Fence { version, owner: Some(txn), before: fence.version };
@@ -344,6 +376,7 @@ impl Machine {
             batch.delete(Family::Meta, prepared_key(at, part.piece));
         }
         if committed {
+            self.apply_marker(parts.first().and_then(|part| part.first_key()), at, batch);
             self.keep_committed(at, &parts, batch);
             return;
         }
@@ -372,7 +405,9 @@ impl Machine {
         // Undecided writes become versions later, and those must be above the threshold. The versions of a committed
         // transaction show its outcome to its other shards.
         let prepared = state.intents.oldest().map_or(Timestamp::MAX, Timestamp::previous);
-        state.threshold = state.threshold.max(up_to.min(prepared));
+        let threshold = state.threshold.max(state.spills.allowed_threshold(up_to.min(prepared)));
+        state.threshold = threshold;
+        state.spills.expire(threshold, batch);
         batch.put(Family::Meta, THRESHOLD, to_versioned(format::THRESHOLD, &state.threshold));
         if all {
             self.dead_versions.clean_all();
@@ -409,7 +444,7 @@ fn family_of(index: bool) -> Family {
 
 impl Replicated {
     fn load(pairs: &[(Bytes, Bytes)]) -> Result<Self, CodecError> {
-        let mut state = Self::default();
+        let mut state = Self { spills: Spills::load(pairs)?, ..Self::default() };
         for (key, value) in pairs {
             let key = key.as_ref();
             if key == APPLIED {
@@ -431,7 +466,7 @@ impl Replicated {
                 state.dead.insert(NodeId(number(id)?), from_versioned(format::DEAD_NODE, value)?);
             } else if key == THRESHOLD {
                 state.threshold = from_versioned(format::THRESHOLD, value)?;
-            } else {
+            } else if !Spills::owns(key) {
                 return Err(CodecError::Malformed("unknown name in the meta family"));
             }
         }

@@ -19,8 +19,9 @@
 //! * Fences (`fence`): the lowest version of each table's descriptor that is accepted from writers.
 //! * Intents ([`intent`]): versions of a transaction that has written in several shards. Requests wait until its
 //!   outcome is known.
+//! * Provisional versions ([`spill`]): rows that a large transaction has written before its commit. Writers wait for them.
 //!
-//! Only the fences and the intents are replicated. A new leader takes a new timestamp from the oracle and treats all keys as read at
+//! Only the last three are replicated. A new leader takes a new timestamp from the oracle and treats all keys as read at
 //! it. Before it answers a read, the leader proves its leadership with a lease or with a round of messages to a
 //! majority.
 
@@ -47,6 +48,7 @@ mod recover;
 pub mod replica;
 pub mod request;
 pub mod sequencer;
+pub mod spill;
 mod system;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -17,6 +17,8 @@ use crate::base::timestamp::Timestamp;
 
 /// How far the replicated limit is ahead of the clock, in milliseconds.
 pub const AHEAD_MS: u64 = 500;
+/// How far the time may pass the limit before a request waits for a new limit, in milliseconds.
+const STALE_MS: u64 = 500;
 /// How far above the limit a requested timestamp may be, in milliseconds. A larger distance means that a clock or a
 /// node is defective, and the request is refused.
 pub const AT_LEAST_MAX_MS: u64 = 10_000;
@@ -72,6 +74,14 @@ impl Oracle {
     /// Returns the newest granted timestamp.
     pub fn last(&self) -> Timestamp {
         self.last
+    }
+
+    /// Returns the limit to replicate before the next grant if the oracle has been idle. Otherwise the timestamp of a commit
+    /// would be much older than its time, and AS OF SYSTEM TIME would find it too early.
+    pub fn limit_after_pause(&self, now: Mono) -> Option<Timestamp> {
+        let physical_ms = self.physical_us / 1_000 + now.since(self.at).as_millis() as u64;
+        (self.limit.unix_ms() + STALE_MS < physical_ms)
+            .then(|| Timestamp::from_unix_ms(physical_ms + AHEAD_MS))
     }
 
     /// Records a node's wall clock, received at `now`.

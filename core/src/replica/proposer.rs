@@ -50,6 +50,11 @@ impl Tail {
         Self { latch: Some(latch), ended: Some(ended), ..Self::default() }
     }
 
+    /// For a part that does not end its transaction.
+    pub(super) fn latched(latch: LatchGuard) -> Self {
+        Self { latch: Some(latch), ..Self::default() }
+    }
+
     /// For a part that prepares a transaction. It keeps its locks, because it may have to try again.
     pub(super) fn preparing(latch: LatchGuard) -> Self {
         Self { latch: Some(latch), prepares: true, ..Self::default() }
@@ -143,6 +148,7 @@ impl Replica {
         if result.is_ok() && tails.iter().any(|tail| tail.prepares) {
             self.watch_prepared(term);
         }
+        self.watch_spills(term);
         for Tail { latch, ended, resolver, .. } in tails {
             if let (Some(txn), Ok(())) = (ended, &result) {
                 self.leader.borrow_mut().locks.release(txn);

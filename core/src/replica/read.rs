@@ -19,6 +19,7 @@ use super::request::{
     GetBody, KeyRead, LockMode, LockToken, RefreshBody, RefreshSpan, ScanBody, ShardResponse,
     SpanRead, StoredVersion, TxnRef, Wait,
 };
+use super::spill::table_of;
 use super::wait::Event;
 use crate::base::id::TxnId;
 use crate::base::key::{Key, Span};
@@ -32,10 +33,12 @@ use crate::mvcc::version::is_tombstone;
 use crate::shard::routing::IndexRef;
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
 use bytes::Bytes;
-use std::time::Duration;
+use smallvec::SmallVec;
 
 /// The results of reads with more keys are not cached, because such reads are seldom repeated.
 const CACHED_KEYS_MAX: usize = 16;
+/// Reads of the store for one refresh, so that it ends within the time limit of a request.
+const REFRESH_READS_MAX: usize = 160;
 
 /// The result of a scan: live rows, and the rest of the span.
 struct Piece {
@@ -54,13 +57,12 @@ impl Replica {
     pub(super) async fn get(&self, body: &GetBody) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
         if body.lock == LockMode::None {
-            let reader = Some(body.txn.id);
+            let reader = body.txn.id;
             let versions = self.read_keys(term, body.place, &body.keys, body.at, reader).await?;
             return Ok(ShardResponse::Versions { versions, tokens: Vec::new() });
         }
         self.check_fence(body.place)?;
-        let tokens = self.lock_keys(term, body.txn, &body.keys, body.lock, body.wait).await?;
-        let versions = self.read_newest(term, body.txn, body.place, &body.keys, body.at).await?;
+        let (versions, tokens) = self.lock_and_read(term, body).await?;
         Ok(ShardResponse::Versions { versions, tokens })
     }
 
@@ -70,7 +72,10 @@ impl Replica {
     pub fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
         self.certain_term(read.shard, read.epoch)?;
         self.check_age(read.at).ok()?;
-        if self.config.row_cache_bytes == 0 || self.latched([read.key], read.at).is_some() {
+        if self.config.row_cache_bytes == 0
+            || self.latched([read.key], read.at).is_some()
+            || self.is_spilled(read.key, read.at)
+        {
             return None;
         }
         let version = self.ports.machine.newest().borrow().version(read.key, read.at)?;
@@ -88,7 +93,9 @@ impl Replica {
     ) -> Option<Option<Span>> {
         self.certain_term(read.shard, read.epoch)?;
         self.check_age(read.at).ok()?;
-        if self.latched_in(read.span, read.at).is_some() {
+        if self.latched_in(read.span, read.at).is_some()
+            || self.is_spilled(&read.span.start, read.at)
+        {
             return None;
         }
         let newest = self.ports.machine.newest().borrow();
@@ -109,7 +116,12 @@ impl Replica {
         self.check_age(body.at).ok()?;
         let locking = body.lock != LockMode::None;
         let at = if locking { Timestamp::MAX } else { body.at };
-        if self.config.row_cache_bytes == 0 || self.latched([key], at).is_some() {
+        if self.config.row_cache_bytes == 0
+            || self.latched([key], at).is_some()
+            || self.is_spilled(key, body.at)
+            || (locking
+                && self.guard_of(body.txn.id, [key].into_iter(), LockMode::Exclusive).is_some())
+        {
             return None;
         }
         let version = self.ports.machine.newest().borrow().version(key, at)?;
@@ -136,20 +148,20 @@ impl Replica {
         place: IndexRef,
         keys: &[Key],
         at: Timestamp,
-        reader: Option<TxnId>,
+        reader: TxnId,
     ) -> Result<Vec<Option<StoredVersion>>, ReplicaError> {
         self.confirm(term).await?;
         {
             let mut leader = self.leader.borrow_mut();
             for key in keys {
-                leader.tscache.raise(key, at, reader);
+                leader.tscache.raise(key, at, Some(reader));
             }
         }
         self.wait_for_keys(term, keys, at).await?;
         let family = family_of(place.index);
         let versions = match self.newest_below(term, family, keys, at).await? {
             Some(versions) => versions,
-            None => self.stored_versions(term, family, keys, at).await?,
+            None => self.stored_versions(term, family, keys, reader, at).await?,
         };
         self.check_age(at)?;
         Ok(versions.into_iter().map(|version| version.map(stored)).collect())
@@ -164,7 +176,7 @@ impl Replica {
         keys: &[Key],
         at: Timestamp,
     ) -> Result<Option<Vec<Option<Version>>>, ReplicaError> {
-        if CACHED_KEYS_MAX < keys.len() {
+        if CACHED_KEYS_MAX < keys.len() || self.are_spilled(keys, at) {
             return Ok(None);
         }
         let versions = self.newest_of_keys(term, family, keys, at).await?;
@@ -190,7 +202,11 @@ impl Replica {
         if let Some(known) = known {
             return Ok(known);
         }
-        let versions = self.stored_versions(term, family, keys, Timestamp::MAX).await?;
+        let mut versions = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(limit::KEYS_READ_MAX) {
+            let reply = self.pinned(term, versions_at(family, keys, Timestamp::MAX)).await?;
+            versions.extend(expect_versions(reply, keys.len()));
+        }
         let mut newest = self.ports.machine.newest().borrow_mut();
         for (key, version) in keys.iter().zip(&versions) {
             newest.found(stamp, key, version.as_ref());
@@ -198,30 +214,72 @@ impl Replica {
         Ok(versions)
     }
 
-    /// Returns the newest versions of locked keys, and protects them up to `at` in the timestamp cache.
-    async fn read_newest(
+    /// Locks keys and returns their newest versions. Protects them up to the reader's timestamp in the timestamp cache.
+    async fn lock_and_read(
         &self,
         term: u64,
-        txn: TxnRef,
-        place: IndexRef,
-        keys: &[Key],
-        at: Timestamp,
-    ) -> Result<Vec<Option<StoredVersion>>, ReplicaError> {
-        self.confirm(term).await?;
-        {
-            let mut leader = self.leader.borrow_mut();
-            for key in keys {
-                leader.tscache.raise(key, at, Some(txn.id));
-            }
+        body: &GetBody,
+    ) -> Result<(Vec<Option<StoredVersion>>, Vec<LockToken>), ReplicaError> {
+        let GetBody { txn, place, ref keys, at, lock, wait } = *body;
+        if wait == Wait::No {
+            // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
+            self.wait_for_keys(term, keys, Timestamp::MAX).await?;
         }
-        self.wait_for_keys(term, keys, Timestamp::MAX).await?;
-        let family = family_of(place.index);
-        let versions = self.newest_of_keys(term, family, keys, Timestamp::MAX).await?;
-        self.check_age(at)?;
-        Ok(versions.into_iter().map(|version| version.map(stored)).collect())
+        loop {
+            let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
+            let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
+            let tokens = self.lock_keys(term, txn, keys, lock, wait).await?;
+            self.confirm(term).await?;
+            for key in keys {
+                self.leader.borrow_mut().tscache.raise(key, at, Some(txn.id));
+            }
+            self.wait_for_keys(term, keys, Timestamp::MAX).await?;
+            let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
+            // Between two reads of the store a batch may be applied, so only a single read can omit the states.
+            let versions = if self.are_spilled(keys, at) || limit::KEYS_READ_MAX < keys.len() {
+                let newest = Box::pin(self.newest_filtered(term, keys, txn.id, at)).await?;
+                for ((_, owner), before) in newest.iter().zip(&mut before) {
+                    blocker = blocker.or(*owner);
+                    // A stronger lock on a pending version was granted to an earlier copy of this request.
+                    if owner.is_some() && *before != LockMode::KeyShared {
+                        *before = LockMode::None;
+                    }
+                }
+                newest.into_iter().map(|(version, _)| version).collect()
+            } else {
+                self.newest_of_keys(term, family_of(place.index), keys, Timestamp::MAX).await?
+            };
+            self.check_age(at)?;
+            let Some(owner) = blocker else {
+                return Ok((
+                    versions.into_iter().map(|version| version.map(stored)).collect(),
+                    tokens,
+                ));
+            };
+            // The spilled transaction may need these locks before it ends.
+            self.leader.borrow_mut().locks.restore(txn.id, keys, &before);
+            Box::pin(self.await_spill(term, txn, owner, wait)).await?;
+        }
     }
 
-    async fn wait_for_keys(
+    fn are_spilled(&self, keys: &[Key], at: Timestamp) -> bool {
+        keys.first().is_some_and(|key| self.is_spilled(key, at))
+    }
+
+    /// Reads versions of a key's table from the store, as a reader at `at` finds them.
+    async fn read_at(
+        &self,
+        term: u64,
+        request: ReadRequest,
+        (key, reader, at): (&Key, TxnId, Timestamp),
+    ) -> Result<ReadReply, ReplicaError> {
+        match self.is_spilled(key, at) {
+            true => Ok(Box::pin(self.read_filtered(term, request, reader, at)).await?.0),
+            false => self.pinned(term, request).await,
+        }
+    }
+
+    pub(super) async fn wait_for_keys(
         &self,
         term: u64,
         keys: &[Key],
@@ -278,8 +336,7 @@ impl Replica {
         request: ReadRequest,
     ) -> Result<ReadReply, ReplicaError> {
         let reply = self.ports.store.read(request).await?;
-        // B15: the leadership is not checked again after the read.
-        bug!(self.config.faults, 15, (), self.confirm(term).await?);
+        self.confirm(term).await?;
         Ok(reply)
     }
 
@@ -296,8 +353,9 @@ impl Replica {
             return Ok(ShardResponse::Rows { rows, tokens: Vec::new(), resume });
         }
         let keys: Vec<Key> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let tokens = self.lock_keys(term, body.txn, &keys, body.lock, body.wait).await?;
-        let newest = self.read_newest(term, body.txn, body.place, &keys, body.at).await?;
+        let ScanBody { txn, place, at, lock, wait, .. } = *body;
+        let (newest, tokens) =
+            self.lock_and_read(term, &GetBody { txn, place, keys, at, lock, wait }).await?;
         let newer = newest.iter().flatten().map(|version| version.at).max();
         if let Some(newer) = newer.filter(|newer| body.at < *newer) {
             return Ok(ShardResponse::Newer(newer));
@@ -327,6 +385,9 @@ impl Replica {
     }
 
     fn scan_memory(&self, body: &ScanBody, rows_max: usize) -> Option<Scanned> {
+        if self.is_spilled(&body.span.start, body.at) {
+            return None;
+        }
         let newest = self.ports.machine.newest().borrow();
         let piece = newest.ranges().scan(&body.span, body.at, body.reverse, rows_max)?;
         Some((piece.to_rows(), piece.resume))
@@ -342,7 +403,8 @@ impl Replica {
         let stamp = self.ports.machine.newest().borrow().ranges().stamp();
         let family = family_of(body.place.index);
         let request = scan_at(family, body.span.clone(), body.at, body.reverse, rows_max);
-        let (rows, resume, newest) = expect_rows(self.pinned(term, request).await?);
+        let reply = self.read_at(term, request, (&body.span.start, body.txn.id, body.at)).await?;
+        let (rows, resume, newest) = expect_rows(reply);
         if newest {
             let covered = body.span.scanned(resume.as_ref(), body.reverse);
             self.ports.machine.newest().borrow_mut().ranges_mut().found(stamp, &covered, &rows);
@@ -383,16 +445,18 @@ impl Replica {
             Acquired::Granted(token) => return Ok(token),
             Acquired::Queued(answer) => answer,
         };
-        let slice_ms = match wait {
-            Wait::No => 0,
-            Wait::Slice { slice_ms } | Wait::Last { slice_ms } => slice_ms,
-        };
-        let until = now + Duration::from_millis(u64::from(slice_ms));
+        let until = now + wait.duration();
         let waited = self.ports.clock.timeout_at(until, answer).await.ok();
         if waited.is_none() {
             self.still(term)?;
             let now = self.ports.clock.now().mono;
-            self.leader.borrow_mut().locks.expire_blockers(txn.id, now);
+            // B18: the locks of a failed coordinator remain.
+            bug!(
+                self.config.faults,
+                18,
+                (),
+                self.leader.borrow_mut().locks.expire_blockers(txn.id, now)
+            );
         }
         match waited {
             Some(Some(result)) => {
@@ -422,50 +486,75 @@ impl Replica {
                 }
             }
         }
-        for read in &body.spans {
+        let mut rest = body.spans.clone();
+        for _ in 0..REFRESH_READS_MAX {
+            let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
             self.wait_for_span(term, &read.span, body.to).await?;
-            if self.has_changed(term, read, body.to).await? {
+            let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
+            self.check_age(read.from)?;
+            if has_changed {
                 return Ok(ShardResponse::Refreshed(false));
             }
+            rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
         }
-        Ok(ShardResponse::Refreshed(true))
+        Ok(ShardResponse::Unsearched(rest))
     }
 
-    /// Whether a span has a version above the timestamp of its read, up to `up_to`. The store searches it in pieces,
-    /// so that a large span does not occupy the node.
-    async fn has_changed(
+    /// Searches the first part of a span for a version above the timestamp of its read, up to `up_to`. Returns whether
+    /// there is one, and the rest of the span.
+    async fn search_changes(
         &self,
         term: u64,
+        txn: TxnId,
         read: &RefreshSpan,
         up_to: Timestamp,
-    ) -> Result<bool, ReplicaError> {
-        let (family, after) = (family_of(read.place.index), read.from);
-        // B65: the whole span is searched in one step.
-        let versions_max = bug!(self.config.faults, 65, usize::MAX, limit::VERSIONS_READ_MAX);
-        let mut rest = Some(read.span.clone());
-        while let Some(span) = rest {
-            let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
-            let (found, resume) = expect_changed(self.pinned(term, request).await?);
-            self.check_age(after)?;
-            if found.is_some() {
-                return Ok(true);
-            }
-            rest = resume;
+    ) -> Result<(bool, Option<Span>), ReplicaError> {
+        // B65: the whole span is searched, in one step.
+        if bug!(self.config.faults, 65, false, self.is_unwritten(txn, read)) {
+            return Ok((false, None));
         }
-        Ok(false)
+        let versions_max = bug!(self.config.faults, 65, usize::MAX, limit::VERSIONS_READ_MAX);
+        let (family, span, after) = (family_of(read.place.index), read.span.clone(), read.from);
+        let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
+        let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {
+            true => Box::pin(self.read_filtered(term, request, txn, up_to)).await?,
+            false => (self.pinned(term, request).await?, false),
+        };
+        let (found, resume) = expect_changed(reply);
+        // The reads of PREPARE TRANSACTION must stay valid until an unknown time.
+        let is_guarded =
+            || self.ports.machine.spills().record(txn).is_some_and(|own| own.guards.is_some());
+        Ok((found.is_some() || (has_skipped && is_guarded()), resume))
+    }
+
+    /// Whether it is certain without a search that no other transaction has written to the table or index of a read since.
+    fn is_unwritten(&self, txn: TxnId, read: &RefreshSpan) -> bool {
+        let (machine, key) = (&self.ports.machine, &read.span.start);
+        self.leader.borrow().began <= read.from
+            && !machine.dead_versions().is_written_after(
+                family_of(read.place.index),
+                &key.0,
+                read.from,
+            )
+            && machine
+                .spills()
+                .unfinished()
+                .all(|other| other.txn == txn || !other.tables.contains_key(&table_of(key)))
     }
 
     /// Returns the newest versions of keys at or below `at` from the store, which reads them in pieces.
-    pub(super) async fn stored_versions(
+    async fn stored_versions(
         &self,
         term: u64,
         family: Family,
         keys: &[Key],
+        reader: TxnId,
         at: Timestamp,
     ) -> Result<Vec<Option<Version>>, ReplicaError> {
         let mut all = Vec::with_capacity(keys.len());
         for keys in keys.chunks(limit::KEYS_READ_MAX) {
-            let reply = self.pinned(term, versions_at(family, keys, at)).await?;
+            let reply =
+                self.read_at(term, versions_at(family, keys, at), (&keys[0], reader, at)).await?;
             all.extend(expect_versions(reply, keys.len()));
         }
         Ok(all)

@@ -19,6 +19,7 @@ use super::error::ReplicaError;
 use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{RequestBody, ResolveBody, SettleBody, ShardResponse};
+use super::spill::Marker;
 use crate::base::id::{ShardId, TxnId};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
@@ -42,7 +43,17 @@ impl Replica {
         let SettleBody { txn, at, committed } = *body;
         if committed {
             // The versions are in the store, so reads need not wait until the outcome is replicated.
-            self.ports.machine.with_intents(|intents| intents.release(at));
+            // The batches of a spilled transaction are only visible then.
+            self.ports.machine.with_intents(|intents| {
+                if intents
+                    .parts(at)
+                    .first()
+                    .and_then(|part| Marker::of(part.first_key()?))
+                    .is_none()
+                {
+                    intents.release(at);
+                }
+            });
             self.leader.borrow_mut().locks.release(txn);
         }
         self.propose(term, Part::Settle { at, committed }, Tail::default()).await?;

@@ -9,7 +9,7 @@
 //! * No request is served before `low_water` is set.
 //! * A read returns a result only if this replica was certainly the leader when it raised the timestamp cache.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -30,6 +30,7 @@ use super::ports::{Consensus, OtherShards, StoreHandle};
 use super::proposer::Proposer;
 use super::request::{RequestBody, ShardRequest, ShardResponse};
 use super::sequencer::Sequencer;
+use super::spill::SpillWatch;
 use super::tscache::TsCache;
 use super::wait::Event;
 use crate::base::buggify::Faults;
@@ -41,7 +42,9 @@ use crate::step::StepHandle;
 
 /// How long a request waits for a new leader to become ready.
 const READY_WAIT: Duration = Duration::from_millis(500);
-/// Pause after a failed attempt to become ready.
+/// The longest delay of a batch. It is shorter than the time limit of a request.
+const THROTTLE_MAX: Duration = Duration::from_millis(500);
+/// Pause after a failed attempt to become ready, and between two checks of the backlog.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The components that a replica uses.
@@ -114,6 +117,9 @@ pub(super) struct Leader {
     pub(super) advisory: AdvisoryState,
     pub(super) sequencer: Sequencer,
     pub(super) reports: Reports,
+    pub(super) spills: SpillWatch,
+    /// All commits of earlier leaders are below this timestamp.
+    pub(super) began: Timestamp,
 }
 
 /// A replica of one shard.
@@ -123,6 +129,8 @@ pub struct Replica {
     pub(super) config: ReplicaConfig,
     pub(super) leader: RefCell<Leader>,
     pub(super) latches: Latches,
+    /// Returns whether the flushes of the store lag far behind its writes.
+    is_backlogged: OnceCell<Box<dyn Fn() -> bool>>,
     pub(super) proposer: RefCell<Proposer>,
     /// The newest incarnation of each node, and the time of its last heartbeat. Followers record it too, because the
     /// next leader of the system shard needs it.
@@ -140,10 +148,26 @@ impl Replica {
             config,
             leader: RefCell::default(),
             latches: Latches::default(),
+            is_backlogged: OnceCell::new(),
             proposer: RefCell::default(),
             lives: RefCell::default(),
             over: RefCell::default(),
         })
+    }
+
+    /// Sets the function that returns whether the flushes of the store lag far behind its writes.
+    pub fn watch_backlog(&self, is_backlogged: Box<dyn Fn() -> bool>) {
+        self.is_backlogged.get_or_init(|| is_backlogged);
+    }
+
+    /// Delays a batch of a large write while the store has a backlog. Otherwise the store would stop all writes.
+    pub(super) async fn throttle(&self) {
+        let until = self.ports.clock.now().mono + THROTTLE_MAX;
+        while self.ports.clock.now().mono < until
+            && self.is_backlogged.get().is_some_and(|is_so| is_so())
+        {
+            self.ports.clock.sleep(RETRY_PAUSE).await;
+        }
     }
 
     pub(super) fn me(&self) -> Option<Rc<Self>> {
@@ -199,10 +223,15 @@ impl Replica {
         }
         match &request.body {
             RequestBody::Get(body) => self.get(body).await,
+            RequestBody::BeginAndGet { read, catalog_version } => {
+                self.begin_and_get(read, *catalog_version).await
+            }
             RequestBody::Scan(body) => self.scan(body).await,
             RequestBody::Commit(body) => self.commit(body).await,
+            RequestBody::Spill(body) => Box::pin(self.spill(body)).await,
             RequestBody::Resolve(body) => self.resolve(body).await,
             RequestBody::Settle(body) => self.settle(body).await,
+            RequestBody::PreparedUser(table) => self.prepared_user(*table).await,
             RequestBody::OldestPrepared => self.oldest_prepared().await,
             RequestBody::Refresh(body) => self.refresh(body).await,
             RequestBody::Ingest(body) => self.ingest(body).await,
@@ -233,6 +262,7 @@ impl Replica {
         match body {
             RequestBody::Release { txn } => {
                 self.coordinator_gone(*txn);
+                self.abort_spill(*txn);
                 let mut leader = self.leader.borrow_mut();
                 leader.locks.release(*txn);
                 leader.advisory.release(*txn);
@@ -248,6 +278,7 @@ impl Replica {
                 let mut leader = self.leader.borrow_mut();
                 leader.locks.keep(txns, now);
                 leader.fences.keep(txns, now);
+                leader.spills.keep(txns, now);
                 Ok(ShardResponse::Done)
             }
             RequestBody::CoordinatorDead { node, incarnation } => {
@@ -278,7 +309,13 @@ impl Replica {
         let last_ended = over.entry(node).or_default();
         *last_ended = incarnation.max(*last_ended);
         drop(over);
-        self.leader.borrow_mut().locks.coordinator_dead(node, incarnation);
+        // B18: the locks of a failed coordinator remain.
+        bug!(
+            self.config.faults,
+            18,
+            (),
+            self.leader.borrow_mut().locks.coordinator_dead(node, incarnation)
+        );
     }
 
     /// Records a heartbeat of a node, and releases the locks of its earlier incarnations. If this replica becomes the
@@ -407,7 +444,9 @@ impl Replica {
     }
 
     pub(super) fn has_lease(&self) -> bool {
-        self.config.lease && self.ports.consensus.lease_valid(self.ports.clock.now().mono)
+        // B15: a leader that has had a lease does not check whether it has expired.
+        let now = bug!(self.config.faults, 15, Mono::ZERO, self.ports.clock.now().mono);
+        self.config.lease && self.ports.consensus.lease_valid(now)
     }
 
     /// Replaces the leader's state by an empty one for `term`, unless it is of this term already. Requests that wait
@@ -416,8 +455,11 @@ impl Replica {
         if self.leader.borrow().term == term {
             return;
         }
-        let mut old =
-            self.leader.replace(Leader { term, locks: LockTable::new(term), ..Leader::default() });
+        let mut old = self.leader.replace(Leader {
+            term,
+            locks: LockTable::new(term).with_faults(&self.config.faults),
+            ..Leader::default()
+        });
         let events = [old.becoming_ready.take(), old.extending.take(), old.hold_over.take()];
         events.into_iter().flatten().for_each(|event| event.set());
         for resolver in old.locks.abandon() {
@@ -472,6 +514,7 @@ impl Replica {
             if let Some(low_water) = low_water {
                 leader.tscache = TsCache::new(low_water);
                 leader.closed = self.ports.machine.threshold();
+                leader.began = low_water;
                 leader.serving = true;
             }
             leader.becoming_ready.take()
@@ -480,6 +523,7 @@ impl Replica {
         if low_water.is_some() && !self.ports.machine.with_intents(|intents| intents.is_empty()) {
             self.watch_prepared(term);
         }
+        self.watch_spills(term);
         if let Some(event) = event {
             event.set();
         }

@@ -3,6 +3,8 @@
 //! Reads, locks, refreshes and bulk loads may be repeated. A commit may be repeated if it lists every timestamp that
 //! its transaction has tried.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +21,7 @@ mod commit;
 
 pub use commit::{
     ClientSequence, CommitBody, CommitOutcome, Expect, LockedKey, Participant, ResolveBody,
-    SettleBody, ShardWrite,
+    SettleBody, ShardWrite, SpillBody,
 };
 
 /// A request to a shard.
@@ -112,6 +114,18 @@ pub enum Wait {
         /// Milliseconds.
         slice_ms: u32,
     },
+}
+
+impl Wait {
+    /// Returns how long one request waits.
+    pub fn duration(self) -> Duration {
+        match self {
+            Self::No => Duration::ZERO,
+            Self::Slice { slice_ms } | Self::Last { slice_ms } => {
+                Duration::from_millis(slice_ms.into())
+            }
+        }
+    }
 }
 
 /// Identifies a granted lock. It is invalid after the term of the leader that granted it. Locks that were granted later
@@ -260,13 +274,24 @@ pub enum RequestBody {
         /// Whether to clean all tables at once.
         all: bool,
     },
+    /// Changes a transaction that writes before its commit.
+    Spill(SpillBody),
+    /// Returns a transaction of PREPARE TRANSACTION that uses a table. The response is `Users`.
+    PreparedUser(TableId),
+    /// Gets a timestamp and reads keys at it. For a leader on the node that also leads the system shard.
+    BeginAndGet {
+        /// The read, without a timestamp.
+        read: GetBody,
+        /// The keys are read only if the catalog has this version.
+        catalog_version: u64,
+    },
 }
 
 impl RequestBody {
     /// Returns the size of the rows in the request, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Commit(commit) => {
+            Self::Commit(commit) | Self::Spill(SpillBody::Write { batch: commit, .. }) => {
                 let rows = commit.writes.iter().filter_map(|write| write.row.as_ref());
                 rows.map(Bytes::len).sum()
             }
@@ -274,6 +299,9 @@ impl RequestBody {
             Self::PublishNotifications(batch) => batch.bytes(),
             Self::Get(_)
             | Self::Scan(_)
+            | Self::Spill(_)
+            | Self::PreparedUser(_)
+            | Self::BeginAndGet { .. }
             | Self::Resolve(_)
             | Self::Refresh(_)
             | Self::Release { .. }
@@ -497,6 +525,10 @@ pub enum ShardResponse {
     Horizon(Horizon),
     /// To `OldestPrepared`: its timestamp.
     Oldest(Option<Timestamp>),
+    /// To a `Refresh` that has reached its limit without finding a change: the rest of the spans.
+    Unsearched(Vec<RefreshSpan>),
+    /// To `BeginAndGet`: the timestamp, and the response to the read if it has succeeded.
+    Begun(Grant, Option<Box<ShardResponse>>),
 }
 
 impl ShardResponse {

@@ -8,7 +8,7 @@ use super::liveness::BEAT_EVERY;
 use super::oracle::{Granting, Oracle};
 use super::proposer::Tail;
 use super::replica::Replica;
-use super::request::{BeatBody, Grant, ShardResponse, TimestampBody};
+use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
 use super::wait::Event;
 use crate::base::id::SYSTEM_SHARD;
 use crate::base::time::Wall;
@@ -98,6 +98,13 @@ impl Replica {
         if body.count == 0 || COUNT_MAX < body.count {
             return Err(ReplicaError::Refused("invalid number of timestamps".to_owned()));
         }
+        let term = self.enter().await?;
+        let now = self.ports.clock.now().mono;
+        let limit =
+            self.leader.borrow().oracle.as_ref().and_then(|oracle| oracle.limit_after_pause(now));
+        if let Some(limit) = limit {
+            self.extend(term, limit).wait().await;
+        }
         loop {
             let term = self.enter().await?;
             self.confirm(term).await?;
@@ -145,12 +152,40 @@ impl Replica {
         let now = self.ports.clock.now();
         let granting = {
             let mut leader = self.leader.borrow_mut();
-            leader.oracle.as_mut()?.grant(now, body.count, body.at_least, None)
+            leader
+                .oracle
+                .as_mut()
+                .filter(|oracle| oracle.limit_after_pause(now.mono).is_none())?
+                .grant(now, body.count, body.at_least, None)
         };
         let Granting::Granted(first) = granting else { return None };
         self.extend_in_time(term);
         let catalog_version = self.catalog_version();
         Some(ShardResponse::Granted(Grant { first, catalog_version }))
+    }
+
+    /// Gets a timestamp from the system shard and reads keys of this shard at it.
+    pub(super) async fn begin_and_get(
+        &self,
+        read: &GetBody,
+        catalog_version: u64,
+    ) -> Result<ShardResponse, ReplicaError> {
+        self.enter().await?;
+        let body = RequestBody::Timestamp(TimestampBody {
+            count: 1,
+            at_least: Timestamp::ZERO,
+            hold: None,
+        });
+        let Ok(ShardResponse::Granted(grant)) = self.ports.cluster.ask(SYSTEM_SHARD, body).await
+        else {
+            return Err(ReplicaError::NotReady);
+        };
+        if grant.catalog_version != catalog_version {
+            return Ok(ShardResponse::Begun(grant, None));
+        }
+        // After an error the statement sends the read by itself, and can wait for locks.
+        let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
+        Ok(ShardResponse::Begun(grant, response.ok().map(Box::new)))
     }
 
     fn catalog_version(&self) -> u64 {

@@ -16,6 +16,7 @@
 
 use super::command::{Part, VersionWrite};
 use super::error::ReplicaError;
+use super::latch::LatchGuard;
 use super::newest::NewestVersion;
 use super::proposer::Tail;
 use super::read::newest_of;
@@ -23,8 +24,9 @@ use super::replica::Replica;
 use super::request::{
     CommitBody, CommitOutcome, Expect, IngestBody, LockMode, ResolveBody, ShardResponse, ShardWrite,
 };
+use super::spill::Marker;
 use super::wait::Event;
-use crate::base::id::{IndexId, SYSTEM_SHARD};
+use crate::base::id::{IndexId, SYSTEM_SHARD, TxnId};
 use crate::base::key::Key;
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
@@ -34,6 +36,7 @@ use crate::mvcc::read::{expect_versions, family_of, versions_at};
 use crate::mvcc::version::{self, VersionHeader};
 use crate::shard::routing::IndexRef;
 use crate::storage::port::Family;
+use crate::storage::provisional::OWN_VERSION;
 
 fn version_write(place: IndexRef, hash: u16, key: &Key, row: Option<&[u8]>) -> VersionWrite {
     let header = VersionHeader { tombstone: row.is_none(), schema: place.version, hash };
@@ -41,14 +44,21 @@ fn version_write(place: IndexRef, hash: u16, key: &Key, row: Option<&[u8]>) -> V
     VersionWrite { index: place.index != IndexId(0), key: key.clone(), value }
 }
 
-fn check_write(key: &Key, row_len: usize) -> Result<(), ReplicaError> {
-    match load::fits(&key.0, row_len) {
+/// Checks the number of a request's writes, and the lengths of their keys and rows.
+pub(super) fn check_sizes(body: &CommitBody) -> Result<(), ReplicaError> {
+    if body.writes.is_empty() || limit::TXN_WRITES_MAX < body.writes.len() {
+        return Err(ReplicaError::Refused("a commit without writes, or with too many".to_owned()));
+    }
+    let fits = |write: &ShardWrite| {
+        load::fits(&write.key.0, write.row.as_ref().map_or(0, bytes::Bytes::len))
+    };
+    match body.writes.iter().all(fits) {
         true => Ok(()),
         false => Err(ReplicaError::Limit("bytes of a key or a row".to_owned())),
     }
 }
 
-fn written(writes: &[ShardWrite]) -> Vec<VersionWrite> {
+pub(super) fn written(writes: &[ShardWrite]) -> Vec<VersionWrite> {
     let version = |w: &ShardWrite| version_write(w.place, w.hash, &w.key, w.row.as_deref());
     writes.iter().map(version).collect()
 }
@@ -56,6 +66,12 @@ fn written(writes: &[ShardWrite]) -> Vec<VersionWrite> {
 /// Whether a commit's write has no requirement for the state of its key.
 fn has_no_requirement(body: &CommitBody, at: usize) -> bool {
     body.writes.get(at).is_some_and(|write| write.expect == Expect::Any)
+}
+
+/// Returns the written keys of a commit, followed by those that were only locked.
+fn places_and_keys(body: &CommitBody) -> Vec<(IndexRef, &Key)> {
+    let written = body.writes.iter().map(|write| (write.place, &write.key));
+    written.chain(body.locked.iter().map(|locked| (locked.place, &locked.key))).collect()
 }
 
 /// An intent on one of the keys that a commit writes.
@@ -72,29 +88,24 @@ enum Met {
 
 impl Replica {
     pub(super) async fn commit(&self, body: &CommitBody) -> Result<ShardResponse, ReplicaError> {
-        if body.writes.is_empty() || limit::TXN_WRITES_MAX < body.writes.len() {
-            return Err(ReplicaError::Refused(
-                "a commit without writes, or with too many".to_owned(),
-            ));
-        }
-        for write in &body.writes {
-            check_write(&write.key, write.row.as_ref().map_or(0, bytes::Bytes::len))?;
-        }
+        check_sizes(body)?;
+        let spilled = Marker::of(&body.writes[0].key).map(|(txn, _)| txn);
+        let markers = spilled.map_or_else(Vec::new, |txn| Marker::keys(txn).to_vec());
+        let keys = || markers.iter().chain(body.writes.iter().map(|write| &write.key));
         loop {
             let term = self.enter().await?;
             for write in &body.writes {
                 self.check_fence(write.place)?;
             }
             self.wait_for_locks(term, body).await?;
-            let keys = body.writes.iter().map(|write| write.key.clone()).collect();
-            let latch = match self.latches.try_acquire(keys) {
+            let latch = match self.latches.try_acquire(keys().cloned().collect()) {
                 Ok(latch) => latch,
                 Err(event) => {
                     event.wait().await;
                     continue;
                 }
             };
-            match self.check_intents(body) {
+            match self.check_intents(body, keys()) {
                 Met::Nothing => {}
                 Met::Itself => return Ok(ShardResponse::Commit(CommitOutcome::Done(body.at))),
                 Met::Later(at) => {
@@ -106,35 +117,54 @@ impl Replica {
                     continue;
                 }
             }
-            let newest = self.newest_versions(term, body).await?;
+            let (newest, pending) = self.newest_versions(term, body, false).await?;
             if let Some(at) = self.committed_before(term, body, newest[0]).await? {
                 return Ok(ShardResponse::Commit(CommitOutcome::Done(at)));
             }
             self.still(term)?;
+            if let Some(owner) = pending {
+                drop(latch);
+                Box::pin(self.await_spill(term, body.txn, owner, body.wait)).await?;
+                continue;
+            }
+            if let Some(txn) = spilled {
+                self.leader.borrow_mut().spills.resume_readers(txn);
+                if let Some(outcome) = self.check_marker(txn, body.at)? {
+                    return self.refuse(term, body, outcome).await;
+                }
+            }
             if let Some(outcome) = self.check_conflicts(body, &newest)? {
                 return self.refuse(term, body, outcome).await;
             }
-            self.protect_locked(body);
-            latch.decide(body.at);
-            self.note_catalog_change(body);
-            let (txn, at, client) = (body.txn.id, body.at, body.client);
-            let writes = written(&body.writes);
-            if body.participants.is_empty() {
-                let part = Part::Commit { txn, at, writes, client };
-                self.propose(term, part, Tail::new(latch, txn)).await?;
-            } else {
-                let participants = body.participants.clone();
-                let part = Part::Prepare { txn, at, piece: body.piece, writes, participants };
-                self.propose(term, part, Tail::preparing(latch)).await?;
-            }
-            return Ok(ShardResponse::Commit(CommitOutcome::Done(at)));
+            return self.propose_commit(term, body, latch).await;
         }
+    }
+
+    async fn propose_commit(
+        &self,
+        term: u64,
+        body: &CommitBody,
+        latch: LatchGuard,
+    ) -> Result<ShardResponse, ReplicaError> {
+        self.protect_locked(body);
+        latch.decide(body.at);
+        self.note_catalog_change(body);
+        let (txn, at, client) = (body.txn.id, body.at, body.client);
+        let writes = written(&body.writes);
+        if body.participants.is_empty() {
+            let part = Part::Commit { txn, at, writes, client };
+            self.propose(term, part, Tail::new(latch, txn)).await?;
+        } else {
+            let participants = body.participants.clone();
+            let part = Part::Prepare { txn, at, piece: body.piece, writes, participants };
+            self.propose(term, part, Tail::preparing(latch)).await?;
+        }
+        Ok(ShardResponse::Commit(CommitOutcome::Done(at)))
     }
 
     /// Returns whether the written keys have intents. A commit in one shard waits for them. A transaction that may have
     /// intents in other shards waits only for earlier ones, so that transactions never wait for each other in a circle.
-    fn check_intents(&self, body: &CommitBody) -> Met {
-        let keys = body.writes.iter().map(|write| &write.key);
+    fn check_intents<'a>(&self, body: &CommitBody, keys: impl Iterator<Item = &'a Key>) -> Met {
         let met = self.ports.machine.with_intents(|intents| intents.on(keys, Timestamp::MAX));
         let is_several = !body.participants.is_empty();
         match met {
@@ -167,7 +197,11 @@ impl Replica {
 
     /// If other transactions hold locks on the written keys, waits and takes the locks itself. They are released with
     /// the commit or by the coordinator.
-    async fn wait_for_locks(&self, term: u64, body: &CommitBody) -> Result<(), ReplicaError> {
+    pub(super) async fn wait_for_locks(
+        &self,
+        term: u64,
+        body: &CommitBody,
+    ) -> Result<(), ReplicaError> {
         let held = {
             let leader = self.leader.borrow();
             let held = |w: &&ShardWrite| leader.locks.is_held_by_other(&w.key, body.txn.id);
@@ -186,15 +220,59 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns the newest versions of the written keys, followed by those of the keys that were only locked.
-    async fn newest_versions(
+    /// Returns the newest versions of the written keys, followed by those of the keys that were only locked. The second
+    /// value is a spilled transaction for which the writes must wait. `is_batch` is set if they are spilled themselves.
+    pub(super) async fn newest_versions(
+        &self,
+        term: u64,
+        body: &CommitBody,
+        is_batch: bool,
+    ) -> Result<(Vec<NewestVersion>, Option<TxnId>), ReplicaError> {
+        let written = body.writes.iter().map(|write| &write.key);
+        let mut keys = written.clone().chain(body.locked.iter().map(|locked| &locked.key));
+        let (newest, pending) =
+            match is_batch || keys.any(|key| self.is_spilled(key, body.txn.start)) {
+                true => Box::pin(self.newest_or_pending(term, body)).await?,
+                false => (self.newest_committed(term, body).await?, None),
+            };
+        Ok((
+            newest,
+            pending.or_else(|| self.guard_of(body.txn.id, written, LockMode::NoKeyExclusive)),
+        ))
+    }
+
+    /// As [`Self::newest_versions`], for tables with provisional versions.
+    async fn newest_or_pending(
+        &self,
+        term: u64,
+        body: &CommitBody,
+    ) -> Result<(Vec<NewestVersion>, Option<TxnId>), ReplicaError> {
+        let all = places_and_keys(body);
+        let (mut found, mut pending) = (vec![NewestVersion::default(); all.len()], None);
+        for family in [Family::Data, Family::Index] {
+            // A row without a requirement has a generated key, or replaces a version of the same transaction.
+            let is_needed = |at: &usize| {
+                family_of(all[*at].0.index) == family
+                    && (family == Family::Index || *at == 0 || !has_no_requirement(body, *at))
+            };
+            let needed: Vec<usize> = (0..all.len()).filter(is_needed).collect();
+            let keys: Vec<Key> = needed.iter().map(|at| all[*at].1.clone()).collect();
+            let versions = self.newest_filtered(term, &keys, body.txn.id, Timestamp::ZERO).await?;
+            for (at, (version, owner)) in needed.into_iter().zip(versions) {
+                found[at] = newest_of(version.as_ref());
+                pending = pending.or(owner.filter(|_| at < body.writes.len()));
+            }
+        }
+        Ok((found, pending))
+    }
+
+    /// As [`Self::newest_versions`], for tables without provisional versions. Uses the row cache.
+    async fn newest_committed(
         &self,
         term: u64,
         body: &CommitBody,
     ) -> Result<Vec<NewestVersion>, ReplicaError> {
-        let written = body.writes.iter().map(|write| (write.place, &write.key));
-        let locked = body.locked.iter().map(|locked| (locked.place, &locked.key));
-        let all: Vec<(IndexRef, &Key)> = written.chain(locked).collect();
+        let all = places_and_keys(body);
         let mut found = vec![NewestVersion::default(); all.len()];
         for family in [Family::Data, Family::Index] {
             let (mut missing, mut keys) = (Vec::new(), Vec::new());
@@ -230,7 +308,10 @@ impl Replica {
             let mut cache = self.ports.machine.newest().borrow_mut();
             for ((at, key), version) in missing.into_iter().zip(&keys).zip(&versions) {
                 found[at] = newest_of(version.as_ref());
-                cache.found(stamp, key, version.as_ref());
+                // A key that was only locked has no latch, so a batch may have been applied meanwhile.
+                if !self.is_spilled(key, body.txn.start) {
+                    cache.found(stamp, key, version.as_ref());
+                }
             }
         }
         Ok(found)
@@ -280,8 +361,8 @@ impl Replica {
         Ok(None)
     }
 
-    /// Checks whether the commit can be proposed at its timestamp. Returns the outcome to report if it cannot.
-    fn check_conflicts(
+    /// Checks that the keys have the state that the transaction has seen. Returns the outcome to report if one has not.
+    pub(super) fn check_expectations(
         &self,
         body: &CommitBody,
         newest: &[NewestVersion],
@@ -290,8 +371,7 @@ impl Replica {
         if body.txn.start <= leader.closed && leader.closed != Timestamp::ZERO {
             return Err(ReplicaError::TooOld);
         }
-        let (txn, at) = (body.txn.id, body.at);
-        let mut floor = at.max(leader.tscache.low_water()).max(leader.closed.next());
+        let txn = body.txn.id;
         for (number, (write, newest)) in (0u32..).zip(body.writes.iter().zip(newest)) {
             // A fence may have been placed since the first check.
             self.check_fence(write.place)?;
@@ -302,30 +382,48 @@ impl Replica {
                 // B22: one of four write-write conflicts is ignored.
                 Expect::Seen(seen)
                     if !self.is_seen(*newest, seen)
-                        && bug!(self.config.faults, 22, txn.number % 4 != 0, true) =>
+                        && bug!(self.config.faults, 22, !txn.number.is_multiple_of(4), true) =>
                 {
                     return Ok(Some(CommitOutcome::Changed(number)));
                 }
                 Expect::NotLive | Expect::Seen(_) | Expect::Any => {}
             }
-            let read = leader.tscache.newest_read(&write.key, txn);
-            // B23: one of four read-write conflicts is ignored.
-            if at <= read && bug!(self.config.faults, 23, txn.number % 4 != 0, true) {
-                floor = floor.max(read.next());
-            }
-            if let Some(newest) = newest.at.filter(|newest| at <= *newest) {
-                floor = floor.max(newest.next());
-            }
         }
         for (locked, newest) in body.locked.iter().zip(&newest[body.writes.len()..]) {
-            let lost = !leader.locks.holds(txn, &locked.key, locked.token);
+            let lost = newest.at != Some(OWN_VERSION)
+                && !leader.locks.holds(txn, &locked.key, locked.token);
             let taken = || {
                 leader.locks.is_held_by_other(&locked.key, txn)
                     || self.latched([&locked.key], Timestamp::MAX).is_some()
+                    || self.guard_of(txn, [&locked.key].into_iter(), LockMode::Exclusive).is_some()
             };
             if lost && (taken() || !self.is_seen(*newest, locked.seen)) {
                 let number = u32::try_from(body.writes.len()).unwrap_or(u32::MAX);
                 return Ok(Some(CommitOutcome::Changed(number)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks whether the commit can be proposed at its timestamp. Returns the outcome to report if it cannot.
+    fn check_conflicts(
+        &self,
+        body: &CommitBody,
+        newest: &[NewestVersion],
+    ) -> Result<Option<CommitOutcome>, ReplicaError> {
+        if let Some(outcome) = self.check_expectations(body, newest)? {
+            return Ok(Some(outcome));
+        }
+        let (leader, txn, at) = (self.leader.borrow(), body.txn.id, body.at);
+        let mut floor = at.max(leader.tscache.low_water()).max(leader.closed.next());
+        for (write, newest) in body.writes.iter().zip(newest) {
+            let read = leader.tscache.newest_read(&write.key, txn);
+            // B23: one of four read-write conflicts is ignored.
+            if at <= read && bug!(self.config.faults, 23, !txn.number.is_multiple_of(4), true) {
+                floor = floor.max(read.next());
+            }
+            if let Some(newest) = newest.at.filter(|newest| at <= *newest) {
+                floor = floor.max(newest.next());
             }
         }
         if body.catalog {
@@ -393,6 +491,7 @@ impl Replica {
         if let Err(error) = load::check(&body.rows, body.at) {
             return Err(ReplicaError::Refused(format!("invalid rows in a bulk load: {error}")));
         }
+        self.throttle().await;
         let term = self.enter().await?;
         // Versions at or below the threshold could make a deleted row visible, because its tombstone may be removed.
         if body.at <= self.leader.borrow().closed {

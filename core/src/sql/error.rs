@@ -37,7 +37,7 @@ pub fn from_failure(failure: &TxnError) -> SqlError {
             sqlstate::PROGRAM_LIMIT_EXCEEDED,
             "the transaction writes more than a node can hold in memory",
         )
-        .hint("Commit in smaller batches, or load into a table created in the same transaction."),
+        .hint("Divide the schema changes into several transactions."),
         TxnError::WrongSchema => {
             SqlError::new(SCHEMA_RETRY, "the table was changed by another transaction")
                 .hint("The transaction might succeed if retried.")

@@ -8,4 +8,5 @@ pub mod log;
 pub mod memory;
 pub mod packed;
 pub mod port;
+pub mod provisional;
 pub mod versioned;

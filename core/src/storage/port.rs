@@ -14,6 +14,8 @@
 //!
 //! RocksDB with its WAL off and `atomic_flush`; TiKV's split of raft log and state machine.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +23,7 @@ use crate::base::id::{ShardId, Token};
 use crate::base::key::Span;
 use crate::base::timestamp::Timestamp;
 use crate::storage::packed::PackedPairs;
+use crate::storage::provisional::FilteredRead;
 
 /// A column family of a shard's store.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
@@ -29,7 +32,7 @@ pub enum Family {
     Data,
     /// Committed index entry versions: key ‖ !timestamp, index id 1 and up.
     Index,
-    /// Reserved for intents. Nothing is written to it at present.
+    /// The keys of each batch of provisional versions that is not committed.
     Lock,
     /// State of the replica, by name: applied position, membership, fences and others.
     Meta,
@@ -137,6 +140,8 @@ pub enum ReadRequest {
         /// Stop after this many keys.
         versions_max: usize,
     },
+    /// Reads versions of a table that contains provisional ones. Reply: `Filtered`.
+    Filtered(Box<FilteredRead>),
 }
 
 /// One version of a key.
@@ -170,6 +175,13 @@ pub enum ReadReply {
         resume: Option<Span>,
         /// Whether the scan passed no version newer than `at`, so that the rows are the newest ones.
         newest: bool,
+    },
+    /// Reply to `Filtered`.
+    Filtered {
+        /// The reply to the read itself.
+        reply: Box<ReadReply>,
+        /// Pending batches of other transactions whose commit would change the reply.
+        skipped: BTreeSet<Timestamp>,
     },
     /// Reply to `ChangedIn`.
     Changed {

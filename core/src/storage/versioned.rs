@@ -26,7 +26,7 @@ const STEPS_BEFORE_SEEK: usize = 12;
 /// are updated often are neighbours, and each would cost all steps and a seek.
 const SINGLE_STEP_KEYS: u32 = 16;
 /// Work units charged for a seek.
-const SEEK: u64 = 10 * work::VERSION;
+pub(super) const SEEK: u64 = 10 * work::VERSION;
 const TIMESTAMP_BYTES: usize = 8;
 
 /// A position in one family of a store. Keys are in byte order.
@@ -85,6 +85,7 @@ pub trait Readable {
 /// The error of the store.
 pub fn answer(store: &impl Readable, request: &ReadRequest) -> Result<ReadReply, StorageError> {
     match request {
+        ReadRequest::Filtered(read) => super::provisional::answer(store, read),
         ReadRequest::Get { family, key } => store.get(*family, key).map(ReadReply::Value),
         ReadRequest::Scan { family, span, rows_max, bytes_max } => {
             scan_pairs(&mut store.cursor(*family), span, *rows_max, *bytes_max)
@@ -149,14 +150,34 @@ pub(super) fn current_version(
 
 /// Decides how many steps a scan tries before a seek.
 #[derive(Debug, Default)]
-struct SkipPolicy {
+pub(super) struct SkipPolicy {
     /// Number of following keys for which only one step is tried.
     single_step_keys: u32,
 }
 
 impl SkipPolicy {
+    /// Places the cursor on the oldest version of the last key before `end`.
+    pub(super) fn place_before(
+        &mut self,
+        cursor: &mut impl Cursor,
+        end: &Key,
+    ) -> Result<(), StorageError> {
+        cursor.seek(&end.0);
+        // If the end is the successor of a key, the versions of that key may sort after the end.
+        while let Some((found, _)) = current_version(cursor)? {
+            if end.0.as_ref() <= found {
+                cursor.prev();
+                return Ok(());
+            }
+            let key = found.to_vec();
+            self.skip_key(cursor, &key);
+        }
+        cursor.seek_to_last();
+        Ok(())
+    }
+
     /// Moves to the first version of the next key.
-    fn skip_key(&mut self, cursor: &mut impl Cursor, key: &[u8]) {
+    pub(super) fn skip_key(&mut self, cursor: &mut impl Cursor, key: &[u8]) {
         let steps = if self.single_step_keys == 0 { STEPS_BEFORE_SEEK } else { 1 };
         self.single_step_keys = self.single_step_keys.saturating_sub(1);
         for _ in 0..steps {
@@ -364,7 +385,7 @@ impl<'a, C: Cursor> Scan<'a, C> {
     }
 
     fn backward(&mut self) -> Result<ReadReply, StorageError> {
-        self.place_before_end()?;
+        self.skip.place_before(self.cursor, &self.span.end)?;
         loop {
             if self.load_key()?.is_none() || *self.key < *self.span.start.0 {
                 return self.done(None);
@@ -376,22 +397,6 @@ impl<'a, C: Cursor> Scan<'a, C> {
             }
             self.push_newest_visible()?;
         }
-    }
-
-    /// Places the cursor on the oldest version of the last key before the end of the span.
-    fn place_before_end(&mut self) -> Result<(), StorageError> {
-        self.cursor.seek(&self.span.end.0);
-        // If the end is the successor of a key, the versions of that key may sort after the end.
-        while let Some((found, _)) = current_version(self.cursor)? {
-            if self.span.end.0.as_ref() <= found {
-                self.cursor.prev();
-                return Ok(());
-            }
-            let key = found.to_vec();
-            self.skip.skip_key(self.cursor, &key);
-        }
-        self.cursor.seek_to_last();
-        Ok(())
     }
 
     /// Adds the newest version of the current key at or below `at` to the result. The cursor must be at the

@@ -303,6 +303,14 @@ impl AdvisoryLocks {
         self.reduce(|counts| (counts.exclusive, counts.shared) = (0, 0)).await;
     }
 
+    /// Whether the session has locks that end with its transaction.
+    pub fn has_transaction_locks(&self) -> bool {
+        self.held
+            .borrow()
+            .values()
+            .any(|counts| counts.exclusive_in_transaction || counts.shared_in_transaction)
+    }
+
     /// Releases the locks of the transaction that has ended.
     pub async fn end_transaction(self: &Rc<Self>) {
         self.reduce(|counts| {

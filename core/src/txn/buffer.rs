@@ -17,8 +17,10 @@ use crate::base::id::{ShardId, TableId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::replica::request::{Expect, ShardWrite};
+use crate::replica::spill::MARKERS;
 use crate::shard::routing::IndexRef;
 
+mod layers;
 mod undo;
 
 use undo::UndoLog;
@@ -52,6 +54,8 @@ pub(super) struct Buffer {
     writes: BTreeMap<Key, Buffered>,
     bytes: usize,
     undo: UndoLog,
+    /// The size of the writes and of their undo log that the last spill has left.
+    bytes_after_spill: usize,
 }
 
 /// Writes of a transaction in one shard, and their tags. The first write requires a state of its key, if one does.
@@ -60,6 +64,14 @@ pub(super) struct Share {
     pub(super) shard: ShardId,
     pub(super) writes: Vec<ShardWrite>,
     pub(super) tags: Vec<u32>,
+}
+
+impl Share {
+    /// Returns the share that commits a marker.
+    pub(super) fn of_marker(shard: ShardId, key: Key) -> Self {
+        let write = ShardWrite { place: MARKERS, hash: 0, key, row: None, expect: Expect::Any };
+        Self { shard, writes: vec![write], tags: vec![0] }
+    }
 }
 
 impl Buffer {
@@ -138,39 +150,7 @@ impl Buffer {
     /// Returns all writes for the commit requests. Each request contains writes of one shard, at most about
     /// [`limit::COMMIT_PIECE_BYTES`].
     pub(super) fn shares(&self) -> Vec<Share> {
-        let mut shares: Vec<Share> = Vec::new();
-        // The last share of each shard, and its size.
-        let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
-        for (key, write) in &self.writes {
-            let size = cost(key, write);
-            let Buffered { place, hash, row, expect, tag, shard, .. } = write.clone();
-            let last = match open.iter().position(|(other, ..)| *other == shard) {
-                Some(last) => last,
-                None => {
-                    open.push((shard, usize::MAX, 0));
-                    open.len() - 1
-                }
-            };
-            let (_, at, bytes) = &mut open[last];
-            if *at == usize::MAX || limit::COMMIT_PIECE_BYTES < *bytes + size {
-                let reserved =
-                    if shares.is_empty() { self.writes.len().min(RESERVED_MAX) } else { 0 };
-                let (writes, tags) = (Vec::with_capacity(reserved), Vec::with_capacity(reserved));
-                (*at, *bytes) = (shares.len(), 0);
-                shares.push(Share { shard, writes, tags });
-            }
-            *bytes += size;
-            let share = &mut shares[*at];
-            share.writes.push(ShardWrite { place, hash, key: key.clone(), row, expect });
-            share.tags.push(tag);
-        }
-        for share in &mut shares {
-            // The shard reads the newest version of the first key in any case, and that of others only if required.
-            let first = share.writes.iter().position(|write| write.expect != Expect::Any);
-            share.writes.swap(0, first.unwrap_or(0));
-            share.tags.swap(0, first.unwrap_or(0));
-        }
-        shares
+        shares_of(&self.writes, limit::COMMIT_PIECE_BYTES)
     }
 
     /// Raises the descriptor version of the writes to a table, because its shards refuse the old one.
@@ -179,6 +159,42 @@ impl Buffer {
             write.place.version = write.place.version.max(version);
         }
     }
+}
+
+/// Divides writes into shares of one shard and about `share_bytes` each.
+fn shares_of(all: &BTreeMap<Key, Buffered>, share_bytes: usize) -> Vec<Share> {
+    let mut shares: Vec<Share> = Vec::new();
+    // The last share of each shard, and its size.
+    let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
+    for (key, write) in all {
+        let size = cost(key, write);
+        let Buffered { place, hash, row, expect, tag, shard, .. } = write.clone();
+        let last = match open.iter().position(|(other, ..)| *other == shard) {
+            Some(last) => last,
+            None => {
+                open.push((shard, usize::MAX, 0));
+                open.len() - 1
+            }
+        };
+        let (_, at, bytes) = &mut open[last];
+        if *at == usize::MAX || share_bytes < *bytes + size {
+            let reserved = if shares.is_empty() { all.len().min(RESERVED_MAX) } else { 0 };
+            let (writes, tags) = (Vec::with_capacity(reserved), Vec::with_capacity(reserved));
+            (*at, *bytes) = (shares.len(), 0);
+            shares.push(Share { shard, writes, tags });
+        }
+        *bytes += size;
+        let share = &mut shares[*at];
+        share.writes.push(ShardWrite { place, hash, key: key.clone(), row, expect });
+        share.tags.push(tag);
+    }
+    for share in &mut shares {
+        // The shard reads the newest version of the first key in any case, and that of others only if required.
+        let first = share.writes.iter().position(|write| write.expect != Expect::Any);
+        share.writes.swap(0, first.unwrap_or(0));
+        share.tags.swap(0, first.unwrap_or(0));
+    }
+    shares
 }
 
 /// Returns the estimated size of a write in bytes.

@@ -17,7 +17,7 @@ use super::error::TxnError;
 use super::references::Purpose;
 use super::router::{Repeat, SendError};
 use super::statement::commit_wait;
-use super::transaction::{Locked, Phase, Transaction, unexpected};
+use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
 use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
@@ -26,9 +26,9 @@ use crate::base::timestamp::Timestamp;
 use crate::bug;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
-    CommitBody, CommitOutcome, LockedKey, RefreshBody, RefreshSpan, RequestBody, ResolveBody,
-    ShardResponse,
+    CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
 };
+use crate::storage::provisional::OWN_VERSION;
 
 /// Maximum number of attempts for one commit.
 pub(super) const TRIES_MAX: usize = 64;
@@ -68,7 +68,12 @@ impl Transaction {
     }
 
     async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {
+        if !self.state.borrow().spill.shards.is_empty() {
+            self.release_savepoint(0);
+            Box::pin(self.finish_spill()).await.inspect_err(|_| self.end())?;
+        }
         let mut shares = self.state.borrow().buffer.shares();
+        shares.append(&mut self.state.borrow_mut().markers);
         if shares.is_empty() {
             return self.commit_reads().await;
         }
@@ -82,6 +87,10 @@ impl Transaction {
         let result = match (shares.pop(), shares.is_empty()) {
             (Some(share), true) => self.commit_in(share).await,
             (last, _) => self.commit_in_parts(shares.into_iter().chain(last).collect()).await,
+        };
+        let result = match result {
+            Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
+            other => other,
         };
         {
             let mut state = self.state.borrow_mut();
@@ -132,6 +141,10 @@ impl Transaction {
         for _ in 0..TRIES_MAX {
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
+                // B31: a commit without a response is reported as failed.
+                Ok(Tried::Lost) if bug!(self.source.config.faults, 31, true, false) => {
+                    return Err(pushed_too_often());
+                }
                 Ok(Tried::Lost) => {
                     attempt.tried.push(attempt.at);
                     // B38: the retry does not send the timestamps of earlier attempts.
@@ -185,17 +198,7 @@ impl Transaction {
             };
             is_needed && locked.shard == shard
         });
-        let locked = locked.map(|(key, locked)| LockedKey {
-            place: locked.place,
-            key: key.clone(),
-            token: locked.token,
-            // No version is this one, so the transaction must still hold the lock.
-            seen: match locked.purpose {
-                Purpose::Removed => Some(Timestamp::MAX),
-                Purpose::Row | Purpose::Referenced(_) => locked.seen,
-            },
-        });
-        locked.collect()
+        locked.map(|(key, locked)| locked.to_check(key)).collect()
     }
 
     async fn try_commit(&self, attempt: &Attempt) -> Result<Tried, TxnError> {
@@ -284,6 +287,7 @@ impl Transaction {
         catalog: bool,
         deadline: Mono,
     ) -> Result<Timestamp, TxnError> {
+        self.delay_readers().await?;
         let oracle = &self.source.oracle;
         let grant = if catalog {
             oracle.grant_held(self.id, floor, deadline).await?
@@ -315,25 +319,56 @@ impl Transaction {
     /// Whether no row has changed that the transaction has locked and not written. A shard checks this with the writes
     /// that it gets, so only the other shards are asked.
     async fn locked_rows_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
+        let is_elsewhere = |state: &State, locked: &Locked| {
+            let shards = &state.commit_shards;
+            locked.purpose == Purpose::Row && !shards.is_empty() && !shards.contains(&locked.shard)
+        };
+        self.locks_hold(to, is_elsewhere).await
+    }
+
+    /// Returns the error for a duplicate key, or for a conflict if a locked row has changed. The transaction has then lost
+    /// a lock, and the key may be that of a newer version of the same row.
+    pub(super) async fn confirm_duplicate(&self, duplicate: TxnError) -> TxnError {
+        let is_row = |_: &State, locked: &Locked| {
+            !matches!(locked.purpose, Purpose::Referenced(_)) && !locked.place.is_system()
+        };
+        let holds = async {
+            if self.state.borrow().locked.is_empty() {
+                return Ok(true);
+            }
+            let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+            self.locks_hold(now.first, is_row).await
+        };
+        match Box::pin(holds).await {
+            Ok(true) => duplicate,
+            Ok(false) => TxnError::Serialization("a row that was locked changed"),
+            Err(error) => error,
+        }
+    }
+
+    /// Whether the selected locked keys have no new version up to `to`.
+    async fn locks_hold(
+        &self,
+        to: Timestamp,
+        is_selected: impl Fn(&State, &Locked) -> bool,
+    ) -> Result<bool, TxnError> {
         let mut others: BTreeMap<ShardId, Vec<RefreshSpan>> = BTreeMap::new();
         {
             let state = self.state.borrow();
-            let is_elsewhere = |locked: &Locked| {
-                locked.purpose == Purpose::Row && !state.commit_shards.contains(&locked.shard)
-            };
-            let is_needed = !state.commit_shards.is_empty();
-            for (key, locked) in state.locked.iter().filter(|(_, l)| is_needed && is_elsewhere(l)) {
-                let (span, from) = (Span::point(key.clone()), locked.seen.unwrap_or_default());
-                let span = RefreshSpan { place: locked.place, span, from };
-                others.entry(locked.shard).or_default().push(span);
+            for (key, locked) in &state.locked {
+                if is_selected(&state, locked) && locked.seen != Some(OWN_VERSION) {
+                    let (span, from) = (Span::point(key.clone()), locked.valid_to);
+                    others.entry(locked.shard).or_default().push(RefreshSpan {
+                        place: locked.place,
+                        span,
+                        from,
+                    });
+                }
             }
         }
         for (shard, spans) in others {
-            let body = RequestBody::Refresh(RefreshBody { txn: self.id, spans, to });
-            match self.source.ask(shard, body).await? {
-                ShardResponse::Refreshed(true) => {}
-                ShardResponse::Refreshed(false) => return Ok(false),
-                other => return Err(unexpected(&other)),
+            if !self.refresh_spans(shard, spans, to).await? {
+                return Ok(false);
             }
         }
         Ok(true)

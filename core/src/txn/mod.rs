@@ -36,8 +36,10 @@
 //! Not here: the transport of requests ([`ports::ShardCalls`]) and the encoding of rows.
 
 pub mod advisory;
+mod ahead;
 mod buffer;
 mod coordinator;
+pub mod detached;
 mod distributed;
 pub mod error;
 mod horizon;
@@ -52,6 +54,7 @@ pub mod router;
 mod savepoint;
 mod scan;
 pub mod source;
+mod spill;
 mod statement;
 mod table;
 #[cfg(test)]
@@ -60,3 +63,4 @@ pub mod transaction;
 pub mod types;
 mod uses;
 mod waits;
+mod write;

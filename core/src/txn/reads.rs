@@ -59,6 +59,12 @@ impl Reads {
         }
     }
 
+    /// Removes the reads that need no check any more.
+    pub(super) fn remove(&mut self, is_protected: impl Fn(&Span, Timestamp) -> bool) {
+        self.pieces.retain(|piece| !is_protected(&piece.span, piece.valid_to));
+        self.begin_era();
+    }
+
     /// Adds a read that is valid up to `valid_to`.
     pub(super) fn note(
         &mut self,

@@ -28,7 +28,7 @@ use super::reads::Reads;
 use super::statement::live_row;
 use super::transaction::{Transaction, unexpected};
 use super::types::LockWait;
-use crate::base::id::{IndexId, ShardId};
+use crate::base::id::ShardId;
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
@@ -115,16 +115,10 @@ impl Transaction {
         wait: LockWait,
     ) -> Result<(), TxnError> {
         let mut shards: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
-        {
-            let state = self.state.borrow();
-            // A deleted row is locked exclusively, the entries of its indexes are not.
-            let is_row = place.index == IndexId(0);
-            for (key, hash) in keys {
-                if !is_row || !state.locked.contains_key(key) {
-                    let shard = self.source.router.cache().map().route_row(place, *hash);
-                    shards.entry(shard).or_default().push(key.clone());
-                }
-            }
+        // A row that the transaction has updated before it deleted it has only a weaker lock, and index entries have none.
+        for (key, hash) in keys {
+            let shard = self.source.router.cache().map().route_row(place, *hash);
+            shards.entry(shard).or_default().push(key.clone());
         }
         for (shard, keys) in shards {
             self.ask_keys(shard, place, &keys, LockMode::Exclusive, wait).await?;

@@ -5,10 +5,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::error::TxnError;
 use super::router::Repeat;
 use super::transaction::{Locked, State, Transaction};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
+use crate::base::timestamp::Timestamp;
 use crate::replica::request::{LockToken, RequestBody};
 
 /// How long to wait for a shard that releases locks. If it does not answer, they are kept until the transaction ends.
@@ -24,6 +26,8 @@ struct Start {
     last_locks: LastLocks,
     /// The length of [`Savepoints::replaced`].
     replaced: usize,
+    /// The last batch of spilled writes that were made before the savepoint.
+    last_batch: Timestamp,
 }
 
 /// The savepoints of a transaction, and which locks it has taken since each.
@@ -38,6 +42,21 @@ pub(super) struct Savepoints {
 }
 
 impl Savepoints {
+    pub(super) fn is_empty(&self) -> bool {
+        self.starts.is_empty()
+    }
+
+    /// Returns the last lock in a shard that was taken before the newest of the first `level` savepoints.
+    pub(super) fn last_lock_before(&self, level: usize, shard: ShardId) -> LockToken {
+        let start = level.checked_sub(1).and_then(|newest| self.starts.get(newest));
+        start.and_then(|start| start.last_locks.get(&shard)).copied().unwrap_or_default()
+    }
+
+    /// Records a batch of writes that follow `level` savepoints and precede the others.
+    pub(super) fn note_batch(&mut self, level: usize, at: Timestamp) {
+        self.starts.iter_mut().skip(level).for_each(|start| start.last_batch = at);
+    }
+
     /// Records that a request may take locks.
     pub(super) fn note_lock_request(&mut self) {
         self.lock_requests += 1;
@@ -47,12 +66,22 @@ impl Savepoints {
 impl State {
     /// Records a lock.
     pub(super) fn note_lock(&mut self, key: Key, mut lock: Locked) {
+        lock.valid_to = self.at.max(lock.seen.unwrap_or_default());
         if let Some(old) = self.locked.get(&key) {
             lock.purpose = lock.purpose.max(old.purpose);
         }
         let savepoints = &mut self.savepoints;
         let last = savepoints.last_locks.entry(lock.shard).or_default();
         *last = lock.token.max(*last);
+        // A request without a route locks the key in all shards. The lock that counts is that of the shard with the row.
+        if lock.seen.is_none()
+            && self
+                .locked
+                .get(&key)
+                .is_some_and(|old| old.shard != lock.shard && old.seen.is_some())
+        {
+            return;
+        }
         let is_inside = !savepoints.starts.is_empty();
         let old = self.locked.insert(key.clone(), lock);
         if let Some(old) = old.filter(|old| is_inside && old.token != lock.token) {
@@ -64,19 +93,22 @@ impl State {
 impl Transaction {
     /// Sets a savepoint. The others are addressed by their positions, from 0.
     pub fn set_savepoint(&self) {
-        let State { buffer, savepoints, changes_catalog, .. } = &mut *self.state.borrow_mut();
+        let State { buffer, savepoints, changes_catalog, spill, .. } =
+            &mut *self.state.borrow_mut();
         buffer.set_savepoint();
         savepoints.starts.push(Start {
             changes_catalog: *changes_catalog,
             lock_requests: savepoints.lock_requests,
             last_locks: savepoints.last_locks.clone(),
             replaced: savepoints.replaced.len(),
+            last_batch: spill.last,
         });
     }
 
     /// Removes a savepoint and the later ones. Writes and locks stay.
     pub fn release_savepoint(&self, savepoint: usize) {
-        let State { buffer, savepoints, .. } = &mut *self.state.borrow_mut();
+        let State { buffer, savepoints, spill, .. } = &mut *self.state.borrow_mut();
+        spill.incomplete = spill.incomplete.map(|level| level.min(savepoint));
         buffer.release_savepoint(savepoint);
         savepoints.starts.truncate(savepoint);
         if savepoints.starts.is_empty() {
@@ -85,13 +117,26 @@ impl Transaction {
     }
 
     /// Removes the writes since a savepoint, and the later savepoints.
-    pub fn undo_writes(&self, savepoint: usize) {
-        let State { buffer, savepoints, changes_catalog, .. } = &mut *self.state.borrow_mut();
-        buffer.roll_back_to(savepoint, &self.source.config.faults);
-        savepoints.starts.truncate(savepoint + 1);
-        if let Some(start) = savepoints.starts.get(savepoint) {
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard with spilled writes does not answer, or if earlier writes were lost. The transaction cannot
+    /// continue then.
+    pub async fn undo_writes(&self, savepoint: usize) -> Result<(), TxnError> {
+        let kept = {
+            let State { buffer, savepoints, changes_catalog, spill, .. } =
+                &mut *self.state.borrow_mut();
+            buffer.roll_back_to(savepoint, &self.source.config.faults);
+            savepoints.starts.truncate(savepoint + 1);
+            let Some(start) = savepoints.starts.get(savepoint) else { return Ok(()) };
             *changes_catalog = start.changes_catalog;
+            spill.incomplete = spill.incomplete.filter(|level| *level <= savepoint);
+            Some(start.last_batch).filter(|kept| *kept < spill.last)
+        };
+        if let Some(kept) = kept {
+            Box::pin(self.undo_batches(kept)).await?;
         }
+        self.active()
     }
 
     /// Releases the locks since a savepoint, so that transactions that wait for them continue. If a shard does not

@@ -15,6 +15,7 @@ use super::types::TxnOptions;
 use super::uses::TableUses;
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
+use crate::base::limit;
 use crate::base::time::Mono;
 use crate::replica::request::{CloseBody, RequestBody, ShardResponse};
 
@@ -28,6 +29,8 @@ pub struct TxnConfig {
     pub patience: Duration,
     /// How long a commit is attempted. If its outcome is still unknown then, it fails with [`TxnError::Unknown`].
     pub commit_patience: Duration,
+    /// Size of a write buffer from which on its rows are spilled, in bytes.
+    pub spill_bytes: usize,
     /// Planted bugs, for tests of the tests.
     pub faults: Faults,
 }
@@ -37,6 +40,7 @@ impl Default for TxnConfig {
         Self {
             patience: Duration::from_secs(10),
             commit_patience: Duration::from_secs(10),
+            spill_bytes: limit::SPILL_BYTES,
             faults: Faults::default(),
         }
     }
@@ -113,6 +117,16 @@ impl TxnSource {
         self.forget(holder);
         let shards = BTreeSet::from([SYSTEM_SHARD]);
         self.router.clock().spawn_detached(clean_up(Rc::clone(self), holder, shards));
+    }
+
+    /// Whether the timestamp oracle is known to be on another node.
+    pub fn is_oracle_remote(&self) -> bool {
+        self.router.cache().leader(SYSTEM_SHARD).is_some_and(|leader| leader != self.node)
+    }
+
+    /// Returns the size of a write buffer from which on its rows are spilled, in bytes.
+    pub fn spill_bytes(&self) -> usize {
+        self.config.spill_bytes
     }
 
     /// Returns the client of the timestamp oracle.

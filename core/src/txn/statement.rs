@@ -1,6 +1,5 @@
-//! Operations of a transaction's statements: reads, locks, writes and bulk loads.
+//! Operations of a transaction's statements: reads and locks.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,21 +8,15 @@ use bytes::Bytes;
 use super::error::TxnError;
 use super::router::{Repeat, SLICE, SendError};
 use super::source::TxnSource;
-use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, State, Transaction, unexpected};
-use super::types::{
-    BulkRow, Found, GetRequest, Isolation, LockWait, ReadMark, RowWrite, WriteKind,
-};
+use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, Transaction, unexpected};
+use super::types::{Found, GetRequest, Isolation, LockWait, ReadMark};
 use super::waits::Slices;
-use crate::base::id::{IndexId, SYSTEM_SHARD, ShardId};
+use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::{Key, Span};
-use crate::base::limit;
 use crate::base::timestamp::Timestamp;
-use crate::mvcc::load::{self, LoadPacker};
 use crate::mvcc::version;
 use crate::replica::error::ReplicaError;
-use crate::replica::request::{
-    Expect, GetBody, IngestBody, LockMode, RequestBody, ShardResponse, StoredVersion, Wait,
-};
+use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, StoredVersion, Wait};
 use crate::shard::routing::{IndexRef, Route};
 
 /// The versions that a shard has returned, in the order of the requested keys.
@@ -212,6 +205,36 @@ impl Transaction {
         self.advance(floor).await.map(|_| ())
     }
 
+    /// As [`Self::look_again`], but leaves the check of the earlier reads to [`Self::check_reads`] or to the commit.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Serialization`] unless the transaction is SERIALIZABLE.
+    pub async fn look_again_unchecked(&self, since: ReadMark) -> Result<(), TxnError> {
+        if self.options.isolation != Isolation::Serializable {
+            return Err(CHANGED_SINCE_SNAPSHOT);
+        }
+        let grant = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        let mut state = self.state.borrow_mut();
+        state.reads.forget_since(since);
+        (state.at, state.catalog_version) = (grant.first, grant.catalog_version);
+        Ok(())
+    }
+
+    /// Checks that all reads of a SERIALIZABLE transaction are valid at its timestamp.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Serialization`] if one is not.
+    pub async fn check_reads(&self) -> Result<(), TxnError> {
+        match self.options.isolation != Isolation::Serializable
+            || self.refresh(self.read_timestamp()).await?
+        {
+            true => Ok(()),
+            false => Err(TxnError::Serialization("a row that was read changed")),
+        }
+    }
+
     /// Returns the rows that the transaction has written itself, in the requested order, and the other keys.
     fn own_rows(&self, keys: &[Key]) -> (Vec<Option<Found>>, Others) {
         let mut rows: Vec<Option<Found>> = vec![None; keys.len()];
@@ -287,43 +310,6 @@ impl Transaction {
         found_at(version, key, at).map(Ok)
     }
 
-    /// Whether none of these writes is an insert whose key must be locked and checked first.
-    fn needs_no_check(&self, writes: &[RowWrite]) -> bool {
-        let state = self.state.borrow();
-        let is_checked = |write: &RowWrite| {
-            !matches!(write.kind, WriteKind::Insert(_)) || state.buffer.get(&write.key).is_some()
-        };
-        let has_begun = state.phase == Phase::Active && state.at != Timestamp::ZERO;
-        has_begun && (self.checks_at_commit(&state) || writes.iter().all(is_checked))
-    }
-
-    /// Whether the commit checks that inserted keys are free. A schema change checks them at once, because only the
-    /// statement can name the object in its error.
-    fn checks_at_commit(&self, state: &State) -> bool {
-        self.options.autocommit && !state.changes_catalog
-    }
-
-    fn buffer_all(
-        &self,
-        writes: Vec<RowWrite>,
-        mut checked: BTreeMap<Key, Expect>,
-    ) -> Result<(), TxnError> {
-        for write in writes {
-            let shard = self.source.router.cache().map().route_row(write.place, write.hash);
-            let expect = match write.kind {
-                WriteKind::InsertLocked(_) => {
-                    let state = self.state.borrow();
-                    state.locked.get(&write.key).map(|locked| Expect::Seen(locked.seen))
-                }
-                WriteKind::Insert(_) | WriteKind::Put(_) | WriteKind::Delete => {
-                    checked.remove(&write.key)
-                }
-            };
-            self.state.borrow_mut().buffer.put(write, shard, expect)?;
-        }
-        Ok(())
-    }
-
     /// Reads keys in a shard and adds them to the read set. A locking read returns the newest versions. If one is
     /// above the transaction's timestamp, the transaction moves to a later timestamp.
     pub(super) async fn read_keys(
@@ -388,7 +374,11 @@ impl Transaction {
             let (txn, keys) = (self.as_ref(), keys.to_vec());
             RequestBody::Get(GetBody { txn, place, keys, at, lock, wait })
         };
-        let (versions, tokens) = match self.ask_waiting(shard, lock, wait, body).await? {
+        let response = match self.take_read_ahead(keys, lock) {
+            Some(response) => response,
+            None => self.ask_waiting(shard, lock, wait, body).await?,
+        };
+        let (versions, tokens) = match response {
             ShardResponse::Versions { versions, tokens }
                 if !versions.is_empty() && versions.len() <= keys.len() =>
             {
@@ -420,14 +410,13 @@ impl Transaction {
         let mut is_reported = false;
         let _waiting = (lock != LockMode::None).then(|| self.begin_wait());
         let result = loop {
-            let has_others = self.has_locks_outside(shard);
-            let wait = slices.next(clock.now().mono, has_others);
+            let wait = slices.next(clock.now().mono, shard != SYSTEM_SHARD);
             let deadline = self.source.deadline();
             let sent = self.source.router.send(shard, body(wait), Repeat::Freely, deadline).await;
             match sent {
                 Ok(response) => break Ok(response),
                 Err(SendError::Refused(ReplicaError::StillWaiting)) => {
-                    if has_others && shard != SYSTEM_SHARD {
+                    if shard != SYSTEM_SHARD {
                         is_reported = true;
                         Box::pin(self.report_wait(shard)).await?;
                     }
@@ -443,122 +432,6 @@ impl Transaction {
             Box::pin(self.name_blockers(Vec::new())).await?;
         }
         result
-    }
-
-    /// Buffers writes. Inserts lock their keys and check that they are free. In an autocommit statement the commit
-    /// checks this instead.
-    ///
-    /// # Errors
-    ///
-    /// [`TxnError::Duplicate`], [`TxnError::TooLarge`], and the errors of [`Self::get`] for the locks.
-    pub async fn write(&self, writes: Vec<RowWrite>) -> Result<(), TxnError> {
-        if self.needs_no_check(&writes) {
-            return self.buffer_all(writes, BTreeMap::new());
-        }
-        Box::pin(async {
-            self.timestamp().await?;
-            let checks_at_commit = self.checks_at_commit(&self.state.borrow());
-            let checked = match checks_at_commit {
-                true => BTreeMap::new(),
-                false => self.check_inserts(&writes).await?,
-            };
-            self.buffer_all(writes, checked)
-        })
-        .await
-    }
-
-    /// Locks the keys of inserts and checks that they have no live row. Returns the version of each key for the check
-    /// at commit.
-    async fn check_inserts(&self, writes: &[RowWrite]) -> Result<BTreeMap<Key, Expect>, TxnError> {
-        let mut groups: BTreeMap<(ShardId, u32, u32), Vec<&RowWrite>> = BTreeMap::new();
-        {
-            let state = self.state.borrow();
-            // An update that changes a key deletes an entry of a unique index and inserts it again.
-            let mut deleted = BTreeSet::new();
-            for write in writes {
-                if write.kind == WriteKind::Delete {
-                    deleted.insert(&write.key);
-                }
-                let is_insert = matches!(write.kind, WriteKind::Insert(_));
-                let is_own = || state.buffer.get(&write.key).is_some();
-                if is_insert && !deleted.contains(&write.key) && !is_own() {
-                    let shard = self.source.router.cache().map().route_row(write.place, write.hash);
-                    let id = (shard, write.place.table.0, write.place.index.0);
-                    groups.entry(id).or_default().push(write);
-                }
-            }
-        }
-        let mut checked = BTreeMap::new();
-        for ((shard, ..), group) in groups {
-            let Some(place) = group.first().map(|write| write.place) else { continue };
-            let keys: Vec<Key> = group.iter().map(|write| write.key.clone()).collect();
-            let lock = LockMode::Exclusive;
-            let wait = LockWait::Forever;
-            // A snapshot does not prevent that a key is used again whose row was deleted since.
-            let versions = match self.keeps_snapshot(place) {
-                true => self.lock_newest(shard, place, &keys, lock, wait).await?,
-                false => self.read_keys(shard, place, &keys, lock, wait).await?,
-            };
-            for (write, version) in group.iter().zip(versions) {
-                let seen = version.as_ref().map(|version| version.at);
-                if let Some(version) = version
-                    && live_row(version)?.is_some()
-                {
-                    return Err(TxnError::Duplicate { tag: write.tag, key: write.key.clone() });
-                }
-                checked.insert(write.key.clone(), Expect::Seen(seen));
-            }
-        }
-        Ok(checked)
-    }
-
-    /// Writes the rows of a new table or index as committed versions, without the buffer and its limits.
-    /// `add_to_cache` adds them to the cache of newest versions. Use it if they will be looked up one by one.
-    ///
-    /// # Errors
-    ///
-    /// [`TxnError`] if a shard refuses a batch. Earlier batches remain stored, but no descriptor refers to them.
-    pub async fn ingest(
-        &self,
-        rows: impl Iterator<Item = BulkRow>,
-        add_to_cache: bool,
-    ) -> Result<(), TxnError> {
-        self.timestamp().await?;
-        let at = self.state.borrow().start;
-        let mut packers: BTreeMap<(ShardId, bool), LoadPacker> = BTreeMap::new();
-        let txn = self.id;
-        for BulkRow { place, hash, key, row } in rows {
-            let shard = self.source.router.cache().map().route_row(place, hash);
-            if !load::fits(&key.0, row.len()) {
-                return Err(TxnError::Limit("bytes of a key or a row".to_owned()));
-            }
-            let index = place.index != IndexId(0);
-            let packer = packers.entry((shard, index)).or_insert_with(|| LoadPacker::new(at));
-            packer.put(&key.0, place.version, hash, &row);
-            if limit::BULK_BATCH_BYTES <= packer.len() {
-                let rows = packer.take();
-                self.ingest_batch(
-                    shard,
-                    IngestBody { txn, at, index, remember: add_to_cache, rows },
-                )
-                .await?;
-            }
-        }
-        for ((shard, index), mut packer) in packers {
-            if !packer.is_empty() {
-                let rows = packer.take();
-                self.ingest_batch(
-                    shard,
-                    IngestBody { txn, at, index, remember: add_to_cache, rows },
-                )
-                .await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn ingest_batch(&self, shard: ShardId, body: IngestBody) -> Result<(), TxnError> {
-        self.source.ask(shard, RequestBody::Ingest(body)).await.map(|_| ())
     }
 }
 

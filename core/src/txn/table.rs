@@ -9,11 +9,12 @@ use super::router::SLICE;
 use super::source::TxnSource;
 use super::transaction::Transaction;
 use super::types::LockWait;
+use super::waits::Slices;
 use crate::base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
 use crate::base::key::Key;
 use crate::base::time::Mono;
 use crate::replica::request::{
-    CloseBody, FenceBody, GetBody, LockMode, RequestBody, ShardResponse, TableUse,
+    CloseBody, FenceBody, GetBody, LockMode, RequestBody, ShardResponse, TableUse, Wait,
 };
 use crate::shard::routing::{IndexRef, Route};
 
@@ -89,7 +90,33 @@ impl Transaction {
         };
         self.queue_for_table(table, LockMode::Exclusive, wait).await?;
         self.await_users(table, from, until).await?;
+        self.await_prepared(table, wait).await?;
         self.advance(self.read_timestamp()).await.map(|_| ())
+    }
+
+    /// Waits for the transactions of PREPARE TRANSACTION that use a table. No node reports them as users.
+    async fn await_prepared(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+        let clock = self.source.router.clock();
+        let slices = Slices::new(wait, clock.now().mono);
+        let shards = self
+            .source
+            .router
+            .cache()
+            .map()
+            .route(IndexRef { table, ..IndexRef::default() }, Route::All);
+        for shard in shards {
+            while self.source.ask(shard, RequestBody::PreparedUser(table)).await?
+                != ShardResponse::Users(Vec::new())
+            {
+                let _waiting = self.begin_wait();
+                let wait = slices.next(clock.now().mono, true);
+                clock.sleep(wait.duration()).await;
+                if !matches!(wait, Wait::Slice { .. }) {
+                    return Err(TxnError::LockTimeout);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn queue_for_table(
@@ -162,6 +189,8 @@ impl Transaction {
             self.may_lock_in(shard);
             self.source.ask(shard, RequestBody::PlaceFence(fence)).await?;
         }
+        // A node that the table's lock has not reached may have prepared a transaction since.
+        self.await_prepared(place.table, self.lock_wait.get()).await?;
         self.state.borrow_mut().buffer.raise_version(fence.table, fence.version);
         self.advance(at).await.map(|_| ())
     }

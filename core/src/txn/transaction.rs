@@ -12,20 +12,24 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::buffer::Buffer;
+use super::ahead::ReadAhead;
+use super::buffer::{Buffer, Share};
 use super::error::TxnError;
 use super::reads::Reads;
 use super::references::Purpose;
 use super::router::Repeat;
 use super::savepoint::Savepoints;
 use super::source::TxnSource;
-use super::types::{Isolation, TxnOptions};
+use super::spill::{SpillProgress, WRITES_LOST};
+use super::types::{Isolation, LockWait, TxnOptions};
 use crate::base::id::{ShardId, TxnId};
 use crate::base::key::{Key, Span};
+use crate::base::limit;
 use crate::base::time::{Mono, Wall};
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{
-    Expect, Grant, LockToken, RefreshBody, RequestBody, ShardResponse, TxnRef,
+    Expect, Grant, LockToken, LockedKey, RefreshBody, RefreshSpan, RequestBody, ShardResponse,
+    TxnRef,
 };
 use crate::shard::routing::IndexRef;
 
@@ -53,6 +57,8 @@ pub(super) struct Locked {
     pub(super) token: LockToken,
     pub(super) seen: Option<Timestamp>,
     pub(super) purpose: Purpose,
+    /// The timestamp up to which `seen` was the newest version when the key was locked.
+    pub(super) valid_to: Timestamp,
 }
 
 impl Locked {
@@ -62,7 +68,17 @@ impl Locked {
         token: LockToken,
         seen: Option<Timestamp>,
     ) -> Self {
-        Self { shard, place, token, seen, purpose: Purpose::Row }
+        Self { shard, place, token, seen, purpose: Purpose::Row, valid_to: Timestamp::ZERO }
+    }
+
+    /// Returns the lock in the form in which its shard checks it.
+    pub(super) fn to_check(self, key: &Key) -> LockedKey {
+        let seen = match self.purpose {
+            // No version is this one, so the transaction must still hold the lock.
+            Purpose::Removed => Some(Timestamp::MAX),
+            Purpose::Row | Purpose::Referenced(_) => self.seen,
+        };
+        LockedKey { place: self.place, key: key.clone(), token: self.token, seen }
     }
 }
 
@@ -90,6 +106,13 @@ pub(super) struct State {
     /// The shards in which the commit writes. Empty before the commit.
     pub(super) commit_shards: BTreeSet<ShardId>,
     pub(super) savepoints: Savepoints,
+    pub(super) spill: SpillProgress,
+    /// The markers of a spilled transaction that the commit writes.
+    pub(super) markers: Vec<Share>,
+    /// The number of writes so far, including those that were undone.
+    pub(super) write_count: u64,
+    /// A row that has arrived with the timestamp of the current statement.
+    pub(super) ahead: Option<Box<ReadAhead>>,
 }
 
 /// One transaction. Dropping it rolls it back.
@@ -102,12 +125,14 @@ pub struct Transaction {
     pub(super) session: Cell<Option<TxnId>>,
     /// Since when the transaction waits for a lock.
     pub(super) waits_since: Cell<Option<Wall>>,
+    /// How long writes wait for locks.
+    pub(super) lock_wait: Cell<LockWait>,
 }
 
 impl Transaction {
     pub(super) fn new(source: Rc<TxnSource>, id: TxnId, options: TxnOptions) -> Self {
-        let (state, session, waits_since) = Default::default();
-        Self { source, id, options, state, session, waits_since }
+        let (state, session, waits_since, lock_wait) = Default::default();
+        Self { source, id, options, state, session, waits_since, lock_wait }
     }
 
     /// Sets the holder of the session's advisory locks, for deadlock detection.
@@ -122,7 +147,17 @@ impl Transaction {
 
     /// Whether the transaction has written rows.
     pub fn has_writes(&self) -> bool {
-        !self.state.borrow().buffer.is_empty()
+        0 < self.write_count()
+    }
+
+    /// Returns the number of writes so far, including those that were undone.
+    pub fn write_count(&self) -> u64 {
+        self.state.borrow().write_count
+    }
+
+    /// Sets how long writes wait for the locks of other transactions.
+    pub fn set_lock_wait(&self, wait: LockWait) {
+        self.lock_wait.set(wait);
     }
 
     /// Returns its id.
@@ -163,6 +198,9 @@ impl Transaction {
         if self.options.isolation != Isolation::ReadCommitted && known != Timestamp::ZERO {
             return Ok(known);
         }
+        if self.uses_read_ahead() {
+            return Ok(known);
+        }
         let oracle = &self.source.oracle;
         let grant = match oracle.try_grant(Timestamp::ZERO) {
             Some(grant) => grant,
@@ -184,7 +222,26 @@ impl Transaction {
         Some(self.begin_at(self.source.oracle.try_grant(Timestamp::ZERO)?))
     }
 
-    fn begin_at(&self, grant: Grant) -> Timestamp {
+    /// Makes the transaction read at an earlier timestamp. It must not write, and must not be at READ COMMITTED.
+    /// `choose` gets the present timestamp. Returns `false` if its result is above that one.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::begin_statement`].
+    pub async fn read_as_of(
+        &self,
+        choose: impl FnOnce(Timestamp) -> Timestamp,
+    ) -> Result<bool, TxnError> {
+        let now = self.begin_statement().await?;
+        let at = choose(now).max(Timestamp::ZERO.next());
+        if at <= now {
+            self.source.read_times.began(self.id, at);
+            self.state.borrow_mut().at = at;
+        }
+        Ok(at <= now)
+    }
+
+    pub(super) fn begin_at(&self, grant: Grant) -> Timestamp {
         let mut state = self.state.borrow_mut();
         if state.start == Timestamp::ZERO {
             state.start = grant.first;
@@ -193,6 +250,7 @@ impl Transaction {
         }
         state.at = grant.first;
         state.catalog_version = grant.catalog_version;
+        state.ahead = None;
         state.reads.clear();
         grant.first
     }
@@ -205,7 +263,9 @@ impl Transaction {
     }
 
     pub(super) fn active(&self) -> Result<(), TxnError> {
-        match self.state.borrow().phase {
+        let state = self.state.borrow();
+        match state.phase {
+            Phase::Active if state.spill.incomplete.is_some() => Err(WRITES_LOST),
             Phase::Active => Ok(()),
             Phase::Committing | Phase::Ended => Err(TxnError::Ended),
         }
@@ -224,6 +284,10 @@ impl Transaction {
 
     /// Moves the transaction to a new timestamp above `floor`, after checking that all earlier reads are valid there.
     pub(super) async fn advance(&self, floor: Timestamp) -> Result<Timestamp, TxnError> {
+        if self.options.read_only && self.options.isolation != Isolation::ReadCommitted {
+            // Its reads are not recorded, so they cannot be checked. The old state remains readable.
+            return Ok(self.read_timestamp());
+        }
         let deadline = self.source.deadline();
         let grant = self.source.oracle.grant(floor.next(), deadline).await?;
         // Locked keys are skipped: the commit compares their versions.
@@ -280,11 +344,8 @@ impl Transaction {
             })
         };
         for (shard, spans) in stale {
-            let body = RequestBody::Refresh(RefreshBody { txn: self.id, spans, to });
-            match self.source.ask(shard, body).await? {
-                ShardResponse::Refreshed(true) => {}
-                ShardResponse::Refreshed(false) => return Ok(false),
-                other => return Err(unexpected(&other)),
+            if !self.refresh_spans(shard, spans, to).await? {
+                return Ok(false);
             }
             let mut state = self.state.borrow_mut();
             let mut reads = std::mem::take(&mut state.reads);
@@ -292,6 +353,26 @@ impl Transaction {
                 covered(&state.buffer, span, valid_to) || but(&state, span, valid_to)
             });
             state.reads = reads;
+        }
+        Ok(true)
+    }
+
+    /// Whether spans of a shard have no new version up to `to`. Many spans or long ones take several requests.
+    pub(super) async fn refresh_spans(
+        &self,
+        shard: ShardId,
+        mut rest: Vec<RefreshSpan>,
+        to: Timestamp,
+    ) -> Result<bool, TxnError> {
+        while !rest.is_empty() {
+            let spans = rest.split_off(rest.len().saturating_sub(limit::KEYS_READ_MAX));
+            let body = RequestBody::Refresh(RefreshBody { txn: self.id, spans, to });
+            match self.source.ask(shard, body).await? {
+                ShardResponse::Refreshed(true) => {}
+                ShardResponse::Refreshed(false) => return Ok(false),
+                ShardResponse::Unsearched(spans) => rest.extend(spans),
+                other => return Err(unexpected(&other)),
+            }
         }
         Ok(true)
     }
@@ -304,6 +385,9 @@ impl Transaction {
         state.reads.clear();
         state.locked.clear();
         state.savepoints = Savepoints::default();
+        // The shards abort the spilled writes when the transaction has ended.
+        state.spill = SpillProgress::default();
+        state.markers.clear();
     }
 
     /// Records that the transaction may hold locks or fences in a shard.
@@ -356,7 +440,7 @@ impl Drop for Transaction {
 
 /// Whether the commit checks that a read is still valid. This is so if the read is of one key, and the commit
 /// compares the version that this read has returned. An earlier read of the key may have returned an older version.
-fn covered(buffer: &Buffer, span: &Span, valid_to: Timestamp) -> bool {
+pub(super) fn covered(buffer: &Buffer, span: &Span, valid_to: Timestamp) -> bool {
     let write = if span.is_point() { buffer.get(&span.start) } else { None };
     match write.map(|write| write.expect) {
         Some(Expect::Seen(seen)) => seen.is_none_or(|seen| seen <= valid_to),

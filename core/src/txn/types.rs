@@ -8,6 +8,7 @@ use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::LockMode;
 use crate::shard::routing::{IndexRef, Route};
+use crate::storage::provisional::OWN_VERSION;
 
 /// The supported isolation levels.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -61,8 +62,16 @@ pub struct Found {
     pub key: Key,
     /// The encoded row, without the version header.
     pub row: Bytes,
-    /// The timestamp of the version. `None` for an uncommitted write of the transaction itself.
+    /// The timestamp of the version. `None` for a buffered write of the transaction itself, [`OWN_VERSION`] for a
+    /// spilled one.
     pub version: Option<Timestamp>,
+}
+
+impl Found {
+    /// Whether the reading transaction has written this version.
+    pub fn is_own(&self) -> bool {
+        self.version.is_none_or(|version| version == OWN_VERSION)
+    }
 }
 
 /// A position in a transaction's read set, from

@@ -1,8 +1,8 @@
 //! Waiting for locks: how long each request waits, and reports for deadlock detection across shards.
 //!
-//! A shard's leader finds deadlocks among its own locks. A transaction that may also have locks elsewhere makes shorter
+//! A shard's leader finds deadlocks among its own locks. A transaction that waits in a data shard makes short
 //! requests. After each of them it reports its wait to the leader of the system shard, which finds the cycles that involve
-//! several shards.
+//! several shards. Such a cycle may contain transactions whose locks are all in one shard, so these report too.
 
 use std::time::Duration;
 
@@ -33,9 +33,9 @@ impl Slices {
         Self { wait, deadline }
     }
 
-    /// Returns how long the next request waits. `has_others` means that the transaction may have locks elsewhere.
-    pub(super) fn next(&self, now: Mono, has_others: bool) -> Wait {
-        let slice_max = if has_others { REPORT_EVERY } else { SLICE };
+    /// Returns how long the next request waits. `is_reported` means that a report follows it.
+    pub(super) fn next(&self, now: Mono, is_reported: bool) -> Wait {
+        let slice_max = if is_reported { REPORT_EVERY } else { SLICE };
         let slice = slice_max.min(self.deadline.since(now));
         // Rounded up, so that the wait is never shorter than requested.
         let slice_ms = u32::try_from(slice.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
@@ -57,12 +57,6 @@ impl Drop for LockWaiting<'_> {
 }
 
 impl Transaction {
-    /// Whether the transaction may have locks in another shard, or its session has advisory locks.
-    pub(super) fn has_locks_outside(&self, shard: ShardId) -> bool {
-        let is_other = |other: &ShardId| *other != shard;
-        self.session.get().is_some() || self.state.borrow().lock_shards.iter().any(is_other)
-    }
-
     /// Marks the transaction as waiting for a lock.
     pub(super) fn begin_wait(&self) -> LockWaiting<'_> {
         self.waits_since.set(Some(self.source.router.clock().now().wall));

@@ -77,7 +77,7 @@ fn case<T: Debug + PartialEq + 'static>(
 }
 
 /// A format with a version byte and a postcard form.
-fn versioned<T>(format: Format, value: T) -> Case
+pub fn versioned<T>(format: Format, value: T) -> Case
 where
     T: Debug + PartialEq + Serialize + DeserializeOwned + 'static,
 {
@@ -198,7 +198,7 @@ fn membership() -> Membership {
     }
 }
 
-fn txn() -> TxnId {
+pub fn txn() -> TxnId {
     TxnId { node: NodeId::machine(2), incarnation: Incarnation(5), number: 600 }
 }
 
@@ -230,7 +230,7 @@ fn command() -> Command {
     }
 }
 
-/// Version 3 has two more parts.
+/// Version 3 has more parts.
 fn command_case() -> Case {
     let value = |version: u8| {
         let mut command = command();
@@ -250,6 +250,8 @@ fn command_case() -> Case {
                 Part::RaiseThreshold { up_to: at, all: true },
                 Part::RemovePlace { table, index },
             ]);
+            let spill = |change| Part::Spill { txn: txn(), at, change };
+            command.parts.extend(crate::spills::changes().map(spill));
         }
         command
     };

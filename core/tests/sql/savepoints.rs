@@ -120,7 +120,7 @@ fn repeatable_read_refuses_to_change_rows_that_have_changed() {
             "select * from t order by b for share",
         ] {
             let (mut world, first, second) = world("repeatable read");
-            world.query(&first, "begin; select 1");
+            world.query(&first, "begin; set transaction_retry = off; select 1");
             world.query(&second, change);
             let failed = world.query(&first, sql);
             let message = "ERROR 40001: could not serialize access due to concurrent update";
@@ -147,9 +147,9 @@ fn repeatable_read_reads_one_snapshot_and_allows_write_skew() {
     assert_eq!(world.query(&second, "select * from t"), "8|7\n9|0\nSELECT 2\n");
 }
 
-/// The insert waits for the row's lock. Then the rows that it has read are out of date.
+/// The insert waits for the row's lock. It still inserts the rows of its snapshot, as in PostgreSQL.
 #[test]
-fn an_insert_at_read_committed_is_repeated_in_its_transaction() {
+fn an_insert_at_read_committed_keeps_its_snapshot() {
     let (mut world, first, second) = world("read committed");
     world.query(&first, "create table u (a int primary key, b int)");
     world.query(&first, "insert into u values (8, 1)");
@@ -159,7 +159,7 @@ fn an_insert_at_read_committed_is_repeated_in_its_transaction() {
     assert_eq!(world.query(&first, "commit"), "COMMIT\n");
     assert_eq!(new_replies(&mut world, &second), "INSERT 0 2\n-- InTransaction\n");
     assert_eq!(world.query(&second, "commit"), "COMMIT\n");
-    assert_eq!(world.query(&second, "select * from u"), "1|1\n8|81\n9|90\nSELECT 3\n");
+    assert_eq!(world.query(&second, "select * from u"), "1|1\n8|80\n9|90\nSELECT 3\n");
 }
 
 #[test]

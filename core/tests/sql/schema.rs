@@ -80,7 +80,6 @@ fn unsupported_statements_fail_with_0a000() {
         "create index on d (a) where b > 0",
         "select 1 between symmetric 3 and 0",
         "select inet '10.0.0.1'",
-        "begin; set transaction snapshot '1'",
         "set role other",
         "set client_encoding = 'latin1'",
         "create table e (a int) with (shard_key = b)",

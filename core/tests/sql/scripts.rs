@@ -4,12 +4,18 @@
 //! show a position in the statement. After `DATA` follows the input of a COPY.
 
 use shardforge_core::base::error::SqlError;
+use shardforge_core::node::CoreConfig;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, NoticeSeverity};
 
 use crate::harness::{Client, World, row_texts};
 
+/// Runs a script twice: as usual, and with all writes spilled at once.
 pub fn run(script: &str) {
-    let mut world = World::new();
+    run_in(World::new(), script);
+    run_in(World::with(CoreConfig { spill_bytes: 1, ..CoreConfig::default() }), script);
+}
+
+fn run_in(mut world: World, script: &str) {
     let client = world.client();
     let mut failures = String::new();
     for block in script.split("\n\n").filter(|block| block.contains("\n----")) {

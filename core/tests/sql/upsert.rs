@@ -26,6 +26,7 @@ fn an_upsert_waits_for_an_insert_of_its_key_and_then_updates_the_row() {
     for level in LEVELS {
         for (key, begin) in [("id", ""), ("u", ""), ("id", "begin; "), ("u", "begin; ")] {
             let (mut world, one, two) = world(level);
+            world.query(&two, "set transaction_retry = off");
             world.query(&one, "begin; insert into t values (2, 20, 1)");
             let upsert = format!(
                 "{begin}insert into t values (2, 20, 5) on conflict ({key}) do update \

@@ -238,6 +238,7 @@ fn family_of(request: &ReadRequest) -> Family {
         | ReadRequest::VersionsAt { family, .. }
         | ReadRequest::ScanVersions { family, .. }
         | ReadRequest::ChangedIn { family, .. } => *family,
+        ReadRequest::Filtered(read) => family_of(&read.request),
     }
 }
 
@@ -247,6 +248,7 @@ fn asks_for(request: &ReadRequest, family: Family, physical: &[u8]) -> bool {
     let logical = || split_physical(physical).map_or(physical, |(key, _)| key);
     family_of(request) == family
         && match request {
+            ReadRequest::Filtered(read) => asks_for(&read.request, family, physical),
             ReadRequest::Get { key, .. } => key == physical,
             ReadRequest::Scan { span, .. } => span.contains(physical),
             ReadRequest::VersionsAt { keys, .. } => keys.iter().any(|key| key == logical()),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use shardforge_core::base::buggify::Faults;
-use shardforge_core::base::id::{ShardId, Token};
+use shardforge_core::base::id::{ShardId, Token, TxnId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::limit;
 use shardforge_core::base::rng::Rng;
@@ -25,6 +25,7 @@ use shardforge_core::storage::port::{
     Collection, Family, ReadReply, ReadRequest, SnapshotPairs, StorageEffect, StorageEvent,
     WriteBatch, WriteOp,
 };
+use shardforge_core::storage::provisional::{BatchState, FilteredRead};
 use shardforge_core::storage::versioned::{answer, physical_key};
 
 use super::behind::touches;
@@ -129,6 +130,26 @@ fn any_batch(rng: &mut Rng, number: u64) -> WriteBatch {
 }
 
 fn any_question(rng: &mut Rng) -> ReadRequest {
+    let request = plain_question(rng);
+    if rng.chance(0.7) {
+        return request;
+    }
+    let reader = TxnId::default();
+    let states = [
+        BatchState::Aborted,
+        BatchState::Pending(reader),
+        BatchState::Pending(TxnId { number: 1, ..reader }),
+        BatchState::Committed(Timestamp(40)),
+    ];
+    let states = states.into_iter().map(|state| (Timestamp(rng.between(2, 39)), state)).collect();
+    ReadRequest::Filtered(Box::new(FilteredRead {
+        request,
+        reader,
+        states: std::sync::Arc::new(states),
+    }))
+}
+
+fn plain_question(rng: &mut Rng) -> ReadRequest {
     let family = if rng.chance(0.5) { Family::Data } else { Family::Index };
     let (a, b) = (Key::from(key(rng)), Key::from(key(rng)));
     let end = if rng.chance(0.5) {

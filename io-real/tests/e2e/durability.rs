@@ -41,3 +41,23 @@ fn an_open_transaction_is_lost_with_its_node() {
     let server = Server::single(&directory);
     assert_eq!(server.psql("SELECT count(*) FROM t"), "0\n");
 }
+
+#[test]
+fn large_and_prepared_transactions_survive_kill_9() {
+    let directory = Directory::new();
+    let server = Server::single(&directory);
+    server.psql("CREATE TABLE t (id int PRIMARY KEY, n int, filler text)");
+    server.psql("INSERT INTO t SELECT g, 1, repeat('x', 1000) FROM generate_series(1, 8000) g");
+    server.psql("BEGIN; UPDATE t SET n = 2; PREPARE TRANSACTION 'all'");
+    server.kill();
+    let server = Server::single(&directory);
+    assert_eq!(server.psql("SELECT sum(n) FROM t"), "8000\n");
+    // After a clean stop the state comes from the store, not from the log.
+    assert_eq!(server.terminate(), Some(0));
+    let server = Server::single(&directory);
+    assert_eq!(server.psql("SELECT sum(n) FROM t"), "8000\n");
+    server.psql("COMMIT PREPARED 'all'");
+    server.kill();
+    let server = Server::single(&directory);
+    assert_eq!(server.psql("SELECT sum(n) FROM t"), "16000\n");
+}

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LockToken, TxnRef, Wait};
 use crate::base::id::{ShardId, TxnId};
-use crate::base::key::Key;
+use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::shard::routing::IndexRef;
 
@@ -134,4 +134,39 @@ pub enum CommitOutcome {
     Changed(u32),
     /// Not committed, because a live row exists. Contains the index of the write.
     Duplicate(u32),
+}
+
+/// A request of a transaction that writes before its commit. It may be repeated. The response is a [`CommitOutcome`].
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum SpillBody {
+    /// Writes a batch of provisional versions, and releases the locks on their keys.
+    Write {
+        /// The writes. Their timestamp is above those of the earlier batches, and is used for nothing else.
+        batch: CommitBody,
+        /// The last lock to keep, because it is older than a savepoint.
+        kept: LockToken,
+    },
+    /// Aborts batches, also those that arrive later.
+    Undo {
+        /// The transaction.
+        txn: TxnRef,
+        /// The last batch to keep.
+        above: Timestamp,
+        /// The last batch to abort.
+        up_to: Timestamp,
+    },
+    /// Places durable locks, for PREPARE TRANSACTION.
+    Guard {
+        /// The transaction.
+        txn: TxnRef,
+        /// The spans that it has read.
+        reads: Vec<Span>,
+        /// The keys that it has locked and not written.
+        locks: Vec<(Key, LockToken)>,
+    },
+    /// Delays readers of a transaction's keys until its commit arrives.
+    DelayReaders {
+        /// The transaction.
+        txn: TxnId,
+    },
 }

@@ -1,4 +1,4 @@
-//! Table of the functions of advisory locks.
+//! Table of the functions of advisory locks and snapshots.
 //!
 //! The data are rows of `pg_proc` of a PostgreSQL 15 server: OID, name, types of the parameters, type of the
 //! result, volatility, whether the result is null if an argument is null.
@@ -31,4 +31,5 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(3094, "pg_advisory_xact_lock_shared", &[23, 23], 2278, V, STRICT, Above),
     def(3095, "pg_try_advisory_xact_lock", &[23, 23], 16, V, STRICT, Above),
     def(3096, "pg_try_advisory_xact_lock_shared", &[23, 23], 16, V, STRICT, Above),
+    def(3809, "pg_export_snapshot", &[], 25, V, STRICT, Above),
 ];

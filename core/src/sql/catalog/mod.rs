@@ -15,4 +15,5 @@ pub mod publish;
 pub mod snapshot;
 pub mod store;
 pub(crate) mod table_access;
+pub mod two_phase;
 pub mod upgrade;

@@ -54,6 +54,8 @@ pub enum SystemTable {
     Comments = 11,
     /// [`ExtensionDescriptor`] by (database, name).
     Extensions = 12,
+    /// Transactions of PREPARE TRANSACTION by name.
+    PreparedTransactions = 13,
 }
 
 impl SystemTable {
@@ -78,7 +80,7 @@ impl SystemTable {
 
     /// Returns the key of a row that is identified by a name. A zero byte ends the name, and names contain
     /// none. No key is therefore a prefix of another; otherwise the store would mix up their versions.
-    fn key_of_name(self, name: &str) -> Key {
+    pub(super) fn key_of_name(self, name: &str) -> Key {
         self.key(&[name.as_bytes(), &[0]].concat())
     }
 

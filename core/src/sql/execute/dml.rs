@@ -1,12 +1,11 @@
 //! INSERT, UPDATE and DELETE.
 //!
-//! UPDATE and DELETE first find and lock all their rows, then write. So a statement never reads its own writes, and
-//! one that has to be repeated has not written anything.
+//! UPDATE and DELETE find and lock their rows, then write them. A statement never reads its own writes (module `find`).
 
 use std::rc::Rc;
 
 use super::conflict;
-use super::find::rows_to_change;
+use super::find::{RowFinder, WideRow};
 use super::operators::{build, collect};
 use super::planned::Planned;
 use super::run::{Run, row_bytes};
@@ -140,13 +139,26 @@ pub(super) async fn update(
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("UPDATE")?;
     let access = access_of(planned, plan.source.table());
-    let rows = rows_to_change(&plan.source, &access, LockMode::NoKeyExclusive, run).await?;
+    let mut finder =
+        RowFinder::new(&plan.source, &access, LockMode::NoKeyExclusive, &plan.assignments);
     let mut changed = Changed::default();
-    if rows.is_empty() {
-        return Ok(changed);
+    while let Some(rows) = finder.next(run).await? {
+        if !rows.is_empty() {
+            update_rows(plan, &access, rows, &mut changed, run).await?;
+        }
     }
-    let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
-    let keys: Vec<usize> = key_columns(&access, &plan.assignments);
+    Ok(changed)
+}
+
+async fn update_rows(
+    plan: &UpdatePlan,
+    access: &Rc<TableAccess>,
+    rows: Vec<WideRow>,
+    changed: &mut Changed,
+    run: &Run,
+) -> Result<(), SqlError> {
+    let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
+    let keys: Vec<usize> = key_columns(access, &plan.assignments);
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
         let count = if keys.is_empty() { 1 } else { limit::KEYS_READ_MAX };
@@ -177,8 +189,7 @@ pub(super) async fn update(
             }
         }
     }
-    writer.finish().await?;
-    Ok(changed)
+    writer.finish().await
 }
 
 /// Returns the assigned and computed columns that belong to a unique index. A change of their values needs a stronger
@@ -200,16 +211,18 @@ pub(super) async fn delete(
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("DELETE")?;
     let access = access_of(planned, plan.source.table());
-    let rows = rows_to_change(&plan.source, &access, LockMode::Exclusive, run).await?;
+    let mut finder = RowFinder::new(&plan.source, &access, LockMode::Exclusive, &[]);
     let mut changed = Changed::default();
-    if rows.is_empty() {
-        return Ok(changed);
+    while let Some(rows) = finder.next(run).await? {
+        if rows.is_empty() {
+            continue;
+        }
+        let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
+        for (old, wide) in rows {
+            writer.delete(&old).await?;
+            changed.add(plan.returning.as_deref(), &wide, run).await?;
+        }
+        writer.finish().await?;
     }
-    let mut writer = TableWriter::for_changes(&run.context, access);
-    for (old, wide) in rows {
-        writer.delete(&old).await?;
-        changed.add(plan.returning.as_deref(), &wide, run).await?;
-    }
-    writer.finish().await?;
     Ok(changed)
 }

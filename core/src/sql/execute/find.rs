@@ -4,6 +4,8 @@
 //! If a row has changed before it was locked, it is evaluated again. At READ COMMITTED this uses the newest version,
 //! as in PostgreSQL. At SERIALIZABLE, and if the rows are found with a join, all rows are read again at a later
 //! timestamp.
+//!
+//! A statement that cannot find its own writes gets its rows in portions, so its memory does not depend on their number.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -11,15 +13,17 @@ use std::rc::Rc;
 use super::lock::named_row;
 use super::operators::{build, collect};
 use super::point;
-use super::run::Run;
+use super::run::{Run, row_bytes};
+use super::scan::Scanner;
 use super::subquery::Subqueries;
 use super::write::OldRow;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
+use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::plan::{ChangeSource, JoinSource, ModifySource};
+use crate::sql::plan::{Access, ChangeSource, JoinSource, ModifySource};
 use crate::txn::error::TxnError;
 use crate::txn::types::{Found, Isolation};
 
@@ -29,9 +33,146 @@ pub(super) type WideRow = (OldRow, Row);
 
 /// Maximum number of attempts to read and lock the rows while other transactions change them.
 pub(super) const LOOKS_MAX: usize = 32;
+/// Batches of a scan that locks rows whether or not they satisfy its conditions.
+const LOCKING_BATCHES_MAX: usize = 64;
 
-/// Finds and locks the rows to change.
-pub(super) async fn rows_to_change(
+/// Finds and locks the rows to change, in one portion or in several.
+pub(super) struct RowFinder<'a> {
+    source: &'a ChangeSource,
+    access: &'a Rc<TableAccess>,
+    lock: LockMode,
+    /// The new values of an UPDATE, by ordinal.
+    assignments: &'a [(usize, Expr)],
+    progress: Progress,
+}
+
+enum Progress {
+    Start,
+    /// The scan behind the rows that were returned.
+    Within(Box<Scanner>),
+    End,
+}
+
+impl<'a> RowFinder<'a> {
+    pub(super) fn new(
+        source: &'a ChangeSource,
+        access: &'a Rc<TableAccess>,
+        lock: LockMode,
+        assignments: &'a [(usize, Expr)],
+    ) -> Self {
+        Self { source, access, lock, assignments, progress: Progress::Start }
+    }
+
+    /// Returns the next rows, or `None` at the end.
+    pub(super) async fn next(&mut self, run: &Run) -> Result<Option<Vec<WideRow>>, SqlError> {
+        let rows = match (std::mem::replace(&mut self.progress, Progress::End), self.source) {
+            (Progress::End, _) => return Ok(None),
+            (Progress::Within(scanner), ChangeSource::Scan(source)) => {
+                Box::pin(self.portion(source, Some(*scanner), run)).await
+            }
+            (_, ChangeSource::Scan(source)) if self.allows_portions(source) => {
+                Box::pin(self.portion(source, None, run)).await
+            }
+            _ => rows_to_change(self.source, self.access, self.lock, run).await,
+        };
+        rows.map(Some)
+    }
+
+    /// Whether the changes leave each row at its position in the scan, and no subquery can read them.
+    fn allows_portions(&self, source: &ModifySource) -> bool {
+        let scanned = match &source.scan.access {
+            Access::Points { .. } => return false,
+            Access::Full => None,
+            Access::Prefixes { index, .. }
+            | Access::AnyOf { index, .. }
+            | Access::Range { index, .. } => Some(*index),
+        };
+        let table = &self.access.descriptor;
+        let order = table
+            .indexes
+            .iter()
+            .enumerate()
+            .filter(|(at, index)| index.primary || Some(*at) == scanned);
+        let mut columns =
+            order.flat_map(|(_, index)| &index.columns).map(|key| usize::from(key.column));
+        let changes = |at: usize| {
+            self.assignments
+                .iter()
+                .any(|(assigned, _)| *assigned == at || table.columns[at].is_computed())
+        };
+        source.subqueries.is_empty() && !columns.any(changes)
+    }
+
+    /// Reads and locks the rows behind `start`, or the first ones.
+    async fn portion(
+        &mut self,
+        source: &ModifySource,
+        start: Option<Scanner>,
+        run: &Run,
+    ) -> Result<Vec<WideRow>, SqlError> {
+        let (txn, is_first) = (&run.context.open.txn, start.is_none());
+        // A locking scan may fail in a way that repeats the statement. That is only possible before the first write.
+        let locks_all = is_first && locks_while_reading(source, run);
+        let start = match start {
+            Some(scanner) => scanner,
+            None => Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
+        };
+        for _ in 0..LOOKS_MAX {
+            let mark = txn.mark_reads();
+            let mut scanner =
+                start.clone().locking(if locks_all { self.lock } else { LockMode::None });
+            let (rows, has_more) = read_portion(&mut scanner, locks_all, run).await?;
+            let rows = matching(source, rows, run).await?;
+            let rows = if locks_all {
+                Some(rows)
+            } else {
+                locked(source, rows, self.access, self.lock, run).await?
+            };
+            match rows {
+                None if is_first => txn.look_again(mark).await?,
+                // A check of all earlier portions for each changed one would take quadratic time.
+                None => txn.look_again_unchecked(mark).await?,
+                Some(rows) => {
+                    if has_more {
+                        self.progress = Progress::Within(Box::new(scanner));
+                    } else if !is_first {
+                        txn.check_reads().await?;
+                    }
+                    return Ok(rows);
+                }
+            }
+        }
+        Err(changed_too_often())
+    }
+}
+
+/// Reads about as many rows as fit into a write buffer. Also returns whether the scan may have more.
+async fn read_portion(
+    scanner: &mut Scanner,
+    is_locking: bool,
+    run: &Run,
+) -> Result<(Vec<OldRow>, bool), SqlError> {
+    let (mut all, mut bytes, mut batches) = (Vec::new(), 0, 0);
+    while let Some(rows) = scanner.next(run).await? {
+        bytes += rows.iter().map(|row| row_bytes(&row.values)).sum::<usize>();
+        batches += usize::from(is_locking);
+        all.extend(rows);
+        if run.context.services.source.spill_bytes() / 4 <= bytes || LOCKING_BATCHES_MAX <= batches
+        {
+            return Ok((all, true));
+        }
+    }
+    Ok((all, false))
+}
+
+/// Whether the scan locks all rows that it reads. For a repeated single statement this prevents further conflicts.
+fn locks_while_reading(source: &ModifySource, run: &Run) -> bool {
+    (source.scan.filter.is_none() && source.filter.is_none())
+        || (run.context.open.is_autocommit() && 0 < run.context.open.replays)
+}
+
+/// Finds and locks all rows to change.
+async fn rows_to_change(
     source: &ChangeSource,
     access: &Rc<TableAccess>,
     lock: LockMode,
@@ -49,9 +190,7 @@ async fn scanned(
     lock: LockMode,
     run: &Run,
 ) -> Result<Vec<WideRow>, SqlError> {
-    let unconditional = source.scan.filter.is_none() && source.filter.is_none();
-    // After a replay, lock all rows that are read. This prevents further conflicts.
-    if unconditional || 0 < run.context.open.replays {
+    if locks_while_reading(source, run) {
         let rows = point::rows_of(&source.scan, access, run, lock).await?;
         return matching(source, rows, run).await;
     }

@@ -20,7 +20,7 @@ mod lock;
 mod merge_sort;
 mod operators;
 pub(crate) mod planned;
-mod point;
+pub(crate) mod point;
 mod recursive;
 pub(crate) mod reference;
 mod row_table;

@@ -217,7 +217,8 @@ impl Operator for ViewOp {
             }
             let (schema, name) = &self.view;
             let wanted = wanted_oids(schema, name, self.filter.as_ref(), run).await;
-            let mut rows = crate::sql::pg_catalog::rows(schema, name, &wanted, &run.context)?;
+            let mut rows =
+                crate::sql::pg_catalog::rows(schema, name, &wanted, &run.context).await?;
             if let Some(filter) = &self.filter {
                 run.retain(filter, &mut rows).await?;
             }

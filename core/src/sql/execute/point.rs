@@ -15,7 +15,7 @@ use crate::row::eval::{Expr, eval};
 use crate::row::types::DataType;
 use crate::shard::routing::{IndexRef, Route};
 use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::plan::{Access, PhysicalPlan, Plan, PlanRoot, TableScan};
+use crate::sql::plan::{Access, ChangeSource, PhysicalPlan, Plan, PlanRoot, TableScan};
 
 /// A query that reads one row by its whole primary key and returns columns without changes.
 #[derive(Debug)]
@@ -48,11 +48,6 @@ impl RowQuery {
         if !bare || !plan.ctes.is_empty() || !plan.fields.iter().all(|field| is_plain(&field.ty)) {
             return None;
         }
-        let operand = |expr: &Expr| match expr {
-            Expr::Param(number) => Some(Operand::Param(*number)),
-            Expr::Const(value, _) => Some(Operand::Const(value.clone())),
-            _ => None, // must be evaluated
-        };
         let column = |expr: &Expr| match expr {
             Expr::Column(at) => Some(*at),
             _ => None, // must be evaluated
@@ -71,16 +66,7 @@ impl RowQuery {
         access: &TableAccess,
         parameters: &[Datum],
     ) -> Option<(IndexRef, Route, Key)> {
-        let value = |operand: &Operand| match operand {
-            Operand::Param(number) => parameters.get(*number).cloned(),
-            Operand::Const(value) => Some(value.clone()),
-        };
-        let values: SmallVec<[Datum; 2]> = self.key.iter().map(value).collect::<Option<_>>()?;
-        if values.iter().any(Datum::is_null) {
-            return None;
-        }
-        let (key, route) = access.point(&values);
-        Some((access.rows(), route, key))
+        place(&self.key, access, parameters)
     }
 
     /// Decodes a row. Returns its values, and which of them are in the result.
@@ -91,6 +77,52 @@ impl RowQuery {
     ) -> Result<(Vec<Datum>, &[usize]), SqlError> {
         Ok((access.decode_needed(row, &self.needed)?, &self.columns))
     }
+}
+
+fn operand(expr: &Expr) -> Option<Operand> {
+    match expr {
+        Expr::Param(number) => Some(Operand::Param(*number)),
+        Expr::Const(value, _) => Some(Operand::Const(value.clone())),
+        _ => None, // must be evaluated
+    }
+}
+
+fn place(
+    key: &[Operand],
+    access: &TableAccess,
+    parameters: &[Datum],
+) -> Option<(IndexRef, Route, Key)> {
+    let value = |operand: &Operand| match operand {
+        Operand::Param(number) => parameters.get(*number).cloned(),
+        Operand::Const(value) => Some(value.clone()),
+    };
+    let values: SmallVec<[Datum; 2]> = key.iter().map(value).collect::<Option<_>>()?;
+    if values.iter().any(Datum::is_null) {
+        return None;
+    }
+    let (key, route) = access.point(&values);
+    Some((access.rows(), route, key))
+}
+
+/// Returns the row that a statement reads before all others, and its lock. Returns `None` unless the statement has the
+/// whole primary key of one row.
+pub(crate) fn first_row(
+    planned: &Planned,
+    parameters: &[Datum],
+) -> Option<((IndexRef, Route, Key), LockMode)> {
+    let access = planned.access.as_ref()?;
+    let (source, lock) = match &planned.plan.root {
+        PlanRoot::Query(_) => {
+            return Some((planned.row_query.as_ref()?.place(access, parameters)?, LockMode::None));
+        }
+        PlanRoot::Update(update) => (&update.source, LockMode::NoKeyExclusive),
+        PlanRoot::Delete(delete) => (&delete.source, LockMode::Exclusive),
+        PlanRoot::Insert(_) => return None,
+    };
+    let ChangeSource::Scan(source) = source else { return None };
+    let key: Vec<Operand> = key_of(&source.scan)?.iter().map(operand).collect::<Option<_>>()?;
+    let is_unconditional = source.scan.filter.is_none() && source.filter.is_none();
+    Some((place(&key, access, parameters)?, if is_unconditional { lock } else { LockMode::None }))
 }
 
 /// Whether the text of a type's values depends neither on the catalog nor on the statement.

@@ -32,7 +32,7 @@ const FIRST_BATCH_TO_LOCK: usize = 8;
 const TAGS: (u8, u8) = (0x01, 0x02);
 
 /// A running scan.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Scanner {
     access: Rc<TableAccess>,
     filter: Option<Expr>,
@@ -49,7 +49,7 @@ pub(crate) struct Scanner {
 }
 
 /// A part of the scan.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Step {
     /// Rows by their keys.
     Rows(VecDeque<Key>, Route),
@@ -366,7 +366,7 @@ impl Scanner {
                 }
                 let place = self.access.place(index);
                 let entries = self.get(place, now, route, LockMode::None, run).await?;
-                self.rows_of(entries.into_iter().flatten(), run).await
+                self.rows_of(index, entries.into_iter().flatten().collect(), run).await
             }
             Step::EntrySpan(index, span, route) => {
                 let place = self.access.place(index);
@@ -374,7 +374,7 @@ impl Scanner {
                 if let Some(rest) = batch.resume {
                     self.steps.push_front(Step::EntrySpan(index, rest, route));
                 }
-                self.rows_of(batch.rows.into_iter(), run).await
+                self.rows_of(index, batch.rows, run).await
             }
         }
     }
@@ -410,16 +410,31 @@ impl Scanner {
 
     async fn rows_of(
         &self,
-        entries: impl Iterator<Item = Found>,
+        index: IndexId,
+        entries: Vec<Found>,
         run: &Run,
     ) -> Result<Vec<Found>, SqlError> {
-        let keys: Vec<_> = entries.map(|entry| self.access.row_key_of_entry(&entry.row)).collect();
+        let keys: Vec<_> =
+            entries.iter().map(|entry| self.access.row_key_of_entry(&entry.row)).collect();
         if keys.is_empty() {
             return Ok(Vec::new());
         }
         let found = self.get(self.access.rows(), keys, Route::All, self.lock, run).await?;
         // A row may have been deleted while the statement waited for its lock. Its entry is skipped.
-        Ok(found.into_iter().flatten().collect())
+        let index = self.access.descriptor.indexes.iter().find(|known| known.id == index);
+        let mut rows = Vec::with_capacity(found.len());
+        for (entry, row) in entries.iter().zip(found) {
+            let Some(row) = row else { continue };
+            // The snapshot may have the entry of a deleted row whose key the transaction has used again.
+            if let Some(index) = index.filter(|_| row.is_own() && !entry.is_own())
+                && self.access.index_entry(index, &self.access.decode(&row.row)?, &row.key)?.key
+                    != entry.key
+            {
+                continue;
+            }
+            rows.push(row);
+        }
+        Ok(rows)
     }
 
     async fn get(

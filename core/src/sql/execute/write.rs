@@ -12,7 +12,7 @@ use super::bulk::{BulkBatch, BulkEntry};
 use super::reference::check_early;
 use super::rules;
 use super::run::row_bytes;
-use crate::base::error::{SqlError, sqlstate};
+use crate::base::error::SqlError;
 use crate::base::id::IndexId;
 use crate::base::key::Key;
 use crate::base::limit;
@@ -185,7 +185,7 @@ impl<'a> TableWriter<'a> {
             self.push(place, old_hash, old.key.clone(), WriteKind::Delete, old.version, tag);
             self.push(place, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
-        self.move_entries(old, new, &key).await?;
+        self.move_entries(old, new, &key)?;
         self.flush_if_full().await
     }
 
@@ -199,7 +199,7 @@ impl<'a> TableWriter<'a> {
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
             if !index.primary {
                 let entry = access.index_entry(index, &old.values, &old.key)?;
-                self.remove_entry(at, entry.key, entry.hash).await?;
+                self.remove_entry(at, entry.key, entry.hash);
             }
         }
         self.flush_if_full().await
@@ -211,7 +211,16 @@ impl<'a> TableWriter<'a> {
         if let Some(new) = new.filter(|_| self.refers) {
             self.context.references.borrow_mut().add(table, new, Some(&old.values));
         }
-        if !self.context.catalog()?.references_to(table.oid).is_empty() {
+        let changes_key = |new: &[Datum]| {
+            let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
+            unique
+                .flat_map(|index| &index.columns)
+                .map(|key| usize::from(key.column))
+                .any(|at| old.values[at] != new[at])
+        };
+        if !self.context.catalog()?.references_to(table.oid).is_empty()
+            && new.is_none_or(changes_key)
+        {
             self.context.charge(2 * row_bytes(&old.values))?;
             let row = ReplacedRow { old: old.values.clone(), new: new.map(<[Datum]>::to_vec) };
             self.context.references.borrow_mut().replace(table.oid, row);
@@ -247,16 +256,18 @@ impl<'a> TableWriter<'a> {
     fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
         match self.locked.contains(&at) {
             true => WriteKind::InsertLocked(row),
-            false => WriteKind::Insert(row),
+            false
+                if self.access.descriptor.indexes[at].unique
+                    || self.access.descriptor.indexes[at].primary =>
+            {
+                WriteKind::Insert(row)
+            }
+            // The entry contains the key of its row, which is checked.
+            false => WriteKind::Put(row),
         }
     }
 
-    async fn move_entries(
-        &mut self,
-        old: &OldRow,
-        new: &[Datum],
-        key: &Key,
-    ) -> Result<(), SqlError> {
+    fn move_entries(&mut self, old: &OldRow, new: &[Datum], key: &Key) -> Result<(), SqlError> {
         let access = Rc::clone(&self.access);
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
             if index.primary {
@@ -267,32 +278,19 @@ impl<'a> TableWriter<'a> {
             if gone.key == come.key && gone.row == come.row {
                 continue;
             }
-            self.remove_entry(at, gone.key, gone.hash).await?;
+            self.remove_entry(at, gone.key, gone.hash);
             let (place, tag) = (access.place(index.id), self.tags[at]);
-            self.push(place, come.hash, come.key, WriteKind::Insert(come.row), None, tag);
+            let kind =
+                if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
+            self.push(place, come.hash, come.key, kind, None, tag);
         }
         Ok(())
     }
 
-    /// Deletes an index entry. It reads the entry's version first, which the lock of the row keeps unchanged.
-    async fn remove_entry(&mut self, at: usize, key: Key, hash: u16) -> Result<(), SqlError> {
+    /// Deletes an index entry. It needs no check, because only a change of its row can change it.
+    fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
         let place = self.access.place(self.access.descriptor.indexes[at].id);
-        self.flush_writes().await?;
-        let request = GetRequest {
-            place,
-            route: Route::Hash(hash),
-            keys: vec![key.clone()],
-            lock: LockMode::None,
-            wait: self.context.facts.wait,
-        };
-        let found = self.context.open.txn.get(request).await?;
-        let Some(found) = found.into_iter().next().flatten() else {
-            let name = &self.access.descriptor.indexes[at].name;
-            let message = format!("index \"{name}\" has no entry for a row");
-            return Err(SqlError::new(sqlstate::DATA_CORRUPTED, message));
-        };
-        self.push(place, hash, key, WriteKind::Delete, found.version, self.tags[at]);
-        Ok(())
+        self.push(place, hash, key, WriteKind::Delete, None, self.tags[at]);
     }
 
     fn push(

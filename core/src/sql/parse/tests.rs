@@ -175,7 +175,6 @@ fn unsupported_features_are_errors_with_a_position() {
         ("create index on t (lower(a))", Some(20)),
         ("create index on t using gin (a)", Some(25)),
         ("grant all on t to u", Some(1)),
-        ("rollback prepared 'a'", Some(10)),
     ] {
         let error = error(text);
         assert_eq!((error.state.as_str(), error.position), ("0A000", position), "{text}: {error}");

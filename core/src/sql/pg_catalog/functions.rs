@@ -124,6 +124,7 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
         "txid_current" | "txid_current_if_assigned" => {
             Datum::Int8(i64::try_from(context.open.txn.id().number).unwrap_or(i64::MAX))
         }
+        "pg_export_snapshot" => Datum::text(&format!("{:016X}", context.open.txn.read_timestamp().0)),
         "pg_column_is_updatable" => Datum::Bool(true),
         _ if name.ends_with("_is_visible") => Datum::Bool(true),
         // Sizes and statistics are not recorded yet.
@@ -309,12 +310,15 @@ fn sequence_call(context: &ExecContext, name: &str, args: &[Datum]) -> Outcome {
             context.open.check_writable("nextval()")?;
             let drawn = match context.open.draw_restarted(sequence.oid) {
                 Some(drawn) => Some(drawn?),
-                None => context.services.numbers.try_sequence(&sequence),
+                None => context
+                    .open
+                    .volatile
+                    .draw_again(sequence.oid)
+                    .or_else(|| context.services.numbers.try_sequence(&sequence)),
             };
             match drawn {
                 Some(value) => {
-                    memory.values.borrow_mut().insert(sequence.oid, value);
-                    memory.last.set(Some(value));
+                    context.open.volatile.drawn(memory, sequence.oid, value);
                     Ok(Datum::Int8(value))
                 }
                 None => Err(context.ask(Need::Values(sequence))),

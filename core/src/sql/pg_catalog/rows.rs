@@ -40,7 +40,7 @@ impl Source<'_> {
 
 /// Returns the rows of a view. `wanted` are oids that columns must have: (column, oid). The result may contain other rows,
 /// too.
-pub(crate) fn rows(
+pub(crate) async fn rows(
     schema: &str,
     name: &str,
     wanted: &[(&'static str, u32)],
@@ -88,6 +88,7 @@ pub(crate) fn rows(
         (_, "pg_proc") => fixed::functions(&source),
         (_, "pg_cursors") => session::cursors(&source),
         (_, "pg_prepared_statements") => session::prepared_statements(&source),
+        (_, "pg_prepared_xacts") => session::prepared_transactions(&source).await?,
         (_, "pg_timezone_names") => session::time_zones(&source),
         _ => Vec::new(), // views of features that are not supported
     })

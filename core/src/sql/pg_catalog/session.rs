@@ -1,10 +1,14 @@
-//! `pg_cursors`, `pg_prepared_statements`, and the time zones.
+//! `pg_cursors`, `pg_prepared_statements`, `pg_prepared_xacts`, and the time zones.
 
 use super::rows::Source;
+use crate::base::error::SqlError;
+use crate::base::time::Wall;
 use crate::row::datetime::Zone;
 use crate::row::datum::{Datum, Row};
 use crate::row::interval::Interval;
 use crate::row::types::DataType;
+use crate::sql::catalog::store;
+use crate::sql::catalog::two_phase::PreparedTransaction;
 use crate::sql::statement::wire::moment_micros;
 
 pub(super) fn cursors(source: &Source<'_>) -> Vec<Row> {
@@ -37,6 +41,20 @@ pub(super) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     statements.iter().map(line).collect()
+}
+
+pub(super) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    let all: Vec<PreparedTransaction> = store::load_all(&source.context.open.txn).await?;
+    let line = |prepared: &PreparedTransaction| {
+        source
+            .line()
+            .text("gid", &prepared.gid)
+            .set("prepared", Datum::Timestamptz(moment_micros(Wall(prepared.prepared_us))))
+            .text("owner", &prepared.owner)
+            .text("database", &prepared.database)
+            .done()
+    };
+    Ok(all.iter().map(line).collect())
 }
 
 /// Returns the time zones of the database with their offsets now.

@@ -14,8 +14,10 @@ use super::transaction::Block;
 use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::sql::execute::planned::Planned;
+use crate::sql::execute::point::first_row;
 use crate::sql::plan::Field;
 use crate::sql::protocol::{ClientReply, ClientRequest};
+use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{Encoder, Formats};
 use crate::txn::types::Found;
 
@@ -27,6 +29,7 @@ struct Batch {
     prepared: Rc<Prepared>,
     planned: Rc<Planned>,
     formats: Formats,
+    parameters: Rc<[Datum]>,
     found: Option<Found>,
 }
 
@@ -68,8 +71,14 @@ impl Session {
             self.replies.push(ClientReply::RowDescription(described));
         }
         let fields = done.planned.fields.as_deref().unwrap_or_default();
+        let mark = self.replies.mark();
         let sent = self.send_found(&done.planned, fields, done.found, Some(&done.formats));
-        Some(sent.map(|completion| self.complete(completion)))
+        let Batch { prepared, parameters, formats, .. } = done;
+        let request = Request { prepared, parameters, formats: Some(formats), autocommit: true };
+        Some(sent.map(|completion| {
+            self.record(&request, mark, &completion);
+            self.complete(completion);
+        }))
     }
 
     fn cached_batch(&self, queue: &VecDeque<ClientRequest>) -> Option<Batch> {
@@ -103,8 +112,9 @@ impl Session {
         let formats = Formats::given(result_formats, planned.fields.as_ref()?.len())?;
         // If decoding fails, the normal path reports the error.
         let values = self.decode_parameters(statement, prepared, parameters, parameter_formats);
-        let found = self.cached_row(&planned, &values.ok()?)?;
-        Some(Batch { prepared: Rc::clone(prepared), planned, formats, found })
+        let parameters = values.ok()?;
+        let found = self.cached_row(&planned, &parameters)?;
+        Some(Batch { prepared: Rc::clone(prepared), planned, formats, parameters, found })
     }
 
     /// Returns the statement's plan if it was made for the current search path. Its catalog version is checked
@@ -142,6 +152,25 @@ impl Session {
             }
             _ => None, // a transaction must begin first, or has failed
         }
+    }
+
+    /// Requests the timestamp of a statement together with its first row, if its cached plan begins with one.
+    pub(super) async fn read_ahead(
+        &self,
+        request: &Request,
+        open: &OpenTransaction,
+    ) -> Result<(), SqlError> {
+        let Work::Planned(slot) = &request.prepared.work else { return Ok(()) };
+        let Some(planned) = slot.borrow().clone() else { return Ok(()) };
+        let Some((row, lock)) = first_row(&planned, &request.parameters) else { return Ok(()) };
+        if planned.search_path != self.search_path()
+            || open.has_own_catalog()
+            || planned.tables.iter().any(|(table, what)| open.txn.is_closed(*table, *what))
+        {
+            return Ok(());
+        }
+        let work = async { Ok(open.txn.read_ahead(row, lock, planned.catalog_version).await?) };
+        Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 
     /// Sends the row, if there is one, and returns the command tag.

@@ -428,6 +428,7 @@ impl Session {
         if self.transactions.block == Block::Idle {
             self.transactions.enter(Block::Implicit, None);
         }
+        self.transactions.journal.end();
         self.settle_portals(&statement).await?;
         let open = self.open_transaction(false).await?;
         let plan = self.current_plan(&request.prepared, &open).await?;

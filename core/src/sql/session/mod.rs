@@ -16,6 +16,7 @@ mod modes;
 mod notify;
 pub mod ports;
 mod prepared;
+mod replay;
 mod replies;
 mod run;
 mod savepoint;
@@ -23,9 +24,11 @@ mod schema;
 #[expect(clippy::module_inception, reason = "the file has the name of its main type")]
 mod session;
 mod simple;
+mod snapshot;
 mod startup;
 mod temporary;
 mod transaction;
+mod two_phase;
 mod utility;
 
 pub use inbox::SessionHandle;

@@ -148,7 +148,7 @@ impl Session {
         Ok("SET CONSTRAINTS".to_owned())
     }
 
-    /// Performs the checks of deferred constraints before a commit. If one fails, rolls the transaction back.
+    /// Performs the checks of deferred constraints before a commit.
     pub(super) async fn check_deferred(&mut self) -> Result<(), SqlError> {
         let is_pending = |open: &Rc<OpenTransaction>| !open.deferred().borrow().is_empty();
         let Some(open) = self.transactions.open.clone().filter(is_pending) else { return Ok(()) };
@@ -158,13 +158,7 @@ impl Session {
             open.catalog().await?;
             reference::settle_deferred(&context, &|_| false).await
         };
-        let result = Self::guarded(&inbox, expiry, work).await;
-        if result.is_err() {
-            let services = Rc::clone(&self.services);
-            self.transactions.abort(&services, Block::Idle).await;
-            self.settings.transaction_ended(false);
-        }
-        result
+        Self::guarded(&inbox, expiry, work).await
     }
 }
 

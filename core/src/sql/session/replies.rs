@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::LocalBoxFuture;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::ports::{ReplySink, UNSENT_BYTES_MAX};
 use crate::base::error::SqlError;
@@ -163,6 +164,21 @@ impl Replies {
         Mark { sent: self.sent, pending: self.pending.len() }
     }
 
+    /// Returns a hash of the rows since a mark and of a command tag. Returns `None` if some rows were already sent.
+    pub(super) fn digest(&mut self, mark: Mark, tag: &str) -> Option<u128> {
+        self.close_rows();
+        let since = self.pending.get(mark.pending..).filter(|_| self.sent == mark.sent)?;
+        Some(since.iter().fold(xxh3_128(tag.as_bytes()), |hash, reply| match reply {
+            ClientReply::DataRows(rows) => hash.rotate_left(1) ^ xxh3_128(&rows.bytes),
+            _ => hash, // descriptions and notices
+        }))
+    }
+
+    /// Creates a buffer whose replies are not sent.
+    pub(super) fn discarding() -> Self {
+        Self::new(Rc::new(NoClient))
+    }
+
     /// Removes the replies since a mark. Returns `false` if some of them were already sent.
     pub(super) fn rewind(&mut self, mark: Mark) -> bool {
         if self.sent != mark.sent {
@@ -171,5 +187,22 @@ impl Replies {
         self.close_rows();
         self.pending.truncate(mark.pending);
         true
+    }
+}
+
+/// Drops all replies.
+struct NoClient;
+
+impl ReplySink for NoClient {
+    fn send(&self, _: Vec<ClientReply>) {}
+
+    fn close(&self) {}
+
+    fn unsent_bytes(&self) -> usize {
+        0
+    }
+
+    fn drained(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async {})
     }
 }

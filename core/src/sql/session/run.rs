@@ -20,12 +20,13 @@ use crate::sql::protocol::{ClientReply, FieldDescription};
 use crate::sql::statement::context::{ExecContext, SessionFacts};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::Formats;
-use crate::txn::types::{Isolation, LockWait};
+use crate::txn::types::Isolation;
 
 /// How often a statement at READ COMMITTED is repeated within its transaction.
 const STATEMENT_REPLAYS_MAX: usize = 100;
 
 /// A statement to run.
+#[derive(Clone)]
 pub(super) struct Request {
     pub(super) prepared: Rc<Prepared>,
     pub(super) parameters: Rc<[Datum]>,
@@ -49,7 +50,7 @@ pub(super) enum Completion {
 
 impl Session {
     /// Runs a statement. Repeats it after a conflict with another transaction, if nothing was sent to the client.
-    pub(super) async fn run_retried(&mut self, request: &Request) -> Result<Completion, SqlError> {
+    pub(super) async fn run_undoable(&mut self, request: &Request) -> Result<Completion, SqlError> {
         let Some(open) = self.undoable(request) else {
             return self.run_repeated(request, None).await;
         };
@@ -57,7 +58,8 @@ impl Session {
         open.txn.set_savepoint();
         let result = self.run_repeated(request, Some((&*open, savepoint))).await;
         if result.is_err() {
-            open.txn.undo_writes(savepoint);
+            // After a failure the transaction refuses all further statements.
+            let _ = open.txn.undo_writes(savepoint).await;
         }
         open.txn.release_savepoint(savepoint);
         result
@@ -101,7 +103,12 @@ impl Session {
         loop {
             let mark = self.replies.mark();
             let notifications = self.mark_notifications();
-            let error = match self.run_statement(request).await {
+            let writes = self.write_count();
+            let result = self.run_statement(request).await;
+            if let Some(open) = &self.transactions.open {
+                open.txn.end_read_ahead();
+            }
+            let error = match result {
                 Ok(completion) => return Ok(completion),
                 Err(error) => error,
             };
@@ -112,11 +119,12 @@ impl Session {
             }
             replays += 1;
             if error.state == STATEMENT_RETRY
-                && (repeats == Repeats::Statement || savepoint.is_some())
+                && ((repeats == Repeats::Statement && writes == self.write_count())
+                    || savepoint.is_some())
                 && replays <= STATEMENT_REPLAYS_MAX
             {
                 if let Some((open, savepoint)) = savepoint {
-                    open.txn.undo_writes(savepoint);
+                    open.txn.undo_writes(savepoint).await?;
                 }
                 self.rewind_notifications(notifications);
                 continue; // repeat it in the same transaction, which keeps its locks
@@ -141,6 +149,10 @@ impl Session {
         }
     }
 
+    fn write_count(&self) -> u64 {
+        self.transactions.open.as_ref().map_or(0, |open| open.txn.write_count())
+    }
+
     async fn run_statement(&mut self, request: &Request) -> Result<Completion, SqlError> {
         let Some(statement) = request.prepared.statement.clone() else {
             return Ok(Completion::Empty);
@@ -150,6 +162,11 @@ impl Session {
             return self.run_control(&statement, request.formats.as_ref()).await;
         }
         self.settle_portals(&statement).await?;
+        if self.services.source.is_oracle_remote() {
+            let open =
+                self.transactions.open(&self.services, self.default_modes(), request.autocommit);
+            Box::pin(self.read_ahead(request, &open)).await?;
+        }
         let open = self.open_transaction(request.autocommit).await?;
         let completion = match &request.prepared.work {
             Work::Planned(_) => {
@@ -171,7 +188,10 @@ impl Session {
     pub(super) fn check_failed_block(&self, statement: &Statement) -> Result<(), SqlError> {
         let ends = matches!(
             statement,
-            Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo(_)
+            Statement::Commit { .. }
+                | Statement::Rollback { .. }
+                | Statement::RollbackTo(_)
+                | Statement::PrepareTransaction(_)
         );
         if self.transactions.block != Block::Failed || ends {
             return Ok(());
@@ -201,21 +221,22 @@ impl Session {
         Ok(())
     }
 
-    /// Commits the open transaction. A commit in progress cannot be cancelled.
-    pub(super) async fn commit_block(&mut self) -> Result<(), SqlError> {
+    /// Commits the open transaction. Rolls it back if that fails.
+    pub(super) async fn commit_once(&mut self) -> Result<(), SqlError> {
         let services = Rc::clone(&self.services);
         if self.temporary.in_use() {
             Box::pin(self.end_temporary_rows()).await?;
         }
         // Resume normal priority first. The commit holds latches for which other transactions wait.
         services.clock.resume_foreground();
-        self.check_deferred().await?;
-        let result = match self.pending_notifications() {
+        if let Err(error) = self.check_deferred().await {
+            self.transactions.abort(&services, Block::Idle).await;
+            return Err(error);
+        }
+        match self.pending_notifications() {
             None => self.transactions.commit(&services).await,
             Some(pending) => Box::pin(self.commit_and_notify(pending)).await,
-        };
-        self.settings.transaction_ended(result.is_ok());
-        result
+        }
     }
 
     /// Creates the context in which a statement is executed.
@@ -224,7 +245,7 @@ impl Session {
         open: &Rc<OpenTransaction>,
         parameters: &Rc<[Datum]>,
     ) -> Rc<ExecContext> {
-        let wait = LockWait::of_timeout(self.settings.hot().lock_timeout);
+        let wait = self.lock_wait();
         Rc::new(ExecContext::new(
             Rc::clone(&self.services),
             Rc::clone(open),

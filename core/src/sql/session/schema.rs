@@ -17,7 +17,6 @@ use crate::sql::execute::planned::Planned;
 use crate::sql::parse::ast::Statement;
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::txn::error::TxnError;
-use crate::txn::types::LockWait;
 
 /// Pause before a refused statement is repeated.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -67,7 +66,7 @@ impl Session {
         table: TableId,
         open: &Rc<OpenTransaction>,
     ) -> Result<(), SqlError> {
-        let wait = LockWait::of_timeout(self.settings.hot().lock_timeout);
+        let wait = self.lock_wait();
         let work = async {
             open.txn.await_table(table, wait).await?;
             open.renew_catalog(&self.services).await

@@ -34,6 +34,7 @@ impl Session {
             return Err(End::Fatal(error));
         }
         let services = Rc::clone(&self.services);
+        self.transactions.journal.end();
         let mut error = shown(error);
         if error.state == sqlstate::DEADLOCK_DETECTED
             && let Some(cycle) = &error.detail

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::replay::Journal;
 use super::savepoint::Savepoint;
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
@@ -40,6 +41,7 @@ pub(super) struct Transactions {
     pub(super) refused: Vec<TableId>,
     /// How often the statement of the next transaction has failed because of a conflict.
     pub(super) replays: u8,
+    pub(super) journal: Journal,
     activity: Rc<Activity>,
 }
 
@@ -53,6 +55,7 @@ impl Transactions {
             modes: None,
             refused: Vec::new(),
             replays: 0,
+            journal: Journal::default(),
             activity,
         }
     }
@@ -68,6 +71,9 @@ impl Transactions {
 
     /// Begins a transaction block, or changes the modes of the current one.
     pub(super) fn enter(&mut self, block: Block, modes: Option<Modes>) {
+        if self.block == Block::Idle {
+            self.journal.begin();
+        }
         self.block = block;
         self.modes = modes;
         if let (Some(open), Some(modes)) = (&self.open, modes) {
@@ -108,7 +114,29 @@ impl Transactions {
         let modes = self.modes.unwrap_or(default);
         let autocommit = autocommit && self.block == Block::Idle;
         let before = (std::mem::take(&mut self.refused), self.replays);
-        let open = Rc::new(OpenTransaction::begin(services, modes, autocommit, before));
+        self.adopt(OpenTransaction::begin(services, modes, autocommit, before))
+    }
+
+    /// Begins a transaction that repeats `failed`, with the same `now()` and the same numbers from sequences.
+    pub(super) fn reopen(
+        &mut self,
+        services: &Services,
+        default: Modes,
+        failed: &OpenTransaction,
+        replays: u8,
+    ) {
+        let mut open = OpenTransaction::begin(
+            services,
+            self.modes.unwrap_or(default),
+            false,
+            (Vec::new(), replays),
+        );
+        (open.began, open.volatile) = (failed.began, failed.volatile.for_repeat());
+        self.adopt(open);
+    }
+
+    fn adopt(&mut self, open: OpenTransaction) -> Rc<OpenTransaction> {
+        let open = Rc::new(open);
         open.txn.belongs_to(self.activity.advisory.holder());
         self.activity.use_transaction(&open);
         self.open = Some(Rc::clone(&open));

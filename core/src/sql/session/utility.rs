@@ -36,6 +36,14 @@ impl Session {
             }
             Statement::Commit { chain } => self.end_block(true, *chain).await?,
             Statement::Rollback { chain } => self.end_block(false, *chain).await?,
+            Statement::PrepareTransaction(gid) => Box::pin(self.prepare_transaction(gid)).await?,
+            Statement::SetSnapshot { source, begin } => {
+                if let Some(modes) = begin {
+                    self.begin(modes)?;
+                }
+                Box::pin(self.set_snapshot(source)).await?;
+                statement.properties().tag.to_owned()
+            }
             Statement::Savepoint(name) => self.set_savepoint(name)?,
             Statement::Release(name) => self.release_savepoint(name)?,
             Statement::RollbackTo(name) => self.roll_back_to(name).await?,
@@ -61,7 +69,11 @@ impl Session {
         Ok(Completion::Tag(tag))
     }
 
-    async fn end_block(&mut self, commit: bool, chain: bool) -> Result<String, SqlError> {
+    pub(super) async fn end_block(
+        &mut self,
+        commit: bool,
+        chain: bool,
+    ) -> Result<String, SqlError> {
         let block = self.transactions.block;
         let modes = self.transactions.modes();
         if matches!(block, Block::Idle | Block::Implicit) {
@@ -82,6 +94,7 @@ impl Session {
         } else {
             let services = Rc::clone(&self.services);
             self.transactions.abort(&services, Block::Idle).await;
+            self.transactions.journal.end();
             self.settings.transaction_ended(false);
         }
         if chain {
@@ -173,6 +186,11 @@ impl Session {
         statement: &Statement,
         open: &Rc<OpenTransaction>,
     ) -> Result<Completion, SqlError> {
+        let properties = statement.properties();
+        if !properties.in_block && self.in_block() {
+            let message = format!("{} cannot run inside a transaction block", properties.tag);
+            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
+        }
         let formats = request.formats.as_ref();
         let tag = match statement {
             Statement::Explain(wanted) => {
@@ -182,6 +200,10 @@ impl Session {
                 let rows = lines.into_iter().map(|line| vec![Datum::text(&line)]).collect();
                 self.send_table(&text_fields(&["QUERY PLAN"]), rows, formats)?;
                 "EXPLAIN".to_owned()
+            }
+            Statement::FinishPrepared { gid, commit } => {
+                self.finish_prepared(gid, *commit, open).await?;
+                properties.tag.to_owned()
             }
             Statement::Copy(copy) => self.copy(copy, open).await?,
             Statement::SetConstraints { names, deferred } => {
@@ -205,11 +227,6 @@ impl Session {
         statement: &Statement,
         open: &Rc<OpenTransaction>,
     ) -> Result<String, SqlError> {
-        let properties = statement.properties();
-        if !properties.in_block && self.in_block() {
-            let message = format!("{} cannot run inside a transaction block", properties.tag);
-            return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
-        }
         if matches!(statement, Statement::Lock(_)) && !self.in_block() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));

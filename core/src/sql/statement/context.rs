@@ -1,7 +1,6 @@
 //! Execution context of a statement: session data, memory accounting, notices, and data that expressions need.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::advisory::{self, AdvisoryCall};
@@ -11,6 +10,7 @@ use super::services::Services;
 use super::settings::SettingsView;
 use super::temporary::TemporaryObjects;
 use super::transaction::OpenTransaction;
+use super::volatile::SequenceMemory;
 use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
@@ -49,13 +49,6 @@ pub(crate) struct SessionFacts {
     pub(crate) advisory: Rc<AdvisoryLocks>,
     pub(crate) listener: Rc<Listener>,
     pub(crate) objects: Rc<SessionObjects>,
-}
-
-/// The last values that a session has taken from sequences, for `currval` and `lastval`.
-#[derive(Debug, Default)]
-pub(crate) struct SequenceMemory {
-    pub(crate) values: RefCell<BTreeMap<u32, i64>>,
-    pub(crate) last: Cell<Option<i64>>,
 }
 
 /// Something that an expression needs and that requires waiting.
@@ -109,6 +102,7 @@ impl ExecContext {
         facts: SessionFacts,
     ) -> Self {
         let began = services.clock.now().wall;
+        open.txn.set_lock_wait(facts.wait);
         let settings = RefCell::new(facts.settings.clone());
         Self {
             services,
@@ -156,6 +150,7 @@ impl ExecContext {
             let message = "a statement can call set_config at most 10000 times";
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
+        self.open.volatile.forbid_repeat();
         changes.push(change);
         *self.settings.borrow_mut() = changed;
         Ok(())
@@ -237,6 +232,9 @@ impl ExecContext {
         let source = &self.services.source;
         // A sequence's values are taken in a separate transaction, whose commit holds a latch.
         self.services.clock.resume_foreground();
+        if !matches!(need, Need::Values(_)) {
+            self.open.volatile.forbid_repeat();
+        }
         match need {
             Need::Values(sequence) => {
                 let version = self.catalog()?.version();

@@ -18,3 +18,4 @@ pub(crate) mod transaction;
 pub(crate) mod wire;
 
 pub use setting_table::SERVER_VERSION;
+pub(crate) mod volatile;

@@ -70,6 +70,8 @@ pub(crate) struct Hot {
     pub(crate) idle_timeout: Duration,
     /// `transaction_timeout`; zero means no limit.
     pub(crate) transaction_timeout: Duration,
+    /// `transaction_retry`: whether a transaction block is repeated after a conflict.
+    pub(crate) retries: bool,
     /// The modes of new transactions.
     pub(crate) modes: Modes,
     /// The schemas to search, in order.
@@ -439,6 +441,7 @@ impl Hot {
             idle_in_transaction_timeout: ms("idle_in_transaction_session_timeout"),
             idle_timeout: ms("idle_session_timeout"),
             transaction_timeout: ms("transaction_timeout"),
+            retries: text("transaction_retry") == "on",
             modes: Modes {
                 level: level_of(text("default_transaction_isolation")),
                 read_only: text("default_transaction_read_only") == "on",

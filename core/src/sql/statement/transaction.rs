@@ -9,6 +9,7 @@ use super::modes::Modes;
 use super::notify::PendingNotifications;
 use super::references::{ConstraintModes, PendingReferences};
 use super::services::Services;
+use super::volatile::VolatileEffects;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
 use crate::base::time::Wall;
@@ -33,8 +34,9 @@ pub(crate) struct OpenTransaction {
     pub(crate) isolation: Isolation,
     /// The result of `now()`.
     pub(crate) began: Wall,
-    /// How often its single statement has failed before because of a conflict.
+    /// How often it has failed before because of a conflict.
     pub(crate) replays: u8,
+    pub(crate) volatile: VolatileEffects,
     /// Whether writes are refused.
     pub(crate) read_only: Cell<bool>,
     /// Whether it consists of a single statement.
@@ -82,6 +84,7 @@ impl OpenTransaction {
             isolation,
             began: services.clock.now().wall,
             replays,
+            volatile: VolatileEffects::default(),
             read_only: Cell::new(read_only),
             autocommit,
             refused: RefCell::new(refused),
@@ -172,6 +175,11 @@ impl OpenTransaction {
     /// Whether this transaction has changed the catalog. Plans for such a catalog are not cached.
     pub(crate) fn has_own_catalog(&self) -> bool {
         self.catalog_is_own.get()
+    }
+
+    /// Whether a statement has begun to change the catalog.
+    pub(crate) fn has_changed_catalog(&self) -> bool {
+        self.changed_catalog.get()
     }
 
     /// Registers the tables of a statement, so that schema changes wait for this transaction. If a schema change of

@@ -15,6 +15,9 @@ use crate::bug;
 /// Estimated overhead of an entry in bytes, beyond the replaced row.
 const ENTRY_BYTES: usize = 48;
 
+/// Keys, each with the write that was replaced.
+type Replaced = Vec<(Key, Option<Box<Buffered>>)>;
+
 #[derive(Debug)]
 struct Entry {
     key: Key,
@@ -40,7 +43,7 @@ struct Start {
 pub(super) struct UndoLog {
     starts: Vec<Start>,
     entries: Vec<Entry>,
-    bytes: usize,
+    pub(super) bytes: usize,
     last_number: u64,
 }
 
@@ -69,6 +72,23 @@ impl UndoLog {
         let entry = Entry { key, old: old.map(Box::new) };
         self.bytes += entry.bytes();
         self.entries.push(entry);
+    }
+
+    /// Removes the entries of the selected keys. Returns those after each savepoint.
+    pub(super) fn take(&mut self, is_selected: impl Fn(&Key) -> bool) -> Vec<Replaced> {
+        let ends =
+            self.starts.iter().skip(1).map(|start| start.entries).chain([self.entries.len()]);
+        let ends: Vec<usize> = ends.collect();
+        let (mut entries, mut all) = (std::mem::take(&mut self.entries).into_iter(), Vec::new());
+        for (start, end) in self.starts.iter_mut().zip(ends) {
+            let count = end - std::mem::replace(&mut start.entries, self.entries.len());
+            let (taken, kept): (Vec<_>, Vec<_>) =
+                entries.by_ref().take(count).partition(|entry| is_selected(&entry.key));
+            self.entries.extend(kept);
+            all.push(taken.into_iter().map(|entry| (entry.key, entry.old)).collect());
+        }
+        self.bytes = self.entries.iter().map(Entry::bytes).sum();
+        all
     }
 
     /// Removes the entries that the remaining savepoints do not need, from position `from` on.

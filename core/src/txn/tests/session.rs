@@ -420,7 +420,7 @@ fn a_commit_of_several_log_entries_is_atomic_and_its_size_is_limited() {
                 wait: LockWait::No,
             };
             let found = later.get(request).await.unwrap().remove(0).unwrap();
-            assert_eq!((found.version, found.row.len()), (Some(at), row.len()));
+            assert!(found.version <= Some(at) && found.row == row);
         }
         let larger = begin(&world);
         let many =

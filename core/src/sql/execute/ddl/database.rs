@@ -9,6 +9,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::DatabaseDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store::{self, Described, SystemTable};
+use crate::sql::catalog::two_phase::PreparedTransaction;
 use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{CreateDatabase, CreateRole, ObjectName};
 use crate::sql::protocol::NoticeSeverity;
@@ -87,6 +88,7 @@ pub(super) async fn drop(
         }
         return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
     };
+    check_no_prepared(context, &locked.value.name).await?;
     let catalog = context.open.catalog().await?;
     for relation in catalog.relations(locked.value.oid) {
         match relation {
@@ -114,6 +116,16 @@ pub(super) async fn drop(
     store::delete(txn, &locked).await?;
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Fails with 55006 if a prepared transaction belongs to the database.
+async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlError> {
+    let prepared: Vec<PreparedTransaction> = store::load_all(&context.open.txn).await?;
+    if prepared.iter().all(|prepared| prepared.database != name) {
+        return Ok(());
+    }
+    let message = format!("database \"{name}\" is being accessed by other users");
+    Err(SqlError::new(sqlstate::OBJECT_IN_USE, message).detail("A prepared transaction uses it."))
 }
 
 /// Fails with 55006 if a session of this node uses the database.

@@ -41,8 +41,8 @@ pub use query::{
 pub use reference::{ReferenceAction, References};
 pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{
-    Assignment, Copy, CopyFormat, CopyOptions, CopySource, Delete, Explain, Insert, InsertSource,
-    IsolationLevel, Overriding, Prepare, Setting, SettingScope, Statement, TransactionModes,
-    Update, Vacuum,
+    Assignment, Copy, CopyFormat, CopyOptions, CopySource, Delete, EarlierState, Explain, Insert,
+    InsertSource, IsolationLevel, Overriding, Prepare, Setting, SettingScope, Statement,
+    TransactionModes, Update, Vacuum,
 };
 pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

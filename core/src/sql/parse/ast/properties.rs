@@ -96,6 +96,10 @@ impl Statement {
             Self::Begin { start: false, .. } => Properties::new("BEGIN", Block),
             Self::Commit { .. } => Properties::new("COMMIT", Block),
             Self::Rollback { .. } => Properties::new("ROLLBACK", Block),
+            Self::SetSnapshot { begin: Some(_), .. } => Properties::new("BEGIN", Session),
+            Self::SetSnapshot { begin: None, .. } => Properties::new("SET", Session),
+            Self::PrepareTransaction(_) => Properties::new("PREPARE TRANSACTION", Session),
+            Self::FinishPrepared { commit, .. } => finishing(*commit),
             Self::Savepoint(_) => Properties::new("SAVEPOINT", Session),
             Self::Release(_) => Properties::new("RELEASE", Session),
             Self::RollbackTo(_) => Properties::new("ROLLBACK", Session),
@@ -126,6 +130,11 @@ impl Statement {
             Self::Lock(_) => Properties::new("LOCK TABLE", Schema),
         }
     }
+}
+
+fn finishing(commit: bool) -> Properties {
+    let tag = if commit { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
+    Properties::new(tag, Runner::Utility).outside_blocks()
 }
 
 fn altering(kind: ObjectKind) -> Properties {

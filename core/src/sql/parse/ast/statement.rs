@@ -93,6 +93,22 @@ pub enum Statement {
     },
     /// `SET TRANSACTION …`
     SetTransaction(TransactionModes),
+    /// `SET TRANSACTION SNAPSHOT`, or `BEGIN` or `SET TRANSACTION` with `AS OF SYSTEM TIME`
+    SetSnapshot {
+        /// The state to read.
+        source: EarlierState,
+        /// The modes, if the statement also begins the block.
+        begin: Option<TransactionModes>,
+    },
+    /// `PREPARE TRANSACTION 'name'`
+    PrepareTransaction(String),
+    /// `COMMIT PREPARED 'name'` or `ROLLBACK PREPARED 'name'`
+    FinishPrepared {
+        /// The name of the transaction.
+        gid: String,
+        /// Whether to commit it.
+        commit: bool,
+    },
     /// `SET SESSION CHARACTERISTICS AS TRANSACTION …`
     SetSessionTransaction(TransactionModes),
     /// `SET name = …`
@@ -276,6 +292,15 @@ pub struct CopyOptions {
     pub escape: u8,
     /// `FREEZE`. It is accepted and has no effect.
     pub freeze: bool,
+}
+
+/// An earlier state of the database.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum EarlierState {
+    /// A result of `pg_export_snapshot`.
+    Exported(String),
+    /// A time, or a negative interval.
+    Time(String),
 }
 
 /// Modes of `BEGIN`. `None` if the statement does not contain the mode.

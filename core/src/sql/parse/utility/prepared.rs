@@ -12,8 +12,8 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
     cursor.index += 1;
     match word {
         "prepare" => {
-            if cursor.at_word("transaction") {
-                return Err(cursor.unsupported("PREPARE TRANSACTION"));
+            if cursor.eat("transaction") {
+                return Ok(Statement::PrepareTransaction(cursor.string()?));
             }
             let name = cursor.name()?;
             let types =

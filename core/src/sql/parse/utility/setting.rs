@@ -6,17 +6,26 @@ use super::transaction;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::{parse_interval, write_interval};
 use crate::row::functions::quote_ident;
-use crate::sql::parse::ast::{Setting, SettingScope, Statement};
+use crate::sql::parse::ast::{EarlierState, Setting, SettingScope, Statement};
 use crate::sql::parse::cursor::Cursor;
+
+/// Parses the rest of `SET TRANSACTION …`.
+fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    let source = match cursor.eat("snapshot") {
+        true => Some(EarlierState::Exported(cursor.string()?)),
+        false => transaction::as_of(cursor)?,
+    };
+    Ok(match source {
+        Some(source) => Statement::SetSnapshot { source, begin: None },
+        None => Statement::SetTransaction(transaction::modes(cursor, false)?),
+    })
+}
 
 /// Parses `SET …`.
 pub(super) fn set(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     cursor.expect("set")?;
     if cursor.eat("transaction") {
-        if cursor.at_word("snapshot") {
-            return Err(cursor.unsupported("SET TRANSACTION SNAPSHOT"));
-        }
-        return Ok(Statement::SetTransaction(transaction::modes(cursor, false)?));
+        return set_transaction(cursor);
     }
     if cursor.eat_all(&["session", "characteristics", "as", "transaction"]) {
         return Ok(Statement::SetSessionTransaction(transaction::modes(cursor, false)?));

@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use crate::base::error::SqlError;
-use crate::sql::parse::ast::{IsolationLevel, Name, Statement, TransactionModes};
+use crate::sql::parse::ast::{EarlierState, IsolationLevel, Name, Statement, TransactionModes};
 use crate::sql::parse::cursor::Cursor;
 
 /// Parses a statement that begins or ends a transaction, or concerns a savepoint.
@@ -12,15 +12,15 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
     match word {
         "start" => {
             cursor.expect("transaction")?;
-            Ok(Statement::Begin { modes: modes(cursor, true)?, start: true })
+            begin(cursor, true)
         }
         "begin" => {
             block_word(cursor);
-            Ok(Statement::Begin { modes: modes(cursor, true)?, start: false })
+            begin(cursor, false)
         }
         "commit" | "end" => {
-            if cursor.at_word("prepared") {
-                return Err(cursor.unsupported("COMMIT PREPARED"));
+            if word == "commit" && cursor.eat("prepared") {
+                return Ok(Statement::FinishPrepared { gid: cursor.string()?, commit: true });
             }
             block_word(cursor);
             Ok(Statement::Commit { chain: chain(cursor)? })
@@ -28,8 +28,8 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
         "savepoint" => Ok(Statement::Savepoint(cursor.name()?)),
         "release" => Ok(Statement::Release(savepoint(cursor)?)),
         _ => {
-            if cursor.at_word("prepared") {
-                return Err(cursor.unsupported("ROLLBACK PREPARED"));
+            if word == "rollback" && cursor.eat("prepared") {
+                return Ok(Statement::FinishPrepared { gid: cursor.string()?, commit: false });
             }
             block_word(cursor);
             if word == "rollback" && cursor.eat("to") {
@@ -38,6 +38,20 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
             Ok(Statement::Rollback { chain: chain(cursor)? })
         }
     }
+}
+
+fn begin(cursor: &mut Cursor<'_>, start: bool) -> Result<Statement, SqlError> {
+    let modes = modes(cursor, true)?;
+    Ok(match as_of(cursor)? {
+        Some(source) => Statement::SetSnapshot { source, begin: Some(modes) },
+        None => Statement::Begin { modes, start },
+    })
+}
+
+/// Parses `[AS OF SYSTEM TIME 'time']`.
+pub(super) fn as_of(cursor: &mut Cursor<'_>) -> Result<Option<EarlierState>, SqlError> {
+    let is_present = cursor.eat_all(&["as", "of", "system", "time"]);
+    is_present.then(|| cursor.string().map(EarlierState::Time)).transpose()
 }
 
 /// Reads `[SAVEPOINT] name`.
@@ -68,7 +82,7 @@ fn chain(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
 /// least one mode is required unless `optional` is true.
 pub(super) fn modes(cursor: &mut Cursor<'_>, optional: bool) -> Result<TransactionModes, SqlError> {
     let mut modes = TransactionModes::default();
-    if optional && cursor.at_end() {
+    if optional && (cursor.at_end() || cursor.at_word("as")) {
         return Ok(modes);
     }
     loop {
@@ -85,7 +99,7 @@ pub(super) fn modes(cursor: &mut Cursor<'_>, optional: bool) -> Result<Transacti
         } else {
             return Err(cursor.unexpected());
         }
-        if !cursor.eat_token(&Token::Comma) && cursor.at_end() {
+        if !cursor.eat_token(&Token::Comma) && (cursor.at_end() || cursor.at_word("as")) {
             return Ok(modes);
         }
     }

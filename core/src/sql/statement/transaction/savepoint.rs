@@ -69,7 +69,7 @@ impl OpenTransaction {
     ) -> Result<(), SqlError> {
         let Some(state) = self.savepoints.borrow().get(savepoint).cloned() else { return Ok(()) };
         self.savepoints.borrow_mut().truncate(savepoint + 1);
-        self.txn.undo_writes(savepoint);
+        self.txn.undo_writes(savepoint).await?;
         let has_own_catalog = self.catalog_is_own.replace(state.catalog_is_own);
         if has_own_catalog {
             *self.catalog.borrow_mut() = None;

@@ -1,0 +1,79 @@
+//! Effects of a transaction that a rollback does not undo. A repeated transaction draws the same numbers from sequences.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Numbers that a transaction can draw and still be repeated.
+const DRAWS_MAX: usize = 4_096;
+
+/// The last values that a session has taken from sequences, for `currval` and `lastval`.
+#[derive(Debug, Default)]
+pub(crate) struct SequenceMemory {
+    pub(crate) values: RefCell<BTreeMap<u32, i64>>,
+    pub(crate) last: Cell<Option<i64>>,
+}
+
+/// A call of `nextval`, and the results of `currval` and `lastval` before it.
+#[derive(Debug)]
+struct Draw {
+    sequence: u32,
+    value: i64,
+    current: Option<i64>,
+    last: Option<i64>,
+}
+
+/// The effects of one transaction.
+#[derive(Debug, Default)]
+pub(crate) struct VolatileEffects {
+    draws: RefCell<Vec<Draw>>,
+    /// The numbers of the previous attempt that are not drawn again yet, with their sequences.
+    again: RefCell<VecDeque<(u32, i64)>>,
+    is_unrepeatable: Cell<bool>,
+}
+
+impl VolatileEffects {
+    /// Records an effect that must not happen twice.
+    pub(crate) fn forbid_repeat(&self) {
+        self.is_unrepeatable.set(true);
+    }
+
+    pub(crate) fn is_repeatable(&self) -> bool {
+        !self.is_unrepeatable.get()
+    }
+
+    /// Records a number from a sequence, here and in the session.
+    pub(crate) fn drawn(&self, memory: &SequenceMemory, sequence: u32, value: i64) {
+        let current = memory.values.borrow_mut().insert(sequence, value);
+        let last = memory.last.replace(Some(value));
+        let mut draws = self.draws.borrow_mut();
+        if draws.len() < DRAWS_MAX {
+            draws.push(Draw { sequence, value, current, last });
+        } else {
+            self.forbid_repeat();
+        }
+    }
+
+    /// Returns the next number that the previous attempt has drawn from a sequence.
+    pub(crate) fn draw_again(&self, sequence: u32) -> Option<i64> {
+        let mut again = self.again.borrow_mut();
+        let at = again.iter().position(|(of, _)| *of == sequence)?;
+        again.remove(at).map(|(_, value)| value)
+    }
+
+    /// Returns the initial state of the next attempt.
+    pub(crate) fn for_repeat(&self) -> Self {
+        let draws = self.draws.borrow();
+        let again = draws.iter().map(|draw| (draw.sequence, draw.value)).chain(self.again.take());
+        Self { again: RefCell::new(again.collect()), ..Self::default() }
+    }
+
+    /// Restores `currval` and `lastval` as they were before the transaction.
+    pub(crate) fn restore(&self, memory: &SequenceMemory) {
+        let mut values = memory.values.borrow_mut();
+        for draw in self.draws.borrow().iter().rev() {
+            values.remove(&draw.sequence);
+            values.extend(draw.current.map(|value| (draw.sequence, value)));
+            memory.last.set(draw.last);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The values in the samples of spilled and prepared transactions.
+
+use shardforge_core::base::format;
+use shardforge_core::base::id::{ShardId, TableId};
+use shardforge_core::base::key::{Key, Span};
+use shardforge_core::base::timestamp::Timestamp;
+use shardforge_core::replica::command::VersionWrite;
+use shardforge_core::replica::request::LockMode;
+use shardforge_core::replica::spill::{SpillChange, SpillPhase, SpillRecord};
+use shardforge_core::sql::catalog::two_phase::PreparedTransaction;
+use shardforge_core::txn::detached::DetachedTxn;
+
+use crate::Case;
+use crate::values::{txn, versioned};
+
+const AT: Timestamp = Timestamp::from_unix_ms(1_700_000_000_000);
+
+fn key() -> Key {
+    Key("first".into())
+}
+
+fn guards() -> Vec<(Span, LockMode)> {
+    vec![(Span::point(key()), LockMode::KeyShared)]
+}
+
+pub fn changes() -> [SpillChange; 5] {
+    let writes = vec![VersionWrite { index: true, key: key(), value: "row".into() }];
+    [
+        SpillChange::Write { writes, tables: [(TableId(104), 3)].into() },
+        SpillChange::Undo(AT),
+        SpillChange::Guard(guards()),
+        SpillChange::Abort,
+        SpillChange::Purge(vec![key()]),
+    ]
+}
+
+pub fn cases() -> [Case; 4] {
+    let record = SpillRecord {
+        txn: txn(),
+        phase: SpillPhase::Committed(AT.next()),
+        last: AT,
+        tables: [(TableId(104), 3)].into(),
+        counts: [(104 << 32, 9)].into(),
+        guards: Some(guards()),
+    };
+    let prepared = PreparedTransaction {
+        gid: "order 7".to_owned(),
+        owner: "app".to_owned(),
+        database: "shop".to_owned(),
+        prepared_us: 1_700_000_000_000_000,
+        txn: DetachedTxn { id: txn(), shards: [ShardId(1), ShardId(3)].into() },
+    };
+    [
+        versioned(format::SPILL, record),
+        versioned(format::SPILL_BATCH, (txn(), true)),
+        versioned(format::SPILL_KEYS, vec![key(), Key::MIN]),
+        versioned(format::PREPARED_TRANSACTION, prepared),
+    ]
+}

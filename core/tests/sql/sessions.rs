@@ -1,0 +1,114 @@
+//! Runs the scripts under `sessions/`, in which several clients alternate.
+//!
+//! A line is `client: statement => answer`. The lines of the answer are joined with `, `, and an error is only its
+//! SQLSTATE. `waits` means no answer yet, and the statement `...` collects it. Without `=>` the statement must succeed. `@`
+//! is the first line of the last answer. `sleep N` advances the time by at least N ms. An empty line begins a new database.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use shardforge_core::node::CoreConfig;
+use shardforge_core::sql::protocol::ClientRequest;
+
+use crate::harness::{Client, World, new_replies};
+
+fn answer(world: &mut World, client: &Client) -> String {
+    world.run();
+    // Waits for spilled transactions end with a timer.
+    (0..12).for_each(|_| world.advance(Duration::from_millis(10)));
+    let replies = new_replies(world, client);
+    let mut lines = Vec::new();
+    for line in
+        replies.lines().filter(|line| !line.starts_with("-- ") && !line.starts_with("SELECT "))
+    {
+        if let Some(error) = line.strip_prefix("ERROR ") {
+            lines.push(&error[..5]);
+            break;
+        }
+        lines.push(line);
+    }
+    if replies.is_empty() { "waits".to_owned() } else { lines.join(", ") }
+}
+
+fn run_case(case: &str, config: CoreConfig) -> Result<(), String> {
+    let (mut world, mut clients, mut last) = (World::with(config), BTreeMap::new(), String::new());
+    for line in case.lines().filter(|line| !line.starts_with('#')) {
+        if let Some(ms) = line.strip_prefix("sleep ") {
+            (0..ms.parse::<u64>().unwrap() / 50)
+                .for_each(|_| world.advance(Duration::from_millis(50)));
+            continue;
+        }
+        let (name, rest) = line.split_once(": ").unwrap();
+        let (sql, expected) =
+            rest.split_once(" => ").map_or((rest, None), |(sql, answer)| (sql, Some(answer)));
+        let client = clients.entry(name).or_insert_with(|| world.client());
+        if sql != "..." {
+            client.send(ClientRequest::Query(sql.replace('@', &last)));
+        }
+        let actual = answer(&mut world, client);
+        let end = actual.rsplit(", ").next().unwrap_or_default();
+        let has_failed = actual == "waits"
+            || (end.len() == 5 && end.starts_with(|c: char| c.is_ascii_digit() || c == 'X'));
+        if expected.map_or(has_failed, |expected| expected != actual) {
+            return Err(format!(
+                "{}\n  {line}\n  the answer is: {actual}",
+                case.lines().next().unwrap()
+            ));
+        }
+        last = actual.split(", ").next().unwrap_or_default().to_owned();
+    }
+    Ok(())
+}
+
+/// Runs a script with one shard and with four, and with writes that are buffered and spilled. The answers are the same.
+fn run(script: &str) {
+    let usual = CoreConfig::default().spill_bytes;
+    let failures = script.split("\n\n").filter_map(|case| {
+        [(1, usual), (4, usual), (1, 1), (4, 1)].into_iter().find_map(
+            |(initial_shard_count, spill_bytes)| {
+                let failure = run_case(
+                    case,
+                    CoreConfig { initial_shard_count, spill_bytes, ..CoreConfig::default() },
+                )
+                .err()?;
+                Some(format!(
+                    "{initial_shard_count} shards, buffer of {spill_bytes} bytes: {failure}"
+                ))
+            },
+        )
+    });
+    let failures: Vec<String> = failures.collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn uncommitted_writes() {
+    run(include_str!("../sessions/writes.txt"));
+}
+
+#[test]
+fn prepared_transactions() {
+    run(include_str!("../sessions/two_phase.txt"));
+}
+
+#[test]
+fn transparent_retry() {
+    run(include_str!("../sessions/retry.txt"));
+}
+
+#[test]
+fn earlier_states() {
+    run(include_str!("../sessions/snapshots.txt"));
+}
+
+#[test]
+fn spilled_rows_are_stored_before_the_commit_and_removed_after_a_rollback() {
+    let mut world = World::with(CoreConfig { spill_bytes: 1, ..CoreConfig::default() });
+    let client = world.client();
+    world.query(&client, "create table t (a int primary key, b int unique)");
+    world.query(&client, "begin; insert into t select g, g from generate_series(1, 3000) g");
+    assert_eq!((world.row_versions(), world.index_versions()), (3_000, 3_000));
+    world.query(&client, "rollback");
+    world.advance(Duration::from_millis(100));
+    assert_eq!((world.row_versions(), world.index_versions()), (0, 0));
+}

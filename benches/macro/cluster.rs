@@ -27,6 +27,8 @@ pub struct Node {
     pub peer: String,
     /// The data directory.
     pub data: PathBuf,
+    /// The network namespace in which it runs.
+    pub namespace: Option<String>,
     log: PathBuf,
     child: Option<Child>,
     /// Environment variables of this node, for example for the preload shim.
@@ -67,6 +69,7 @@ impl Cluster {
             data: directory.join(format!("n{}", number + 1)),
             log: directory.join(format!("n{}.log", number + 1)),
             child: None,
+            namespace: None,
             environment: Vec::new(),
         };
         Ok(Self {
@@ -83,7 +86,14 @@ impl Cluster {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
+        self.command_in(None)
+    }
+
+    fn command_in(&self, namespace: Option<&str>) -> Command {
+        let mut command = Command::new(namespace.map_or(&*self.program, |_| Path::new("ip")));
+        if let Some(namespace) = namespace {
+            command.args(["netns", "exec", namespace]).arg(&self.program);
+        }
         command.current_dir(&self.directory).env("HOME", &self.directory);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SHARDFORGE_")) {
             command.env_remove(name);
@@ -99,7 +109,7 @@ impl Cluster {
     pub fn start(&mut self, number: usize) -> io::Result<()> {
         let join: Vec<_> = self.nodes.iter().map(|node| node.peer.as_str()).collect();
         let join = join.join(",");
-        let mut command = self.command();
+        let mut command = self.command_in(self.nodes[number].namespace.as_deref());
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let node = &mut self.nodes[number];
         command.envs(node.environment.iter().map(|(name, value)| (name, value)));

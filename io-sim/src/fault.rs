@@ -5,8 +5,8 @@ use std::time::Duration;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 
+use crate::aimed::AimedStrike;
 use crate::net::Weather;
-use crate::schema_strike::SchemaStrike;
 
 /// A fault, or the end of one.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,11 +71,13 @@ pub enum Fault {
     /// The wall clock is stepped by the given number of microseconds.
     StepWall(NodeId, i64),
     /// A node that takes part in a schema change fails when the change reaches a step.
-    SchemaStrike(SchemaStrike),
+    AimedStrike(AimedStrike),
     /// These nodes lose power and stay down for longer than the timeouts of the core.
     Outage(Vec<NodeId>, Duration),
     /// A disk is damaged while the only other replica that holds its newest entries is unreachable.
     LoneHolder(LoneHolder),
+    /// The leader of a shard is cut off. Its last replies arrive with this delay, and then its wall clock jumps back.
+    LateReplies(ShardId, Duration),
 }
 
 /// Stages of [`Fault::LoneHolder`].
@@ -153,12 +155,14 @@ pub enum FaultClass {
     Tail,
     /// Clocks run at different rates.
     Drift,
-    /// [`Fault::SchemaStrike`].
-    SchemaStrike,
+    /// [`Fault::AimedStrike`].
+    AimedStrike,
     /// [`Fault::Outage`].
     Outage,
     /// [`Fault::LoneHolder`].
     LoneHolder,
+    /// [`Fault::LateReplies`].
+    LateReplies,
     /// Some frames arrive after their sender's timeout.
     LateFrames,
     /// Flushes take long while writes continue.
@@ -192,10 +196,11 @@ impl FaultClass {
     /// Classes of faults that last for the whole safety phase.
     pub const WEATHER: [Self; 4] = [Self::Loss, Self::Duplication, Self::Tail, Self::Drift];
     /// Classes that [`FaultPlan::add_extra`] draws.
-    pub const EXTRA: [Self; 6] = [
-        Self::SchemaStrike,
+    pub const EXTRA: [Self; 7] = [
+        Self::AimedStrike,
         Self::Outage,
         Self::LoneHolder,
+        Self::LateReplies,
         Self::LateFrames,
         Self::SlowFlush,
         Self::SlowInstall,
@@ -347,9 +352,10 @@ fn draw_one(rng: &mut Rng, nodes: &[NodeId], victim: NodeId, class: FaultClass) 
         | FaultClass::Duplication
         | FaultClass::Tail
         | FaultClass::Drift
-        | FaultClass::SchemaStrike
+        | FaultClass::AimedStrike
         | FaultClass::Outage
         | FaultClass::LoneHolder
+        | FaultClass::LateReplies
         | FaultClass::LateFrames
         | FaultClass::SlowFlush
         | FaultClass::SlowInstall => Fault::Heal, // drawn elsewhere

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use shardforge_core::base::id::NodeId;
+use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 
+use crate::aimed::{AimedStrike, Blow, StrikeStep, StrikeTarget};
 use crate::fault::{Fault, FaultClass, FaultPlan, LoneHolder};
-use crate::schema_strike::SchemaStrike;
 use crate::world::{Event, World};
 
 /// Probability that a class is enabled in a seed.
@@ -38,7 +38,7 @@ impl FaultPlan {
             self.classes.push(FaultClass::SlowInstall);
         }
         if has_schema && Rng::stream(seed, "schema strikes").chance(SCHEMA_STRIKES_ON) {
-            self.add_schema_strikes(seed, length);
+            self.add_strikes(Rng::stream(seed, "schema strikes"), StrikeStep::OF_SCHEMA, length);
         }
         // Only if no other fault damages disks, because that could destroy the last good copy.
         let three = <[NodeId; 3]>::try_from(nodes).ok();
@@ -46,19 +46,59 @@ impl FaultPlan {
         if let Some(nodes) = three.filter(|_| !damages && rng.chance(CLASS_ON)) {
             self.add_lone_holder(&mut rng, nodes, length);
         }
+        self.add_late_replies(seed, length);
+        self.add_stranded_commit(seed, length);
         self.events.sort_by_key(|(at, _)| *at);
         if rng.chance(CLASS_ON) {
             self.add_outage(&mut rng, nodes, length);
         }
     }
 
-    fn add_schema_strikes(&mut self, seed: u64, length: Duration) {
-        let mut rng = Rng::stream(seed, "schema strikes");
-        self.classes.push(FaultClass::SchemaStrike);
+    /// Adds faults at the steps of commits, in half of the seeds. Call it before [`Self::add_extra`].
+    pub fn add_commit_strikes(&mut self, seed: u64, length: Duration) {
+        let mut rng = Rng::stream(seed, "commit strikes");
+        if rng.chance(0.5) {
+            self.add_strikes(rng, StrikeStep::OF_COMMIT, length);
+        }
+    }
+
+    fn add_strikes(&mut self, mut rng: Rng, steps: [StrikeStep; 3], length: Duration) {
+        self.classes.push(FaultClass::AimedStrike);
         let mut at = Duration::from_millis(rng.between(200, 2_000));
         while at < length {
-            self.events.push((at, Fault::SchemaStrike(SchemaStrike::draw(&mut rng))));
+            self.events.push((at, Fault::AimedStrike(AimedStrike::draw(&mut rng, steps))));
             at += Duration::from_millis(rng.between(1_000, 6_000));
+        }
+    }
+
+    fn add_late_replies(&mut self, seed: u64, length: Duration) {
+        let mut rng = Rng::stream(seed, "late replies");
+        if rng.chance(CLASS_ON) {
+            self.classes.push(FaultClass::LateReplies);
+            for delay_ms in [rng.between(1, 150), rng.between(300, 600)] {
+                let fault = Fault::LateReplies(
+                    ShardId(u32::from(rng.chance(0.5))),
+                    Duration::from_millis(delay_ms),
+                );
+                self.events.push((length * rng.below(1_000) as u32 / 1_000, fault));
+            }
+        }
+    }
+
+    /// Leaves a gateway without the outcome of a commit until its timeout is over.
+    fn add_stranded_commit(&mut self, seed: u64, length: Duration) {
+        let mut rng = Rng::stream(seed, "stranded commit");
+        if rng.chance(CLASS_ON / 2.0) {
+            self.classes.push(FaultClass::AimedStrike);
+            let down = Duration::from_secs(OUTAGE_S[0]);
+            let strike = AimedStrike {
+                step: StrikeStep::Commit,
+                target: StrikeTarget::Gateway,
+                blow: Blow::CrashOthers,
+                delay: Duration::from_micros(rng.below(1_500)),
+                down,
+            };
+            self.events.push((length.saturating_sub(down), Fault::AimedStrike(strike)));
         }
     }
 
@@ -97,6 +137,17 @@ impl FaultPlan {
 }
 
 impl World {
+    /// Performs [`Fault::LateReplies`].
+    pub(crate) fn late_replies(&mut self, shard: ShardId, delay: Duration) {
+        let Some(leader) = self.leader_of(shard) else { return };
+        self.net.slow_receiver = Some((leader, delay));
+        // A little more than the interval of heartbeats, so that replies are on their way.
+        let cut = Duration::from_millis(60);
+        self.after(cut, Event::Fault(Fault::Partition(vec![leader])));
+        self.after(cut + delay + cut / 6, Event::Fault(Fault::StepWall(leader, -2_000_000)));
+        self.after(Duration::from_millis(1_200), Event::Fault(Fault::Heal));
+    }
+
     /// Performs one stage of [`Fault::LoneHolder`].
     pub(crate) fn lone_holder(&mut self, stage: LoneHolder) {
         let all = self.ids();

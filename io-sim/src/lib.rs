@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod aimed;
 pub mod client;
 mod clients;
 pub mod clock;
@@ -14,7 +15,6 @@ mod fault_extra;
 pub mod host;
 pub mod net;
 mod perform;
-pub mod schema_strike;
 pub mod shadow;
 mod strike;
 pub mod trace;

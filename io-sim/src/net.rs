@@ -34,6 +34,8 @@ pub struct Net {
     pub weather: Weather,
     cut: BTreeSet<(NodeId, NodeId)>,
     clients_cut: BTreeSet<NodeId>,
+    /// A node that receives all frames later, and the delay.
+    pub(crate) slow_receiver: Option<(NodeId, Duration)>,
     /// The number of frames that were sent, including lost ones.
     pub sent: u64,
     /// The number of frames that were lost.
@@ -50,7 +52,11 @@ impl Net {
             self.lost += 1;
             return Vec::new();
         }
-        let mut arrivals = vec![self.latency(rng)];
+        let delay = self
+            .slow_receiver
+            .filter(|(node, _)| *node == to)
+            .map_or(Duration::ZERO, |(_, delay)| delay);
+        let mut arrivals = vec![self.latency(rng) + delay];
         if rng.chance(self.weather.duplication) {
             let late = if rng.chance(0.1) { rng.between(1, 20_000) } else { rng.between(1, 50) };
             arrivals.push(self.latency(rng) + Duration::from_millis(late));
@@ -113,6 +119,7 @@ impl Net {
     /// Restores all connections.
     pub fn heal(&mut self) {
         self.cut.clear();
+        self.slow_receiver = None;
         self.clients_cut.clear();
     }
 }

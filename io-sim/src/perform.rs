@@ -32,8 +32,8 @@ impl World {
             }
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
-                if self.schema_strike.is_some() {
-                    self.watch_schema_change(&writes);
+                if self.aimed_strike.is_some() {
+                    self.watch_steps(&writes);
                 }
                 let Some(host) = self.hosts.get_mut(&id) else { return };
                 if host.disk.append(ticket, writes) {

@@ -38,16 +38,7 @@ impl World {
                 }
             }
             Fault::CutAndKillFollowers(shard, down, tries) => {
-                let Some(leader) = self.leader_of(shard) else { return };
-                let spared = self.ids().into_iter().find(|id| *id != leader);
-                let Some(spared) = spared else { return };
-                self.net.partition(&[leader, spared], &[leader]);
-                // Clients would keep adding new entries.
-                for id in self.ids() {
-                    self.net.cut_clients(id);
-                }
-                let then = Fault::CutAndKill { shard, leader, spared, down, tries };
-                self.after(SILENCE, Event::Fault(then));
+                self.cut_follower(shard, down, tries);
             }
             Fault::CutAndKill { shard, leader, spared, down, tries } => {
                 if 0 < tries && self.log_end(shard, leader) != self.log_end(shard, spared) {
@@ -92,16 +83,31 @@ impl World {
                     host.clock.wall_offset_us += us;
                 }
             }
-            Fault::SchemaStrike(strike) => self.schema_strike = Some(strike),
+            Fault::AimedStrike(strike) => self.aimed_strike = Some(strike),
             Fault::Outage(nodes, down) => {
                 for id in nodes {
                     self.crash(id);
                     self.restart_after(id, down);
                 }
             }
+            Fault::LateReplies(shard, delay) => self.late_replies(shard, delay),
             Fault::LoneHolder(stage) => self.lone_holder(stage),
             other => unreachable!("{other:?} is handled in World::strike"),
         }
+    }
+
+    /// The first stage of [`Fault::CutAndKillFollowers`].
+    fn cut_follower(&mut self, shard: ShardId, down: Duration, tries: u32) {
+        let Some(leader) = self.leader_of(shard) else { return };
+        let spared = self.ids().into_iter().find(|id| *id != leader);
+        let Some(spared) = spared else { return };
+        self.net.partition(&[leader, spared], &[leader]);
+        // Clients would keep adding new entries.
+        for id in self.ids() {
+            self.net.cut_clients(id);
+        }
+        let then = Fault::CutAndKill { shard, leader, spared, down, tries };
+        self.after(SILENCE, Event::Fault(then));
     }
 
     fn log_end(&self, shard: ShardId, id: NodeId) -> Option<LogPosition> {

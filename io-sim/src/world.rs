@@ -21,12 +21,12 @@ use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
+use crate::aimed::AimedStrike;
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
 use crate::fault::{Fault, FaultPlan};
 use crate::host::Host;
 use crate::net::Net;
-use crate::schema_strike::SchemaStrike;
 use crate::strike::AckCrash;
 use crate::trace::Trace;
 use crate::turn::draw_slowness;
@@ -139,7 +139,7 @@ pub struct World {
     /// Crash to trigger at the next acknowledged change.
     pub(crate) ack_crash: Option<AckCrash>,
     /// Fault to trigger when a schema change reaches a step.
-    pub(crate) schema_strike: Option<SchemaStrike>,
+    pub(crate) aimed_strike: Option<AimedStrike>,
     /// Added to the time of every flush.
     pub(crate) flush_time: Duration,
     pub(crate) late_rng: Rng,
@@ -197,7 +197,7 @@ impl World {
             observers: Vec::new(),
             effects: Vec::new(),
             ack_crash: None,
-            schema_strike: None,
+            aimed_strike: None,
             flush_time: Duration::ZERO,
             late_rng: Rng::stream(seed, "late frames"),
             real_times: cluster.real_times,
@@ -317,7 +317,7 @@ impl World {
         self.queue.retain(|Reverse(planned)| !matches!(*planned.event, Event::Fault(_)));
         self.net.heal();
         self.ack_crash = None;
-        self.schema_strike = None;
+        self.aimed_strike = None;
         self.net.weather = crate::net::Weather::default();
         for id in self.ids() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };

@@ -18,6 +18,7 @@ use crate::finding::{Judge, Oracle, Violation};
 use crate::history::{History, Look, Span};
 use crate::insist::{ATTEMPT, insist};
 use crate::scenario::{CLIENTS, id};
+use crate::workload::bulk::{self, Sweeper};
 use crate::workload::driver::{Driver, Work};
 use crate::workload::heavy::{self, Auditor, Cruncher};
 use crate::workload::large::{self, Keeper};
@@ -27,6 +28,7 @@ use crate::workload::numbers::{self, Buyer, Importer};
 use crate::workload::references::{self, Relative};
 use crate::workload::savepoints::{self, Reverter, SchemaReverter};
 use crate::workload::schema::{self, Builder, Writer};
+use crate::workload::two_phase::Janitor;
 use crate::workload::upserts::{self, Upserter};
 
 /// An extra workload.
@@ -54,6 +56,10 @@ pub enum Extra {
     Upserts,
     /// Rows that refer to others with foreign keys.
     References,
+    /// Statements that change all rows of a table. Write buffers are so small that other workloads spill too.
+    Spills,
+    /// Some commits of the standard workloads and of `References` have two phases.
+    TwoPhase,
 }
 
 /// The extra workloads and faults of a run.
@@ -116,7 +122,8 @@ impl Setting {
         Self { seed, history: Rc::default(), stop: Rc::default(), healed: Rc::default() }
     }
 
-    fn client<W: Work + 'static>(
+    /// Creates a client that runs a workload until `stop` is set.
+    pub fn client<W: Work + 'static>(
         &self,
         client: usize,
         work: W,
@@ -138,7 +145,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -150,6 +157,8 @@ impl Extra {
         Self::Notify,
         Self::Upserts,
         Self::References,
+        Self::Spills,
+        Self::TwoPhase,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -163,6 +172,8 @@ impl Extra {
             Self::Notify => Some("notifications"),
             Self::Upserts => Some("upserts"),
             Self::References => Some("references"),
+            Self::Spills => Some("spills"),
+            Self::TwoPhase => Some("two phases"),
         }
     }
 
@@ -172,7 +183,7 @@ impl Extra {
             Self::Schema | Self::Shards => 0.5,
             Self::Numbers | Self::Heap | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Notify => 0.25,
-            Self::Upserts | Self::References => 0.25,
+            Self::Upserts | Self::References | Self::Spills | Self::TwoPhase => 0.25,
         }
     }
 
@@ -189,7 +200,8 @@ impl Extra {
             Self::Heap => schema::HEAPS.map(schema::create).collect(),
             Self::Large => vec![large::schema()],
             Self::Heavy => heavy::schema(),
-            Self::Shards => Vec::new(),
+            Self::Spills => bulk::schema(),
+            Self::TwoPhase | Self::Shards => Vec::new(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
             Self::Notify => notify::schema(),
@@ -228,6 +240,13 @@ impl Extra {
                 let auditor = |n| setting.client(n, Auditor::default(), stop);
                 let cruncher = setting.client(first, Cruncher::default(), stop);
                 (first + 1..first + 3).map(auditor).chain([cruncher]).collect()
+            }
+            Self::Spills => {
+                (first..first + 3).map(|n| setting.client(n, Sweeper::default(), stop)).collect()
+            }
+            Self::TwoPhase => {
+                let (history, stop) = (Rc::clone(&setting.history), Rc::clone(stop));
+                vec![Box::new(Janitor { history, stop, rounds_left: 40 })]
             }
             Self::Shards => Vec::new(),
             Self::Savepoints => {
@@ -301,7 +320,18 @@ impl Extra {
             Self::Heavy => judge.admit(history.wrong_answers.is_empty(), Oracle::Answers, || {
                 history.wrong_answers.join("; ")
             }),
-            Self::Shards => Ok(()),
+            Self::Spills => {
+                let mut wrong = history.wrong_answers.clone();
+                for way in bulk::WAYS {
+                    wrong.extend(
+                        insist(world, &[bulk::audit(way)])?
+                            .iter()
+                            .map(|row| format!("at the end {row:?}")),
+                    );
+                }
+                judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))
+            }
+            Self::Shards | Self::TwoPhase => Ok(()),
         }
     }
 }

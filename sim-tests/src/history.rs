@@ -234,6 +234,8 @@ pub struct History {
     pub orphans: Vec<String>,
     /// Statements with a constant result that returned another one.
     pub wrong_answers: Vec<String>,
+    /// Names of prepared transactions that are never committed.
+    pub abandoned: BTreeSet<String>,
     /// The number of errors by SQLSTATE.
     pub errors: BTreeMap<String, u64>,
     /// Errors that neither an operation nor a fault can cause: SQLSTATE and message.

@@ -16,7 +16,7 @@ use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, FaultClass, FaultPlan, Rows, World};
 
 use crate::checker::watch::Watch;
-use crate::checker::{bank, converged, predicate, serial};
+use crate::checker::{bank, converged, predicate, serial, unlocked};
 use crate::extra::{Extra, Extras, Setting};
 use crate::finding::{Judge, Oracle, Violation};
 use crate::history::History;
@@ -25,6 +25,7 @@ use crate::workload::bank::Teller;
 use crate::workload::driver::{Driver, Work};
 use crate::workload::list_append::Appender;
 use crate::workload::slots::Booker;
+use crate::workload::two_phase::Manager;
 use crate::workload::{bank as bank_work, list_append, slots};
 
 /// The number of clients of the standard workloads.
@@ -174,8 +175,18 @@ fn make(run: &Run) -> (World, FaultPlan) {
         let extras = run.extras.of(run.seed);
         cluster.real_times = true;
         if extras.contains(&Extra::Shards) {
-            let count = Rng::stream(run.seed, "shard count").below(3);
-            cluster.config.initial_shard_count = [2, 4, 7][count as usize];
+            let count = Rng::stream(run.seed, "shard count").below(10);
+            cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
+        }
+        if extras.contains(&Extra::Spills) {
+            let size = Rng::stream(run.seed, "spill size").below(3);
+            cluster.config.spill_bytes = [200, 500, 5_000][size as usize];
+        }
+        if [Extra::Shards, Extra::Spills, Extra::TwoPhase]
+            .iter()
+            .any(|extra| extras.contains(extra))
+        {
+            plan.add_commit_strikes(run.seed, SAFETY_PHASE);
         }
         plan.add_extra(run.seed, &ids, SAFETY_PHASE, extras.contains(&Extra::Schema));
         if extras.contains(&Extra::Large) {
@@ -209,11 +220,23 @@ fn attack(
     }
     let setting = Setting::new(run.seed);
     let Setting { history, stop, .. } = &setting;
+    let managed = |client, script| -> Box<dyn ClientScript> {
+        match extras.contains(&Extra::TwoPhase) {
+            true => Box::new(Manager::new(&setting, client, script)),
+            false => script,
+        }
+    };
     for client in 0..CLIENTS {
-        world.add_client(script(run.seed, client, history, stop));
+        world.add_client(managed(client, script(run.seed, client, history, stop)));
     }
     for extra in &extras {
-        extra.clients(&setting).into_iter().for_each(|client| world.add_client(client));
+        for (number, client) in (CLIENTS..).zip(extra.clients(&setting)) {
+            world.add_client(if *extra == Extra::References {
+                managed(number, client)
+            } else {
+                client
+            });
+        }
     }
     world.schedule(plan);
     world.run_for(SAFETY_PHASE + plan.extra_length);
@@ -226,6 +249,7 @@ fn attack(
         judge.admit(answered, Oracle::Liveness, || "a client got no answer".to_owned())?;
         check_clients(judge, world, &history.borrow())?;
         extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
+        judge.hear(unlocked::check(world))?;
     }
     let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
     wait(world, |world| !converged::check(world).is_err_and(|violation| slow(&violation)));
@@ -260,19 +284,35 @@ fn script(
 
 /// Reads the final state of the standard tables, and checks the client histories against it.
 fn check_clients(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
-    let mut read = |query: &str| insist(world, &[query.to_owned()]);
-    let last = lists(&read("SELECT k, v FROM lists ORDER BY k")?)?;
-    judge.hear(serial::check(history, &last))?;
+    let mut last: [Rows; 4] = Default::default();
+    for (rows, query) in last.iter_mut().zip(FINAL_READS) {
+        *rows = insist(world, &[query.to_owned()])?;
+    }
+    check_history(judge, history, &last)
+}
+
+/// The queries for the final state of the standard tables.
+pub const FINAL_READS: [&str; 4] = [
+    "SELECT k, v FROM lists ORDER BY k",
+    "SELECT id, balance FROM accounts ORDER BY id",
+    "SELECT id FROM transfers ORDER BY id",
+    "SELECT grp, count(*) FROM slots GROUP BY grp ORDER BY grp",
+];
+
+/// Checks the histories of the standard workloads against the results of [`FINAL_READS`].
+///
+/// # Errors
+///
+/// The first violation of a checker that is not muted.
+pub fn check_history(judge: &Judge, history: &History, last: &[Rows; 4]) -> Result<(), Violation> {
+    let [appended, accounts, transfers, groups] = last;
+    judge.hear(serial::check(history, &lists(appended)?))?;
     let books = bank::Books {
-        balances: bank_work::balances(&read("SELECT id, balance FROM accounts ORDER BY id")?),
-        transfers: read("SELECT id FROM transfers ORDER BY id")?
-            .iter()
-            .map(|row| id(row))
-            .collect(),
+        balances: bank_work::balances(accounts),
+        transfers: transfers.iter().map(|row| id(row)).collect(),
     };
     judge.hear(bank::check(history, &books))?;
-    let groups = read("SELECT grp, count(*) FROM slots GROUP BY grp ORDER BY grp")?;
-    let groups = bank_work::balances(&groups);
+    let groups = bank_work::balances(groups);
     let groups = groups.into_iter().map(|(group, count)| (group, count.unsigned_abs())).collect();
     judge.hear(predicate::check(history, &groups))?;
     judge.admit(history.odd_errors.is_empty(), Oracle::AllowedErrors, || {

@@ -13,5 +13,6 @@ pub mod purged;
 pub mod raft;
 pub mod serial;
 pub mod tables;
+pub mod unlocked;
 pub mod upserts;
 pub mod watch;

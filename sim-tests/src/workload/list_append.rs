@@ -43,11 +43,25 @@ enum Plan {
     Read(u32),
 }
 
+/// The form of the transactions. The same checker finds the anomalies of all forms.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Shape {
+    /// One to four reads and appends.
+    Random,
+    /// Reads one key, and may replace its whole value by one that the client has computed.
+    Register,
+    /// Reads one key of a pair and writes the other.
+    WriteSkew,
+    /// Writes one key, or reads all keys.
+    LongFork,
+}
+
 /// A client of the list-append workload.
 #[derive(Debug)]
 pub struct Appender {
     client: usize,
     keys: u32,
+    shape: Shape,
     generation: u32,
     plan: Vec<Plan>,
     ops: Vec<Op>,
@@ -59,7 +73,25 @@ impl Appender {
     pub fn new(seed: u64, client: usize) -> Self {
         let hot = Rng::stream(seed, "hot keys").chance(0.3);
         let keys = if hot { HOT_KEYS } else { KEYS };
-        Self { client, keys, generation: 0, plan: Vec::new(), ops: Vec::new(), next_element: 0 }
+        Self {
+            client,
+            keys,
+            shape: Shape::Random,
+            generation: 0,
+            plan: Vec::new(),
+            ops: Vec::new(),
+            next_element: 0,
+        }
+    }
+
+    /// Sets the form of the transactions.
+    pub fn shaped(self, shape: Shape) -> Self {
+        Self { shape, ..self }
+    }
+
+    fn append(&mut self, key: u32) -> Plan {
+        self.next_element += 1;
+        Plan::Append(key, (self.client as u64 + 1) * 1_000_000 + self.next_element)
     }
 
     /// Records the result of an operation.
@@ -83,17 +115,24 @@ impl Appender {
 impl Work for Appender {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.ops.clear();
-        let count = rng.between(1, 4);
-        self.plan.clear();
-        for _ in 0..count {
-            let key = self.generation * KEYS + rng.below(u64::from(self.keys)) as u32;
-            self.plan.push(if rng.chance(0.5) {
-                self.next_element += 1;
-                Plan::Append(key, (self.client as u64 + 1) * 1_000_000 + self.next_element)
-            } else {
-                Plan::Read(key)
-            });
-        }
+        let (first, keys) = (self.generation * KEYS, self.keys);
+        let draw = |rng: &mut Rng| (first + rng.below(u64::from(keys)) as u32, rng.chance(0.5));
+        self.plan = if self.shape == Shape::Random {
+            (0..rng.between(1, 4))
+                .map(|_| match draw(rng) {
+                    (key, true) => self.append(key),
+                    (key, false) => Plan::Read(key),
+                })
+                .collect()
+        } else {
+            match (self.shape, draw(rng)) {
+                (Shape::WriteSkew, (key, _)) => vec![Plan::Read(key ^ 1), self.append(key)],
+                (Shape::LongFork, (key, true)) => vec![self.append(key)],
+                (Shape::LongFork, (_, false)) => (first..first + keys).map(Plan::Read).collect(),
+                (_, (key, true)) => vec![Plan::Read(key), self.append(key)],
+                (_, (key, false)) => vec![Plan::Read(key)],
+            }
+        };
         self.plan.len() == 1 && rng.chance(0.7)
     }
 
@@ -102,6 +141,10 @@ impl Work for Appender {
             self.note(last, rows, tag);
         }
         Some(match self.plan.get(number)? {
+            Plan::Append(key, element) if self.shape == Shape::Register => {
+                let old = rows.iter().flatten().flatten().next().map_or("", String::as_str);
+                format!("UPDATE lists SET v = '{old}{element},' WHERE k = {key}")
+            }
             Plan::Append(key, element) => {
                 format!("UPDATE lists SET v = v || '{element},' WHERE k = {key}")
             }

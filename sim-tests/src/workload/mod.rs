@@ -1,6 +1,7 @@
 //! Workloads: the transactions that simulated clients run.
 
 pub mod bank;
+pub mod bulk;
 pub mod driver;
 pub mod heavy;
 pub mod large;
@@ -12,4 +13,5 @@ pub mod references;
 pub mod savepoints;
 pub mod schema;
 pub mod slots;
+pub mod two_phase;
 pub mod upserts;

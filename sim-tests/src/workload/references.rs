@@ -115,9 +115,8 @@ impl Work for Relative {
         }
     }
 
-    /// A referenced row may be missing, and a row to be deleted may be referenced. Two transactions that set the same code of
-    /// the same row should conflict, but one of them may report a duplicate.
+    /// A referenced row may be missing, and a row to be deleted may be referenced.
     fn allows(&self, error: &SqlError) -> bool {
-        [sqlstate::FOREIGN_KEY_VIOLATION, sqlstate::UNIQUE_VIOLATION].contains(&error.state)
+        error.state == sqlstate::FOREIGN_KEY_VIOLATION
     }
 }

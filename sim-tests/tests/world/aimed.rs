@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::base::time::Mono;
-use shardforge_io_sim::schema_strike::{Blow, SchemaStep, SchemaStrike, SchemaTarget};
+use shardforge_io_sim::aimed::{AimedStrike, Blow, StrikeStep, StrikeTarget};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
 
@@ -32,14 +32,14 @@ impl ClientScript for Builder {
 }
 
 /// Returns how many nodes restarted after a schema change had reached the step.
-fn restarted(step: SchemaStep, target: SchemaTarget) -> usize {
+fn restarted(step: StrikeStep, target: StrikeTarget) -> usize {
     let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 10);
     let (delay, down) = (Duration::from_micros(100), Duration::from_millis(50));
-    let strike = SchemaStrike { step, target, blow: Blow::Kill, delay, down };
+    let strike = AimedStrike { step, target, blow: Blow::Kill, delay, down };
     let mut plan = FaultPlan::none();
-    plan.events.push((Duration::ZERO, Fault::SchemaStrike(strike)));
+    plan.events.push((Duration::ZERO, Fault::AimedStrike(strike)));
     world.schedule(&plan);
     world.run_for(Duration::from_secs(1));
     assert!(world.hosts().values().all(|host| host.life == 1), "it struck without a schema change");
@@ -52,8 +52,8 @@ fn restarted(step: SchemaStep, target: SchemaTarget) -> usize {
 
 #[test]
 fn a_strike_waits_for_its_step_and_hits_one_node() {
-    for step in [SchemaStep::Fence, SchemaStep::Fill, SchemaStep::Publish] {
-        for target in [SchemaTarget::Gateway, SchemaTarget::ShardLeader, SchemaTarget::Oracle] {
+    for step in [StrikeStep::Fence, StrikeStep::Fill, StrikeStep::Publish] {
+        for target in [StrikeTarget::Gateway, StrikeTarget::ShardLeader, StrikeTarget::Oracle] {
             assert_eq!(restarted(step, target), 1, "{step:?} {target:?}");
         }
     }

@@ -1,4 +1,4 @@
-//! Faults during schema changes: a node fails when a schema change reaches a chosen step.
+//! Aimed faults: a node fails when a schema change or a commit reaches a chosen step.
 //!
 //! A step is recognised by its log entry. The first node that appends the entry leads the group. The entry
 //! contains the transaction's id, and with it the gateway that coordinates the change.
@@ -14,25 +14,33 @@ use shardforge_core::storage::log::{LogRecord, LogWrite, batch_records};
 use crate::fault::Fault;
 use crate::world::{Event, World};
 
-/// A step of a schema change.
+/// A step of a schema change or of a commit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum SchemaStep {
+pub enum StrikeStep {
     /// The table's fence is placed.
     Fence,
     /// Rows or index entries are written for the new descriptor.
     Fill,
     /// The new descriptor is committed.
     Publish,
+    /// A part of a commit in several shards is prepared.
+    Prepare,
+    /// The outcome of such a commit is replicated.
+    Settle,
+    /// A transaction writes a batch before its commit, or one is aborted or removed.
+    Spill,
+    /// A transaction commits in one data shard.
+    Commit,
 }
 
 /// The node that fails.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum SchemaTarget {
-    /// The node whose client changes the schema.
+pub enum StrikeTarget {
+    /// The node whose client runs the transaction.
     Gateway,
     /// The leader of the shard that holds the rows.
     ShardLeader,
-    /// The leader of the system shard.
+    /// The leader of the system shard, which also finds deadlocks between shards.
     Oracle,
 }
 
@@ -45,15 +53,17 @@ pub enum Blow {
     Kill,
     /// The process is paused. Other nodes may declare it dead before it continues.
     Pause,
+    /// All other machines lose power.
+    CrashOthers,
 }
 
-/// A failure of one node at a chosen step of the next schema change.
+/// A failure of one node at a chosen step of the next transaction that has this step.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct SchemaStrike {
+pub struct AimedStrike {
     /// The step that triggers the failure.
-    pub step: SchemaStep,
+    pub step: StrikeStep,
     /// The node that fails.
-    pub target: SchemaTarget,
+    pub target: StrikeTarget,
     /// The kind of failure.
     pub blow: Blow,
     /// Delay between the step's log entry and the failure.
@@ -62,15 +72,21 @@ pub struct SchemaStrike {
     pub down: Duration,
 }
 
-impl SchemaStep {
-    const ALL: [Self; 3] = [Self::Fence, Self::Fill, Self::Publish];
+impl StrikeStep {
+    /// The steps of a schema change.
+    pub const OF_SCHEMA: [Self; 3] = [Self::Fence, Self::Fill, Self::Publish];
+    /// The steps of a commit.
+    pub const OF_COMMIT: [Self; 3] = [Self::Prepare, Self::Settle, Self::Spill];
 
-    /// Returns the node that coordinates the schema change. `None` if the log entry's part belongs to another
-    /// step.
-    fn gateway(self, shard: ShardId, part: &Part) -> Option<NodeId> {
+    /// Returns the node that coordinates the transaction, if the log entry's part names it. The outer `None` means that the
+    /// part belongs to another step.
+    fn gateway(self, shard: ShardId, part: &Part) -> Option<Option<NodeId>> {
         let descriptors = SystemTable::Tables.key(&[]);
         let txn = match (self, part) {
-            (Self::Fence, Part::PlaceFence { txn, .. })
+            (Self::Settle, Part::Settle { .. }) => return Some(None),
+            (Self::Prepare, Part::Prepare { txn, .. })
+            | (Self::Spill, Part::Spill { txn, .. })
+            | (Self::Fence, Part::PlaceFence { txn, .. })
             | (Self::Fill, Part::Ingest { txn, .. }) => txn,
             (Self::Publish, Part::Commit { txn, writes, .. })
                 if shard == SYSTEM_SHARD
@@ -78,21 +94,22 @@ impl SchemaStep {
             {
                 txn
             }
+            (Self::Commit, Part::Commit { txn, .. }) if shard != SYSTEM_SHARD => txn,
             _ => return None,
         };
-        Some(txn.node)
+        Some(Some(txn.node))
     }
 }
 
-impl SchemaStrike {
+impl AimedStrike {
     /// Draws a random failure.
-    pub(crate) fn draw(rng: &mut Rng) -> Self {
-        let targets = [SchemaTarget::Gateway, SchemaTarget::ShardLeader, SchemaTarget::Oracle];
+    pub(crate) fn draw(rng: &mut Rng, steps: [StrikeStep; 3]) -> Self {
+        let targets = [StrikeTarget::Gateway, StrikeTarget::ShardLeader, StrikeTarget::Oracle];
         let blows = [Blow::Crash, Blow::Kill, Blow::Pause];
         // Each order of magnitude up to some milliseconds is equally likely.
         let delay_max_us = 1 << rng.below(13);
         Self {
-            step: SchemaStep::ALL[rng.below(3) as usize],
+            step: steps[rng.below(3) as usize],
             target: targets[rng.below(3) as usize],
             blow: blows[rng.below(3) as usize],
             delay: Duration::from_micros(rng.below(delay_max_us)),
@@ -103,25 +120,29 @@ impl SchemaStrike {
 
 impl World {
     /// Triggers the pending failure if the log writes of a node contain its step.
-    pub(crate) fn watch_schema_change(&mut self, writes: &[LogWrite]) {
-        let Some(strike) = self.schema_strike else { return };
+    pub(crate) fn watch_steps(&mut self, writes: &[LogWrite]) {
+        let Some(strike) = self.aimed_strike else { return };
         let records = writes.iter().flat_map(|write| batch_records(&write.bytes).0);
         let gateway = records.into_iter().find_map(|(shard, record)| {
             let LogRecord::Entry(entry) = record else { return None };
             // Entries of other kinds do not decode as commands.
             let command = Command::decode(&entry.payload).ok()?;
-            command.parts.iter().find_map(|part| strike.step.gateway(shard, part))
+            command.parts.iter().find_map(|part| Some((shard, strike.step.gateway(shard, part)?)))
         });
-        let Some(gateway) = gateway else { return };
-        self.schema_strike = None;
+        let Some((shard, gateway)) = gateway else { return };
+        self.aimed_strike = None;
         let target = match strike.target {
-            SchemaTarget::Gateway => Some(gateway),
-            SchemaTarget::ShardLeader => self.leader_of(ShardId(1)),
-            SchemaTarget::Oracle => self.leader_of(SYSTEM_SHARD),
+            StrikeTarget::Gateway => gateway.or_else(|| self.leader_of(shard)),
+            StrikeTarget::ShardLeader => self.leader_of(shard.max(ShardId(1))),
+            StrikeTarget::Oracle => self.leader_of(SYSTEM_SHARD),
         };
         let Some(target) = target else { return };
         let fault = match strike.blow {
             Blow::Crash => Fault::Crash(target, strike.down),
+            Blow::CrashOthers => Fault::Outage(
+                self.ids().into_iter().filter(|id| *id != target).collect(),
+                strike.down,
+            ),
             Blow::Kill => Fault::Kill(target, strike.down),
             Blow::Pause => Fault::Pause(target, strike.down),
         };

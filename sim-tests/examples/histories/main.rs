@@ -1,0 +1,146 @@
+//! Runs the simulator's workloads and checkers against three real nodes under faults. Start it with
+//! `scripts/histories.sh`. The exit status is 1 if a checker finds an anomaly, and 2 if the run was not completed.
+
+mod client;
+mod faults;
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use clap::{Parser, ValueEnum};
+use client::Target;
+use shardforge_benches::cluster::Cluster;
+use shardforge_io_sim::{ClientScript, Rows};
+use sim_tests::extra::Setting;
+use sim_tests::finding::Judge;
+use sim_tests::scenario::{FINAL_READS, check_history};
+use sim_tests::workload::bank::{self, Teller};
+use sim_tests::workload::list_append::{self, Appender, Shape};
+use sim_tests::workload::slots::{self, Booker};
+
+/// The workloads have few rows. With more clients most transactions end with a conflict.
+const CLIENTS: usize = 5;
+/// Commits after which the history is checked and the tables are replaced, because the lists grow.
+const ROUND_COMMITS: usize = 4_000;
+/// Faults after which a round fails, because too few transactions commit.
+const ROUND_FAULTS_MAX: usize = 60;
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Workload {
+    Append,
+    Bank,
+    Register,
+    WriteSkew,
+    Predicate,
+    LongFork,
+}
+
+#[derive(Parser)]
+struct Options {
+    /// The server.
+    #[arg(long)]
+    bin: PathBuf,
+    /// The common beginning of the names of the network namespaces.
+    #[arg(long)]
+    namespaces: String,
+    /// The least number of commits of each workload.
+    #[arg(long, default_value_t = 20_000)]
+    commits: usize,
+    /// The isolation level of all transactions.
+    #[arg(long, default_value = "serializable")]
+    isolation: String,
+    /// The workloads. The default is all of them.
+    workloads: Vec<Workload>,
+}
+
+fn script(workload: Workload, setting: &Setting, client: usize) -> Box<dyn ClientScript> {
+    let shape = match workload {
+        Workload::Bank => return setting.client(client, Teller::new(client), &setting.stop),
+        Workload::Predicate => return setting.client(client, Booker::new(client), &setting.stop),
+        Workload::Append => Shape::Random,
+        Workload::Register => Shape::Register,
+        Workload::WriteSkew => Shape::WriteSkew,
+        Workload::LongFork => Shape::LongFork,
+    };
+    setting.client(client, Appender::new(setting.seed, client).shaped(shape), &setting.stop)
+}
+
+fn commits(setting: &Setting) -> usize {
+    setting.history.borrow().committed_count()
+}
+
+/// Runs a workload on new tables. Returns its history and the final state. `faults` counts the faults.
+async fn round(
+    workload: Workload,
+    cluster: &mut Cluster,
+    target: &Target,
+    faults: &mut usize,
+) -> Result<(Setting, [Rows; 4]), Box<dyn Error>> {
+    let schema = [list_append::schema(), bank::schema(), slots::schema()].join("; ");
+    target
+        .insist(&format!("DROP TABLE IF EXISTS lists, accounts, transfers, slots; {schema}"))
+        .await?;
+    let setting = Setting::new(*faults as u64);
+    let spawn = |client| {
+        tokio::task::spawn_local(target.clone().run(client, script(workload, &setting, client)))
+    };
+    let clients: Vec<_> = (0..CLIENTS).map(spawn).collect();
+    let faults_max = *faults + ROUND_FAULTS_MAX;
+    while commits(&setting) < ROUND_COMMITS {
+        faults::inject(cluster, *faults).await?;
+        *faults += 1;
+        if *faults == faults_max {
+            return Err("too few transactions commit".into());
+        }
+    }
+    *setting.stop.borrow_mut() = true;
+    for client in clients {
+        client.await?;
+    }
+    let mut last: [Rows; 4] = Default::default();
+    for (rows, query) in last.iter_mut().zip(FINAL_READS) {
+        *rows = target.insist(query).await?;
+    }
+    Ok((setting, last))
+}
+
+/// Returns whether all histories are correct.
+async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
+    let directory = std::env::temp_dir().join(&options.namespaces);
+    let mut cluster = faults::start(&options.bin, &directory, &options.namespaces)?;
+    let target =
+        Target { addresses: cluster.addrs(), isolation: options.isolation, began: Instant::now() };
+    let workloads =
+        if options.workloads.is_empty() { Workload::value_variants() } else { &options.workloads };
+    for workload in workloads {
+        let (mut total, mut faults) = (0, 0);
+        while total < options.commits {
+            let (setting, last) = round(*workload, &mut cluster, &target, &mut faults).await?;
+            if let Err(violation) =
+                check_history(&Judge::muting([].into()), &setting.history.borrow(), &last)
+            {
+                println!("{workload:?}: {violation}\nthe logs are in {}", directory.display());
+                return Ok(false);
+            }
+            total += commits(&setting);
+        }
+        println!("{workload:?}: no anomaly in {total} commits under {faults} faults");
+    }
+    drop(cluster);
+    std::fs::remove_dir_all(directory)?;
+    Ok(true)
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    match tokio::task::LocalSet::new().run_until(run(Options::parse())).await {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::from(2)
+        }
+    }
+}

@@ -28,6 +28,8 @@ const CRC_AT: usize = HEADER_BYTES - 4;
 pub(super) const FLAG_SEAL: u16 = 1;
 /// The batch is a checkpoint: it repeats records of earlier segments.
 pub(super) const FLAG_CHECKPOINT: u16 = 2;
+/// Neither the batch nor the one before it contains a vote. So damage of either one cannot hide a vote.
+pub(super) const FLAG_NO_VOTES: u16 = 4;
 
 /// The header of a batch.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

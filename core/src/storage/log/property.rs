@@ -462,3 +462,27 @@ fn planted_b05_truncates_below_the_mark() {
     assert_eq!(found.groups[&ShardId(1)].trust, Trust::Whole);
     assert_eq!(found.groups[&ShardId(1)].entries.len(), 4);
 }
+
+/// A crash has torn a copy of the vote file, and a bit of the log is flipped.
+#[test]
+fn damage_beside_a_torn_vote_file_loses_the_vote_only_in_the_batch_of_the_vote() {
+    for (batch, at) in (2..7).flat_map(|batch| [(batch, 20), (batch, HEADER_BYTES + 2)]) {
+        let mut scene = Scene::new(1);
+        for index in 0..8 {
+            let mut records = vec![(ShardId(1), LogRecord::entry(1, index, b"entry"))];
+            if index == 2 {
+                records.insert(0, (ShardId(1), LogRecord::Vote(Bytes::from_static(b"v"))));
+            }
+            let plan = scene.writer.append(records);
+            scene.disk.take(plan);
+            scene.persist(scene.writer.last_ticket());
+        }
+        scene.quiesce();
+        scene.disk.put(LogFile::Votes(1), 0, b"torn");
+        flip(&mut scene.disk, batch * 4_096 + at);
+        let trust = scene.disk.recover(&Faults::default()).groups[&ShardId(1)].trust;
+        let Trust::Damaged { vote_lost, .. } = trust else { panic!("{trust:?}") };
+        // The header of batch 3 does not distinguish its own records from those of batch 2.
+        assert_eq!(vote_lost, batch == 2 || (batch, at) == (3, HEADER_BYTES + 2), "{batch}, {at}");
+    }
+}

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::format::{
-    BLOCK_BYTES, Body, Expected, FoundRecord, Header, chain_origin, decode, padded,
+    BLOCK_BYTES, Body, Expected, FLAG_NO_VOTES, FoundRecord, Header, chain_origin, decode, padded,
 };
 use super::record::{KIND_ENTRY, LogRecord, NODE, NUMBER_MAX};
 use super::replay::{Copies, RecoveredGroup, Replay, Trust};
@@ -175,7 +175,7 @@ fn recover_without_headers(
     if let Some(copy) = &copies.best {
         replay.meet(copy);
         if 0 < copy.mark {
-            replay.blind_damage(0);
+            replay.blind_damage(0, true);
         } else {
             replay.torn(None);
         }
@@ -212,6 +212,8 @@ struct Survey {
     /// Headers by segment and offset, without those that a later incarnation has made void.
     headers: BTreeMap<(u64, usize), Header>,
     mark: u64,
+    /// The good copy of the vote file contains the votes of all batches up to this one.
+    copied: u64,
     life_max: u64,
     sequence_max: u64,
     /// The first segment that is still needed.
@@ -241,7 +243,14 @@ impl Survey {
         let lowest = all.keys().next()?.0;
         let sure = all.values().filter(|h| h.sequence <= mark);
         let start = sure.map(|h| h.first_segment).max().unwrap_or(lowest);
-        Some(Self { log_id, headers: all, mark, life_max, sequence_max, start })
+        let copied = copy.map_or(0, |copy| copy.mark);
+        Some(Self { log_id, headers: all, mark, copied, life_max, sequence_max, start })
+    }
+
+    /// Whether the batches from number `first` to `last` may contain a vote that the vote file lacks.
+    fn may_hide_vote(&self, first: u64, last: &Header) -> bool {
+        let has_none = last.flags & FLAG_NO_VOTES != 0 && last.sequence <= first + 1;
+        self.copied < last.sequence && !has_none
     }
 
     /// The first header at or after a position that has at least the expected number and incarnation.
@@ -333,7 +342,8 @@ impl<'a> Walk<'a> {
                         return self.end(None, true);
                     }
                     self.replay.damage_found |= !body.whole;
-                    self.replay.apply(at.0, header.life, body);
+                    let has_votes = self.survey.may_hide_vote(header.sequence, &header);
+                    self.replay.apply(at.0, header.life, body, has_votes);
                     self.step_over(at, &header);
                 }
                 Probe::Absent if self.tail_is_empty() => return self.end(None, false),
@@ -346,7 +356,11 @@ impl<'a> Walk<'a> {
                     }
                     let next = self.survey.next_after(self.at, &self.expected);
                     let life = next.map_or(self.expected.life, |(_, h)| h.life);
-                    self.replay.blind_damage(life);
+                    // The number of batches that are lost at the start of the oldest segment is unknown.
+                    let first =
+                        if self.at == (self.survey.start, 0) { 0 } else { self.expected.sequence };
+                    let has_votes = next.is_none_or(|(_, h)| self.survey.may_hide_vote(first, &h));
+                    self.replay.blind_damage(life, has_votes);
                     let Some((at, header)) = next else { return self.end_past_everything() };
                     self.at = at;
                     self.expected.life = header.life;

@@ -87,31 +87,36 @@ pub(super) struct Replay {
     /// appears before the next incarnation. The checkpoint of the next one lists the groups that may lack data.
     blind_in: Option<u64>,
     life: u64,
+    /// Whether the unreadable records may include a vote.
+    blind_to_votes: bool,
 }
 
 impl Replay {
     /// Applies the records of a batch, which may be broken.
-    pub(super) fn apply(&mut self, segment: u64, life: u64, body: Body) {
+    pub(super) fn apply(&mut self, segment: u64, life: u64, body: Body, has_votes: bool) {
         self.life = life;
         for found in body.records {
             match found {
                 FoundRecord::Record(group, record, number) => {
                     self.record(segment, group, record, number);
                 }
-                FoundRecord::Spoiled(group, fields) => self.spoiled(group, fields),
-                FoundRecord::Illegible => self.blind_damage(life),
+                FoundRecord::Spoiled(group, fields) => self.spoiled(group, fields, has_votes),
+                FoundRecord::Illegible => self.blind_damage(life, has_votes),
             }
         }
     }
 
     /// Handles the loss of durable records whose groups are unknown. All groups found so far may lack data, and
     /// those that first appear in the same incarnation of the log too.
-    pub(super) fn blind_damage(&mut self, life: u64) {
+    ///
+    /// `has_votes`: the records may include a vote that the good copy of the vote file lacks.
+    pub(super) fn blind_damage(&mut self, life: u64, has_votes: bool) {
+        self.blind_to_votes |= has_votes;
         self.damage_found = true;
         self.blind_in = Some(life);
         for group in self.groups.values_mut() {
             group.suspect(true, None);
-            group.vote_in_doubt = true;
+            group.vote_in_doubt |= has_votes;
         }
     }
 
@@ -148,7 +153,7 @@ impl Replay {
             let mut group = Group::default();
             if blind {
                 group.suspect(true, None);
-                group.vote_in_doubt = true;
+                group.vote_in_doubt = self.blind_to_votes;
             }
             group
         })
@@ -202,7 +207,7 @@ impl Replay {
         }
     }
 
-    fn spoiled(&mut self, id: ShardId, fields: RecordFields) {
+    fn spoiled(&mut self, id: ShardId, fields: RecordFields, has_votes: bool) {
         self.damage_found = true;
         match fields.kind {
             KIND_ENTRY => {
@@ -210,10 +215,10 @@ impl Replay {
                 group.entries.remove(&fields.index);
                 group.lost.insert(fields.index);
             }
-            KIND_VOTE => self.group(id).vote_in_doubt = true,
+            KIND_VOTE => self.group(id).vote_in_doubt |= has_votes,
             // The vote file contains a second copy.
             KIND_META => {}
-            _ => self.blind_damage(self.life),
+            _ => self.blind_damage(self.life, has_votes),
         }
     }
 

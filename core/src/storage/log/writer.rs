@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::format::{
-    FLAG_CHECKPOINT, FLAG_SEAL, HEADER_BYTES, Header, Outgoing, chain_origin, encode, padded,
-    record_bytes,
+    FLAG_CHECKPOINT, FLAG_NO_VOTES, FLAG_SEAL, HEADER_BYTES, Header, Outgoing, chain_origin,
+    encode, padded, record_bytes,
 };
 use super::record::{LogRecord, NODE};
 use super::recover::Resume;
@@ -118,6 +118,8 @@ pub struct LogWriter {
     quiet_since: Mono,
     sealed: bool,
     begun: bool,
+    /// Whether the last batch may contain a vote.
+    wrote_vote: bool,
     /// The first segment that is still needed.
     start: u64,
     existing: BTreeSet<u64>,
@@ -152,6 +154,7 @@ impl LogWriter {
             quiet_since: Mono::ZERO,
             sealed: false,
             begun: false,
+            wrote_vote: true,
             start: resume.start,
             existing: resume.existing,
             usage: resume.usage,
@@ -367,8 +370,10 @@ impl LogWriter {
             self.offset = 0;
             self.write_checkpoint(writes);
         }
+        let has_vote = records.iter().any(|r| matches!(r.record, LogRecord::Vote(_)));
+        let near_vote = mem::replace(&mut self.wrote_vote, has_vote) || has_vote;
         let mut header = Header {
-            flags,
+            flags: if near_vote { flags } else { flags | FLAG_NO_VOTES },
             log_id: self.log_id,
             life: self.life,
             segment: self.segment,

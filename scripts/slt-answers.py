@@ -104,7 +104,7 @@ def rewritten(text, connection):
         lines = [line for line in asked.split("\n") if not line.startswith("# ")]
         sql, _, data = "\n".join(lines).strip().partition("\nDATA\n")
         oid = lambda name: connection.answer(f"select '{name[1]}'::regclass::oid").strip()
-        sql = re.sub("@([^@]*)@", oid, sql)
+        sql = re.sub(r"@(\w+)@", oid, sql)
         answer = connection.answer(sql, data).strip("\n")
         blocks[at] = f"{asked}\n----\n{answer}".rstrip("\n")
     return "\n\n".join(blocks) + "\n"

@@ -93,19 +93,23 @@ formats! {
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
     /// The descriptor of a table.
-    TABLE: "table", version 2, oldest 1;
+    TABLE: "table", version 3, oldest 1;
     /// The descriptor of a sequence.
     SEQUENCE: "sequence", version 2, oldest 1;
     /// The descriptor of a schema.
     SCHEMA: "schema", version 1, oldest 1;
     /// The descriptor of a user-defined type.
-    TYPE: "type", version 1, oldest 1;
+    TYPE: "type", version 2, oldest 1;
     /// The descriptor of a view.
     VIEW: "view", version 1, oldest 1;
     /// A comment on an object.
     COMMENT: "comment", version 1, oldest 1;
     /// An extension that was created in a database.
     EXTENSION: "extension", version 1, oldest 1;
+    /// A function or procedure: `sql::catalog::routine`.
+    ROUTINE: "routine", version 1, oldest 1;
+    /// The default of a setting for a database or role.
+    DEFAULT_SETTING: "default-setting", version 1, oldest 1;
     /// A transaction of PREPARE TRANSACTION: `sql::catalog::two_phase`.
     PREPARED_TRANSACTION: "prepared-transaction", version 1, oldest 1;
     /// A role: `auth::principal`.

@@ -5,12 +5,14 @@
 //! PostgreSQL 15: the `…send` and `…recv` functions of each type.
 
 use bytes::BufMut;
+use std::sync::Arc;
 
 use super::datetime::{DATE_MAX, DATE_MIN, TIMESTAMP_END, TIMESTAMP_MIN};
 use super::datum::{Array, DAY_MICROS, Datum};
 use super::interval::Interval;
 use super::json;
 use super::numeric::{Numeric, Sign};
+use super::record::{Record, RowType};
 use super::text::fit_string;
 use super::types::DataType;
 use crate::base::codec::{CodecError, Reader};
@@ -63,6 +65,18 @@ impl Datum {
             Self::Array(array) => write_array(out, ty, array),
             Self::Enum(value) => out.extend_from_slice(value.label.as_bytes()),
             Self::Record(record) => record.write_binary(out),
+            Self::Compound(value) => value.write_binary(out),
+        }
+    }
+
+    /// Appends the length of the binary format, or -1 for null, and then the binary format.
+    pub(super) fn write_sized(&self, ty: &DataType, out: &mut Vec<u8>) {
+        let at = out.len();
+        out.put_i32(-1);
+        if !self.is_null() {
+            self.write_binary(ty, out);
+            let len = i32::try_from(out.len() - at - 4).unwrap_or(i32::MAX);
+            out[at..at + 4].copy_from_slice(&len.to_be_bytes());
         }
     }
 }
@@ -100,15 +114,7 @@ fn write_array(out: &mut Vec<u8>, ty: &DataType, array: &Array) {
     out.put_i32(i32::try_from(array.items.len()).unwrap_or(i32::MAX));
     out.put_i32(lower_bound);
     for item in &array.items {
-        if item.is_null() {
-            out.put_i32(-1);
-            continue;
-        }
-        let at = out.len();
-        out.put_i32(0);
-        item.write_binary(element, out);
-        let len = i32::try_from(out.len() - at - 4).unwrap_or(i32::MAX);
-        out[at..at + 4].copy_from_slice(&len.to_be_bytes());
+        item.write_sized(element, out);
     }
 }
 
@@ -176,12 +182,7 @@ fn read(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
         DataType::Time => Datum::Time(read_time(reader)?),
         DataType::Timestamp => Datum::Timestamp(read_moment(reader)?),
         DataType::Timestamptz => Datum::Timestamptz(read_moment(reader)?),
-        DataType::Interval => {
-            let micros = i64::from_be_bytes(fixed(reader)?);
-            let days = i32::from_be_bytes(fixed(reader)?);
-            let months = i32::from_be_bytes(fixed(reader)?);
-            Datum::Interval(Interval { months, days, micros })
-        }
+        DataType::Interval => Datum::Interval(read_interval(reader)?),
         DataType::Uuid => Datum::Uuid(u128::from_be_bytes(fixed(reader)?)),
         DataType::Oid
         | DataType::Xid
@@ -195,8 +196,10 @@ fn read(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
         DataType::Int2Vector => read_array(&DataType::Int2, reader)?,
         DataType::OidVector => read_array(&DataType::Oid, reader)?,
         DataType::Void => Datum::Null,
+        DataType::Compound(ty) => ty.receive(rest(reader)?)?,
+        DataType::Row(ty) => read_record(ty, reader)?,
         DataType::Record
-        | DataType::Row(_)
+        | DataType::Trigger
         | DataType::Any
         | DataType::AnyElement
         | DataType::AnyArray
@@ -305,12 +308,33 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     }
     let mut items = Vec::with_capacity(count);
     for _ in 0..count {
-        let len = i32::from_be_bytes(fixed(reader)?);
-        match usize::try_from(len) {
-            Ok(len) => items.push(read_binary(element, reader.take(len).map_err(short)?)?),
-            Err(_) if len == -1 => items.push(Datum::Null),
-            Err(_) => return Err(bad("insufficient data left in message")),
-        }
+        items.push(read_sized(element, reader)?);
     }
     Ok(Datum::array(element.clone(), items))
+}
+
+fn read_interval(reader: &mut Reader<'_>) -> Result<Interval, SqlError> {
+    let micros = i64::from_be_bytes(fixed(reader)?);
+    let days = i32::from_be_bytes(fixed(reader)?);
+    Ok(Interval { months: i32::from_be_bytes(fixed(reader)?), days, micros })
+}
+
+/// Reads a length, which is -1 for null, and a value.
+pub(super) fn read_sized(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
+    match i32::from_be_bytes(fixed(reader)?) {
+        -1 => Ok(Datum::Null),
+        len @ 0.. => read_binary(ty, reader.take(len as usize).map_err(short)?),
+        _ => Err(bad("insufficient data left in message")),
+    }
+}
+
+fn read_record(ty: &Arc<RowType>, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
+    if u32::from_be_bytes(fixed(reader)?) as usize != ty.fields.len() {
+        return Err(bad("wrong number of columns"));
+    }
+    let field = |ty: &DataType| match u32::from_be_bytes(fixed(reader)?) == ty.oid() {
+        true => read_sized(ty, reader),
+        false => Err(bad("wrong data type of a column")),
+    };
+    Ok(Record::datum(ty, ty.types().map(field).collect::<Result<_, _>>()?))
 }

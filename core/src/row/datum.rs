@@ -17,6 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::codec;
+use super::compound::Compound;
 use super::enums::EnumValue;
 use super::interval::Interval;
 use super::json;
@@ -202,6 +203,9 @@ pub enum Datum {
     /// A composite value. It is neither stored nor sent to other nodes.
     #[serde(skip)]
     Record(Arc<Record>),
+    /// A value of a compound type.
+    #[serde(skip)]
+    Compound(Arc<Compound>),
 }
 
 impl Datum {
@@ -268,6 +272,7 @@ impl Datum {
             Self::Interval(_) => DataType::Interval,
             Self::Uuid(_) => DataType::Uuid,
             Self::Oid(_) => DataType::Oid,
+            Self::Compound(value) => DataType::compound(value.oid),
             Self::Array(array) => DataType::array_of(array.element.clone()),
             Self::Enum(_) => DataType::Text, // the value does not contain its type
             Self::Record(record) => DataType::Row(Arc::clone(&record.ty)),
@@ -279,6 +284,7 @@ impl Datum {
         let heap = match self {
             Self::Text(text) | Self::Json(text) => text.len() + 16,
             Self::Bytea(bytes) => bytes.len() + 16,
+            Self::Compound(value) => 48 + value.parts.iter().map(Self::size_bytes).sum::<usize>(),
             Self::Numeric(number) => number.digits().len() * 2 + 16,
             Self::Array(array) => 48 + array.items.iter().map(Self::size_bytes).sum::<usize>(),
             Self::Record(record) => 48 + record.values.iter().map(Self::size_bytes).sum::<usize>(),
@@ -314,6 +320,7 @@ impl Datum {
             (Self::Array(left), Self::Array(right)) => compare_arrays(left, right),
             (Self::Enum(left), Self::Enum(right)) => left.place.cmp(&right.place),
             (Self::Record(left), Self::Record(right)) => left.values.cmp(&right.values),
+            (Self::Compound(left), Self::Compound(right)) => left.compared().cmp(right.compared()),
             (Self::Json(left), Self::Json(right)) => json::compare(left, right),
             (Self::Date(left), Self::Timestamp(right)) => date_to_timestamp(*left).cmp(right),
             (Self::Timestamp(left), Self::Date(right)) => left.cmp(&date_to_timestamp(*right)),
@@ -368,7 +375,8 @@ impl Datum {
             Self::Json(_) => 10,
             Self::Enum(_) => 11,
             Self::Record(_) => 12,
-            Self::Null => 13,
+            Self::Compound(_) => 13,
+            Self::Null => 14,
         }
     }
 }
@@ -452,6 +460,7 @@ impl Hash for Datum {
             Self::Uuid(value) => value.hash(state),
             Self::Array(array) => array.items.hash(state),
             Self::Record(record) => record.values.hash(state),
+            Self::Compound(value) => value.compared().hash(state),
             Self::Json(text) => json::hash(text, state),
             Self::Enum(value) => state.write_u64(value.place),
         }

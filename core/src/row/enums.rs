@@ -17,6 +17,7 @@ use std::hash::{Hash, Hasher};
 use serde::{Deserialize, Serialize};
 
 use super::datum::Text;
+use super::functions::quote_ident;
 use crate::base::codec::CodecError;
 use crate::base::error::{SqlError, sqlstate};
 
@@ -101,11 +102,7 @@ impl EnumType {
 
     /// Returns the name for messages. It contains the schema, unless this is `public`.
     pub fn shown(&self) -> String {
-        let name = super::functions::quote_ident(&self.name);
-        match self.schema.as_str() {
-            "public" | "" => name,
-            schema => format!("{}.{name}", super::functions::quote_ident(schema)),
-        }
+        shown_name(&self.schema, &self.name)
     }
 
     /// Returns the place for a new label at position `at` among the labels.
@@ -163,6 +160,14 @@ impl PartialOrd for EnumType {
 impl Hash for EnumType {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u32(self.oid);
+    }
+}
+
+/// Returns the name of a user-defined type for messages.
+pub(super) fn shown_name(schema: &str, name: &str) -> String {
+    match schema {
+        "public" | "" => quote_ident(name),
+        schema => format!("{}.{}", quote_ident(schema), quote_ident(name)),
     }
 }
 

@@ -1,21 +1,59 @@
-//! Composite values: `ROW(1, 'a')` and whole rows of a table. Columns cannot have such values.
+//! Composite values: `ROW(1, 'a')` and whole rows of a table.
 //!
 //! # Source
 //!
 //! PostgreSQL 15, `rowtypes.c`: `record_out` and `record_send`; the manual's page on row-wise comparison.
 
 use bytes::BufMut;
+use std::sync::Arc;
 
 use super::datum::Datum;
 use super::eval::CompareOp;
-use super::text::RenderOptions;
+use super::text::{ParseContext, RenderOptions, parse_text};
 use super::types::DataType;
+use crate::base::error::{SqlError, sqlstate};
 
 /// The names and types of the fields of a composite value.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub struct RowType {
     /// The fields in order.
     pub fields: Vec<(String, DataType)>,
+    /// OID of the composite type or table; 0 for a record without a name.
+    pub oid: u32,
+    /// OID of the array type, or 0.
+    pub array_oid: u32,
+    /// Schema of the type.
+    pub schema: String,
+    /// Name of the type.
+    pub name: String,
+}
+
+impl RowType {
+    /// Creates a type without a name.
+    pub fn new(fields: Vec<(String, DataType)>) -> Self {
+        Self { fields, oid: 0, array_oid: 0, schema: String::new(), name: String::new() }
+    }
+
+    /// Creates the type of the rows of a table or view. Its arrays are arrays of records.
+    pub fn of_relation(
+        oid: u32,
+        schema: &str,
+        name: &str,
+        fields: Vec<(String, DataType)>,
+    ) -> Self {
+        Self {
+            fields,
+            oid,
+            array_oid: DataType::array_of(DataType::Record).oid(),
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Returns the types of the fields.
+    pub fn types(&self) -> impl Iterator<Item = &DataType> {
+        self.fields.iter().map(|(_, ty)| ty)
+    }
 }
 
 /// A composite value.
@@ -28,6 +66,32 @@ pub struct Record {
 }
 
 impl Record {
+    /// Creates a value.
+    pub fn datum(ty: &Arc<RowType>, values: Vec<Datum>) -> Datum {
+        Datum::Record(Arc::new(Self { ty: Arc::clone(ty), values }))
+    }
+
+    /// Converts text to a value.
+    pub(super) fn parse(
+        ty: &Arc<RowType>,
+        text: &str,
+        context: &ParseContext<'_>,
+    ) -> Result<Datum, SqlError> {
+        let inner = text.trim().strip_prefix('(').and_then(|text| text.strip_suffix(')'));
+        let fields =
+            inner.and_then(|inner| split_fields(inner, ty.fields.len())).ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::INVALID_TEXT_REPRESENTATION,
+                    format!("malformed record literal: \"{text}\""),
+                )
+            })?;
+        let values = ty
+            .types()
+            .zip(fields)
+            .map(|(ty, text)| text.map_or(Ok(Datum::Null), |text| parse_text(ty, &text, context)));
+        Ok(Self::datum(ty, values.collect::<Result<_, _>>()?))
+    }
+
     /// Appends the value as text, for example `(1,"a b",)`.
     pub(super) fn write_text(&self, options: &RenderOptions<'_>, out: &mut String) {
         out.push('(');
@@ -62,15 +126,7 @@ impl Record {
         out.put_i32(i32::try_from(self.values.len()).unwrap_or(i32::MAX));
         for ((_, ty), value) in self.ty.fields.iter().zip(&self.values) {
             out.put_u32(ty.oid());
-            if value.is_null() {
-                out.put_i32(-1);
-                continue;
-            }
-            let at = out.len();
-            out.put_i32(0);
-            value.write_binary(ty, out);
-            let len = i32::try_from(out.len() - at - 4).unwrap_or(i32::MAX);
-            out[at..at + 4].copy_from_slice(&len.to_be_bytes());
+            value.write_sized(ty, out);
         }
     }
 
@@ -100,5 +156,42 @@ pub fn compare(op: CompareOp, left: &Datum, right: &Datum) -> Option<bool> {
         (Datum::Null, _) | (_, Datum::Null) => None,
         (Datum::Record(left), Datum::Record(right)) => left.test(op, right),
         _ => Some(op.holds(left.compare(right))),
+    }
+}
+
+/// Splits the text of a record or range at its commas. An empty field is null. `None` unless there are `count`.
+pub(super) fn split_fields(mut rest: &str, count: usize) -> Option<Vec<Option<String>>> {
+    let mut fields = Vec::with_capacity(count);
+    for at in 0..count {
+        if 0 < at {
+            rest = rest.strip_prefix(',')?;
+        }
+        let is_null = rest.is_empty() || rest.starts_with(',');
+        fields.push(Some(take_quoted(&mut rest, '"', |c| c == ',')?).filter(|_| !is_null));
+    }
+    rest.is_empty().then_some(fields)
+}
+
+/// Removes the text before the first delimiter outside of quotes, and returns it without quotes and escapes.
+pub(super) fn take_quoted(
+    rest: &mut &str,
+    quote: char,
+    is_delimiter: impl Fn(char) -> bool,
+) -> Option<String> {
+    let (mut text, mut is_quoted, mut chars) = (String::new(), false, rest.chars());
+    loop {
+        *rest = chars.as_str();
+        match chars.next() {
+            None => return (!is_quoted).then_some(text),
+            Some('\\') => text.push(chars.next()?),
+            Some(c) if c == quote && is_quoted && chars.as_str().starts_with(quote) => {
+                text.extend(chars.next())
+            }
+            Some(c) if c == quote && (is_quoted || text.trim_end().is_empty()) => {
+                is_quoted = !is_quoted
+            }
+            Some(c) if !is_quoted && is_delimiter(c) => return Some(text),
+            Some(c) => text.push(c),
+        }
     }
 }

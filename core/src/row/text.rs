@@ -9,6 +9,7 @@ use super::datetime::{
 use super::datum::{Array, Datum, Text};
 use super::float;
 use super::numeric::Numeric;
+use super::record::Record;
 use super::style::TextStyle;
 use super::types::DataType;
 use crate::base::error::{SqlError, sqlstate};
@@ -98,6 +99,7 @@ impl Datum {
             Self::Array(items) => array::write(out, ty, items, options),
             Self::Enum(value) => out.push_str(&value.label),
             Self::Record(record) => record.write_text(options, out),
+            Self::Compound(value) => value.write_text(options, out),
         }
     }
 
@@ -265,9 +267,11 @@ pub fn parse_text(
         DataType::Enum(ty) => Datum::Enum(ty.parse(text)?),
         DataType::Int2Vector => parse_vector(&DataType::Int2, text, context)?,
         DataType::OidVector => parse_vector(&DataType::Oid, text, context)?,
-        DataType::Void => Datum::Null,
+        DataType::Compound(ty) => ty.parse(text, false, context)?,
+        DataType::Row(ty) => Record::parse(ty, text, context)?,
+        DataType::Void => Datum::text(""),
         DataType::Record
-        | DataType::Row(_)
+        | DataType::Trigger
         | DataType::Any
         | DataType::AnyElement
         | DataType::AnyArray

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::enums::{EnumType, USER_TYPES_START};
+use super::compound::{CompoundType, range};
+use super::enums::{EnumType, USER_TYPES_START, shown_name};
 use super::record::RowType;
 use super::type_table::{CASTS, TYPES, TypeRow, oid};
-use crate::base::error::{SqlError, sqlstate};
 
 /// Maximum length of `varchar(n)` and `char(n)` (PostgreSQL's `MaxAttrSize`).
 pub const CHARACTERS_MAX: i64 = 10_485_760;
@@ -95,6 +95,10 @@ pub enum DataType {
     Array(Box<DataType>),
     /// An enumerated type that a user has defined.
     Enum(Arc<EnumType>),
+    /// A built-in type whose values have parts.
+    Compound(CompoundType),
+    /// The result of a trigger function.
+    Trigger,
     /// Result type of functions that return nothing.
     Void,
     /// A row value without a named type.
@@ -133,6 +137,24 @@ impl DataType {
         Self::Array(Box::new(element))
     }
 
+    /// Returns the compound type with an OID.
+    pub fn compound(oid: u32) -> Self {
+        Self::Compound(CompoundType { oid, length: None })
+    }
+
+    /// Returns the OID of this type or of its elements, if a user has defined it.
+    pub fn user_oid(&self) -> Option<u32> {
+        Some(self.element().as_ref().unwrap_or(self).oid()).filter(|oid| USER_TYPES_START <= *oid)
+    }
+
+    /// Whether values are OIDs that are shown as the names of their objects.
+    pub fn names_objects(&self) -> bool {
+        matches!(
+            self,
+            Self::Regclass | Self::Regtype | Self::Regproc | Self::Regnamespace | Self::Regrole
+        )
+    }
+
     /// The type's OID.
     pub fn oid(&self) -> u32 {
         match self {
@@ -169,10 +191,14 @@ impl DataType {
             Self::Unknown => oid::UNKNOWN,
             Self::Array(element) => match &**element {
                 Self::Enum(ty) => ty.array_oid,
+                Self::Row(ty) if ty.oid != 0 => ty.array_oid,
                 element => array_oid(element.oid()),
             },
             Self::Enum(ty) => ty.oid,
             Self::Void => oid::VOID,
+            Self::Compound(ty) => ty.oid,
+            Self::Trigger => oid::TRIGGER,
+            Self::Row(ty) if ty.oid != 0 => ty.oid,
             Self::Record | Self::Row(_) => oid::RECORD,
             Self::Any => oid::ANY,
             Self::AnyElement => oid::ANYELEMENT,
@@ -224,8 +250,15 @@ impl DataType {
             oid::ANYARRAY => Self::AnyArray,
             oid::ANYNONARRAY => Self::AnyNonArray,
             oid::ANYENUM => Self::AnyEnum,
+            oid::TRIGGER => Self::Trigger,
             0 => return None,
             _ => {
+                if let Some(ty) = CompoundType::of(number) {
+                    return Some(Self::Compound(CompoundType {
+                        length: u32::try_from(typmod).ok(),
+                        ..ty
+                    }));
+                }
                 let row = TYPES.iter().find(|row| row.array_oid == number)?;
                 Self::array_of(Self::from_oid(row.oid, typmod)?)
             }
@@ -242,6 +275,7 @@ impl DataType {
                 i32::try_from(*n).unwrap_or(i32::MAX - 4) + 4
             }
             Self::Array(element) => element.typmod(),
+            Self::Compound(CompoundType { length: Some(n), .. }) => i32::try_from(*n).unwrap_or(-1),
             _ => -1, // no other type has a modifier
         }
     }
@@ -260,6 +294,7 @@ impl DataType {
         match self {
             Self::Array(element) => format!("_{}", element.typname()),
             Self::Enum(ty) => ty.name.clone(),
+            Self::Row(ty) if ty.oid != 0 => ty.name.clone(),
             _ => self.row().map_or("unknown", |row| row.typname).to_owned(),
         }
     }
@@ -271,6 +306,10 @@ impl DataType {
             Self::Varchar(Some(n)) => format!("character varying({n})"),
             Self::Char(Some(n)) => format!("character({n})"),
             Self::Char(None) => "bpchar".to_owned(),
+            Self::Compound(CompoundType { length: Some(n), .. }) => {
+                format!("{}({n})", self.base_name())
+            }
+            Self::Compound(ty) if ty.oid == oid::BIT => "\"bit\"".to_owned(),
             Self::Array(element) => format!("{}[]", element.name()),
             _ => self.base_name().into_owned(),
         }
@@ -281,6 +320,7 @@ impl DataType {
         match self {
             Self::Array(element) => format!("{}[]", element.base_name()).into(),
             Self::Enum(ty) => ty.shown().into(),
+            Self::Row(ty) if ty.oid != 0 => shown_name(&ty.schema, &ty.name).into(),
             _ => self.row().map_or("unknown", |row| row.name).into(),
         }
     }
@@ -289,6 +329,14 @@ impl DataType {
     pub fn category(&self) -> u8 {
         match self {
             Self::Enum(_) => b'E',
+            // The rows of tables and views cannot be stored in columns.
+            Self::Row(ty) => {
+                if USER_TYPES_START <= ty.array_oid {
+                    b'C'
+                } else {
+                    b'P'
+                }
+            }
             _ => self.row().map_or(b'A', |row| row.category),
         }
     }
@@ -313,7 +361,7 @@ impl DataType {
 
     /// Whether it is a pseudo-type, which no column can have.
     pub fn is_pseudo(&self) -> bool {
-        self.category() == b'P' && !matches!(self, Self::Array(_))
+        self.element().as_ref().unwrap_or(self).category() == b'P'
     }
 
     /// The same type without its modifier.
@@ -322,6 +370,7 @@ impl DataType {
             Self::Numeric { .. } => Self::NUMERIC,
             Self::Varchar(_) => Self::Varchar(None),
             Self::Char(_) => Self::Char(None),
+            Self::Compound(ty) => Self::compound(ty.oid),
             Self::Array(element) => Self::array_of(element.without_modifier()),
             _ => self.clone(),
         }
@@ -350,8 +399,8 @@ const ENUM_ARRAY: i32 = -2;
 /// enumerated type it contains only the OID, and the catalog adds the rest.
 impl Serialize for DataType {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.element() {
-            Some(Self::Enum(ty)) => (ty.oid, ENUM_ARRAY).serialize(serializer),
+        match (self, self.user_oid()) {
+            (Self::Array(_), Some(oid)) => (oid, ENUM_ARRAY).serialize(serializer),
             _ => (self.oid(), self.typmod()).serialize(serializer),
         }
     }
@@ -396,7 +445,14 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
     match (from, to) {
         (_, DataType::Any | DataType::AnyElement) => return true,
         (_, DataType::AnyNonArray) => return !matches!(from, DataType::Array(_)),
-        (_, DataType::AnyArray) => return matches!(from, DataType::Array(_)),
+        (_, DataType::AnyArray) => return from.element().is_some(),
+        (_, DataType::Compound(ty)) if ty.oid == oid::ANYRANGE => {
+            return range::subtype(from.oid()).is_some();
+        }
+        (DataType::Row(_), DataType::Record) | (DataType::Record, DataType::Row(_)) => return true,
+        (DataType::Row(from), DataType::Row(to)) => {
+            return from.oid == 0 && from.fields.len() == to.fields.len();
+        }
         (_, DataType::AnyEnum) => return matches!(from, DataType::Enum(_)),
         (DataType::Array(from), DataType::Array(to)) => return can_cast(from, to, context),
         (DataType::Int2Vector, DataType::Array(to)) => {
@@ -405,6 +461,7 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         (DataType::OidVector, DataType::Array(to)) => {
             return context == CastContext::Explicit && **to == DataType::Oid;
         }
+        (DataType::Record, DataType::Text) => return CastContext::Assignment <= context,
         (DataType::Void | DataType::Record, _) | (_, DataType::Void | DataType::Record) => {
             return false;
         }
@@ -423,149 +480,6 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
 pub fn cast_context(from: &DataType, to: &DataType) -> Option<CastContext> {
     let pair = (from.oid(), to.oid());
     CASTS.binary_search_by_key(&pair, |(from, to, _)| (*from, *to)).ok().map(|at| CASTS[at].2)
-}
-
-impl DataType {
-    /// Returns the type for an SQL type name and its modifiers. The name is in lower case without `[]`, and
-    /// its words are separated by one space.
-    ///
-    /// # Errors
-    ///
-    /// 42704 for an unknown name, 22023 for an invalid modifier, 0A000 for a type that is not supported.
-    pub fn from_sql_name(name: &str, modifiers: &[i64]) -> Result<Self, SqlError> {
-        let plain = match name.strip_prefix("pg_catalog.").unwrap_or(name) {
-            "bool" | "boolean" => Self::Bool,
-            "int2" | "smallint" => Self::Int2,
-            "int" | "int4" | "integer" => Self::Int4,
-            "int8" | "bigint" => Self::Int8,
-            "float4" | "real" => Self::Float4,
-            "float8" | "double precision" => Self::Float8,
-            "float" => return float_of(modifiers),
-            "numeric" | "decimal" | "dec" => return numeric_of(modifiers),
-            "text" => Self::Text,
-            "varchar" | "character varying" | "char varying" => {
-                return Ok(Self::Varchar(length_of("varchar", modifiers)?));
-            }
-            "char" | "character" | "nchar" => {
-                return Ok(Self::Char(Some(length_of("char", modifiers)?.unwrap_or(1))));
-            }
-            "bpchar" => return Ok(Self::Char(length_of("char", modifiers)?)),
-            "\"char\"" => Self::InternalChar,
-            "name" => Self::Name,
-            "bytea" => Self::Bytea,
-            "date" => Self::Date,
-            "time" | "time without time zone" => return time_of(Self::Time, name, modifiers),
-            "timestamp" | "timestamp without time zone" => {
-                return time_of(Self::Timestamp, name, modifiers);
-            }
-            "timestamptz" | "timestamp with time zone" => {
-                return time_of(Self::Timestamptz, name, modifiers);
-            }
-            "interval" => return time_of(Self::Interval, name, modifiers),
-            "uuid" => Self::Uuid,
-            "json" => Self::Json,
-            "jsonb" => Self::Jsonb,
-            "oid" => Self::Oid,
-            "xid" => Self::Xid,
-            "regclass" => Self::Regclass,
-            "regtype" => Self::Regtype,
-            "regproc" | "regprocedure" => Self::Regproc,
-            "regnamespace" => Self::Regnamespace,
-            "regrole" => Self::Regrole,
-            "int2vector" => Self::Int2Vector,
-            "oidvector" => Self::OidVector,
-            "unknown" => Self::Unknown,
-            "void" => Self::Void,
-            "record" => Self::Record,
-            _ => return Err(no_such_type(name)),
-        };
-        if modifiers.is_empty() {
-            return Ok(plain);
-        }
-        let message = format!("type modifier is not allowed for type \"{}\"", plain.typname());
-        Err(SqlError::new(sqlstate::SYNTAX_ERROR, message))
-    }
-}
-
-/// Returns the error for an unsupported type name: 0A000 if PostgreSQL has the type, otherwise 42704.
-fn no_such_type(name: &str) -> SqlError {
-    const LATER: &[&str] = &[
-        "timetz",
-        "time with time zone",
-        "xml",
-        "money",
-        "bit",
-        "varbit",
-        "inet",
-        "cidr",
-        "macaddr",
-        "tsvector",
-        "tsquery",
-        "point",
-        "hstore",
-    ];
-    if LATER.contains(&name.strip_prefix("pg_catalog.").unwrap_or(name)) {
-        return SqlError::unsupported(format!("type {name}"));
-    }
-    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))
-}
-
-fn invalid(message: String) -> SqlError {
-    SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
-}
-
-fn length_of(name: &str, modifiers: &[i64]) -> Result<Option<u32>, SqlError> {
-    match modifiers {
-        [] => Ok(None),
-        [n] if *n < 1 => Err(invalid(format!("length for type {name} must be at least 1"))),
-        [n] if CHARACTERS_MAX < *n => {
-            Err(invalid(format!("length for type {name} cannot exceed {CHARACTERS_MAX}")))
-        }
-        [n] => Ok(u32::try_from(*n).ok()),
-        _ => Err(invalid("invalid type modifier".to_owned())),
-    }
-}
-
-fn float_of(modifiers: &[i64]) -> Result<DataType, SqlError> {
-    match modifiers {
-        [] | [25..=53] => Ok(DataType::Float8),
-        [1..=24] => Ok(DataType::Float4),
-        [n] if *n < 1 => Err(invalid("precision for type float must be at least 1 bit".to_owned())),
-        [_] => Err(invalid("precision for type float must be less than 54 bits".to_owned())),
-        _ => Err(invalid("invalid type modifier".to_owned())),
-    }
-}
-
-fn numeric_of(modifiers: &[i64]) -> Result<DataType, SqlError> {
-    let (precision, scale) = match modifiers {
-        [] => return Ok(DataType::NUMERIC),
-        [precision] => (*precision, 0),
-        [precision, scale] => (*precision, *scale),
-        _ => return Err(invalid("invalid NUMERIC type modifier".to_owned())),
-    };
-    if !(1..=NUMERIC_PRECISION_MAX).contains(&precision) {
-        return Err(invalid(format!(
-            "NUMERIC precision {precision} must be between 1 and {NUMERIC_PRECISION_MAX}"
-        )));
-    }
-    if !(-1_000..=1_000).contains(&scale) {
-        return Err(invalid(format!("NUMERIC scale {scale} must be between -1000 and 1000")));
-    }
-    // Both are in range here.
-    let packed = (u16::try_from(precision).unwrap_or(1), i16::try_from(scale).unwrap_or(0));
-    Ok(DataType::Numeric { precision: Some(packed) })
-}
-
-fn time_of(plain: DataType, name: &str, modifiers: &[i64]) -> Result<DataType, SqlError> {
-    match modifiers {
-        [] | [6] => Ok(plain),
-        [n] if *n < 0 => {
-            Err(invalid(format!("{}({n}) precision must not be negative", name.to_uppercase())))
-        }
-        // PostgreSQL prints a warning and uses 6.
-        [n] if 6 < *n => Ok(plain),
-        _ => Err(SqlError::unsupported(format!("type {name} with a precision below 6"))),
-    }
 }
 
 #[cfg(test)]

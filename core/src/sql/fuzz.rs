@@ -137,6 +137,7 @@ fn table(
         ..ColumnDescriptor::new(at as u16, name, ty.clone())
     };
     let key = |(at, columns): (usize, &&[u16])| IndexDescriptor {
+        options: Default::default(),
         id: IndexId(at as u32),
         oid: oid + 1 + at as u32,
         name: format!("{name}_{at}"),

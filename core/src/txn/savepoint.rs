@@ -105,6 +105,11 @@ impl Transaction {
         });
     }
 
+    /// Returns the number of savepoints that are set.
+    pub fn savepoint_count(&self) -> usize {
+        self.state.borrow().savepoints.starts.len()
+    }
+
     /// Removes a savepoint and the later ones. Writes and locks stay.
     pub fn release_savepoint(&self, savepoint: usize) {
         let State { buffer, savepoints, spill, .. } = &mut *self.state.borrow_mut();

@@ -85,6 +85,8 @@ impl Locked {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) phase: Phase,
+    /// Inserts check their keys at once, also in an autocommit statement.
+    pub(super) checks_at_once: bool,
     /// The first timestamp that was granted. It defines the transaction's age.
     pub(super) start: Timestamp,
     /// The timestamp of the current statement; zero before the first one.

@@ -155,7 +155,12 @@ impl Transaction {
     /// Whether the commit checks that inserted keys are free. A schema change checks them at once, because only the
     /// statement can name the object in its error.
     fn checks_at_commit(&self, state: &State) -> bool {
-        self.options.autocommit && !state.changes_catalog
+        self.options.autocommit && !state.changes_catalog && !state.checks_at_once
+    }
+
+    /// Makes all later inserts check their keys at once, because a routine may handle the error or read the row.
+    pub fn check_inserts_at_once(&self) {
+        self.state.borrow_mut().checks_at_once = true;
     }
 
     fn buffer_all(

@@ -71,7 +71,9 @@ fn numbered(world: &mut World, client: &Client, asked: &str) -> String {
         out.push_str(before);
         rest = after;
         match after.split_once('@') {
-            Some((name, after)) if name.chars().all(|c| c.is_alphanumeric() || c == '_') => {
+            Some((name, after))
+                if !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_') =>
+            {
                 let oid = world.query(client, &format!("select '{name}'::regclass::oid"));
                 out.push_str(oid.lines().next().unwrap_or_default());
                 rest = after;
@@ -287,4 +289,34 @@ fn check() {
 #[test]
 fn generated() {
     run(include_str!("../slt/generated.slt"));
+}
+
+#[test]
+fn routines() {
+    run(include_str!("../slt/routines.slt"));
+}
+
+#[test]
+fn triggers() {
+    run(include_str!("../slt/triggers.slt"));
+}
+
+#[test]
+fn changes() {
+    run(include_str!("../slt/changes.slt"));
+}
+
+#[test]
+fn indexes() {
+    run(include_str!("../slt/indexes.slt"));
+}
+
+#[test]
+fn domains() {
+    run(include_str!("../slt/domains.slt"));
+}
+
+#[test]
+fn compound() {
+    run(include_str!("../slt/compound.slt"));
 }

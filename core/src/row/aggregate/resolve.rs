@@ -89,7 +89,8 @@ pub fn resolve(name: &str, args: &[DataType]) -> Option<AggregateCall> {
     match name {
         "count" => same(Kind::Count, DataType::Int8),
         "array_agg" if !matches!(first, DataType::Array(_)) => {
-            let element = plain(&first);
+            let element =
+                if first == DataType::Unknown { DataType::Text } else { first.without_modifier() };
             call(Kind::ArrayAgg, vec![element.clone()], DataType::array_of(element))
         }
         "min" | "max" => {

@@ -4,9 +4,11 @@ use bytes::BufMut;
 
 use crate::base::codec::{CodecError, Reader, put_blob, put_varint};
 use crate::base::limit;
+use crate::row::compound::Compound;
 use crate::row::datum::{Array, Datum};
 use crate::row::interval::Interval;
 use crate::row::numeric::{Numeric, Sign};
+use crate::row::record::Record;
 use crate::row::types::DataType;
 
 /// Returns the encoded size of a type in bytes, or `None` if it varies.
@@ -58,6 +60,12 @@ pub fn encode_field(out: &mut Vec<u8>, ty: &DataType, datum: &Datum) -> bool {
             out.put_i64_le(interval.micros);
         }
         (DataType::Uuid, Datum::Uuid(value)) => out.put_u128(*value),
+        (DataType::Compound(ty), Datum::Compound(value)) if ty.oid == value.oid => {
+            return encode_parts(out, ty.parts().iter(), &value.parts);
+        }
+        (DataType::Row(ty), Datum::Record(record)) => {
+            return encode_parts(out, ty.types(), &record.values);
+        }
         (DataType::Enum(_), Datum::Enum(value)) => out.put_u64_le(value.place),
         (_, Datum::Oid(value)) if fixed_len(ty) == Some(4) && is_oid(ty) => out.put_u32_le(*value),
         (_, Datum::Array(array)) => {
@@ -244,9 +252,11 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
             Datum::Array(Array { element: element.clone(), items }.into())
         }
         DataType::Enum(ty) => Datum::Enum(ty.at(u64::from_le_bytes(little(reader)?))?),
+        DataType::Compound(ty) => Compound::datum(ty.oid, decode_parts(reader, ty.parts().iter())?),
+        DataType::Row(ty) => Record::datum(ty, decode_parts(reader, ty.types())?),
         DataType::Void
         | DataType::Record
-        | DataType::Row(_)
+        | DataType::Trigger
         | DataType::Any
         | DataType::AnyElement
         | DataType::AnyArray
@@ -262,4 +272,29 @@ pub(super) fn skip_field(reader: &mut Reader<'_>, len: Option<usize>) -> Result<
         None => reader.blob(limit::ROW_BYTES_MAX)?,
     };
     Ok(())
+}
+
+/// Appends the length of all parts, and for each part 0 if it is null, or 1 and its value.
+fn encode_parts<'t>(
+    out: &mut Vec<u8>,
+    types: impl Iterator<Item = &'t DataType>,
+    parts: &[Datum],
+) -> bool {
+    let mut body = Vec::new();
+    let fits = types.zip(parts).all(|(ty, part)| {
+        body.push(u8::from(!part.is_null()));
+        part.is_null() || encode_field(&mut body, ty, part)
+    });
+    put_blob(out, &body);
+    fits
+}
+
+fn decode_parts<'t>(
+    reader: &mut Reader<'_>,
+    types: impl Iterator<Item = &'t DataType>,
+) -> Result<Vec<Datum>, CodecError> {
+    let mut body = Reader::new(reader.blob(limit::ROW_BYTES_MAX)?);
+    types
+        .map(|ty| if body.u8()? == 0 { Ok(Datum::Null) } else { decode_field(&mut body, ty) })
+        .collect()
 }

@@ -25,9 +25,12 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::codec::CodecError;
+use crate::row::compound::{Compound, CompoundType};
 use crate::row::datum::{Array, DAY_MICROS, Datum};
 use crate::row::interval::Interval;
 use crate::row::numeric::{Numeric, Sign};
+use crate::row::record::Record;
+use crate::row::type_table::oid;
 use crate::row::types::DataType;
 
 const TAG_VALUE: u8 = 0x01;
@@ -100,6 +103,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             }
             out.push(ARRAY_END);
         }
+        Datum::Compound(value) => value.compared().iter().for_each(|part| encode(out, part)),
         Datum::Record(record) => record.values.iter().for_each(|value| encode(out, value)),
     }
 }
@@ -267,9 +271,11 @@ fn decode(reader: &mut KeyReader<'_>, ty: &DataType) -> Result<Datum, CodecError
         DataType::Int2Vector => decode_array(reader, &DataType::Int2)?,
         DataType::OidVector => decode_array(reader, &DataType::Oid)?,
         DataType::Enum(ty) => Datum::Enum(ty.at(u64::from_be_bytes(reader.array()?))?),
+        DataType::Compound(ty) => decode_compound(reader, *ty)?,
+        DataType::Row(ty) => Record::datum(ty, decode_all(reader, ty.types())?),
         DataType::Void
         | DataType::Record
-        | DataType::Row(_)
+        | DataType::Trigger
         | DataType::Any
         | DataType::AnyElement
         | DataType::AnyArray
@@ -343,4 +349,21 @@ pub fn hash16(datums: &[Datum]) -> u16 {
         }
     }
     (xxh3_64(&bytes) >> 48) as u16
+}
+
+fn decode_all<'t>(
+    reader: &mut KeyReader<'_>,
+    types: impl Iterator<Item = &'t DataType>,
+) -> Result<Vec<Datum>, CodecError> {
+    types.map(|ty| decode(reader, ty)).collect()
+}
+
+fn decode_compound(reader: &mut KeyReader<'_>, ty: CompoundType) -> Result<Datum, CodecError> {
+    // The key of a `citext` does not contain the original spelling.
+    let parts = if ty.oid == oid::CITEXT {
+        vec![decode(reader, &DataType::Text)?; 2]
+    } else {
+        decode_all(reader, ty.parts().iter())?
+    };
+    Ok(Compound::datum(ty.oid, parts))
 }

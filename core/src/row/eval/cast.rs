@@ -7,13 +7,16 @@
 
 use super::context::EvalContext;
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::compound::simple::{cast_into, cast_through};
 use crate::row::datetime::{date_in_range, timestamp_in_range};
 use crate::row::datum::{DAY_MICROS, Datum, date_to_timestamp};
 use crate::row::interval::Interval;
 use crate::row::json::{self, JsonKind};
 use crate::row::numeric::Numeric;
+use crate::row::record::{Record, RowType};
 use crate::row::text::{fit_string, parse_bool, parse_text};
 use crate::row::types::DataType;
+use std::sync::Arc;
 
 fn out_of_range(type_name: &str) -> SqlError {
     let message = format!("{type_name} out of range");
@@ -40,6 +43,16 @@ pub fn cast(
     let converted = match (datum, to) {
         (Datum::Null, _) => return Ok(Datum::Null),
         (Datum::Text(text), _) => Some(cast_text(text, from, to, explicit, context)?),
+        (Datum::Record(_), DataType::Record) => return Ok(datum.clone()),
+        (Datum::Record(record), DataType::Row(ty)) => {
+            return cast_record(record, ty, explicit, context);
+        }
+        (_, DataType::Compound(ty)) => cast_into(datum, *ty, explicit, context)?,
+        (Datum::Compound(value), _) => {
+            let simple = cast_through(value, to)?
+                .unwrap_or_else(|| Datum::text(&datum.to_text(from, &context.render_options())));
+            return cast(&simple, &simple.natural_type(), to, explicit, context);
+        }
         (Datum::Array(array), DataType::Array(element)) => {
             let items: Result<Vec<Datum>, SqlError> = array
                 .items
@@ -92,6 +105,7 @@ fn cast_text(
 ) -> Result<Datum, SqlError> {
     match to {
         DataType::Bool => parse_bool(text).map(Datum::Bool),
+        DataType::Compound(ty) => ty.parse(text, explicit, &context.moment()),
         DataType::InternalChar if *from != DataType::Unknown => {
             Ok(Datum::Text(fit_string(to, text, true)?))
         }
@@ -292,4 +306,23 @@ fn day_of(local: i64) -> Result<i32, SqlError> {
 /// Returns the time of day. It is null for infinity.
 fn time_of(local: i64) -> Datum {
     if is_infinite(local) { Datum::Null } else { Datum::Time(local.rem_euclid(DAY_MICROS)) }
+}
+
+fn cast_record(
+    record: &Record,
+    to: &Arc<RowType>,
+    explicit: bool,
+    context: &EvalContext<'_>,
+) -> Result<Datum, SqlError> {
+    if record.values.len() != to.fields.len() {
+        return Err(SqlError::new(
+            sqlstate::DATATYPE_MISMATCH,
+            "returned record type does not match expected record type",
+        ));
+    }
+    let fields = record.values.iter().zip(record.ty.types().zip(to.types()));
+    let values = fields.map(|(value, (from, to))| {
+        if from == to { Ok(value.clone()) } else { cast(value, from, to, explicit, context) }
+    });
+    Ok(Record::datum(to, values.collect::<Result<_, _>>()?))
 }

@@ -11,6 +11,16 @@ use crate::row::text::{OidNames, RenderOptions};
 
 /// Functions that need the catalog, a sequence or a session. `sql` implements them.
 pub trait Catalog: OidNames {
+    /// Computes the result of a call that must happen only once. If the evaluation is repeated because a later call had to
+    /// wait, this returns the first result.
+    ///
+    /// # Errors
+    ///
+    /// Those of `compute`.
+    fn once(&self, compute: &dyn Fn() -> Result<Datum, SqlError>) -> Result<Datum, SqlError> {
+        compute()
+    }
+
     /// Calls a function by name. It is a function without an implementation in the registry (`nextval`,
     /// `format_type`, `pg_get_indexdef`), or `regclassin` or a similar function that converts a name to an
     /// OID.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::context::EvalContext;
 use super::expr::Expr;
 use super::run::eval;
+use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::functions::{self, Volatility};
 use crate::row::types::DataType;
@@ -71,6 +72,8 @@ impl Expr {
         self.walk(&mut |part| {
             lasts &= match part {
                 Self::Call { .. } => is_immutable(part),
+                // PostgreSQL converts a literal when it parses the expression.
+                Self::Cast { from: DataType::Unknown, to, .. } if to.category() != b'D' => true,
                 Self::Cast { from, to, .. } => {
                     let is_float = matches!(from, DataType::Float4 | DataType::Float8);
                     is_float || matches!(from, DataType::Array(_)) || is_immutable_cast(from, to)
@@ -144,7 +147,12 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
     );
     let styled_text = is_styled && to.is_string();
     let words = from.is_string() && reads_words(to);
-    let changing = depends(from) || depends(to) || styled_text || words;
+    // The text of these types contains dates or times.
+    let has_times = |ty: &DataType| {
+        matches!(ty, DataType::Row(_)) || matches!(ty.oid(), 1266 | 3908 | 3910 | 3912)
+    };
+    let changing =
+        depends(from) || has_times(from) || has_times(to) || depends(to) || styled_text || words;
     !changing && !matches!(from, DataType::Array(_))
 }
 
@@ -185,5 +193,42 @@ fn result_type(expr: &Expr) -> Option<DataType> {
             _ => None, // unknown type
         },
         Expr::Const(..) | Expr::Column(_) | Expr::Param(_) | Expr::Subquery(_) => None,
+    }
+}
+
+impl Expr {
+    /// Whether the value for a row is the same in all sessions and at all times. Literals of dates and times must be in
+
+    /// the ISO format, and have an offset if their type needs one.
+    pub(crate) fn is_indexable(&self) -> bool {
+        match self {
+            Self::Cast { expr, from: DataType::Unknown, to, .. } => {
+                let Self::Const(value @ Datum::Text(text), _) = &**expr else { return false };
+                let read = |offset, transaction_time| {
+                    super::cast::cast(
+                        value,
+                        &DataType::Unknown,
+                        to,
+                        true,
+                        &EvalContext { transaction_time, ..EvalContext::new(&Zone::fixed(offset)) },
+                    )
+                    .ok()
+                };
+                let is_iso = to.category() != b'D'
+                    || !text.contains(['-', '/', '.'])
+                    || text.bytes().take(4).all(|byte| byte.is_ascii_digit());
+                is_iso && read(0, 0).is_some() && read(0, 0) == read(3_600, 1 << 40)
+            }
+            Self::Cast { from: DataType::Enum(_), .. }
+            | Self::Cast { to: DataType::Enum(_), .. } => false,
+            Self::Cast { expr, from, to, .. } => {
+                is_immutable_cast(
+                    from.element().as_ref().unwrap_or(from),
+                    to.element().as_ref().unwrap_or(to),
+                ) && expr.is_indexable()
+            }
+            Self::Call { .. } if !is_immutable(self) => false,
+            _ => self.children().into_iter().all(Self::is_indexable),
+        }
     }
 }

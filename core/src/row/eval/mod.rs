@@ -10,6 +10,7 @@ mod cast;
 mod context;
 mod expr;
 mod fold;
+mod imply;
 mod pattern;
 mod regex;
 mod run;

@@ -15,7 +15,7 @@ use super::pattern;
 use super::regex::with_regex;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::{limit, work};
-use crate::row::bounds::ArrayBuilder;
+use crate::row::bounds::{ArrayBuilder, check_array};
 use crate::row::datum::{Array, Datum};
 use crate::row::functions::{self, FunctionId};
 use crate::row::record::{Record, compare};
@@ -102,6 +102,7 @@ impl<'a> Run<'a> {
             | Datum::Json(_)
             | Datum::Bytea(_)
             | Datum::Array(_)
+            | Datum::Compound(_)
             | Datum::Record(_) => datum.size_bytes(),
             _ => return Ok(0), // always small
         };
@@ -475,6 +476,7 @@ impl<'a> Run<'a> {
                 for item in items {
                     values.push(self.value(item, depth)?.into_owned());
                 }
+                check_array(values.iter().map(Datum::size_bytes).sum())?;
                 if *is_whole && values.iter().all(Datum::is_null) {
                     return Ok(Cow::Owned(Datum::Null));
                 }

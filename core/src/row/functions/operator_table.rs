@@ -5,7 +5,13 @@
 
 use super::{FunctionId, OperatorDef};
 
-const fn op(name: &'static str, left: u32, right: u32, returns: u32, function: u32) -> OperatorDef {
+pub(super) const fn op(
+    name: &'static str,
+    left: u32,
+    right: u32,
+    returns: u32,
+    function: u32,
+) -> OperatorDef {
     OperatorDef { name, left, right, returns, function: FunctionId(function) }
 }
 

@@ -5,10 +5,12 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    crypto, operator_table, table, table_catalog, table_compare, table_lock, table_more, table_set,
+    crypto, operator_table, table, table_catalog, table_compare, table_internal, table_lock,
+    table_more, table_set, table_types,
 };
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
+use crate::row::compound::Compound;
 use crate::row::datum::{Array, Datum, Row, Text};
 use crate::row::eval::{CompareOp, EvalContext};
 use crate::row::interval::Interval;
@@ -17,6 +19,23 @@ use crate::row::numeric::Numeric;
 /// The OID of a function in the registry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub struct FunctionId(pub u32);
+
+impl FunctionId {
+    /// The functions that call an immutable, a stable and a volatile user-defined routine. Their arguments are the
+    /// routine's OID and its arguments.
+    pub const ROUTINES: [Self; 3] = [Self(9200), Self(9201), Self(9202)];
+    /// Rounds a time, timestamp or interval to a number of fractional digits.
+    pub const ROUND_TIME: Self = Self(9203);
+    /// Checks the constraints of a domain. The arguments are its OID and the value, which is returned.
+    pub const CHECK_DOMAIN: Self = Self(9204);
+    /// Returns the last value of a sequence and whether it was used, as a record.
+    pub const SEQUENCE_STATE: Self = Self(9205);
+
+    /// Whether the executor computes the result while the evaluation waits.
+    pub fn is_routine(self) -> bool {
+        Self::ROUTINES.contains(&self) || self == Self::CHECK_DOMAIN
+    }
+}
 
 /// Whether the result of a function depends only on its arguments.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -109,13 +128,18 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
         let others = table_compare::FUNCTIONS.iter().chain(table_lock::FUNCTIONS);
         let others = others.chain(table_set::FUNCTIONS).chain(table_more::FUNCTIONS);
         let others = others.chain(crypto::FUNCTIONS).chain(table_catalog::FUNCTIONS);
-        table::FUNCTIONS.iter().chain(others)
+        table::FUNCTIONS
+            .iter()
+            .chain(others)
+            .chain(table_types::FUNCTIONS)
+            .chain(table_internal::FUNCTIONS)
     };
     let mut by_oid: Vec<_> = all().collect();
     by_oid.sort_by_key(|def| def.oid);
     let mut by_name: Vec<_> = all().collect();
     by_name.sort_by_key(|def| (def.name, def.oid));
-    let mut operators: Vec<_> = operator_table::OPERATORS.iter().collect();
+    let mut operators: Vec<_> =
+        operator_table::OPERATORS.iter().chain(table_types::OPERATORS).collect();
     operators.sort_by_key(|def| def.name);
     Registry { by_oid, by_name, operators }
 });
@@ -164,6 +188,17 @@ pub fn call(
     args: &[Datum],
     context: &EvalContext<'_>,
 ) -> Result<Datum, SqlError> {
+    match context.catalog {
+        Some(catalog)
+            if def.volatility == Volatility::Volatile || FunctionId(def.oid).is_routine() =>
+        {
+            catalog.once(&|| compute(def, args, context))
+        }
+        _ => compute(def, args, context),
+    }
+}
+
+fn compute(def: &FunctionDef, args: &[Datum], context: &EvalContext<'_>) -> Outcome {
     match def.implementation {
         Implementation::Native(native) if def.sized => {
             work::charge_bytes(args.iter().map(value_bytes).sum());
@@ -215,6 +250,7 @@ fn value_bytes(datum: &Datum) -> usize {
     match datum {
         Datum::Text(text) | Datum::Json(text) => text.len(),
         Datum::Bytea(bytes) => bytes.len(),
+        Datum::Compound(_) => datum.size_bytes(),
         Datum::Numeric(number) => number.digits().len() * 2,
         Datum::Array(array) => size_of_val(array.items.as_slice()),
         _ => 0, // fixed size
@@ -300,6 +336,13 @@ impl<'a> Args<'a> {
         match self.datum(index) {
             Datum::Interval(value) => Ok(*value),
             _ => Err(self.mismatch(index, "an interval")),
+        }
+    }
+
+    pub(super) fn compound(&self, index: usize) -> Result<&'a Compound, SqlError> {
+        match self.datum(index) {
+            Datum::Compound(value) => Ok(value),
+            _ => Err(self.mismatch(index, "a compound value")),
         }
     }
 }

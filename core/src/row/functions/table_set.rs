@@ -6,7 +6,10 @@ use super::table::{LAX, STRICT, def};
 use super::{FunctionDef, path, set};
 
 /// Defines a function with named result columns: (name, type).
-const fn columns(def: FunctionDef, columns: &'static [(&'static str, u32)]) -> FunctionDef {
+pub(super) const fn columns(
+    def: FunctionDef,
+    columns: &'static [(&'static str, u32)],
+) -> FunctionDef {
     FunctionDef { columns, ..def }
 }
 

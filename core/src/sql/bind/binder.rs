@@ -1,5 +1,6 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
+use super::statement::BoundRoot;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::eval::Expr;
@@ -188,6 +189,12 @@ pub(super) struct Binder<'a> {
     /// Whether the next SELECT is one side of a set operation. Its columns without a type keep none, because
     /// the other side may determine it.
     pub(super) is_side: bool,
+    /// The binder works on a statement that will run, and not on a definition.
+    pub(super) is_statement: bool,
+    /// The next call is that of CALL.
+    pub(super) calls_procedure: bool,
+    /// The statements in WITH that change rows, with the numbers of their results.
+    pub(super) changes: Vec<(usize, BoundRoot)>,
     /// The name of the innermost place in which a recursive query may not read itself.
     pub(super) recursion_barrier: Option<&'static str>,
 }
@@ -210,6 +217,9 @@ impl<'a> Binder<'a> {
             slot_types: Vec::new(),
             views: ViewState::default(),
             is_side: false,
+            is_statement: false,
+            calls_procedure: false,
+            changes: Vec::new(),
             recursion_barrier: None,
         }
     }

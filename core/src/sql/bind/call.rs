@@ -12,6 +12,7 @@ use crate::row::datum::Datum;
 use crate::row::enums::{EnumLabel, EnumValue};
 use crate::row::eval::Expr;
 use crate::row::functions::{self, FunctionId};
+use crate::row::type_table::oid;
 use crate::row::types::{CastContext, DataType, can_cast};
 use crate::sql::parse::ast::FunctionCall;
 
@@ -20,7 +21,10 @@ impl Binder<'_> {
     pub(super) fn call(&mut self, call: &FunctionCall, position: u32) -> Result<Typed, SqlError> {
         let name = call.name.name().text.as_str();
         let schema = call.name.schema().map(|schema| schema.text.as_str());
-        if schema.is_some_and(|schema| schema != "pg_catalog") {
+        if let Some(value) = self.routine_call(call, position)? {
+            return Ok(value);
+        }
+        if schema.is_some_and(|schema| !self.has_built_ins(schema)) {
             return Err(no_function(&call.name.to_string(), &[], position));
         }
         if call.bare {
@@ -130,11 +134,12 @@ impl Binder<'_> {
     }
 
     /// Binds a function that is called without parentheses.
-    fn bare_call(&mut self, name: &str, position: u32) -> Result<Typed, SqlError> {
+    pub(super) fn bare_call(&mut self, name: &str, position: u32) -> Result<Typed, SqlError> {
         let (function, to) = match name {
             "current_timestamp" => ("now", None),
             "current_date" => ("now", Some(DataType::Date)),
             "localtimestamp" => ("now", Some(DataType::Timestamp)),
+            "current_time" => ("now", Some(DataType::compound(oid::TIMETZ))),
             "localtime" => ("now", Some(DataType::Time)),
             "current_user" | "user" | "current_role" => ("current_user", None),
             "current_catalog" => ("current_database", None),
@@ -159,6 +164,15 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let mut candidate = candidate.clone();
+        // A function that takes any type sees only the OID, so it gets the name.
+        let named = |(arg, ty): (Typed, &DataType)| match ty {
+            DataType::Any | DataType::AnyNonArray if arg.ty.names_objects() => {
+                cast_to(arg, &DataType::Text, CastContext::Explicit)
+            }
+            _ => Ok(arg),
+        };
+        let args =
+            args.into_iter().zip(&candidate.args).map(named).collect::<Result<Vec<_>, _>>()?;
         let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
         candidate.settle(&types);
         let mut exprs = Vec::with_capacity(args.len());
@@ -187,7 +201,7 @@ fn shown(name: &str, types: &[DataType]) -> String {
     format!("{name}({})", types.join(", "))
 }
 
-fn ambiguous(name: &str, types: &[DataType], position: u32) -> SqlError {
+pub(super) fn ambiguous(name: &str, types: &[DataType], position: u32) -> SqlError {
     let message = format!("function {} is not unique", shown(name, types));
     SqlError::new(sqlstate::AMBIGUOUS_FUNCTION, message).at(position).hint(
         "Could not choose a best candidate function. You might need to add explicit type casts.",

@@ -2,9 +2,11 @@
 
 use super::binder::{Binder, Typed};
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::compound::CompoundType;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::{EvalContext, Expr, cast, const_fold};
+use crate::row::type_table::oid;
 use crate::row::types::{CastContext, DataType, can_cast};
 
 impl Binder<'_> {
@@ -19,8 +21,10 @@ impl Binder<'_> {
             return Ok(Some(value));
         }
         if let (Expr::Param(index), DataType::Unknown) = (&value.expr, &value.ty) {
-            self.decide(*index, to);
-            let ty = to.without_modifier();
+            // Only the executor can convert the name of an object to its OID.
+            let is_name = to.names_objects() || to.oid() == oid::REGCONFIG;
+            let ty = if is_name { DataType::Text } else { to.without_modifier() };
+            self.decide(*index, &ty);
             let typed = Typed { ty, ..value };
             return if typed.ty == *to {
                 Ok(Some(typed))
@@ -31,7 +35,7 @@ impl Binder<'_> {
         if !can_cast(&value.ty, to, context) {
             return Ok(None);
         }
-        if value.ty.oid() == to.oid() && to.typmod() == -1 {
+        if value.ty.oid() == to.oid() && to.typmod() == -1 && !matches!(to, DataType::Row(_)) {
             return Ok(Some(Typed { ty: to.clone(), ..value }));
         }
         Ok(Some(cast_to(value, to, context)?))
@@ -133,7 +137,12 @@ pub(super) fn cast_to(
 
 /// Whether a type has a maximum length that an implicit cast enforces.
 fn limits_length(ty: &DataType) -> bool {
-    matches!(ty, DataType::Varchar(Some(_)) | DataType::Char(Some(_)))
+    matches!(
+        ty,
+        DataType::Varchar(Some(_))
+            | DataType::Char(Some(_))
+            | DataType::Compound(CompoundType { length: Some(_), .. })
+    )
 }
 
 /// Whether the text form of a type means the same in every session.

@@ -9,12 +9,14 @@ use std::rc::Rc;
 use super::binder::Binder;
 use super::from::shift;
 use super::names::Relation;
-use super::scope::Lookup;
 use super::statement::{BoundConflict, BoundConflictUpdate};
+use super::stored::bind_key;
 use super::table::relation_scope;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
-use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use crate::sql::catalog::index::FIRST_EXPRESSION;
+use crate::sql::parse::ast;
 use crate::sql::parse::ast::{ConflictTarget, ConflictUpdate, Name, OnConflict};
 use crate::sql::plan::LogicalPlan;
 
@@ -38,7 +40,9 @@ impl Binder<'_> {
                     .hint("For example, ON CONFLICT (column_name)."));
             }
             ConflictTarget::Any => chosen(table, |index| index.unique),
-            ConflictTarget::Columns(names) => self.indexes_on(table, names)?,
+            ConflictTarget::Keys(keys, predicate) => {
+                self.indexes_on(table, keys, predicate.as_deref())?
+            }
             ConflictTarget::Constraint(name) => {
                 let found = chosen(table, |index| index.constraint && index.name == name.text);
                 if found.is_empty() {
@@ -59,22 +63,32 @@ impl Binder<'_> {
     }
 
     /// Returns the positions of the unique indexes on exactly these columns, in any order.
-    fn indexes_on(&self, table: &TableDescriptor, names: &[Name]) -> Result<Vec<usize>, SqlError> {
-        let scope = self.levels.last().map(|level| &level.scope);
-        let mut wanted = Vec::with_capacity(names.len());
-        for name in names {
-            let Some(Lookup::Column(column)) = scope.map(|scope| scope.by_name(&name.text)) else {
-                let message = format!("column \"{name}\" does not exist");
-                let state = sqlstate::UNDEFINED_COLUMN;
-                return Err(SqlError::new(state, message).at(name.position));
-            };
-            wanted.push(column.index);
-        }
+    fn indexes_on(
+        &self,
+        table: &Rc<TableDescriptor>,
+        keys: &[ast::Expr],
+        predicate: Option<&ast::Expr>,
+    ) -> Result<Vec<usize>, SqlError> {
+        let bind = |expr, is_predicate| {
+            bind_key(expr, is_predicate, table, self.names).map(|(bound, _)| bound.normalized())
+        };
+        let wanted = keys.iter().map(|key| bind(key, false)).collect::<Result<Vec<_>, _>>()?;
+        let given = predicate.map(|predicate| bind(predicate, true)).transpose()?;
         let fits = |index: &IndexDescriptor| {
-            let columns = || index.columns.iter().map(|key| usize::from(key.column));
+            let bound = index.options.bound.0.get();
+            let key = |key: &IndexColumn| match bound.zip(key.column.checked_sub(FIRST_EXPRESSION))
+            {
+                Some((bound, at)) => bound.expressions[usize::from(at)].normalized(),
+                None => Expr::Column(key.column.into()),
+            };
+            let keys: Vec<_> = index.columns.iter().map(key).collect();
+            let is_implied = |needed: &Expr| {
+                given.as_ref().is_some_and(|given| given.implies(&needed.normalized()))
+            };
             index.unique
-                && columns().all(|column| wanted.contains(&column))
-                && wanted.iter().all(|wanted| columns().any(|column| column == *wanted))
+                && keys.iter().all(|key| wanted.contains(key))
+                && wanted.iter().all(|key| keys.contains(key))
+                && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)
         };
         let found = chosen(table, fits);
         if found.is_empty() {

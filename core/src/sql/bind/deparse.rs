@@ -7,7 +7,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::functions::quote_ident;
 use crate::row::types::DataType;
 use crate::sql::bind::names::{Names, Relation};
-use crate::sql::bind::types::NUMBERED;
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::parse::ast::{Expr, ExprKind, FunctionCall, Literal};
 
 /// Maximum length of a default in bytes.
@@ -145,7 +145,7 @@ fn put_relation(out: &mut String, text: &str, names: &dyn Names) -> Result<(), S
     };
     let oid = match found {
         Some(Relation::Table(table)) => table.oid,
-        Some(Relation::View { oid, .. } | Relation::Other(_, oid)) => oid,
+        Some(Relation::View { oid, .. } | Relation::Sequence(oid) | Relation::Other(_, oid)) => oid,
         Some(Relation::UserView(view)) => view.oid,
         None => match text.parse() {
             Ok(oid) => oid,
@@ -160,11 +160,10 @@ fn put_relation(out: &mut String, text: &str, names: &dyn Names) -> Result<(), S
 }
 
 /// Returns the name of a type for a stored expression.
-fn stored_type(ty: &DataType) -> String {
+pub(super) fn stored_type(ty: &DataType) -> String {
     match ty {
-        DataType::Enum(definition) => format!("\"{NUMBERED}{}\"", definition.oid),
         DataType::Array(element) => format!("{}[]", stored_type(element)),
-        _ => ty.name(),
+        _ => ty.user_oid().map_or_else(|| ty.name(), |oid| format!("\"{NUMBERED}{oid}\"")),
     }
 }
 

@@ -77,7 +77,15 @@ impl Binder<'_> {
         name: &ObjectName,
     ) -> Result<Rc<TableDescriptor>, SqlError> {
         match self.relation(name)? {
-            Relation::Table(table) => Ok(table),
+            Relation::Table(table) if table.materialized.is_some() => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot change materialized view \"{}\"", table.name),
+            )),
+            Relation::Table(table) => self.bind_indexes(&table).map(|()| table),
+            Relation::Sequence(_) => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot change sequence \"{}\"", name.name()),
+            )),
             Relation::View { name: view, .. } => {
                 let message = format!("permission denied: \"{view}\" is a system catalog");
                 let state = sqlstate::INSUFFICIENT_PRIVILEGE;
@@ -151,7 +159,7 @@ impl Binder<'_> {
     }
 
     /// Binds RETURNING over the columns in scope.
-    fn returning_items(
+    pub(super) fn returning_items(
         &mut self,
         items: &[SelectItem],
     ) -> Result<(Option<Vec<Expr>>, Vec<Field>), SqlError> {

@@ -4,6 +4,7 @@ use super::binder::{Binder, Typed};
 use super::coerce::{cannot_cast, cast_to};
 use super::constant;
 use super::scope::Lookup;
+use super::types::{restricted, rules_in};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::eval::Expr;
@@ -34,7 +35,7 @@ impl Binder<'_> {
         match &expr.kind {
             ExprKind::Literal(literal) => constant::literal(literal, position),
             ExprKind::Param(number) => self.parameter(*number, position),
-            ExprKind::Column(names) => self.column(names, position),
+            ExprKind::Column(names) => self.column_or_variable(names, position),
             ExprKind::Unary { op, operand } => self.unary(op, operand, position),
             ExprKind::Binary { op, left, right } => self.binary(op, left, right, position),
             ExprKind::And(items) => self.connective(items, position, "AND"),
@@ -52,7 +53,7 @@ impl Binder<'_> {
             | ExprKind::Like { .. }
             | ExprKind::AnyAll { .. }
             | ExprKind::AnyAllQuery { .. } => self.predicate(expr),
-            ExprKind::Cast { operand, ty } => self.cast(operand, ty, position),
+            ExprKind::Cast { operand, ty } => self.restricted_cast(operand, ty, position),
             ExprKind::Function(call) => self.call(call, position),
             ExprKind::Case { operand, branches, otherwise } => self
                 .without_sets("CASE", |binder| {
@@ -103,7 +104,7 @@ impl Binder<'_> {
         Ok(boolean(expr, position))
     }
 
-    fn parameter(&mut self, number: u32, position: u32) -> Result<Typed, SqlError> {
+    pub(super) fn parameter(&mut self, number: u32, position: u32) -> Result<Typed, SqlError> {
         let index = number as usize - 1;
         if limit::PARAMETERS_MAX <= index {
             let message = format!("there is no parameter ${number}");
@@ -200,8 +201,16 @@ impl Binder<'_> {
         let to = self.data_type(ty)?;
         let value = match (&operand.kind, &to) {
             // `ARRAY[]::int[]` has the element type of the cast.
-            (ExprKind::Array(items), DataType::Array(element)) if items.is_empty() => {
-                let items = Vec::new();
+            (ExprKind::Array(items), DataType::Array(element))
+                if items.is_empty() || matches!(**element, DataType::Row(_)) =>
+            {
+                let items = items
+                    .iter()
+                    .map(|item| {
+                        let item = self.expr(item)?;
+                        Ok(self.coerce(item, element)?.expr)
+                    })
+                    .collect::<Result<_, SqlError>>()?;
                 let expr = Expr::Array { element: (**element).clone(), items };
                 return Ok(Typed { expr, ty: to, position });
             }
@@ -220,6 +229,21 @@ impl Binder<'_> {
             return Err(cannot_cast(&from, &to, position));
         }
         cast_to(Typed { position: at, ..value }, &to, CastContext::Explicit)
+    }
+
+    /// Binds a cast, and applies the precision or domain that it names.
+    fn restricted_cast(
+        &mut self,
+        operand: &ast::Expr,
+        ty: &TypeName,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let (value, rules) =
+            (self.cast(operand, ty, position)?, rules_in(ty, self.names, self.view_path()));
+        if let Some(domain) = rules.domain {
+            self.note_object(domain);
+        }
+        Ok(Typed { expr: restricted(value.expr, &value.ty, rules), ..value })
     }
 
     /// Returns PostgreSQL's error if the current clause may not contain an aggregate.

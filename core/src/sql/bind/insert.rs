@@ -29,7 +29,8 @@ impl Binder<'_> {
                         && query.limit.is_none()
                         && query.offset.is_none() =>
                 {
-                    self.insert_values(&table, &targets, insert, rows)?
+                    let rows = self.insert_values(&table, &targets, insert, rows)?;
+                    self.constant_rows(rows, table.columns.len())
                 }
                 _ => self.insert_query(&table, &targets, insert, query)?,
             },
@@ -43,13 +44,13 @@ impl Binder<'_> {
         Ok((BoundRoot::Insert { table, source, conflict, returning }, fields))
     }
 
-    fn insert_values(
+    pub(super) fn insert_values(
         &mut self,
         table: &Rc<TableDescriptor>,
         targets: &[usize],
         insert: &Insert,
         rows: &[Vec<ast::Expr>],
-    ) -> Result<LogicalPlan, SqlError> {
+    ) -> Result<Vec<Vec<Expr>>, SqlError> {
         let defaults = self.defaults_row(table)?;
         let width = rows.first().map_or(0, Vec::len);
         let mut out = Vec::with_capacity(rows.len());
@@ -59,6 +60,7 @@ impl Binder<'_> {
                 let position = row.first().map_or(0, |value| value.position);
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
             }
+            let row = self.with_fields(row)?;
             let position = row.get(targets.len()).map_or(0, |value| value.position);
             check_count(targets.len(), row.len(), insert, position)?;
             let mut whole = defaults.clone();
@@ -75,8 +77,7 @@ impl Binder<'_> {
             }
             out.push(whole);
         }
-        let width = table.columns.len();
-        Ok(self.constant_rows(out, width))
+        Ok(out)
     }
 
     fn insert_query(
@@ -102,7 +103,7 @@ impl Binder<'_> {
     }
 
     /// Returns the default values of all columns.
-    fn defaults_row(&mut self, table: &TableDescriptor) -> Result<Vec<Expr>, SqlError> {
+    pub(super) fn defaults_row(&mut self, table: &TableDescriptor) -> Result<Vec<Expr>, SqlError> {
         table
             .columns
             .iter()
@@ -139,7 +140,10 @@ fn takes_value(
     }
 }
 
-fn target_columns(table: &TableDescriptor, names: &[Name]) -> Result<Vec<usize>, SqlError> {
+pub(super) fn target_columns(
+    table: &TableDescriptor,
+    names: &[Name],
+) -> Result<Vec<usize>, SqlError> {
     if names.is_empty() {
         return Ok((0..table.columns.len()).collect());
     }

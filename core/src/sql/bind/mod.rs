@@ -22,6 +22,7 @@ mod from;
 mod grouping;
 mod insert;
 mod join_condition;
+mod merge;
 mod names;
 mod naming;
 mod operator;
@@ -29,6 +30,7 @@ mod predicate;
 pub(crate) mod print;
 mod query;
 mod registry;
+mod routine;
 mod row;
 mod scope;
 mod select;
@@ -45,10 +47,16 @@ mod with;
 
 pub(in crate::sql) use binder::SLOT_BASE;
 pub use names::{Names, Relation, ViewColumn};
+pub(crate) use registry::is_polymorphic;
 pub use statement::{
     BoundChange, BoundConflict, BoundConflictUpdate, BoundJoin, BoundModify, BoundRoot,
     BoundStatement, bind, bind_default,
 };
-pub(crate) use stored::{bind_check, bind_computed, bind_conversion, bind_new_default};
-pub(crate) use types::{NUMBERED, resolve as resolve_type};
+pub(crate) use stored::{
+    bind_check, bind_computed, bind_conversion, bind_index, bind_key, bind_new_default,
+    bind_trigger_condition, numbered,
+};
+pub(crate) use types::{
+    resolve as resolve_type, resolve_reference, restricted, rules_in, with_precision,
+};
 pub use view::{ViewQuery, view_query};

@@ -4,7 +4,11 @@ use std::rc::Rc;
 
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::ViewDescriptor;
+use crate::sql::catalog::routine::RoutineDescriptor;
+use crate::sql::parse::NamePrecedence;
+use crate::sql::parse::ast::Name;
 
 /// A column of a system view.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -33,6 +37,8 @@ pub enum Relation {
     },
     /// A view that a user has defined.
     UserView(Rc<ViewDescriptor>),
+    /// A sequence, with its OID.
+    Sequence(u32),
     /// A relation without rows, such as an index or a sequence. Contains its kind for the message `"t_pkey"
     /// is an index`, and its number.
     Other(&'static str, u32),
@@ -51,12 +57,40 @@ pub trait Names {
     fn user_type(&self, _schema: Option<&str>, _name: &str) -> Option<DataType> {
         None
     }
-    /// Returns a user-defined type by its number.
-    fn type_by_oid(&self, _oid: u32) -> Option<DataType> {
-        None
-    }
+
     /// Whether the schema exists.
     fn has_schema(&self, schema: &str) -> bool;
     /// Returns the name of the database.
     fn database(&self) -> &str;
+    /// Returns the catalog for routines, domains and row types.
+    fn scope(&self) -> Option<CatalogScope<'_>> {
+        None
+    }
+    /// Records that the statement calls a routine.
+    fn note_routine(&self, _routine: &RoutineDescriptor) {}
+    /// Finds the variable of a routine with which a name begins: its parameter, the number of parts that it takes, and
+
+    /// its precedence.
+    fn variable(&self, _names: &[Name]) -> Option<(usize, usize, NamePrecedence)> {
+        None
+    }
+}
+
+/// The names of stored expressions, which contain no relations.
+impl Names for CatalogScope<'_> {
+    fn relation(&self, _: Option<&str>, _: &str) -> Option<Relation> {
+        None
+    }
+
+    fn has_schema(&self, schema: &str) -> bool {
+        self.catalog.has_schema(self.database, schema)
+    }
+
+    fn database(&self) -> &str {
+        ""
+    }
+
+    fn scope(&self) -> Option<CatalogScope<'_>> {
+        Some(*self)
+    }
 }

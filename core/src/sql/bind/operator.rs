@@ -6,6 +6,7 @@ use super::registry::{self, Choice};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
+use crate::row::type_table::oid;
 use crate::row::types::{CastContext, DataType, can_cast};
 use crate::sql::parse::ast::{self, ExprKind, Literal};
 
@@ -60,9 +61,10 @@ impl Binder<'_> {
             return self.compare(op, compare, left, right, position);
         }
         if let Some((negated, case_insensitive)) = pattern_flags(op)
-            && left.ty.is_string()
-            && right.ty.is_string()
+            && is_textual(&left.ty)
+            && is_textual(&right.ty)
         {
+            let case_insensitive = case_insensitive || left.ty.oid() == oid::CITEXT;
             let expr = Box::new(self.coerce(left, &DataType::Text)?.expr);
             let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
             let expr = if op.contains("~~") {
@@ -112,6 +114,11 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<(Typed, Typed), SqlError> {
+        if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
+            && one.fields.len() == other.fields.len()
+        {
+            return Ok((left, right));
+        }
         match comparison_type(&left.ty, &right.ty) {
             Some(ty) => {
                 // Integers of different widths can be compared without a cast.
@@ -251,4 +258,9 @@ fn no_operator(op: &str, types: &[DataType], position: u32, choice: &Choice) -> 
         SqlError::new(sqlstate::UNDEFINED_FUNCTION, message).hint(NO_OPERATOR_HINT)
     };
     error.at(position)
+}
+
+/// Whether patterns can be matched against values of a type.
+pub(super) fn is_textual(ty: &DataType) -> bool {
+    ty.is_string() || ty.oid() == oid::CITEXT
 }

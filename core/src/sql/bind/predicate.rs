@@ -3,12 +3,13 @@
 use super::binder::{Binder, SLOT_BASE, Typed};
 use super::coerce::cast_to;
 use super::expr::boolean;
-use super::operator::is_integer;
+use super::operator::{is_integer, is_textual};
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::functions::{self, FunctionId};
+use crate::row::type_table::oid;
 use crate::row::types::{CastContext, DataType};
 use crate::sql::parse::ast::{self, ExprKind, LikeKind, Query};
 use crate::sql::plan::{LogicalPlan, SetCall, Subquery, SubqueryKind};
@@ -101,7 +102,9 @@ impl Binder<'_> {
         escape: Option<&ast::Expr>,
         negated: bool,
     ) -> Result<Expr, SqlError> {
-        let expr = Box::new(self.text(operand)?);
+        let value = self.expr(operand)?;
+        let ignores_case = value.ty.oid() == oid::CITEXT;
+        let expr = Box::new(self.textual(value)?);
         let pattern = self.text(pattern)?;
         let escape = escape.map(|escape| self.text(escape)).transpose()?;
         if kind == LikeKind::SimilarTo {
@@ -109,14 +112,18 @@ impl Binder<'_> {
             return Ok(Expr::Regex { expr, pattern, negated, case_insensitive: false });
         }
         let (pattern, escape) = (Box::new(pattern), escape.map(Box::new));
-        let case_insensitive = kind == LikeKind::ILike;
+        let case_insensitive = ignores_case || kind == LikeKind::ILike;
         Ok(Expr::Like { expr, pattern, escape, negated, case_insensitive })
     }
 
     /// Binds an operand of a pattern match.
     fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
         let value = self.expr(expr)?;
-        if !value.ty.is_string() {
+        self.textual(value)
+    }
+
+    fn textual(&mut self, value: Typed) -> Result<Expr, SqlError> {
+        if !is_textual(&value.ty) {
             let message = format!("operator does not exist: {} ~~ unknown", value.ty.base_name());
             return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
                 .at(value.position)

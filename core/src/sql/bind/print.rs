@@ -4,14 +4,17 @@
 //!
 //! PostgreSQL 15, `ruleutils.c`: `get_rule_expr`, `get_const_expr`, `isSimpleNode`.
 
+use super::deparse::stored_type;
+use super::types::with_precision;
 use crate::base::error::SqlError;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
-use crate::row::functions::{self, quote_ident};
+use crate::row::functions::{self, FunctionId, quote_ident};
 use crate::row::text::RenderOptions;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::parse::with_stack;
 
 /// Returns the text of an expression over these columns. With `pretty`, only necessary parentheses are printed.
@@ -125,9 +128,9 @@ impl Printer<'_> {
     fn constant(&mut self, value: &Datum, ty: &DataType) {
         let zone = Zone::default();
         let text = || value.to_text(ty, &RenderOptions::new(&zone));
-        let typed = |text: &str, ty: &DataType| format!("{}::{}", quoted(text), ty.name());
+        let typed = |text: &str, ty: &DataType| format!("{}::{}", quoted(text), stored_type(ty));
         let shown = match (value, ty) {
-            (Datum::Null, _) => format!("NULL::{}", ty.name()),
+            (Datum::Null, _) => format!("NULL::{}", stored_type(ty)),
             (Datum::Bool(value), _) => value.to_string(),
             (Datum::Int4(value), DataType::Int4) => integer(i64::from(*value)),
             // The binder has computed the cast of an integer literal.
@@ -158,7 +161,7 @@ impl Printer<'_> {
 
     fn casted(&self, text: &str, ty: &DataType) -> String {
         let (open, close) = if self.pretty { ("", "") } else { ("(", ")") };
-        format!("{open}{text}{close}::{}", ty.name())
+        format!("{open}{text}{close}::{}", stored_type(ty))
     }
 
     fn binary(&mut self, name: &'static str, left: &Expr, right: &Expr) -> Result<(), SqlError> {
@@ -170,7 +173,24 @@ impl Printer<'_> {
     }
 
     fn call(&mut self, call: &Expr, args: &[Expr]) -> Result<(), SqlError> {
-        let Expr::Call { function, .. } = call else { return Ok(()) };
+        let Expr::Call { function, ty, .. } = call else { return Ok(()) };
+        let mut cast = |value: &Expr, name: String| {
+            self.grouped(|this| this.operand(value, Around::Other))?;
+            self.out.push_str(&format!("::{name}"));
+            Ok(())
+        };
+        match (*function, args) {
+            (FunctionId::ROUND_TIME, [value, Expr::Const(Datum::Int4(digits), _)]) => {
+                return cast(value, with_precision(ty, (*digits).into()));
+            }
+            (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
+                return cast(value, format!("\"{NUMBERED}{oid}\""));
+            }
+            (_, [Expr::Const(Datum::Oid(oid), _), args @ ..]) if function.is_routine() => {
+                return self.listed(&format!("\"{NUMBERED}{oid}\""), args);
+            }
+            _ => {} // a built-in function
+        }
         match (operator(call), args) {
             (Some(name), [left, right]) => return self.binary(name, left, right),
             (Some(name), [operand]) => {
@@ -276,11 +296,11 @@ impl Printer<'_> {
         }
         if let Expr::Const(value, DataType::Unknown) = expr {
             let text = value.as_str().unwrap_or_default();
-            self.out.push_str(&format!("{}::{}", quoted(text), to.name()));
+            self.out.push_str(&format!("{}::{}", quoted(text), stored_type(to)));
             return Ok(());
         }
         self.grouped(|this| this.operand(expr, Around::Other))?;
-        self.out.push_str(&format!("::{}", to.name()));
+        self.out.push_str(&format!("::{}", stored_type(to)));
         Ok(())
     }
 
@@ -387,7 +407,7 @@ impl Printer<'_> {
         self.items(items)?;
         self.out.push(']');
         if items.is_empty() {
-            self.out.push_str(&format!("::{}[]", element.name()));
+            self.out.push_str(&format!("::{}[]", stored_type(element)));
         }
         Ok(())
     }

@@ -73,6 +73,9 @@ impl Binder<'_> {
                 Ok(bound)
             }
             SetBody::Operation(operation) => self.set_operation(operation),
+            SetBody::Change(_) => {
+                Err(SqlError::unsupported("a data-modifying statement in a query"))
+            }
         }
     }
 

@@ -4,8 +4,12 @@
 //!
 //! PostgreSQL 15, chapters 10.2 and 10.3, and `func_select_candidate`.
 
+use crate::row::compound::range;
 use crate::row::functions::{self, FunctionDef};
+use crate::row::type_table::oid;
 use crate::row::types::{CastContext, DataType, can_cast};
+use crate::sql::catalog::routine::RoutineDescriptor;
+use std::rc::Rc;
 
 /// An overload whose parameter list is expanded to a number of arguments.
 #[derive(Clone, Debug)]
@@ -13,6 +17,8 @@ pub(super) struct Candidate {
     pub(super) function: &'static FunctionDef,
     pub(super) args: Vec<DataType>,
     pub(super) returns: DataType,
+    /// The user-defined routine that `function` calls.
+    pub(super) routine: Option<Rc<RoutineDescriptor>>,
 }
 
 /// The result of overload resolution.
@@ -36,7 +42,12 @@ pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
             }
             args.push(DataType::from_oid(def.right, -1)?);
             let returns = DataType::from_oid(def.returns, -1)?;
-            polymorphs_agree(&args, types).then_some(Candidate { function, args, returns })
+            polymorphs_agree(&args, types).then_some(Candidate {
+                function,
+                args,
+                returns,
+                routine: None,
+            })
         })
         .collect();
     // An operand without a type is assumed to have the type of the other one.
@@ -58,6 +69,18 @@ fn polymorphs_agree(args: &[DataType], types: &[DataType]) -> bool {
         let mut pairs = args.iter().zip(types).filter(|(arg, _)| *arg == wanted);
         pairs.next().map(|(_, ty)| ty)
     };
+    if let Some(own) =
+        of(&DataType::compound(oid::ANYRANGE)).and_then(|ty| range::subtype(ty.oid()))
+    {
+        // A literal beside a range is a range.
+        let agrees = |(arg, ty): (&DataType, &DataType)| match arg {
+            DataType::AnyElement => {
+                *ty != DataType::Unknown && can_cast(ty, &own, CastContext::Implicit)
+            }
+            _ => range::subtype(ty.oid()).is_none_or(|other| other == own),
+        };
+        return args.iter().zip(types).all(agrees);
+    }
     match (of(&DataType::AnyElement), of(&DataType::AnyArray).and_then(DataType::element)) {
         (Some(element), Some(held)) => !matches!(element, DataType::Array(_)) || *element == held,
         _ => true, // only one of the two, or an array without a type
@@ -73,7 +96,7 @@ pub(super) fn choose_function(name: &str, types: &[DataType]) -> Choice {
     choose(candidates, types, types)
 }
 
-fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Candidate> {
+pub(super) fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Candidate> {
     let mut oids = def.args.to_vec();
     if def.variadic {
         let last = oids.pop()?;
@@ -88,10 +111,15 @@ fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Candidate> {
         return None;
     }
     let args = oids.iter().map(|oid| DataType::from_oid(*oid, -1)).collect::<Option<Vec<_>>>()?;
-    Some(Candidate { function: def, args, returns: DataType::from_oid(def.returns, -1)? })
+    Some(Candidate {
+        function: def,
+        routine: None,
+        args,
+        returns: DataType::from_oid(def.returns, -1)?,
+    })
 }
 
-fn is_polymorphic(ty: &DataType) -> bool {
+pub(crate) fn is_polymorphic(ty: &DataType) -> bool {
     matches!(
         ty,
         DataType::Any
@@ -102,7 +130,11 @@ fn is_polymorphic(ty: &DataType) -> bool {
     )
 }
 
-fn choose(mut candidates: Vec<Candidate>, types: &[DataType], assumed: &[DataType]) -> Choice {
+pub(super) fn choose(
+    mut candidates: Vec<Candidate>,
+    types: &[DataType],
+    assumed: &[DataType],
+) -> Choice {
     let exact = |candidate: &Candidate| {
         candidate.args.iter().zip(assumed).all(|(arg, ty)| arg.oid() == ty.oid())
     };
@@ -198,7 +230,20 @@ fn by_known_type(candidates: &mut Vec<Candidate>, types: &[DataType]) {
 impl Candidate {
     /// Replaces pseudo-types in the parameters and in the result by the types of the arguments.
     pub(super) fn settle(&mut self, types: &[DataType]) {
-        let mut element = None;
+        let own_range = self
+            .args
+            .iter()
+            .zip(types)
+            .find(|(arg, ty)| arg.oid() == oid::ANYRANGE && **ty != DataType::Unknown)
+            .map(|(_, ty)| ty);
+        let mut element = own_range.and_then(|ty| range::subtype(ty.oid()));
+        if let Some(own) = own_range {
+            self.args
+                .iter_mut()
+                .chain([&mut self.returns])
+                .filter(|ty| ty.oid() == oid::ANYRANGE)
+                .for_each(|ty| *ty = own.clone());
+        }
         for (arg, ty) in self.args.iter().zip(types) {
             if *ty == DataType::Unknown {
                 continue;

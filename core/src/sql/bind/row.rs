@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, `parse_expr.c`: `make_row_comparison_op`; `parse_func.c`: `ParseComplexProjection`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::binder::{Binder, BoundQuery, Typed};
@@ -14,19 +15,72 @@ use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::record::RowType;
 use crate::row::types::{CastContext, DataType};
-use crate::sql::parse::ast::{self, Name};
+use crate::sql::parse::ast::{self, Name, SelectItem};
 use crate::sql::plan::{Field, LogicalPlan};
 
 /// Returns the type of a row with these field types. The fields have the names `f1`, `f2` and so on.
 fn unnamed<'a>(types: impl Iterator<Item = &'a DataType>) -> Arc<RowType> {
     let fields = types.enumerate().map(|(at, ty)| (format!("f{}", at + 1), ty.clone()));
-    Arc::new(RowType { fields: fields.collect() })
+    Arc::new(RowType::new(fields.collect()))
 }
 
 impl Binder<'_> {
+    /// Replaces each `value.*` in a list by the fields of the value.
+    pub(super) fn with_fields<'e>(
+        &mut self,
+        items: &'e [ast::Expr],
+    ) -> Result<Cow<'e, [ast::Expr]>, SqlError> {
+        if !items.iter().any(ast::Expr::is_all_fields) {
+            return Ok(Cow::Borrowed(items));
+        }
+        let mut all = Vec::new();
+        for item in items {
+            if !item.is_all_fields() {
+                all.push(item.clone());
+                continue;
+            }
+            let field = |(name, _): (String, Typed)| ast::Expr {
+                kind: ast::ExprKind::Field {
+                    operand: Box::new(item.clone()),
+                    field: Name::new(&name, true, 0),
+                },
+                position: item.position,
+            };
+            all.extend(self.fields_of(item)?.into_iter().map(field));
+        }
+        Ok(Cow::Owned(all))
+    }
+
+    /// Binds a composite value, and returns its fields with their names.
+    pub(super) fn fields_of(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, SqlError> {
+        let value = self.expr(expr)?;
+        let DataType::Row(ty) = &value.ty else {
+            let message = format!("type {} is not composite", value.ty);
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        };
+        Ok(ty.fields.iter().map(|(name, _)| name.clone()).zip(parts(&value)).collect())
+    }
+
+    /// Returns the composite value whose fields an item of a select list stands for.
+    pub(super) fn expanded(&mut self, item: &SelectItem) -> Option<ast::Expr> {
+        match item {
+            SelectItem::Expr { expr, .. } if expr.is_all_fields() => Some(expr.clone()),
+            SelectItem::Star { table: Some(name), .. }
+                if !self.level().scope.has_table(None, &name.name().text) =>
+            {
+                self.names.variable(&name.parts).map(|_| ast::Expr::column(name.parts.clone()))
+            }
+            _ => None,
+        }
+    }
+
     /// Binds `ROW(…)`.
     pub(super) fn row(&mut self, items: &[ast::Expr], position: u32) -> Result<Typed, SqlError> {
-        let values = items.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
+        let values = self
+            .with_fields(items)?
+            .iter()
+            .map(|item| self.expr(item))
+            .collect::<Result<Vec<_>, _>>()?;
         let ty = unnamed(values.iter().map(|value| &value.ty));
         let items = values.into_iter().map(|value| value.expr).collect();
         let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: false };
@@ -41,6 +95,9 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let value = self.expr(operand)?;
+        if field.text.is_empty() {
+            return Ok(value);
+        }
         let DataType::Row(ty) = &value.ty else {
             let message = format!(
                 "column notation .{field} applied to type {}, which is not a composite type",
@@ -96,7 +153,14 @@ impl Binder<'_> {
         }
         columns.iter().for_each(|column| self.note_column((column.table_oid, column.attnum)));
         let fields = columns.iter().map(|column| (column.name.clone(), column.ty.clone()));
-        let ty = Arc::new(RowType { fields: fields.collect() });
+        let ty = RowType::new(fields.collect());
+        let ty = match columns
+            .first()
+            .and_then(|first| self.names.scope()?.catalog.row_type(first.table_oid))
+        {
+            Some(DataType::Row(named)) if named.fields == ty.fields => named,
+            _ => Arc::new(ty),
+        };
         let items = columns
             .into_iter()
             .map(|column| self.found(depth, column.index, column.ty, position).expr)
@@ -225,10 +289,15 @@ fn part(row: &Typed, at: usize, position: u32) -> Typed {
 }
 
 /// Returns all fields of a row.
-fn parts(row: &Typed) -> Vec<Typed> {
+pub(super) fn parts(row: &Typed) -> Vec<Typed> {
     let count = match &row.ty {
         DataType::Row(ty) => ty.fields.len(),
         _ => 0, // the caller passes only rows
     };
     (0..count).map(|at| part(row, at, row.position)).collect()
+}
+
+pub(super) fn field_named(row: &Typed, name: &Name) -> Option<Typed> {
+    let DataType::Row(ty) = &row.ty else { return None };
+    Some(part(row, ty.fields.iter().position(|(own, _)| *own == name.text)?, row.position))
 }

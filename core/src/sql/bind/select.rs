@@ -228,6 +228,14 @@ impl Binder<'_> {
     ) -> Result<Items<'q>, SqlError> {
         let mut out = Items { values: Vec::new(), fields: Vec::new(), sources: Vec::new() };
         for item in items {
+            if let Some(row) = self.expanded(item) {
+                for (name, value) in self.within(clause, |binder| binder.fields_of(&row))? {
+                    out.fields.push(self.field(name, &value));
+                    out.values.push(value);
+                    out.sources.push(None);
+                }
+                continue;
+            }
             match item {
                 SelectItem::Star { table, position } => {
                     for column in self.star(table.as_ref(), *position)? {

@@ -13,8 +13,10 @@ use super::registry::Candidate;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::row::functions;
+use crate::row::record::RowType;
 use crate::row::types::DataType;
 use crate::sql::plan::{LogicalPlan, SetCall};
+use std::sync::Arc;
 
 const LATERAL_HINT: &str =
     "You might be able to move the set-returning function into a LATERAL FROM item.";
@@ -31,6 +33,9 @@ pub(super) struct BoundSet {
 impl BoundSet {
     /// Returns the names and types of its columns. `name` is that of a column without a name.
     pub(super) fn columns(&self, name: &str) -> Vec<(String, DataType)> {
+        if let (2.., DataType::Row(ty)) = (self.call.width, &self.ty) {
+            return ty.fields.clone();
+        }
         let def = self.call.function.and_then(functions::by_id);
         match def.map_or(&[][..], |def| def.columns) {
             [] => vec![(name.to_owned(), self.ty.clone())],
@@ -83,12 +88,24 @@ impl Binder<'_> {
         if let Some(place) = level.clause.refuses_sets() {
             return Err(not_allowed(place, position));
         }
+        let element = args.first().and_then(|arg| arg.ty.element());
         let value = self.call_candidate(candidate, args, position)?;
         let Typed { expr: Expr::Call { function, args, .. }, ty, .. } = value else {
             return Ok(value); // never: only comparisons are no calls
         };
         let width = candidate.function.columns.len().max(1);
         let call = SetCall { function: Some(function), args, width };
+        let field = |(name, oid): &(&str, u32)| {
+            let ty = DataType::from_oid(*oid, -1).filter(|ty| *ty != DataType::AnyElement);
+            ((*name).to_owned(), ty.or(element.clone()).unwrap_or(DataType::Text))
+        };
+        let ty = if 1 < width {
+            DataType::Row(Arc::new(RowType::new(
+                candidate.function.columns.iter().map(field).collect(),
+            )))
+        } else {
+            ty
+        };
         let sets = &mut self.level().sets;
         sets.push(Some(BoundSet { call, ty: ty.clone(), position }));
         Ok(Typed { expr: Expr::Column(SET_BASE + sets.len() - 1), ty, position })
@@ -121,7 +138,7 @@ impl Binder<'_> {
             sets.iter().position(is_it).filter(|first| *first < at && !volatile)
         };
         let first: Vec<usize> = (0..sets.len()).map(|at| same(at).unwrap_or(at)).collect();
-        let place = |at: usize| first.get(at).map(|first| SET_BASE + first);
+        let place = |at: usize| first.get(at).map(|first| Expr::Column(SET_BASE + first));
         exprs.iter_mut().for_each(|expr| replace(expr, &place));
         let level = self.level();
         level.exprs().into_iter().for_each(|expr| replace(expr, &place));
@@ -158,15 +175,22 @@ impl Binder<'_> {
             let (mut calls, mut places, mut next) = (Vec::new(), Vec::new(), plan.width());
             for at in ready {
                 let Some(set) = sets[at].take() else { continue };
-                if 1 < set.call.width {
-                    let what = "a function with several columns in this place";
-                    return Err(SqlError::unsupported(what).at(set.position));
-                }
-                places.push((at, next));
+                places.push((
+                    at,
+                    match (set.call.width, set.ty) {
+                        (width @ 2.., DataType::Row(ty)) => Expr::Row {
+                            ty,
+                            items: (next..next + width).map(Expr::Column).collect(),
+                            is_whole: true,
+                        },
+                        _ => Expr::Column(next),
+                    },
+                ));
                 next += set.call.width;
                 calls.push(set.call);
             }
-            let place = |at: usize| places.iter().find(|(set, _)| *set == at).map(|(_, to)| *to);
+            let place =
+                |at: usize| places.iter().find(|(set, _)| *set == at).map(|(_, to)| to.clone());
             exprs.iter_mut().for_each(|expr| replace(expr, &place));
             self.level().exprs().into_iter().for_each(|expr| replace(expr, &place));
             plan = LogicalPlan::Expand { input: Box::new(plan), calls, ordinality: false };
@@ -220,10 +244,10 @@ pub(super) fn reads_later(expr: &Expr) -> bool {
 }
 
 /// Replaces placeholders. `place` returns the column for the number of a call.
-fn replace(expr: &mut Expr, place: &impl Fn(usize) -> Option<usize>) {
+fn replace(expr: &mut Expr, place: &impl Fn(usize) -> Option<Expr>) {
     if let Expr::Column(column) = expr {
         if let Some(to) = column.checked_sub(SET_BASE).and_then(place) {
-            *column = to;
+            *expr = to;
         }
         return;
     }

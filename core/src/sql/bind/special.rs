@@ -4,7 +4,9 @@ use super::binder::{Binder, Typed};
 use super::expr::boolean;
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
+use crate::row::functions::FunctionId;
 use crate::row::types::DataType;
 use crate::sql::parse::ast::{self, CaseBranch};
 
@@ -85,6 +87,14 @@ impl Binder<'_> {
                 let expr = Expr::MinMax { greatest: name == "greatest", args };
                 Ok(Some(Typed { expr, ty, position }))
             }
+            ("current_timestamp" | "current_time" | "localtimestamp" | "localtime", [digits]) => {
+                let (now, digits) = (self.bare_call(name, position)?, self.expr(digits)?);
+                let args = vec![now.expr, self.coerce(digits, &DataType::Int4)?.expr];
+                Ok(Some(Typed {
+                    expr: Expr::Call { function: FunctionId::ROUND_TIME, args, ty: now.ty.clone() },
+                    ..now
+                }))
+            }
             ("nullif", [left, right]) => {
                 let (left, right) = (self.expr(left)?, self.expr(right)?);
                 let (left, right) = self.comparable("=", left, right, position)?;
@@ -121,6 +131,10 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let array = self.value(operand)?;
+        if array.ty == DataType::Jsonb {
+            let index = self.expr(index)?;
+            return self.binary_typed("->", array, index, position);
+        }
         if array.ty == DataType::Name {
             return self.letter(array, index, position);
         }
@@ -132,6 +146,11 @@ impl Binder<'_> {
         };
         let base = match array.ty {
             DataType::Int2Vector | DataType::OidVector => 0,
+            _ if matches!(array.expr, Expr::Param(_))
+                && super::naming::column_name(operand) == "tg_argv" =>
+            {
+                0
+            }
             _ => 1,
         };
         let index = self.expr(index)?;
@@ -174,7 +193,24 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if let (DataType::Row(_), DataType::Row(_)) = (&left.ty, &right.ty) {
+        if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty) {
+            if one.oid != 0 && one.oid == other.oid {
+                // Null fields of composite values are equal, as are null elements of arrays.
+                let is_null = [&left, &right]
+                    .map(|side| Expr::IsNull { expr: Box::new(side.expr.clone()), negated: false });
+                let [left, right] = [left, right]
+                    .map(|side| Expr::Array { element: side.ty, items: vec![side.expr] });
+                let branches =
+                    vec![(Expr::Or(is_null.into()), Expr::Const(Datum::Null, DataType::Bool))];
+                return Ok(boolean(
+                    Expr::Case {
+                        operand: None,
+                        branches,
+                        otherwise: Some(Box::new(Expr::compare(compare, left, right))),
+                    },
+                    position,
+                ));
+            }
             return self.compare_rows(op, compare, &left, &right, position);
         }
         let (left, right) = self.comparable(op, left, right, position)?;

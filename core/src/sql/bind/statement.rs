@@ -9,8 +9,8 @@ use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::parse;
-use crate::sql::parse::ast::{SelectItem, SetBody, Statement};
-use crate::sql::plan::{Field, LogicalPlan, Subquery};
+use crate::sql::parse::ast::{Query, SelectItem, SetBody, Statement};
+use crate::sql::plan::{Field, LogicalPlan, MergeAction, Subquery};
 
 /// A bound statement.
 #[derive(Debug)]
@@ -26,6 +26,8 @@ pub struct BoundStatement {
     pub slot_types: Vec<DataType>,
     /// Common table expressions.
     pub ctes: Vec<LogicalPlan>,
+    /// The statements in WITH that change rows, with the numbers of their results.
+    pub changes: Vec<(usize, BoundRoot)>,
 }
 
 /// The operation of a bound statement.
@@ -33,6 +35,8 @@ pub struct BoundStatement {
 pub enum BoundRoot {
     /// Returns rows.
     Query(LogicalPlan),
+    /// MERGE: the source joined with the target, the WHEN clauses, and RETURNING.
+    Merge(BoundJoin, Vec<MergeAction>, Option<Vec<Expr>>),
     /// Inserts rows.
     Insert {
         /// The table.
@@ -124,20 +128,12 @@ pub fn bind(
     names: &dyn Names,
 ) -> Result<BoundStatement, SqlError> {
     let mut binder = Binder::new(names, hints);
-    let ((root, fields), _) = binder.nested(|binder| match statement {
-        Statement::Query(query) => {
-            let bound = binder.query(query, None)?;
-            Ok((BoundRoot::Query(bound.plan), bound.fields))
-        }
-        Statement::Insert(insert) => binder.insert(insert),
-        Statement::Update(update) => binder.update(update),
-        Statement::Delete(delete) => binder.delete(delete),
-        _ => Err(SqlError::unsupported("binding this statement")), // the caller passes no others
-    })?;
+    binder.is_statement = true;
+    let ((root, fields), _) = binder.nested(|binder| binder.statement(statement))?;
     // A parameter whose type was not determined is text, like a literal without a type.
     let parameters = binder.parameters.into_iter().map(|ty| ty.unwrap_or(DataType::Text)).collect();
     let (slot_types, ctes) = (binder.slot_types, binder.ctes);
-    Ok(BoundStatement { root, fields, parameters, slot_types, ctes })
+    Ok(BoundStatement { root, fields, parameters, slot_types, ctes, changes: binder.changes })
 }
 
 /// Binds the default of a column, from the text that the catalog stores, and casts it to the column's type.
@@ -176,4 +172,34 @@ pub fn bind_default(
         return Err(SqlError::unsupported("a subquery in DEFAULT"));
     }
     Ok(value)
+}
+
+impl Binder<'_> {
+    pub(super) fn statement(
+        &mut self,
+        statement: &Statement,
+    ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        match statement {
+            Statement::Query(query) | Statement::Call(query) => {
+                self.calls_procedure = matches!(statement, Statement::Call(_));
+                self.query_or_change(query)
+            }
+            Statement::Insert(insert) => self.insert(insert),
+            Statement::Update(update) => self.update(update),
+            Statement::Delete(delete) => self.delete(delete),
+            Statement::Merge(merge) => self.merge_statement(merge),
+            _ => Err(SqlError::unsupported("binding this statement")), // the caller passes no others
+        }
+    }
+
+    pub(super) fn query_or_change(
+        &mut self,
+        query: &Query,
+    ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        if let SetBody::Change(statement) = &query.body {
+            self.with(query)?;
+            return self.statement(statement);
+        }
+        self.query(query, None).map(|bound| (BoundRoot::Query(bound.plan), bound.fields))
+    }
 }

@@ -8,11 +8,14 @@ use super::coerce::cast_to;
 use super::names::{Names, Relation};
 use super::table::relation_scope;
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::types::{CastContext, DataType};
-use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::sql::catalog::index::BoundIndex;
+use crate::sql::catalog::lookup::{CatalogScope, NUMBERED};
 use crate::sql::error::INVALID_OBJECT_DEFINITION;
-use crate::sql::parse::ast;
+use crate::sql::parse::{NameUse, ast, parse_expression, replace_names};
 
 /// Binds the condition of a CHECK constraint.
 ///
@@ -136,6 +139,7 @@ fn bind_over(
 ) -> Result<Expr, SqlError> {
     let what = match clause {
         Clause::Check => "check constraint",
+        Clause::Where => "index expression",
         Clause::Computed => "column generation expression",
         _ => "transform expression", // of a type change
     };
@@ -153,4 +157,108 @@ fn bind_over(
         return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "there is no parameter $1"));
     }
     Ok(bound)
+}
+
+/// Binds a key of an index, or its predicate.
+pub(crate) fn bind_key(
+    expr: &ast::Expr,
+    is_predicate: bool,
+    table: &Rc<TableDescriptor>,
+    names: &dyn Names,
+) -> Result<(Expr, DataType), SqlError> {
+    let mut ty = DataType::Bool;
+    let bound = bind_over(expr, table, names, Clause::Where, |binder| {
+        if is_predicate {
+            return binder.condition(expr, "WHERE");
+        }
+        let value = binder.value(expr)?;
+        ty = value.ty;
+        Ok(value.expr)
+    })?;
+    Ok((bound, ty))
+}
+
+/// Returns the bound expressions and predicate of an index. They are kept in the descriptor.
+pub(crate) fn bind_index<'a>(
+    table: &Rc<TableDescriptor>,
+    index: &'a IndexDescriptor,
+    names: &dyn Names,
+) -> Result<&'a BoundIndex, SqlError> {
+    let options = &index.options;
+    if let Some(bound) = options.bound.0.get() {
+        return Ok(bound);
+    }
+    let bind = |text: &str, is_predicate| {
+        Ok::<_, SqlError>(bind_key(&parse_expression(text)?, is_predicate, table, names)?.0)
+    };
+    let expressions =
+        options.expressions.iter().map(|(text, _)| bind(text, false)).collect::<Result<_, _>>()?;
+    let predicate = options.predicate.as_ref().map(|text| bind(text, true)).transpose()?;
+    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate }))
+}
+
+impl Binder<'_> {
+    /// Prepares the partial and expression indexes of a table for the optimizer.
+    pub(super) fn bind_indexes(&self, table: &Rc<TableDescriptor>) -> Result<(), SqlError> {
+        for index in table
+            .indexes
+            .iter()
+            .filter(|index| !index.options.is_plain() && index.options.has_entries())
+        {
+            bind_index(table, index, self.names)?;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the names of user-defined functions and types in the text of an expression by their OIDs.
+pub(crate) fn numbered(text: &str, bound: &Expr, names: &dyn Names) -> Result<String, SqlError> {
+    let mut called = Vec::new();
+    bound.walk(&mut |part| {
+        if let Expr::Call { function, args, .. } = part
+            && function.is_routine()
+            && let Some(Expr::Const(Datum::Oid(oid), _)) = args.first()
+        {
+            called.push(*oid);
+        }
+    });
+    replace_names(text, |what, name| {
+        let scope = names.scope()?;
+        let oid = match what {
+            NameUse::Type if DataType::from_sql_name(&name.to_string(), &[]).is_err() => {
+                scope.user_type(name)?.descriptor.definition.oid
+            }
+            NameUse::Function => {
+                let mut routines = scope
+                    .routines(name)
+                    .into_iter()
+                    .filter(|routine| called.contains(&routine.oid));
+                match (routines.next()?, routines.next()) {
+                    (one, None) => one.oid,
+                    (first, Some(_)) => {
+                        return Some(
+                            CatalogScope { path: &[], ..scope }
+                                .qualified(&first.schema, &first.name),
+                        );
+                    }
+                }
+            }
+            NameUse::Type | NameUse::Other => return None,
+        };
+        Some(format!("\"{NUMBERED}{oid}\""))
+    })
+}
+
+/// Binds the WHEN of a trigger over the old and the new row, to check it.
+pub(crate) fn bind_trigger_condition(
+    expr: &ast::Expr,
+    table: &Rc<TableDescriptor>,
+    names: &dyn Names,
+) -> Result<Expr, SqlError> {
+    bind_over(expr, table, names, Clause::Check, |binder| {
+        let relation = Relation::Table(Rc::clone(table));
+        binder.level().scope.columns =
+            ["old", "new"].map(|name| relation_scope(&relation, name, false).columns).concat();
+        binder.condition(expr, "WHEN")
+    })
 }

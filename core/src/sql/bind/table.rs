@@ -7,6 +7,9 @@ use super::from::derived;
 use super::names::Relation;
 use super::scope::{Scope, ScopeColumn};
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::datum::Datum;
+use crate::row::eval::Expr;
+use crate::row::functions::FunctionId;
 use crate::row::types::DataType;
 use crate::sql::parse::ast::{Name, ObjectName, TableAlias};
 use crate::sql::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
@@ -62,7 +65,19 @@ impl Binder<'_> {
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
         let source = match relation {
+            Relation::Sequence(oid) => {
+                self.level().scope = scope;
+                return Ok(sequence_state(oid));
+            }
             Relation::Table(table) => {
+                if self.is_statement
+                    && table.materialized.as_ref().is_some_and(|view| !view.is_populated)
+                {
+                    let message = format!("materialized view \"{name}\" has not been populated");
+                    return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                        .hint("Use the REFRESH MATERIALIZED VIEW command."));
+                }
+                self.bind_indexes(&table)?;
                 if let Some(lock) = lock {
                     let column = table.columns.len();
                     scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
@@ -152,7 +167,26 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
             .enumerate()
             .map(|(at, c)| column(at, &c.name, &c.ty, view.oid, &view.schema))
             .collect(),
+        Relation::Sequence(oid) => vec![
+            column(0, "last_value", &DataType::Int8, *oid, ""),
+            column(1, "log_cnt", &DataType::Int8, *oid, ""),
+            column(2, "is_called", &DataType::Bool, *oid, ""),
+        ],
         Relation::Other(..) => Vec::new(),
     };
     Scope { columns, locked: Vec::new() }
+}
+
+/// Returns the plan for the one row of a sequence.
+fn sequence_state(oid: u32) -> LogicalPlan {
+    let state = Expr::Call {
+        function: FunctionId::SEQUENCE_STATE,
+        args: vec![Expr::constant(Datum::Oid(oid))],
+        ty: DataType::Record,
+    };
+    let field = |at| Expr::Field { record: Box::new(Expr::Column(0)), at };
+    LogicalPlan::Project {
+        input: Box::new(LogicalPlan::Values { rows: vec![vec![state]], width: 1 }),
+        exprs: vec![field(0), Expr::constant(Datum::Int8(0)), field(1)],
+    }
 }

@@ -7,9 +7,12 @@ use super::scope::Scope;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
+use crate::row::record::RowType;
 use crate::row::types::{CastContext, DataType};
-use crate::sql::parse::ast::{FunctionCall, FunctionTable, Name, TypeName};
+use crate::sql::parse::ast;
+use crate::sql::parse::ast::{ExprKind, FunctionCall, FunctionTable, Name, TypeName};
 use crate::sql::plan::{Field, LogicalPlan, SetCall};
+use std::sync::Arc;
 
 /// A bound function in FROM.
 struct Rows {
@@ -49,7 +52,7 @@ impl Binder<'_> {
             (None, Some(call)) => call.name.name().text.clone(),
             (None, None) => String::new(),
         };
-        let is_scalar = matches!(functions.as_slice(), [one] if one.is_scalar);
+        let is_scalar = matches!(functions.as_slice(), [one] if one.is_scalar && !matches!(one.fields[0].ty, DataType::Row(_)));
         let (mut calls, mut fields) = (Vec::new(), Vec::new());
         for function in functions {
             calls.push(function.call);
@@ -59,14 +62,14 @@ impl Binder<'_> {
             && is_scalar
             && field.name == call.name.name().text
         {
-            field.name.clone_from(&name);
+            field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
         let ordinality = function.ordinality;
         let width = input.width();
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
         self.define_columns(function, &mut exprs, &mut fields)?;
-        if 0 < width || !function.types.is_empty() {
+        if flatten(&mut exprs, &mut fields) || 0 < width || !function.types.is_empty() {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }
         if ordinality {
@@ -83,6 +86,12 @@ impl Binder<'_> {
     /// Binds one function.
     fn rows(&mut self, call: &FunctionCall) -> Result<Rows, SqlError> {
         let name = &call.name.name().text;
+        // JDBC passes a parameter of type `void` for each result.
+        let is_given = |arg: &&ast::Expr| !matches!(arg.kind, ExprKind::Param(n) if self.parameters.get(n as usize - 1) == Some(&Some(DataType::Void)));
+        let call = &FunctionCall {
+            args: call.args.iter().filter(is_given).cloned().collect(),
+            ..call.clone()
+        };
         let value = self.call(call, call.name.position())?;
         let value = self.decided(value)?;
         let mut sets = std::mem::take(&mut self.level().sets).into_iter().flatten();
@@ -98,7 +107,11 @@ impl Binder<'_> {
         }
         let columns = set.columns(name);
         let fields = columns.into_iter().map(|(name, ty)| plain(&name, ty)).collect();
-        Ok(Rows { call: set.call, fields, is_scalar: set.ty != DataType::Record })
+        Ok(Rows {
+            is_scalar: set.call.width == 1 && set.ty != DataType::Record,
+            call: set.call,
+            fields,
+        })
     }
 
     /// Gives the columns of a function their types from a list such as `AS t(a integer, b text)`. The function
@@ -132,6 +145,22 @@ impl Binder<'_> {
             (true, _) => {}
         }
         let Some(alias) = &function.alias else { return Ok(()) };
+        if !function.calls[0].name.name().text.starts_with("json") {
+            let columns = alias
+                .columns
+                .iter()
+                .zip(&function.types)
+                .map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
+            fields[0].ty =
+                DataType::Row(Arc::new(RowType::new(columns.collect::<Result<_, SqlError>>()?)));
+            exprs[0] = cast_to(
+                Typed { expr: exprs[0].clone(), ty: DataType::Record, position },
+                &fields[0].ty,
+                CastContext::Assignment,
+            )?
+            .expr;
+            return Ok(());
+        }
         let binary = function.calls[0].name.name().text.starts_with("jsonb");
         let ty = if binary { DataType::Jsonb } else { DataType::Json };
         let object = Typed { expr: exprs.remove(0), ty, position };
@@ -172,4 +201,20 @@ fn arrays_apart(calls: &[FunctionCall]) -> Vec<FunctionCall> {
         _ => vec![call.clone()],
     };
     calls.iter().flat_map(apart).collect()
+}
+
+/// Replaces columns of composite types by their fields. Returns whether there was one.
+fn flatten(exprs: &mut Vec<Expr>, fields: &mut Vec<Field>) -> bool {
+    let mut is_changed = false;
+    for at in (0..fields.len()).rev() {
+        let DataType::Row(ty) = fields[at].ty.clone() else { continue };
+        let record = Box::new(exprs[at].clone());
+        exprs.splice(
+            at..=at,
+            (0..ty.fields.len()).map(|at| Expr::Field { record: record.clone(), at }),
+        );
+        fields.splice(at..=at, ty.fields.iter().map(|(name, ty)| plain(name, ty.clone())));
+        is_changed = true;
+    }
+    is_changed
 }

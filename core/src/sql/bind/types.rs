@@ -1,12 +1,14 @@
 //! Resolves type names, and finds common types.
 
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::datum::Datum;
+use crate::row::eval::Expr;
+use crate::row::functions::FunctionId;
 use crate::row::types::{CastContext, DataType, can_cast};
 use crate::sql::bind::names::Names;
-use crate::sql::parse::ast::TypeName;
-
-/// Begins a name that consists of an object's number. Names of users contain no zero byte.
-pub(crate) const NUMBERED: char = '\0';
+use crate::sql::catalog::lookup::CatalogScope;
+use crate::sql::catalog::objects::{TypeRules, TypeShape};
+use crate::sql::parse::ast::{ObjectName, TypeName, TypeReference};
 
 /// Returns the data type for a type name.
 ///
@@ -26,19 +28,17 @@ pub(super) fn resolve_in(
 ) -> Result<DataType, SqlError> {
     let schema = name.name.schema().map(|schema| schema.text.as_str());
     let text = &name.name.name().text;
-    if let Some(oid) = text.strip_prefix(NUMBERED) {
-        // A stored expression names a user-defined type by its number.
-        let found = oid.parse().ok().and_then(|oid| names.type_by_oid(oid));
-        return found.ok_or_else(|| {
-            let message = format!("type with OID {oid} does not exist");
-            SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-        });
-    }
+
     if schema == Some("pg_catalog") {
         return built_in(name);
     }
     let built_in = match schema {
-        Some(_) => None,
+        Some(schema) => built_in(name)
+            .ok()
+            .filter(|ty| {
+                names.scope().and_then(|scope| scope.extension_schema(ty.oid())) == Some(schema)
+            })
+            .map(Ok),
         None => Some(built_in(name)),
     };
     if let Some(Ok(ty)) = built_in {
@@ -48,10 +48,20 @@ pub(super) fn resolve_in(
         (None, Some(path)) => path.iter().find_map(|schema| names.user_type(Some(schema), text)),
         _ => names.user_type(schema, text),
     };
+    let found = found.or_else(|| {
+        let scope = scope_in(names, path)?;
+        scope
+            .user_type(&name.name)
+            .map(|known| known.ty.clone())
+            .or_else(|| scope.row_type(&name.name))
+    });
     match (found, built_in) {
         (Some(ty), _) if !name.modifiers.is_empty() => {
             let message = format!("type modifier is not allowed for type \"{}\"", ty.typname());
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position))
+        }
+        (Some(_), _) if name.array && rules_in(name, names, path).domain.is_some() => {
+            Err(SqlError::unsupported("an array of a domain").at(name.position))
         }
         (Some(ty), _) if name.array => Ok(DataType::array_of(ty)),
         (Some(ty), _) => Ok(ty),
@@ -130,4 +140,80 @@ pub(super) fn common<'a>(
         Some(ty) if same && (!literals || matches!(ty, DataType::Char(_))) => Ok(ty),
         Some(ty) => Ok(ty.without_modifier()),
     }
+}
+
+pub(super) fn scope_in<'a>(
+    names: &'a dyn Names,
+    path: Option<&'a [String]>,
+) -> Option<CatalogScope<'a>> {
+    names.scope().map(|scope| CatalogScope { path: path.unwrap_or(scope.path), ..scope })
+}
+
+/// Returns the precision or the domain that the name of a type specifies.
+pub(crate) fn rules_in(name: &TypeName, names: &dyn Names, path: Option<&[String]>) -> TypeRules {
+    if let Ok(ty) = built_in(name) {
+        let is_time = matches!(ty.element().unwrap_or(ty).category(), b'D' | b'T');
+        return TypeRules {
+            precision: name
+                .modifiers
+                .first()
+                .filter(|_| is_time)
+                .map(|digits| (*digits).clamp(0, 6) as u8),
+            domain: None,
+        };
+    }
+    let known = scope_in(names, path)
+        .and_then(|scope| scope.user_type(&name.name))
+        .map(|known| &known.descriptor);
+    TypeRules {
+        precision: None,
+        domain: known
+            .filter(|ty| matches!(ty.shape, TypeShape::Domain(_)))
+            .map(|ty| ty.definition.oid),
+    }
+}
+
+/// Applies a precision or a domain to an expression of the base type.
+pub(crate) fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
+    if let Some(digits) = rules.precision.filter(|digits| *digits < 6) {
+        expr = Expr::Call {
+            function: FunctionId::ROUND_TIME,
+            args: vec![expr, Expr::constant(Datum::Int4(digits.into()))],
+            ty: ty.clone(),
+        };
+    }
+    match rules.domain {
+        Some(oid) => Expr::Call {
+            function: FunctionId::CHECK_DOMAIN,
+            args: vec![Expr::constant(Datum::Oid(oid)), expr],
+            ty: ty.clone(),
+        },
+        None => expr,
+    }
+}
+
+/// Returns the name of a time, timestamp or interval type with a precision.
+pub(crate) fn with_precision(ty: &DataType, digits: i64) -> String {
+    let mut name = ty.name();
+    name.insert_str(name.find([' ', '[']).unwrap_or(name.len()), &format!("({digits})"));
+    name
+}
+
+/// Resolves the type of a parameter or variable.
+pub(crate) fn resolve_reference(
+    reference: &TypeReference,
+    names: &dyn Names,
+) -> Result<DataType, SqlError> {
+    let name = match reference {
+        TypeReference::Named(name) => return resolve(name, names),
+        TypeReference::Of(name) => name,
+    };
+    let table = ObjectName { parts: name.parts[..name.parts.len() - 1].to_vec() };
+    if !table.parts.is_empty()
+        && let Some(DataType::Row(row)) = names.scope().and_then(|scope| scope.row_type(&table))
+        && let Some((_, ty)) = row.fields.iter().find(|(field, _)| *field == name.name().text)
+    {
+        return Ok(ty.clone());
+    }
+    Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
 }

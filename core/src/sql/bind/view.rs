@@ -17,10 +17,11 @@ use super::from::locking_all;
 use super::names::{Names, Relation};
 use super::scope::{Scope, ScopeColumn};
 use super::table::relation_scope;
-use super::types::{self, NUMBERED};
+use super::types::{self};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::types::DataType;
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use crate::sql::parse::ast::{ObjectName, Query, Statement, TableAlias, TypeName};
 use crate::sql::parse::{self, TableMention};
@@ -92,8 +93,8 @@ pub fn view_query(text: &str, names: &dyn Names) -> Result<ViewQuery, SqlError> 
     for (oid, number) in columns {
         // Columns of subqueries in FROM have the numbers of the tables' columns too.
         if let Some(Relation::Table(table)) = names.relation_by_oid(oid)
-            && let Some(at) = usize::try_from(number).ok().and_then(|number| number.checked_sub(1))
-            && let Some(column) = table.columns.get(at)
+            && let Some(at) = u16::try_from(number).ok().and_then(|number| number.checked_sub(1))
+            && let Some(column) = table.column_by_id(at)
         {
             uses.insert(ViewUse { oid, column: Some(column.id) });
         }
@@ -189,7 +190,7 @@ impl Binder<'_> {
         let oid = match relation {
             Relation::Table(table) => table.oid,
             Relation::UserView(view) => view.oid,
-            Relation::View { oid, .. } | Relation::Other(_, oid) => *oid,
+            Relation::View { oid, .. } | Relation::Sequence(oid) | Relation::Other(_, oid) => *oid,
         };
         let first = scope.columns.first();
         let named = alias.map_or(name.name(), |alias| &alias.name);
@@ -214,13 +215,22 @@ impl Binder<'_> {
 
     /// Resolves the name of a type.
     pub(super) fn data_type(&mut self, name: &TypeName) -> Result<DataType, SqlError> {
-        let path = self.views.within.as_ref().map(|view| view.path.as_slice());
-        let ty = types::resolve_in(name, self.names, path)?;
-        if let Some(mentions) = &mut self.views.mentions
-            && let DataType::Enum(definition) = ty.element().as_ref().unwrap_or(&ty)
-        {
-            mentions.types.insert(definition.oid);
+        let ty = types::resolve_in(name, self.names, self.view_path())?;
+        if let Some(oid) = ty.user_oid() {
+            self.note_object(oid);
         }
         Ok(ty)
+    }
+
+    /// Returns the search path of the view whose query is being bound.
+    pub(super) fn view_path(&self) -> Option<&[String]> {
+        self.views.within.as_ref().map(|view| view.path.as_slice())
+    }
+
+    /// Records that a new view uses a type or routine.
+    pub(super) fn note_object(&mut self, oid: u32) {
+        if let Some(mentions) = &mut self.views.mentions {
+            mentions.types.insert(oid);
+        }
     }
 }

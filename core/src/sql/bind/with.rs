@@ -33,7 +33,9 @@ impl Binder<'_> {
                 position: cte.name.position,
                 state: CteState::NoUnion,
             };
-            let (mut bound, captures) = if cte.recursive {
+            let (mut bound, captures) = if let SetBody::Change(_) = cte.query.body {
+                (self.changing(cte, number)?, Vec::new())
+            } else if cte.recursive {
                 self.visible_ctes.push(entry.clone());
                 let bound = self.nested(|binder| binder.recursive(cte, place));
                 self.visible_ctes.truncate(place);
@@ -52,6 +54,20 @@ impl Binder<'_> {
             self.visible_ctes.push(CteEntry { fields, state, ..entry });
         }
         Ok(depends.then_some(first))
+    }
+
+    /// Binds a statement in WITH that changes rows. The executor stores its result like the work table of a recursion.
+    fn changing(&mut self, cte: &Cte, number: usize) -> Result<BoundQuery, SqlError> {
+        if !self.is_statement || 1 < self.levels.len() {
+            let message =
+                "WITH clause containing a data-modifying statement must be at the top level";
+            return Err(
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(cte.name.position)
+            );
+        }
+        let ((root, fields), _) = self.nested(|binder| binder.query_or_change(&cte.query))?;
+        self.changes.push((number, root));
+        Ok(BoundQuery { plan: LogicalPlan::Work { number, width: fields.len() }, fields })
     }
 
     /// Binds a query that may read itself. `place` is that of its entry in `visible_ctes`.
@@ -152,6 +168,12 @@ impl Binder<'_> {
             Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(position))
         };
         match state {
+            CteState::Complete
+                if width == 0 && self.changes.iter().any(|(own, _)| *own == number) =>
+            {
+                let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
+            }
             CteState::Complete => return Ok(LogicalPlan::Cte { number, width }),
             CteState::NoUnion => {
                 let message = format!(

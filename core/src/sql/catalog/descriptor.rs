@@ -13,9 +13,14 @@
 //! * `indexes[0]` is the primary key (index id 0) if the table has one. Otherwise `hidden_rowid` is set.
 
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 use super::foreign_key::ForeignKeyDescriptor;
+use super::index::IndexOptions;
+use super::objects::{MaterializedView, TypeRules};
+use super::routine::TriggerDescriptor;
 use crate::base::id::{IndexId, TableId};
+use crate::row::record::RowType;
 use crate::row::types::DataType;
 
 /// The first number for users' objects, as in PostgreSQL.
@@ -51,13 +56,25 @@ pub struct ColumnDescriptor {
     /// The value in rows that were written before the column was added, in the encoding of `row::codec`. `None` stands
     /// for NULL.
     pub missing: Option<Vec<u8>>,
+    /// What the name of its type specifies beyond `ty`.
+    #[serde(skip)]
+    pub rules: TypeRules,
 }
 
 impl ColumnDescriptor {
     /// Returns a nullable column without a default.
     pub fn new(id: u16, name: &str, ty: DataType) -> Self {
         let name = name.to_owned();
-        Self { id, name, ty, nullable: true, default: None, generated: None, missing: None }
+        Self {
+            id,
+            name,
+            ty,
+            nullable: true,
+            default: None,
+            generated: None,
+            missing: None,
+            rules: TypeRules::default(),
+        }
     }
 
     /// Whether its value is computed from the other columns of the row.
@@ -132,6 +149,9 @@ pub struct IndexDescriptor {
     pub constraint: bool,
     /// Its key columns.
     pub columns: Vec<IndexColumn>,
+    /// Its expressions, predicate and other options.
+    #[serde(skip)]
+    pub options: IndexOptions,
 }
 
 /// A table.
@@ -168,6 +188,12 @@ pub struct TableDescriptor {
     pub dropped: Vec<DroppedColumn>,
     /// Its references to other tables.
     pub foreign_keys: Vec<ForeignKeyDescriptor>,
+    /// Its triggers, in the order of their names.
+    #[serde(skip)]
+    pub triggers: Vec<TriggerDescriptor>,
+    /// The definition, if the table holds the rows of a materialized view.
+    #[serde(skip)]
+    pub materialized: Option<MaterializedView>,
 }
 
 impl TableDescriptor {
@@ -189,6 +215,8 @@ impl TableDescriptor {
             checks: Vec::new(),
             dropped: Vec::new(),
             foreign_keys: Vec::new(),
+            triggers: Vec::new(),
+            materialized: None,
         }
     }
 
@@ -218,6 +246,13 @@ impl TableDescriptor {
     /// Returns the ordinal of a column, or `None` if there is no column with this name.
     pub fn ordinal(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
+    }
+
+    /// Returns the type of the table's rows. It has the table's OID.
+    pub fn row_type(&self) -> Arc<RowType> {
+        let fields =
+            self.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect();
+        Arc::new(RowType::of_relation(self.oid, &self.schema, &self.name, fields))
     }
 }
 

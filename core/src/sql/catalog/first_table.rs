@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::descriptor::{ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor};
+use super::index::IndexOptions;
 use crate::base::codec::{CodecError, from_postcard};
 use crate::base::id::{IndexId, TableId};
 use crate::row::types::DataType;
@@ -70,6 +71,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<TableDescriptor, CodecError> {
         unique: old.unique,
         primary: old.primary,
         constraint: old.constraint,
+        options: IndexOptions::default(),
         columns: old.columns.into_iter().map(key).collect(),
     };
     Ok(TableDescriptor {

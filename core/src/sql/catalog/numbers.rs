@@ -109,6 +109,37 @@ impl Numbers {
         self.sequences.borrow_mut().remove(&oid);
     }
 
+    /// Returns the last value of a sequence that may have been used, and whether there is one.
+    pub(crate) async fn state(
+        &self,
+        source: &Rc<TxnSource>,
+        sequence: &SequenceDescriptor,
+    ) -> Result<(i64, bool), SqlError> {
+        let (txn, table) = (
+            source.begin(TxnOptions { read_only: true, ..TxnOptions::default() }),
+            SystemTable::SequenceValues,
+        );
+        txn.begin_statement().await?;
+        let found = store::get(&txn, table, table.key(&sequence.oid.to_be_bytes()), None).await?;
+        txn.commit().await?;
+        let Some(mut next) =
+            found.map_or(Some(sequence.start), |found| decode_next(&found.row).flatten())
+        else {
+            return Ok((if 0 < sequence.increment { sequence.max } else { sequence.min }, true));
+        };
+        // If the last block is this node's, its unused values do not count.
+        if let Some(block) = self.sequences.borrow().get(&sequence.oid)
+            && sequence.sets <= block.sets
+            && block.next.saturating_add(block.left.saturating_mul(block.increment)) == next
+        {
+            next = block.next;
+        }
+        let last = next
+            .checked_sub(sequence.increment)
+            .filter(|last| next != sequence.start && (sequence.min..=sequence.max).contains(last));
+        Ok(last.map_or((next, false), |last| (last, true)))
+    }
+
     /// Sets a sequence so that it continues after `value`, or with `value` if `called` is false. `is_new`
     /// means that no other transaction can see the sequence yet.
     ///

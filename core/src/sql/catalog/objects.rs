@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::descriptor::CheckDescriptor;
 use crate::row::enums::EnumType;
 use crate::row::types::DataType;
 
@@ -33,6 +34,9 @@ pub struct TypeDescriptor {
     pub owner: u32,
     /// Its names, numbers and labels.
     pub definition: EnumType,
+    /// The kind of type. For domains and composite types, `definition` contains only numbers and names.
+    #[serde(skip)]
+    pub shape: TypeShape,
 }
 
 /// Compares all fields, also the labels.
@@ -42,6 +46,7 @@ impl PartialEq for TypeDescriptor {
         self.definition == other.definition
             && self.definition.labels == other.definition.labels
             && names(self) == names(other)
+            && self.shape == other.shape
             && (self.database, self.owner) == (other.database, other.owner)
     }
 }
@@ -128,4 +133,62 @@ pub struct ViewDescriptor {
     pub path: Vec<String>,
     /// What the query uses, in ascending order.
     pub uses: Vec<ViewUse>,
+}
+
+/// The kinds of user-defined types.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub enum TypeShape {
+    /// An enumerated type.
+    #[default]
+    Enum,
+    /// A domain. Expressions have its base type.
+    Domain(DomainDefinition),
+    /// A composite type, with its fields.
+    Composite(Vec<(String, DataType)>),
+}
+
+/// A domain.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct DomainDefinition {
+    /// The base type.
+    pub base: DataType,
+    /// The precision of the base type, or the domain that this one restricts.
+    pub rules: TypeRules,
+    /// `NOT NULL`
+    pub not_null: bool,
+    /// The text of its default.
+    pub default: Option<String>,
+    /// Conditions on the column `value`.
+    pub checks: Vec<CheckDescriptor>,
+}
+
+/// Restrictions of a type that casts and writes apply, but that expressions do not keep.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TypeRules {
+    /// The number of fractional digits of a time, timestamp or interval.
+    pub precision: Option<u8>,
+    /// OID of a domain.
+    pub domain: Option<u32>,
+}
+
+/// The definition of a materialized view.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct MaterializedView {
+    /// Its query.
+    pub view: ViewDescriptor,
+    /// False after `WITH NO DATA`.
+    pub is_populated: bool,
+}
+
+/// The value that a setting has when a session begins.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct DefaultSetting {
+    /// OID of the role, or 0 for all.
+    pub role: u32,
+    /// OID of the database, or 0 for all.
+    pub database: u32,
+    /// The setting.
+    pub name: String,
+    /// Its value.
+    pub value: String,
 }

@@ -1,16 +1,21 @@
 //! Catalog snapshot: the whole catalog at one version, immutable and shared by sessions.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::descriptor::{DatabaseDescriptor, IndexDescriptor, SequenceDescriptor, TableDescriptor};
 use super::objects::{
-    CommentDescriptor, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, ViewDescriptor,
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
+    TypeShape, ViewDescriptor,
 };
+use super::routine::RoutineDescriptor;
 use super::store;
 use crate::auth::principal::{Principal, SUPERUSER_OID};
 use crate::base::id::TableId;
+use crate::row::enums::EnumType;
+use crate::row::record::RowType;
 use crate::row::types::DataType;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
@@ -125,6 +130,11 @@ pub struct Catalog {
     principals: BTreeMap<String, Rc<Principal>>,
     /// Foreign keys by the number of the referenced table.
     references: BTreeMap<u32, Vec<Reference>>,
+    routines: BTreeMap<u32, Rc<RoutineDescriptor>>,
+    /// Defaults of settings. Later ones have priority.
+    pub(crate) settings: Vec<DefaultSetting>,
+    /// The executor's parsed and planned code of routines, by the OIDs of routine and table.
+    pub(crate) compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
 }
 
 /// A foreign key: its table, and its position in `foreign_keys`.
@@ -147,15 +157,21 @@ impl Catalog {
         for schema in store::load_all::<SchemaDescriptor>(txn).await? {
             catalog.schemas.insert((schema.database, schema.name.clone()), Rc::new(schema));
         }
-        for descriptor in store::load_all::<TypeDescriptor>(txn).await? {
-            let ty = DataType::Enum(Arc::new(descriptor.definition.clone()));
-            catalog.types.insert(ty.oid(), UserType { descriptor: Rc::new(descriptor), ty });
-        }
+        let mut types = store::load_all::<TypeDescriptor>(txn).await?;
+        catalog.add_types(&mut types);
         for sequence in store::load_all::<SequenceDescriptor>(txn).await? {
             catalog.add(Relation::Sequence(Rc::new(sequence)));
         }
         for mut table in store::load_all::<TableDescriptor>(txn).await? {
             table.columns.iter_mut().for_each(|column| catalog.complete(&mut column.ty));
+            for index in &mut table.indexes {
+                index.options.expressions.iter_mut().for_each(|(_, ty)| catalog.complete(ty));
+            }
+            table
+                .materialized
+                .iter_mut()
+                .flat_map(|own| &mut own.view.columns)
+                .for_each(|column| catalog.complete(&mut column.ty));
             catalog.add_table(Rc::new(table));
         }
         for mut view in store::load_all::<ViewDescriptor>(txn).await? {
@@ -168,7 +184,84 @@ impl Catalog {
         }
         let extensions = store::load_all::<ExtensionDescriptor>(txn).await?;
         catalog.extensions = extensions.into_iter().map(Rc::new).collect();
+        for mut routine in store::load_all::<RoutineDescriptor>(txn).await? {
+            routine.parameters.iter_mut().for_each(|parameter| catalog.complete(&mut parameter.ty));
+            catalog.complete(&mut routine.returns);
+            catalog.routines.insert(routine.oid, Rc::new(routine));
+        }
+        catalog.settings = store::load_all(txn).await?;
         Ok(catalog)
+    }
+
+    /// Adds types, each after those that it contains.
+    fn add_types(&mut self, types: &mut Vec<TypeDescriptor>) {
+        let parts = |ty: &TypeDescriptor| match &ty.shape {
+            TypeShape::Enum => Vec::new(),
+            TypeShape::Domain(domain) => vec![domain.base.user_oid()],
+            TypeShape::Composite(fields) => fields.iter().map(|(_, ty)| ty.user_oid()).collect(),
+        };
+        while let Some(at) = types
+            .iter()
+            .rposition(|ty| parts(ty).iter().flatten().all(|oid| self.types.contains_key(oid)))
+        {
+            let mut descriptor = types.swap_remove(at);
+            let own = descriptor.definition.clone();
+            let ty = match &mut descriptor.shape {
+                TypeShape::Enum => DataType::Enum(Arc::new(own)),
+                TypeShape::Domain(domain) => {
+                    self.complete(&mut domain.base);
+                    domain.base.clone()
+                }
+                TypeShape::Composite(fields) => {
+                    fields.iter_mut().for_each(|(_, ty)| self.complete(ty));
+                    let EnumType { oid, array_oid, schema, name, .. } = own;
+                    DataType::Row(Arc::new(RowType {
+                        fields: fields.clone(),
+                        oid,
+                        array_oid,
+                        schema,
+                        name,
+                    }))
+                }
+            };
+            self.types.insert(
+                descriptor.definition.oid,
+                UserType { descriptor: Rc::new(descriptor), ty },
+            );
+        }
+    }
+
+    /// Returns a function or procedure.
+    pub fn routine(&self, oid: u32) -> Option<&Rc<RoutineDescriptor>> {
+        self.routines.get(&oid)
+    }
+
+    /// Returns the functions and procedures of a database.
+    pub fn routines(&self, database: u32) -> impl Iterator<Item = &Rc<RoutineDescriptor>> {
+        self.routines.values().filter(move |routine| routine.database == database)
+    }
+
+    /// Returns the queries of the views and materialized views of a database.
+    pub fn queries(&self, database: u32) -> impl Iterator<Item = &ViewDescriptor> {
+        let stored =
+            self.tables(database).filter_map(|table| Some(&table.materialized.as_ref()?.view));
+        self.views(database).map(|view| &**view).chain(stored)
+    }
+
+    /// Returns the type of the rows of a table or view.
+    pub fn row_type(&self, oid: u32) -> Option<DataType> {
+        Some(DataType::Row(match self.relations.get(&oid)? {
+            Relation::Table(table) => table.row_type(),
+            Relation::View(view) => {
+                let fields = view
+                    .columns
+                    .iter()
+                    .map(|column| (column.name.clone(), column.ty.clone()))
+                    .collect();
+                Arc::new(RowType::of_relation(oid, &view.schema, &view.name, fields))
+            }
+            Relation::Index(..) | Relation::Sequence(_) => return None,
+        }))
     }
 
     /// Returns the comments on an object and on its parts.
@@ -327,7 +420,7 @@ impl Catalog {
 
     /// Returns the type with this OID and modifier, which may be built in or user-defined.
     pub fn data_type(&self, oid: u32, typmod: i32) -> Option<DataType> {
-        DataType::from_oid(oid, typmod).or_else(|| {
+        DataType::from_oid(oid, typmod).or_else(|| self.row_type(oid)).or_else(|| {
             let known = self.type_by_oid(oid)?;
             let is_array = known.descriptor.definition.array_oid == oid;
             Some(if is_array { DataType::array_of(known.ty.clone()) } else { known.ty.clone() })
@@ -371,8 +464,8 @@ impl Catalog {
     fn complete(&self, ty: &mut DataType) {
         match ty {
             DataType::Enum(stored) => {
-                if let Some(known) = self.types.get(&stored.oid) {
-                    *ty = known.ty.clone();
+                if let Some(known) = self.data_type(stored.oid, -1) {
+                    *ty = known;
                 }
             }
             DataType::Array(element) if matches!(**element, DataType::Enum(_)) => {

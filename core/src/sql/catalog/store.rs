@@ -12,7 +12,8 @@ use serde::de::DeserializeOwned;
 use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use super::first_table;
 use super::objects::{
-    CommentDescriptor, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, ViewDescriptor,
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
+    ViewDescriptor,
 };
 use crate::auth::principal::Principal;
 use crate::base::codec::{CodecError, from_postcard, from_versioned, split_version, to_versioned};
@@ -56,6 +57,10 @@ pub enum SystemTable {
     Extensions = 12,
     /// Transactions of PREPARE TRANSACTION by name.
     PreparedTransactions = 13,
+    /// Functions and procedures, by database, schema, name and input types.
+    Routines = 14,
+    /// Defaults of settings, by role, database and name.
+    DefaultSettings = 15,
 }
 
 impl SystemTable {
@@ -86,7 +91,7 @@ impl SystemTable {
 
     /// Returns the key of a row that is identified by a name in a database. The parts are a schema and the name of an
     /// object in it, or the name of a schema.
-    fn key_in(self, database: u32, parts: &[&str]) -> Key {
+    pub(super) fn key_in(self, database: u32, parts: &[&str]) -> Key {
         let mut rest = BytesMut::with_capacity(64);
         rest.put_u32(database);
         for part in parts {
@@ -149,8 +154,35 @@ impl Described for TableDescriptor {
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
-            (_, table) => from_postcard(table),
+            (2, table) => from_postcard(table),
+            (_, parts) => {
+                let (mut table, rules, options, triggers, materialized): (
+                    Self,
+                    Vec<_>,
+                    Vec<_>,
+                    _,
+                    _,
+                ) = from_postcard(parts)?;
+                table
+                    .columns
+                    .iter_mut()
+                    .zip(rules)
+                    .for_each(|(column, rules)| column.rules = rules);
+                table
+                    .indexes
+                    .iter_mut()
+                    .zip(options)
+                    .for_each(|(index, options)| index.options = options);
+                Ok(Self { triggers, materialized, ..table })
+            }
         }
+    }
+
+    /// The fields of version 3 follow those of version 2.
+    fn encode(&self) -> Bytes {
+        let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
+        let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
+        to_versioned(Self::FORMAT, &(self, rules, options, &self.triggers, &self.materialized))
     }
 }
 
@@ -188,6 +220,27 @@ impl Described for TypeDescriptor {
     fn key(&self) -> Key {
         let names = [self.definition.schema.as_str(), self.definition.name.as_str()];
         Self::TABLE.key_in(self.database, &names)
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, &self.shape))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, ty) => from_postcard(ty),
+            (_, parts) => from_postcard(parts).map(|(ty, shape)| Self { shape, ..ty }),
+        }
+    }
+}
+
+impl Described for DefaultSetting {
+    const TABLE: SystemTable = SystemTable::DefaultSettings;
+    const FORMAT: Format = format::DEFAULT_SETTING;
+
+    /// More specific defaults sort later.
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.role, &[&self.database.to_string(), &self.name])
     }
 }
 

@@ -59,6 +59,8 @@ pub(crate) struct RowRules {
     pub(crate) computed: Vec<(usize, Expr)>,
     /// The conditions of the CHECK constraints, in the order of the descriptor.
     pub(crate) checks: Vec<Expr>,
+    /// The columns with a domain or a precision, and the expressions that apply it.
+    pub(crate) restricted: Vec<(usize, Expr)>,
 }
 
 /// An index entry.
@@ -212,7 +214,7 @@ impl TableAccess {
         index: &IndexDescriptor,
         values: &[Datum],
     ) -> Result<Option<RoutedKey>, SqlError> {
-        if values.iter().any(Datum::is_null) {
+        if !index.options.nulls_equal && values.iter().any(Datum::is_null) {
             return Ok(None);
         }
         let (key, route) = match index.primary {
@@ -251,19 +253,27 @@ impl TableAccess {
         row: &[Datum],
         row_key: &Key,
     ) -> Result<IndexEntry, SqlError> {
+        self.entry_of(index, index.columns.iter().map(|key| &row[usize::from(key.column)]), row_key)
+    }
+
+    /// Returns the entry of an index for the values of its keys.
+    pub(crate) fn entry_of<'v>(
+        &self,
+        index: &IndexDescriptor,
+        mut values: impl Iterator<Item = &'v Datum> + Clone,
+        row_key: &Key,
+    ) -> Result<IndexEntry, SqlError> {
         let mut key = self.prefix(index.id);
         let mut has_null = false;
-        for column in &index.columns {
-            let value = &row[usize::from(column.column)];
-            has_null |= value.is_null();
+        for (column, value) in index.columns.iter().zip(values.clone()) {
+            has_null |= value.is_null() && !index.options.nulls_equal;
             encode_key_column(&mut key, value, column.descending);
         }
         let suffix = row_key.0.slice(PREFIX_BYTES..);
         if !index.unique || has_null {
             key.extend_from_slice(&suffix);
         }
-        let first = index.columns.first().map_or(0, |column| usize::from(column.column));
-        let hash = hash16(std::slice::from_ref(&row[first]));
+        let hash = hash16(values.next().map_or(&[], std::slice::from_ref));
         Ok(IndexEntry { key: checked(key, "index row")?, hash, row: suffix })
     }
 
@@ -297,10 +307,10 @@ impl TableAccess {
 
     /// Returns the ordinals of all columns that occur in keys, in ascending order.
     pub(crate) fn key_columns(&self) -> Vec<usize> {
-        let indexed = self.descriptor.indexes.iter().flat_map(|index| &index.columns);
-        let ordinals =
-            indexed.map(|key| key.column).chain(self.descriptor.shard_key.iter().copied());
-        let columns: BTreeSet<_> = ordinals.map(usize::from).collect();
+        let indexed =
+            self.descriptor.indexes.iter().flat_map(|index| index.ordinals(&self.descriptor));
+        let columns: BTreeSet<_> =
+            indexed.chain(self.descriptor.shard_key.iter().map(|at| usize::from(*at))).collect();
         columns.into_iter().collect()
     }
 
@@ -342,7 +352,7 @@ impl TableAccess {
         let columns = key.0.get(PREFIX_BYTES..).ok_or(CodecError::Malformed("short key"))?;
         let mut reader = KeyReader::new(columns);
         let decode = |column: &crate::sql::catalog::descriptor::IndexColumn| {
-            let ty = &self.descriptor.columns[usize::from(column.column)].ty;
+            let (_, ty) = index.key(&self.descriptor, column.column);
             decode_key_column(&mut reader, ty, column.descending)
         };
         index.columns.iter().map(decode).collect()

@@ -97,7 +97,14 @@ impl<'a> Upsert<'a> {
     ) -> Result<(), SqlError> {
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
-            let batch: Vec<Row> = rows.by_ref().take(limit::KEYS_READ_MAX).collect();
+            let count =
+                if self.run.context.nesting.allows_writes.get() { 1 } else { limit::KEYS_READ_MAX };
+            let mut batch = Vec::new();
+            for mut row in rows.by_ref().take(count) {
+                if self.writer.complete(&mut row).await? {
+                    batch.push(row);
+                }
+            }
             self.add_batch(batch, returning, changed).await?;
         }
         Ok(())
@@ -105,16 +112,15 @@ impl<'a> Upsert<'a> {
 
     async fn add_batch(
         &mut self,
-        mut rows: Vec<Row>,
+        rows: Vec<Row>,
         returning: Option<&[Expr]>,
         changed: &mut Changed,
     ) -> Result<(), SqlError> {
         let mut wanted = Wanted::new();
-        for row in &mut rows {
-            self.writer.complete(row).await?;
+        for row in &rows {
             self.writer.check(row).await?;
             for at in &self.plan.indexes {
-                if let Some((key, hash)) = self.key(*at, row)?
+                if let Some((key, hash)) = self.key(*at, row).await?
                     && !self.own.contains_key(&key)
                 {
                     wanted.entry(*at).or_default().insert(key, hash);
@@ -137,7 +143,7 @@ impl<'a> Upsert<'a> {
         existing: &BTreeMap<Key, Option<Existing>>,
     ) -> Result<Option<Row>, SqlError> {
         for at in &self.plan.indexes {
-            let Some((key, _)) = self.key(*at, &row)? else { continue };
+            let Some((key, _)) = self.key(*at, &row).await? else { continue };
             let found = match (self.own.get(&key), existing.get(&key)) {
                 (Some(false), _) | (None, None) => continue,
                 (Some(true), _) => None,
@@ -156,7 +162,7 @@ impl<'a> Upsert<'a> {
             };
         }
         self.writer.insert(&row).await?;
-        self.note(&row, true)?;
+        self.note(&row, true).await?;
         Ok(Some(row))
     }
 
@@ -176,17 +182,23 @@ impl<'a> Upsert<'a> {
             let value = self.run.values(std::slice::from_ref(expr), &wide).await?;
             new[*ordinal] = value.into_iter().next().unwrap_or(Datum::Null);
         }
-        self.writer.complete(&mut new).await?;
+        if !self
+            .writer
+            .complete_update(old, &mut new, update.assignments.iter().map(|(at, _)| *at))
+            .await?
+        {
+            return Ok(None);
+        }
         self.writer.update(old, &new).await?;
-        self.note(&old.values, false)?;
-        self.note(&new, true)?;
+        self.note(&old.values, false).await?;
+        self.note(&new, true).await?;
         Ok(Some(new))
     }
 
     /// Records that the statement has written the keys of a row, and whether they have a row now.
-    fn note(&mut self, row: &Row, is_live: bool) -> Result<(), SqlError> {
+    async fn note(&mut self, row: &Row, is_live: bool) -> Result<(), SqlError> {
         for at in &self.plan.indexes {
-            if let Some((key, _)) = self.key(*at, row)? {
+            if let Some((key, _)) = self.key(*at, row).await? {
                 let bytes = key.0.len() + KEY_BYTES;
                 if self.own.insert(key, is_live).is_none() {
                     self.run.context.charge(bytes)?;
@@ -197,10 +209,10 @@ impl<'a> Upsert<'a> {
     }
 
     /// Returns the key of a row in the index at this position.
-    fn key(&self, at: usize, row: &Row) -> Result<Option<RoutedKey>, SqlError> {
+    async fn key(&self, at: usize, row: &Row) -> Result<Option<RoutedKey>, SqlError> {
         let index = &self.access.descriptor.indexes[at];
-        let values = index.columns.iter().map(|key| row[usize::from(key.column)].clone());
-        self.access.unique_key(index, &values.collect::<Vec<_>>())
+        let values = super::rules::keys(&self.access, &self.run.context, index, row).await?;
+        values.map_or(Ok(None), |values| self.access.unique_key(index, &values))
     }
 
     /// Returns the keys that have a row, with the row if it will be updated. Locks the rows to be updated, and the other
@@ -278,7 +290,8 @@ impl<'a> Upsert<'a> {
                 Some(found) if self.is_visible(found.version) => {
                     let values = self.access.decode(&found.row)?;
                     let row = OldRow { key: found.key, version: found.version, values };
-                    let has_key = self.key(at, &row.values)?.is_some_and(|(now, _)| now == key);
+                    let has_key =
+                        self.key(at, &row.values).await?.is_some_and(|(now, _)| now == key);
                     has_key.then_some(row)
                 }
                 _ => None, // deleted, or not visible

@@ -56,27 +56,28 @@ impl Cursor {
             count: 0,
             counts_rows: true,
         };
-        let changed = match &planned.plan.root {
-            PlanRoot::Query(plan) => {
+        if planned.calls_writers {
+            context.allow_nested_writes();
+            context
+                .nesting
+                .tables
+                .borrow_mut()
+                .extend(planned.tables.iter().map(|(table, _)| *table));
+        }
+        let (verb, changed) = match &planned.plan.root {
+            _ if !planned.plan.changes.is_empty() => {
+                Box::pin(dml::change_all(planned, &cursor.run)).await?
+            }
+            PlanRoot::Query(plan) if !planned.calls_writers => {
                 match point::rows(plan, planned, &cursor.run).await? {
                     Some(rows) => cursor.held = rows.into(),
                     None => cursor.operator = Some(build(plan)),
                 }
                 return Ok(cursor);
             }
-            PlanRoot::Insert(insert) => {
-                cursor.verb = "INSERT 0";
-                dml::insert(insert, planned, &cursor.run).await?
-            }
-            PlanRoot::Update(update) => {
-                cursor.verb = "UPDATE";
-                dml::update(update, planned, &cursor.run).await?
-            }
-            PlanRoot::Delete(delete) => {
-                cursor.verb = "DELETE";
-                dml::delete(delete, planned, &cursor.run).await?
-            }
+            root => dml::change(root, planned, &cursor.run).await?,
         };
+        cursor.verb = verb;
         reference::settle(context).await?;
         cursor.counts_rows = false;
         cursor.count = changed.count;
@@ -103,6 +104,11 @@ impl Cursor {
         self.planned.fields.as_deref()
     }
 
+    /// Returns the number of rows that the statement has changed or returned so far.
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
     /// Returns the encoder that writes the rows for the client.
     pub(crate) fn encoder<'a>(&'a self, formats: Option<&'a Formats>) -> Encoder<'a> {
         let context = &*self.run.context;
@@ -119,6 +125,7 @@ impl Cursor {
             };
             match next {
                 Some(rows) => self.held = rows.into(),
+                None if self.planned.is_call => return Ok(Started::Finished("CALL".to_owned())),
                 None => return Ok(Started::Finished(format!("{} {}", self.verb, self.count))),
             }
         }

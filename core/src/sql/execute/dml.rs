@@ -8,8 +8,9 @@ use super::conflict;
 use super::find::{RowFinder, WideRow};
 use super::operators::{build, collect};
 use super::planned::Planned;
+use super::routine::trigger;
 use super::run::{Run, row_bytes};
-use super::write::TableWriter;
+use super::write::{TableWriter, submit_held};
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
 use crate::base::limit;
@@ -18,7 +19,8 @@ use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::plan::{ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, UpdatePlan};
+use crate::sql::parse::ast::TriggerKind;
+use crate::sql::plan::{ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan};
 
 /// The result of a statement that writes.
 #[derive(Debug, Default)]
@@ -46,13 +48,13 @@ impl Changed {
     }
 }
 
-fn access_of(
+pub(super) fn access_of(
     planned: &Planned,
     table: &Rc<crate::sql::catalog::descriptor::TableDescriptor>,
 ) -> Rc<TableAccess> {
     match &planned.access {
-        Some(access) => Rc::clone(access),
-        None => Rc::new(TableAccess::new(Rc::clone(table))),
+        Some(access) if access.descriptor.id == table.id => Rc::clone(access),
+        _ => Rc::new(TableAccess::new(Rc::clone(table))),
     }
 }
 
@@ -72,7 +74,9 @@ pub(super) async fn insert(
     if let PhysicalPlan::Values { rows, .. } = &plan.source {
         for exprs in rows {
             let mut row = run.values(exprs, &[]).await?;
-            writer.complete(&mut row).await?;
+            if !writer.complete(&mut row).await? {
+                continue;
+            }
             writer.insert(&row).await?;
             changed.add(returning, &row, run).await?;
         }
@@ -84,14 +88,18 @@ pub(super) async fn insert(
         // Read all rows first, so that the statement does not read rows that it inserts.
         let mut rows = collect(&mut source, run).await?;
         for row in &mut rows {
-            writer.complete(row).await?;
+            if !writer.complete(row).await? {
+                continue;
+            }
             writer.insert(row).await?;
             changed.add(returning, row, run).await?;
         }
     } else {
         while let Some(mut rows) = source.next(run).await? {
             for row in &mut rows {
-                writer.complete(row).await?;
+                if !writer.complete(row).await? {
+                    continue;
+                }
                 writer.insert(row).await?;
                 changed.add(returning, row, run).await?;
             }
@@ -161,7 +169,11 @@ async fn update_rows(
     let keys: Vec<usize> = key_columns(access, &plan.assignments);
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
-        let count = if keys.is_empty() { 1 } else { limit::KEYS_READ_MAX };
+        let count = if keys.is_empty() || run.context.nesting.allows_writes.get() {
+            1
+        } else {
+            limit::KEYS_READ_MAX
+        };
         let (mut batch, mut with_new_keys) = (Vec::new(), Vec::new());
         for (old, wide) in rows.by_ref().take(count) {
             let mut new = old.values.clone();
@@ -169,7 +181,12 @@ async fn update_rows(
                 let value = run.values(std::slice::from_ref(expr), &wide).await?;
                 new[*ordinal] = value.into_iter().next().unwrap_or(Datum::Null);
             }
-            writer.complete(&mut new).await?;
+            if !writer
+                .complete_update(&old, &mut new, plan.assignments.iter().map(|(at, _)| *at))
+                .await?
+            {
+                continue;
+            }
             if keys.iter().any(|at| old.values[*at] != new[*at]) {
                 with_new_keys.push(old.key.clone());
             }
@@ -196,8 +213,10 @@ async fn update_rows(
 /// lock.
 pub(super) fn key_columns(access: &TableAccess, assignments: &[(usize, Expr)]) -> Vec<usize> {
     let unique = access.descriptor.indexes.iter().filter(|index| index.unique || index.primary);
-    let columns: Vec<usize> =
-        unique.flat_map(|index| &index.columns).map(|column| usize::from(column.column)).collect();
+    let columns: Vec<usize> = unique.flat_map(|index| index.ordinals(&access.descriptor)).collect();
+    if !access.descriptor.triggers.is_empty() {
+        return columns; // a trigger can change any column
+    }
     let computed = access.descriptor.columns.iter().enumerate();
     let computed = computed.filter(|(_, column)| column.is_computed()).map(|(at, _)| at);
     let assigned = assignments.iter().map(|(ordinal, _)| *ordinal).chain(computed);
@@ -219,10 +238,55 @@ pub(super) async fn delete(
         }
         let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
         for (old, wide) in rows {
-            writer.delete(&old).await?;
+            if !writer.delete(&old).await? {
+                continue;
+            }
             changed.add(plan.returning.as_deref(), &wide, run).await?;
         }
         writer.finish().await?;
     }
     Ok(changed)
+}
+
+/// Runs a statement that changes rows, with its statement triggers. Returns the first words of its command tag.
+pub(super) async fn change(
+    root: &PlanRoot,
+    planned: &Planned,
+    run: &Run,
+) -> Result<(&'static str, Changed), SqlError> {
+    let table = root.target().filter(|table| !table.triggers.is_empty());
+    if let Some(table) = table {
+        trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
+        // No row has been read yet.
+        run.context.nesting.has_nested_writes.set(false);
+    }
+    let done = match root {
+        PlanRoot::Insert(plan) => ("INSERT 0", insert(plan, planned, run).await?),
+        PlanRoot::Update(plan) => ("UPDATE", update(plan, planned, run).await?),
+        PlanRoot::Delete(plan) => ("DELETE", delete(plan, planned, run).await?),
+        PlanRoot::Merge(plan) => {
+            ("MERGE", Box::pin(super::merge::merge(plan, planned, run)).await?)
+        }
+        PlanRoot::Query(plan) => {
+            let rows = collect(&mut build(plan), run).await?;
+            ("SELECT", Changed { count: rows.len() as u64, rows })
+        }
+    };
+    if let Some(table) = table {
+        trigger::fire_statement(table, 0, &root.events(), &run.context).await?;
+    }
+    Ok(done)
+}
+
+/// Runs a statement with changes in WITH. All its parts see the rows as they were before it.
+pub(super) async fn change_all(
+    planned: &Planned,
+    run: &Run,
+) -> Result<(&'static str, Changed), SqlError> {
+    *run.context.nesting.held.borrow_mut() = Some(Vec::new());
+    for (number, root) in &planned.plan.changes {
+        run.set_work(*number, change(root, planned, run).await?.1.rows);
+    }
+    let done = change(&planned.plan.root, planned, run).await?;
+    submit_held(&run.context).await.map(|()| done)
 }

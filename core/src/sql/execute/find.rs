@@ -70,7 +70,11 @@ impl<'a> RowFinder<'a> {
             (Progress::Within(scanner), ChangeSource::Scan(source)) => {
                 Box::pin(self.portion(source, Some(*scanner), run)).await
             }
-            (_, ChangeSource::Scan(source)) if self.allows_portions(source) => {
+            (_, ChangeSource::Scan(source))
+                if self.allows_portions(source)
+                    && !run.context.nesting.allows_writes.get()
+                    && !run.context.nesting.holds_writes() =>
+            {
                 Box::pin(self.portion(source, None, run)).await
             }
             _ => rows_to_change(self.source, self.access, self.lock, run).await,
@@ -93,8 +97,7 @@ impl<'a> RowFinder<'a> {
             .iter()
             .enumerate()
             .filter(|(at, index)| index.primary || Some(*at) == scanned);
-        let mut columns =
-            order.flat_map(|(_, index)| &index.columns).map(|key| usize::from(key.column));
+        let mut columns = order.flat_map(|(_, index)| index.ordinals(table));
         let changes = |at: usize| {
             self.assignments
                 .iter()
@@ -300,7 +303,7 @@ fn distinct(source: &JoinSource, rows: Vec<Row>) -> Result<Vec<WideRow>, SqlErro
 }
 
 /// Locks rows. Returns `false` if one of them has changed since it was read.
-async fn are_locked(
+pub(super) async fn are_locked(
     rows: &[WideRow],
     access: &TableAccess,
     lock: LockMode,

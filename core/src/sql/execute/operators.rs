@@ -36,7 +36,9 @@ pub(crate) type BoxOperator = Box<dyn Operator>;
 pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
     match plan {
         PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
-        PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
+        PhysicalPlan::Scan(scan) => {
+            Box::new(ScanOp { scan: Rc::clone(scan), scanner: None, read: None })
+        }
         PhysicalPlan::ViewScan { schema, name, filter, .. } => Box::new(ViewOp {
             view: (schema.clone(), name.clone()),
             filter: filter.clone(),
@@ -185,6 +187,8 @@ impl Operator for ValuesOp {
 struct ScanOp {
     scan: Rc<TableScan>,
     scanner: Option<Scanner>,
+    /// All remaining batches, if routines may change the table meanwhile.
+    read: Option<std::vec::IntoIter<Vec<Row>>>,
 }
 
 impl Operator for ScanOp {
@@ -198,7 +202,20 @@ impl Operator for ScanOp {
                     self.scanner.insert(Scanner::new(&self.scan, access, run).await?)
                 }
             };
-            scanner.next_values(run).await
+            if self.read.is_none() && run.context.nesting.allows_writes.get() {
+                let mut batches = Vec::new();
+                while let Some(rows) = scanner.next_values(run).await? {
+                    run.context.charge(bytes_of(&rows))?;
+                    batches.push(rows);
+                }
+                self.read = Some(batches.into_iter());
+            }
+            match &mut self.read {
+                Some(batches) => {
+                    Ok(batches.next().inspect(|rows| run.context.release(bytes_of(rows))))
+                }
+                None => scanner.next_values(run).await,
+            }
         })
     }
 }

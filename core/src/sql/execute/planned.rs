@@ -1,6 +1,6 @@
 //! Planned statements: binds and optimizes a statement.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -14,10 +14,13 @@ use crate::row::eval::{Expr, cast, eval};
 use crate::row::types::DataType;
 use crate::sql::bind::{self, Names, ViewColumn};
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
+use crate::sql::catalog::lookup::{CatalogScope, number_of};
+use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::optimize;
-use crate::sql::parse::ast::{self, Statement};
+use crate::sql::parse::NamePrecedence;
+use crate::sql::parse::ast::{self, Statement, TriggerKind};
 use crate::sql::pg_catalog;
 use crate::sql::plan::{Access, ChangeSource, Field, PhysicalPlan, Plan, PlanRoot};
 use crate::sql::protocol::FieldDescription;
@@ -61,6 +64,14 @@ impl PlanFacts {
         self.catalog.data_type(oid, -1)
     }
 
+    pub(crate) fn lookup(&self) -> CatalogScope<'_> {
+        CatalogScope {
+            catalog: &self.catalog,
+            database: self.database.oid,
+            path: &self.search_path,
+        }
+    }
+
     /// As [`Self::of`], without waiting.
     ///
     /// # Errors
@@ -95,12 +106,18 @@ fn relation_for_binder(relation: &Relation) -> bind::Relation {
         Relation::Table(table) => bind::Relation::Table(Rc::clone(table)),
         Relation::View(view) => bind::Relation::UserView(Rc::clone(view)),
         Relation::Index(table, at) => bind::Relation::Other("an index", table.indexes[*at].oid),
-        Relation::Sequence(sequence) => bind::Relation::Other("a sequence", sequence.oid),
+        Relation::Sequence(sequence) => bind::Relation::Sequence(sequence.oid),
     }
 }
 
 impl Names for PlanFacts {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
+        if let Some(oid) = number_of(name) {
+            // The query of a materialized view.
+            return Some(bind::Relation::UserView(Rc::new(
+                self.catalog.table_by_oid(oid)?.materialized.as_ref()?.view.clone(),
+            )));
+        }
         let schema = self.schema(schema);
         // `pg_catalog` is searched first, unless the statement names a schema.
         if let Some(view) = Self::view(schema.unwrap_or(PG_CATALOG), name) {
@@ -123,16 +140,16 @@ impl Names for PlanFacts {
         self.catalog.user_type(self.database.oid, &self.search_path, schema, name)
     }
 
-    fn type_by_oid(&self, oid: u32) -> Option<DataType> {
-        self.catalog.type_by_oid(oid).map(|known| known.ty.clone())
-    }
-
     fn has_schema(&self, schema: &str) -> bool {
         self.catalog.has_schema(self.database.oid, schema)
     }
 
     fn database(&self) -> &str {
         &self.database.name
+    }
+
+    fn scope(&self) -> Option<CatalogScope<'_>> {
+        Some(self.lookup())
     }
 }
 
@@ -156,6 +173,11 @@ pub(crate) struct Planned {
     pub(crate) tables: Rc<[(TableId, TableUse)]>,
     /// Whether table uses need not be recorded if the transaction consists only of this statement.
     pub(crate) is_brief: bool,
+    /// The statement calls routines that may change rows.
+    pub(crate) calls_writers: bool,
+    /// A table has a partial or expression index, so the plan may depend on the values of literals.
+    pub(crate) needs_literals: bool,
+    pub(crate) is_call: bool,
     /// Set if the statement only reads one row by its primary key.
     pub(crate) row_query: Option<RowQuery>,
 }
@@ -175,19 +197,41 @@ pub(crate) fn plan(
     hints: &[Option<DataType>],
     facts: &PlanFacts,
 ) -> Result<Planned, SqlError> {
-    let names = Recorder { facts, tables: RefCell::default() };
+    plan_with(statement, hints, facts, &|_| None)
+}
+
+/// Finds the variable of a routine; see [`Names::variable`].
+pub(super) type VariableLookup<'a> =
+    &'a dyn Fn(&[ast::Name]) -> Option<(usize, usize, NamePrecedence)>;
+
+/// Plans a statement of a routine. Its variables are parameters.
+pub(super) fn plan_with(
+    statement: &Statement,
+    hints: &[Option<DataType>],
+    facts: &PlanFacts,
+    variables: VariableLookup<'_>,
+) -> Result<Planned, SqlError> {
+    let (tables, calls_writers, needs_literals) = Default::default();
+    let names = Recorder { facts, variables, tables, calls_writers, needs_literals };
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
     let plan = optimize::optimize(bound);
+    let is_call = matches!(statement, Statement::Call(_));
+    let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
     let has_result = match &plan.root {
-        PlanRoot::Query(_) => true,
+        PlanRoot::Query(_) => {
+            !is_call || plan.fields.iter().any(|field| field.ty != DataType::Void)
+        }
+        PlanRoot::Merge(merge) => merge.returning.is_some(),
         PlanRoot::Insert(insert) => insert.returning.is_some(),
         PlanRoot::Update(update) => update.returning.is_some(),
         PlanRoot::Delete(delete) => delete.returning.is_some(),
     };
     let mut tables: BTreeMap<TableId, TableUse> =
         tables.into_iter().map(|id| (id, TableUse::Read)).collect();
-    add_written(&plan.root, &facts.catalog, &mut tables);
+    for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
+        add_written(root, &facts.catalog, &mut tables);
+    }
     let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
     Ok(Planned {
         fields: has_result.then(|| plan.fields.clone().into()),
@@ -195,9 +239,12 @@ pub(crate) fn plan(
         parameters: plan.parameters.clone(),
         catalog_version: facts.catalog.version(),
         search_path: Rc::clone(&facts.search_path),
-        is_brief: is_brief(statement, &plan.root, tables.len()),
+        calls_writers: names.calls_writers.get(),
+        needs_literals: names.needs_literals.get(),
+        is_call,
+        is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
         tables: tables.into_iter().collect(),
-        row_query: access.as_ref().and_then(|_| RowQuery::of(&plan)),
+        row_query: access.as_ref().filter(|_| is_simple).and_then(|_| RowQuery::of(&plan)),
         access,
         plan: Rc::new(plan),
     })
@@ -207,12 +254,24 @@ pub(crate) fn plan(
 struct Recorder<'a> {
     facts: &'a PlanFacts,
     tables: RefCell<BTreeSet<TableId>>,
+    variables: VariableLookup<'a>,
+    calls_writers: Cell<bool>,
+    needs_literals: Cell<bool>,
 }
 
 impl Recorder<'_> {
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {
             self.tables.borrow_mut().insert(table.id);
+            if table.indexes.iter().any(|index| {
+                index.options.has_entries()
+                    && index
+                        .options
+                        .texts()
+                        .any(|text| text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
+            }) {
+                self.needs_literals.set(true);
+            }
         }
         found
     }
@@ -231,16 +290,24 @@ impl Names for Recorder<'_> {
         self.facts.user_type(schema, name)
     }
 
-    fn type_by_oid(&self, oid: u32) -> Option<DataType> {
-        self.facts.type_by_oid(oid)
-    }
-
     fn has_schema(&self, schema: &str) -> bool {
         self.facts.has_schema(schema)
     }
 
     fn database(&self) -> &str {
         self.facts.database()
+    }
+
+    fn scope(&self) -> Option<CatalogScope<'_>> {
+        self.facts.scope()
+    }
+
+    fn note_routine(&self, routine: &RoutineDescriptor) {
+        self.calls_writers.set(self.calls_writers.get() || self.facts.lookup().may_write(routine));
+    }
+
+    fn variable(&self, names: &[ast::Name]) -> Option<(usize, usize, NamePrecedence)> {
+        (self.variables)(names)
     }
 }
 
@@ -254,6 +321,8 @@ fn is_brief(statement: &Statement, root: &PlanRoot, tables: usize) -> bool {
     };
     let locks = matches!(statement, Statement::Query(query) if !query.locking.is_empty());
     match root {
+        _ if root.target().is_some_and(|table| !table.triggers.is_empty()) => false,
+        PlanRoot::Merge(_) => false,
         PlanRoot::Query(_) => !locks || tables <= 1,
         PlanRoot::Insert(insert) => {
             tables <= 1 && matches!(insert.source, PhysicalPlan::Values { .. })
@@ -265,22 +334,24 @@ fn is_brief(statement: &Statement, root: &PlanRoot, tables: usize) -> bool {
 
 /// Adds the table that a statement writes, and those that its foreign keys read or write.
 fn add_written(root: &PlanRoot, catalog: &Catalog, tables: &mut BTreeMap<TableId, TableUse>) {
-    let Some(first) = written_table(root) else { return };
-    let assigned = match root {
-        PlanRoot::Update(update) => Some(&update.assignments),
-        PlanRoot::Insert(insert) => {
-            insert.conflict.as_ref().and_then(|on| on.update.as_ref()).map(|on| &on.assignments)
-        }
-        PlanRoot::Query(_) | PlanRoot::Delete(_) => None,
-    };
-    let removes = matches!(root, PlanRoot::Delete(_));
+    let Some(first) = root.target() else { return };
+    let events = root.events();
+    let assigned = events
+        .iter()
+        .filter(|(event, _)| *event == TriggerKind::UPDATE)
+        .flat_map(|(_, values)| *values);
+    // A trigger can change any key.
+    let removes =
+        !first.triggers.is_empty() || events.iter().any(|(event, _)| *event == TriggerKind::DELETE);
+    let mut visited = BTreeSet::new();
     let is_assigned = |id: &u16| {
-        let columns = assigned.into_iter().flatten().filter_map(|(at, _)| first.columns.get(*at));
+        let columns = assigned.clone().filter_map(|(at, _)| first.columns.get(*at));
         columns.clone().any(|column| column.id == *id)
     };
     let mut written = vec![Rc::clone(first)];
     while let Some(table) = written.pop() {
-        if tables.insert(table.id, TableUse::Write) == Some(TableUse::Write) {
+        tables.insert(table.id, TableUse::Write);
+        if !visited.insert(table.id) {
             continue;
         }
         for key in &table.foreign_keys {
@@ -302,26 +373,14 @@ fn add_written(root: &PlanRoot, catalog: &Catalog, tables: &mut BTreeMap<TableId
     }
 }
 
-fn written_table(root: &PlanRoot) -> Option<&Rc<TableDescriptor>> {
-    match root {
-        PlanRoot::Query(_) => None,
-        PlanRoot::Insert(insert) => Some(&insert.table),
-        PlanRoot::Update(update) => Some(update.source.table()),
-        PlanRoot::Delete(delete) => Some(delete.source.table()),
-    }
-}
-
 fn table_of(root: &PlanRoot) -> Option<&Rc<TableDescriptor>> {
     match root {
-        PlanRoot::Insert(insert) => Some(&insert.table),
-        PlanRoot::Update(update) => Some(update.source.table()),
-        PlanRoot::Delete(delete) => Some(delete.source.table()),
         PlanRoot::Query(PhysicalPlan::Scan(scan)) => Some(&scan.table),
         PlanRoot::Query(PhysicalPlan::Project { input, .. }) => match &**input {
             PhysicalPlan::Scan(scan) => Some(&scan.table),
             _ => None, // not a single table
         },
-        PlanRoot::Query(_) => None,
+        _ => root.target(),
     }
 }
 

@@ -117,7 +117,7 @@ pub(crate) fn first_row(
         }
         PlanRoot::Update(update) => (&update.source, LockMode::NoKeyExclusive),
         PlanRoot::Delete(delete) => (&delete.source, LockMode::Exclusive),
-        PlanRoot::Insert(_) => return None,
+        PlanRoot::Insert(_) | PlanRoot::Merge(_) => return None,
     };
     let ChangeSource::Scan(source) = source else { return None };
     let key: Vec<Operand> = key_of(&source.scan)?.iter().map(operand).collect::<Option<_>>()?;

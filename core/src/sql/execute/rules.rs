@@ -3,10 +3,13 @@
 use super::planned::PlanFacts;
 use super::run::evaluated;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::datum::Datum;
-use crate::row::eval::eval;
-use crate::sql::bind::{bind_check, bind_computed};
-use crate::sql::catalog::table_access::{RowRules, TableAccess};
+use crate::base::key::Key;
+use crate::row::datum::{Datum, Row};
+use crate::row::eval::{Expr, eval, eval_filter};
+use crate::sql::bind::{bind_check, bind_computed, bind_index, restricted};
+use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor};
+use crate::sql::catalog::index::FIRST_EXPRESSION;
+use crate::sql::catalog::table_access::{IndexEntry, RowRules, TableAccess};
 use crate::sql::parse::parse_expression;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::text_of;
@@ -21,6 +24,12 @@ pub(super) fn rules<'a>(
     }
     let table = &access.descriptor;
     let mut rules = RowRules::default();
+    for (at, column) in table.columns.iter().enumerate() {
+        let value = restricted(Expr::Column(at), &column.ty, column.rules);
+        if value != Expr::Column(at) && !column.is_computed() {
+            rules.restricted.push((at, value));
+        }
+    }
     if !table.checks.is_empty() || table.columns.iter().any(|column| column.is_computed()) {
         let facts = PlanFacts::held(context)?;
         // Positions refer to the stored text, not to the client's statement.
@@ -29,7 +38,7 @@ pub(super) fn rules<'a>(
             if let (true, Some(text)) = (column.is_computed(), &column.default) {
                 let expr = parse_expression(text).map_err(plain)?;
                 let bound = bind_computed(&expr, table, at, &facts).map_err(plain)?;
-                rules.computed.push((at, bound));
+                rules.computed.push((at, restricted(bound, &column.ty, column.rules)));
             }
         }
         for check in &table.checks {
@@ -46,7 +55,8 @@ pub(super) async fn compute(
     context: &ExecContext,
     row: &mut [Datum],
 ) -> Result<(), SqlError> {
-    for (at, expr) in &rules(access, context)?.computed {
+    let rules = rules(access, context)?;
+    for (at, expr) in rules.restricted.iter().chain(&rules.computed) {
         let value = evaluated(context, |context| eval(expr, row, context)).await?;
         row[*at] = value;
     }
@@ -116,4 +126,49 @@ fn cut(text: String) -> String {
     }
     let end = (0..=64).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     format!("{}...", &text[..end])
+}
+
+/// Returns the values of the keys of an index for a row, or `None` if the row has no entry.
+pub(super) async fn keys(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    row: &[Datum],
+) -> Result<Option<Row>, SqlError> {
+    if index.options.is_plain() {
+        return Ok(Some(
+            index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect(),
+        ));
+    }
+    if !index.options.has_entries() {
+        return Ok(None);
+    }
+    let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
+    evaluated(context, |context| {
+        if let Some(predicate) = &bound.predicate
+            && !eval_filter(predicate, row, context)?
+        {
+            return Ok(None);
+        }
+        let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => eval(&bound.expressions[usize::from(at)], row, context),
+            None => Ok(row[usize::from(key.column)].clone()),
+        };
+        index.columns.iter().map(value).collect::<Result<_, SqlError>>().map(Some)
+    })
+    .await
+}
+
+/// Returns the entry of an index for a row with its key, if it has one.
+pub(super) async fn entry(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    (row, key): (&[Datum], &Key),
+) -> Result<Option<IndexEntry>, SqlError> {
+    if index.options.is_plain() {
+        return access.index_entry(index, row, key).map(Some);
+    }
+    let values = Box::pin(keys(access, context, index, row)).await?;
+    values.map(|values| access.entry_of(index, values.iter(), key)).transpose()
 }

@@ -11,8 +11,9 @@ use crate::base::work;
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::{EvalContext, Expr, eval, eval_filter};
 use crate::sql::plan::{PhysicalPlan, Plan, PlanRoot};
-use crate::sql::statement::context::ExecContext;
+use crate::sql::statement::context::{ExecContext, Need};
 use crate::sql::statement::wire::moment_micros;
+use crate::txn::error::TxnError;
 use crate::txn::types::ReadMark;
 
 /// The result of an operator's asynchronous call.
@@ -58,9 +59,20 @@ impl Run {
     /// reads the rows again.
     pub(super) async fn look_again(&self, look: Look) -> Result<(), SqlError> {
         self.context.open.txn.look_again(look.reads).await?;
+        self.check_repeatable()?;
         self.ctes.clear();
         self.context.release_to(look.memory_bytes);
         Ok(())
+    }
+
+    /// Fails if the statement cannot read rows again, because the first reading may have had effects.
+    pub(super) fn check_repeatable(&self) -> Result<(), SqlError> {
+        let nesting = &self.context.nesting;
+        if nesting.holds_writes() || nesting.has_nested_writes.get() {
+            Err(TxnError::Changed.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Creates a run for expressions that do not belong to a plan.
@@ -68,7 +80,7 @@ impl Run {
         let rows = vec![Vec::new()];
         let root = PlanRoot::Query(PhysicalPlan::Values { rows, width: 0 });
         let (fields, parameters, ctes) = (Vec::new(), Vec::new(), Vec::new());
-        let plan = Plan { root, fields, parameters, parameter_slots: 0, ctes };
+        let plan = Plan { root, fields, parameters, parameter_slots: 0, ctes, changes: Vec::new() };
         Self::new(&Rc::new(plan), context)
     }
 
@@ -121,7 +133,7 @@ impl Run {
             && let Some(need) = self.context.take_need()
         {
             let fetched = async {
-                self.context.fetch(need).await?;
+                fetch(&self.context, need).await?;
                 self.with_catalog(passes).await
             };
             // Boxed because it is rare, so that the futures of scans stay small.
@@ -136,27 +148,36 @@ impl Run {
         let (mut seen, mut kept) = (0, 0);
         while seen < rows.len() {
             self.context.pause_if_spent().await;
-            self.with(|context| {
+            self.with_needs_mut(|context| {
                 while seen < rows.len() {
                     if eval_filter(filter, &rows[seen], context)? {
                         rows.swap(kept, seen);
                         kept += 1;
                     }
                     seen += 1;
+                    self.context.end_evaluation();
                     work::charge(work::EXPRESSION);
                     if work::is_slice_spent() {
                         break;
                     }
                 }
                 Ok(())
-            })?;
+            })
+            .await?;
         }
         rows.truncate(kept);
         Ok(())
     }
+
+    async fn with_needs_mut(
+        &self,
+        mut evaluate: impl FnMut(&EvalContext<'_>) -> Result<(), SqlError>,
+    ) -> Result<(), SqlError> {
+        with_needs(&self.context, || self.with(&mut evaluate)).await
+    }
 }
 
-fn evaluated_once<T>(
+pub(super) fn evaluated_once<T>(
     context: &ExecContext,
     params: &[Datum],
     evaluate: impl FnOnce(&EvalContext<'_>) -> Result<T, SqlError>,
@@ -164,7 +185,7 @@ fn evaluated_once<T>(
     let now = moment_micros(context.open.began);
     let clock = moment_micros(context.services.clock.now().wall);
     work::charge(work::EXPRESSION);
-    evaluate(&EvalContext {
+    let result = evaluate(&EvalContext {
         params,
         transaction_time: now,
         statement_time: moment_micros(context.began),
@@ -175,25 +196,25 @@ fn evaluated_once<T>(
         session: Some(&context.facts.info),
         catalog: Some(context),
         subqueries: None,
-    })
+    });
+    context.end_evaluation();
+    result
 }
 
 /// Repeats an evaluation until it has all data that it needs.
 async fn with_needs<T>(
     context: &ExecContext,
-    attempt: impl Fn() -> Result<T, SqlError>,
+    mut attempt: impl FnMut() -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
     context.pause_if_spent().await;
     loop {
-        context.begin_pass();
         let result = attempt();
         if result.is_err()
             && let Some(need) = context.take_need()
         {
-            context.fetch(need).await?;
+            fetch(context, need).await?;
             continue;
         }
-        context.end_evaluation();
         return result;
     }
 }
@@ -214,4 +235,15 @@ pub(super) fn bytes_of(rows: &[Row]) -> usize {
 /// Returns the estimated memory of a row in bytes.
 pub(crate) fn row_bytes(row: &[Datum]) -> usize {
     24 + row.iter().map(Datum::size_bytes).sum::<usize>()
+}
+
+fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
+    Box::pin(async move {
+        match need {
+            Need::Routine(oid, args) => {
+                super::routine::call(oid, args, context).await.map(|result| context.meet(result))
+            }
+            other => context.fetch(other).await,
+        }
+    })
 }

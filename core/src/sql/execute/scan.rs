@@ -156,7 +156,7 @@ impl Scanner {
                 let table = Rc::clone(&self.access);
                 let descriptor = &table.descriptor.indexes[*index];
                 let next = descriptor.columns.get(start.len());
-                let ty = next.map(|next| &table.descriptor.columns[usize::from(next.column)].ty);
+                let ty = next.map(|next| descriptor.key(&table.descriptor, next.column).1);
                 let (Datum::Array(array), Some(ty)) = (array, ty) else { return Ok(()) };
                 if start.iter().any(Datum::is_null) {
                     return Ok(());
@@ -427,8 +427,14 @@ impl Scanner {
             let Some(row) = row else { continue };
             // The snapshot may have the entry of a deleted row whose key the transaction has used again.
             if let Some(index) = index.filter(|_| row.is_own() && !entry.is_own())
-                && self.access.index_entry(index, &self.access.decode(&row.row)?, &row.key)?.key
-                    != entry.key
+                && super::rules::entry(
+                    &self.access,
+                    &run.context,
+                    index,
+                    (&self.access.decode(&row.row)?, &row.key),
+                )
+                .await?
+                .is_none_or(|now| now.key != entry.key)
             {
                 continue;
             }

@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use super::bulk::{BulkBatch, BulkEntry};
 use super::reference::check_early;
+use super::routine::trigger;
 use super::rules;
 use super::run::row_bytes;
-use crate::base::error::SqlError;
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
 use crate::base::key::Key;
 use crate::base::limit;
@@ -22,6 +23,7 @@ use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
 use crate::shard::routing::{IndexRef, Route};
 use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::parse::ast::TriggerKind;
 use crate::sql::statement::bulk_keys::duplicate_key;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::ReplacedRow;
@@ -51,6 +53,8 @@ pub(crate) struct TableWriter<'a> {
     /// Positions of the unique indexes in which the statement has locked the keys of new rows.
     locked: Vec<usize>,
     tags: Vec<u32>,
+    /// The columns that the current UPDATE sets, if the table has triggers.
+    assigned: Vec<usize>,
     writes: Vec<RowWrite>,
     bulk: BTreeMap<IndexId, BulkBatch>,
     bytes: usize,
@@ -59,6 +63,9 @@ pub(crate) struct TableWriter<'a> {
 impl<'a> TableWriter<'a> {
     /// Creates a writer for new rows.
     pub(crate) fn new(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        if context.nesting.allows_writes.get() || context.nesting.holds_writes() {
+            context.open.end_bulk_load(access.descriptor.id);
+        }
         let is_bulk = context.open.is_bulk(access.descriptor.id);
         let mut keys = context.open.bulk_keys().borrow_mut();
         let indexes = access.descriptor.indexes.len();
@@ -67,11 +74,23 @@ impl<'a> TableWriter<'a> {
         drop(keys);
         let (writes, bulk) = (Vec::new(), BTreeMap::new());
         let (refers, locked) = (!access.descriptor.foreign_keys.is_empty(), Vec::new());
-        Self { context, access, is_bulk, refers, locked, tags, writes, bulk, bytes: 0 }
+        Self {
+            context,
+            access,
+            is_bulk,
+            refers,
+            locked,
+            tags,
+            writes,
+            bulk,
+            bytes: 0,
+            assigned: Vec::new(),
+        }
     }
 
     /// Creates a writer for changes of existing rows.
     pub(crate) fn for_changes(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        trigger::prepare(&access.descriptor, context);
         context.open.end_bulk_load(access.descriptor.id);
         Self::new(context, access)
     }
@@ -80,7 +99,18 @@ impl<'a> TableWriter<'a> {
     pub(crate) fn for_new_index(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
         let (locked, tags, writes, bulk) = Default::default();
         let (is_bulk, refers) = (true, false);
-        Self { context, access, is_bulk, refers, locked, tags, writes, bulk, bytes: 0 }
+        Self {
+            context,
+            access,
+            is_bulk,
+            refers,
+            locked,
+            tags,
+            writes,
+            bulk,
+            bytes: 0,
+            assigned: Vec::new(),
+        }
     }
 
     /// Use this if the keys of new rows in these unique indexes are locked and have no row.
@@ -89,9 +119,93 @@ impl<'a> TableWriter<'a> {
         self
     }
 
-    /// Sets the computed columns of a row. Call this before the row is checked or written.
-    pub(crate) async fn complete(&self, row: &mut [Datum]) -> Result<(), SqlError> {
-        rules::compute(&self.access, self.context, row).await
+    /// Fires the BEFORE triggers of a new row and computes its columns. Returns false if the row must be skipped.
+    pub(crate) async fn complete(&self, row: &mut [Datum]) -> Result<bool, SqlError> {
+        if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
+            return Ok(false);
+        }
+        rules::compute(&self.access, self.context, row).await.map(|()| true)
+    }
+
+    /// The same for a changed row. `assigned` are the ordinals of the columns that the statement sets.
+    pub(crate) async fn complete_update(
+        &mut self,
+        old: &OldRow,
+        row: &mut [Datum],
+        assigned: impl Iterator<Item = usize>,
+    ) -> Result<bool, SqlError> {
+        if !self.access.descriptor.triggers.is_empty() {
+            self.assigned = assigned.collect();
+        }
+        if !self.is_first_change(old)
+            || !self
+                .fire(TriggerKind::BEFORE | TriggerKind::UPDATE, Some(&old.values), Some(row))
+                .await?
+        {
+            return Ok(false);
+        }
+        rules::compute(&self.access, self.context, row).await.map(|()| true)
+    }
+
+    async fn fire(
+        &self,
+        kind: u8,
+        old: Option<&[Datum]>,
+        new: Option<&mut [Datum]>,
+    ) -> Result<bool, SqlError> {
+        if self.access.descriptor.triggers.is_empty() {
+            return Ok(true);
+        }
+        trigger::fire(
+            &self.access.descriptor,
+            (kind | TriggerKind::ROW, &self.assigned),
+            old,
+            new,
+            self.context,
+        )
+        .await
+    }
+
+    async fn fire_after(
+        &self,
+        event: u8,
+        old: Option<&[Datum]>,
+        new: &[Datum],
+    ) -> Result<(), SqlError> {
+        if !self.access.descriptor.triggers.is_empty() {
+            self.fire(event, old, Some(&mut new.to_vec())).await?;
+        }
+        Ok(())
+    }
+
+    /// Of the parts of a statement with changes in WITH, only the first one changes a row.
+    fn is_first_change(&self, old: &OldRow) -> bool {
+        let nesting = &self.context.nesting;
+        !nesting.holds_writes()
+            || nesting.replaced.get_or_init(Rc::default).borrow_mut().insert(old.key.clone())
+    }
+
+    /// Fails if a statement within or around this one has changed a row since it was read.
+    async fn check_unchanged(&self, old: &OldRow, verb: &str) -> Result<(), SqlError> {
+        let context = self.context;
+        let mut is_changed =
+            context.nesting.replaced_outside.iter().any(|keys| keys.borrow().contains(&old.key));
+        if context.nesting.has_nested_writes.get() {
+            let how = (LockMode::NoKeyExclusive, context.facts.wait);
+            let now = Box::pin(self.access.lock(&context.open.txn, vec![old.key.clone()], how))
+                .await?
+                .pop()
+                .flatten();
+            is_changed |= now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref()
+                != Some(&old.values);
+        }
+        if is_changed {
+            let message = format!(
+                "tuple to be {verb} was already modified by an operation triggered by the current command"
+            );
+            return Err(SqlError::new(sqlstate::TRIGGERED_DATA_CHANGE, message).hint("Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows."));
+        }
+        Ok(())
     }
 
     /// Checks the constraints that a new row must satisfy by itself.
@@ -108,7 +222,9 @@ impl<'a> TableWriter<'a> {
     ) -> Result<(), SqlError> {
         let access = Rc::clone(&self.access);
         let index = &access.descriptor.indexes[at];
-        let entry = access.index_entry(index, row, key)?;
+        let Some(entry) = rules::entry(&access, self.context, index, (row, key)).await? else {
+            return Ok(());
+        };
         self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
         self.flush_if_full().await
     }
@@ -119,7 +235,8 @@ impl<'a> TableWriter<'a> {
         if self.refers {
             self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
         }
-        self.insert_unchecked(row).await
+        self.insert_unchecked(row).await?;
+        self.fire_after(TriggerKind::INSERT, None, row).await
     }
 
     /// Inserts a row that may violate constraints, because they are not valid for all rows.
@@ -159,13 +276,14 @@ impl<'a> TableWriter<'a> {
             };
             self.push(self.access.rows(), hash, key.clone(), kind, None, tag);
         }
-        self.add_entries(row, &key)?;
+        self.add_entries(row, &key).await?;
         self.flush_if_full().await
     }
 
     /// Replaces a row.
     pub(crate) async fn update(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
         self.check(new).await?;
+        self.check_unchanged(old, "updated").await?;
         self.note_replaced(old, Some(new))?;
         let context = self.context;
         let hidden = self.access.descriptor.hidden_rowid;
@@ -185,24 +303,37 @@ impl<'a> TableWriter<'a> {
             self.push(place, old_hash, old.key.clone(), WriteKind::Delete, old.version, tag);
             self.push(place, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
-        self.move_entries(old, new, &key)?;
-        self.flush_if_full().await
+        self.move_entries(old, new, &key).await?;
+        self.flush_if_full().await?;
+        self.fire_after(TriggerKind::UPDATE, Some(&old.values), new).await
     }
 
     /// Deletes a row.
-    pub(crate) async fn delete(&mut self, old: &OldRow) -> Result<(), SqlError> {
+    /// Returns false if the row was skipped.
+    pub(crate) async fn delete(&mut self, old: &OldRow) -> Result<bool, SqlError> {
+        if !self.is_first_change(old)
+            || !self
+                .fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None)
+                .await?
+        {
+            return Ok(false);
+        }
+        self.check_unchanged(old, "deleted").await?;
         self.note_replaced(old, None)?;
         let hash = self.access.hash_of(&old.values, &old.key)?;
         let (place, tag) = (self.access.rows(), self.tags[0]);
         self.push(place, hash, old.key.clone(), WriteKind::Delete, old.version, tag);
         let access = Rc::clone(&self.access);
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
-            if !index.primary {
-                let entry = access.index_entry(index, &old.values, &old.key)?;
+            if !index.primary
+                && let Some(entry) =
+                    rules::entry(&access, self.context, index, (&old.values, &old.key)).await?
+            {
                 self.remove_entry(at, entry.key, entry.hash);
             }
         }
-        self.flush_if_full().await
+        self.flush_if_full().await?;
+        self.fire(TriggerKind::DELETE, Some(&old.values), None).await
     }
 
     /// Records a changed row for the foreign keys of its table and for those that refer to it.
@@ -213,10 +344,7 @@ impl<'a> TableWriter<'a> {
         }
         let changes_key = |new: &[Datum]| {
             let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
-            unique
-                .flat_map(|index| &index.columns)
-                .map(|key| usize::from(key.column))
-                .any(|at| old.values[at] != new[at])
+            unique.flat_map(|index| index.ordinals(table)).any(|at| old.values[at] != new[at])
         };
         if !self.context.catalog()?.references_to(table.oid).is_empty()
             && new.is_none_or(changes_key)
@@ -234,13 +362,15 @@ impl<'a> TableWriter<'a> {
         self.flush_writes().await
     }
 
-    fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
+    async fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
         let access = Rc::clone(&self.access);
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
             if index.primary {
                 continue;
             }
-            let entry = access.index_entry(index, row, key)?;
+            let Some(entry) = rules::entry(&access, self.context, index, (row, key)).await? else {
+                continue;
+            };
             if self.is_bulk {
                 self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
             } else {
@@ -254,7 +384,11 @@ impl<'a> TableWriter<'a> {
 
     /// Returns the write for a new key of the index at this position.
     fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
-        match self.locked.contains(&at) {
+        let nesting = &self.context.nesting;
+        match self.locked.contains(&at)
+            && !nesting.holds_writes()
+            && !nesting.has_nested_writes.get()
+        {
             true => WriteKind::InsertLocked(row),
             false
                 if self.access.descriptor.indexes[at].unique
@@ -267,18 +401,26 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    fn move_entries(&mut self, old: &OldRow, new: &[Datum], key: &Key) -> Result<(), SqlError> {
+    async fn move_entries(
+        &mut self,
+        old: &OldRow,
+        new: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
         let access = Rc::clone(&self.access);
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
             if index.primary {
                 continue;
             }
-            let gone = access.index_entry(index, &old.values, &old.key)?;
-            let come = access.index_entry(index, new, key)?;
-            if gone.key == come.key && gone.row == come.row {
-                continue;
+            let gone = rules::entry(&access, self.context, index, (&old.values, &old.key)).await?;
+            let come = rules::entry(&access, self.context, index, (new, key)).await?;
+            if let Some(gone) = gone {
+                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
+                    continue;
+                }
+                self.remove_entry(at, gone.key, gone.hash);
             }
-            self.remove_entry(at, gone.key, gone.hash);
+            let Some(come) = come else { continue };
             let (place, tag) = (access.place(index.id), self.tags[at]);
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
@@ -330,11 +472,14 @@ impl<'a> TableWriter<'a> {
     async fn flush_if_full(&mut self) -> Result<(), SqlError> {
         work::charge(work::WRITE);
         self.context.pause_if_spent().await;
-        if self.refers {
+        if self.refers && !self.context.nesting.holds_writes() {
             check_early(&self.access.descriptor, self.context).await?;
         }
         let limit = if self.is_bulk { limit::BULK_BATCH_BYTES } else { FLUSH_BYTES };
-        if self.bytes < limit && self.writes.len() < FLUSH_WRITES {
+        if self.bytes < limit
+            && self.writes.len() < FLUSH_WRITES
+            && (self.is_bulk || !self.context.nesting.allows_writes.get())
+        {
             return Ok(());
         }
         self.finish().await
@@ -344,14 +489,12 @@ impl<'a> TableWriter<'a> {
         if self.writes.is_empty() {
             return Ok(());
         }
-        self.bytes = 0;
-        let writes = std::mem::take(&mut self.writes);
-        match self.context.open.txn.write(writes).await {
-            Err(TxnError::Duplicate { tag, key }) => {
-                Err(self.context.open.bulk_keys().borrow().duplicate(tag, &key))
-            }
-            other => Ok(other?),
+        let (bytes, writes) = (std::mem::take(&mut self.bytes), std::mem::take(&mut self.writes));
+        if let Some(held) = &mut *self.context.nesting.held.borrow_mut() {
+            held.extend(writes);
+            return self.context.charge(2 * bytes);
         }
+        submit(writes, self.context).await
     }
 
     async fn flush_bulk(&mut self) -> Result<(), SqlError> {
@@ -419,4 +562,24 @@ impl<'a> TableWriter<'a> {
         }
         Ok(())
     }
+}
+
+async fn submit(writes: Vec<RowWrite>, context: &ExecContext) -> Result<(), SqlError> {
+    match context.open.txn.write(writes).await {
+        Err(TxnError::Duplicate { tag, key }) => {
+            Err(context.open.bulk_keys().borrow().duplicate(tag, &key))
+        }
+        other => Ok(other?),
+    }
+}
+
+/// Passes the writes that a statement has held back to the transaction.
+pub(super) async fn submit_held(context: &ExecContext) -> Result<(), SqlError> {
+    context.nesting.replaced.get().map(|keys| keys.take());
+    let mut writes = context.nesting.held.take().unwrap_or_default().into_iter();
+    while 0 < writes.len() {
+        submit(writes.by_ref().take(FLUSH_WRITES).collect(), context).await?;
+        context.tick(FLUSH_WRITES).await;
+    }
+    Ok(())
 }

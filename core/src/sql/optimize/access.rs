@@ -10,6 +10,7 @@ use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::plan::{Access, RangeBound, TableScan};
 
 /// Largest number of rows that an IN list looks up by their keys. A longer list leads to a scan.
@@ -60,10 +61,14 @@ pub(super) fn scan(
 ) -> TableScan {
     let row_ids = table.columns.len() < needed.len();
     needed.truncate(table.columns.len());
-    let restrictions = restrictions(&table, &conjuncts, lowering);
+    let restrictions = restrictions(KeyTypes(&table, &[]), &conjuncts, lowering);
     let mut best: Option<AccessPath> = None;
     for (at, index) in table.indexes.iter().enumerate() {
-        if let Some(path) = ordered(index_access(index, at, &restrictions), &table, lowering.order)
+        let path = match index.options.is_plain() {
+            true => Some(index_access(index, at, &restrictions)),
+            false => computed_access(&table, at, &conjuncts, lowering),
+        };
+        if let Some(path) = path.and_then(|path| ordered(path, &table, lowering.order))
             && best.as_ref().is_none_or(|known| known.score < path.score)
         {
             best = Some(path);
@@ -203,7 +208,7 @@ fn bound(
 }
 
 fn restrictions(
-    table: &TableDescriptor,
+    table: KeyTypes<'_>,
     conjuncts: &[Expr],
     lowering: Lowering<'_>,
 ) -> Vec<Restriction> {
@@ -220,7 +225,7 @@ fn restrictions(
                     }),
                 Expr::InList { expr, list, negated: false } if list.len() <= POINTS_MAX => {
                     column_of(expr).and_then(|column| {
-                        let ty = &table.columns.get(column)?.ty;
+                        let ty = table.get(column)?;
                         let list = list
                             .iter()
                             .map(|value| Some(key_value(value, ty, CompareOp::Eq, lowering)?.0))
@@ -247,9 +252,7 @@ fn restrictions(
                 }),
                 _ => None, // restricts no key
             };
-        let is_like_key = |r: &Restriction| {
-            table.columns.get(r.column).is_some_and(|column| order::is_like_key(&column.ty))
-        };
+        let is_like_key = |r: &Restriction| table.get(r.column).is_some_and(order::is_like_key);
         found.extend(restriction.filter(is_like_key));
     }
     found
@@ -258,7 +261,7 @@ fn restrictions(
 /// Returns the column that a comparison restricts, the operator, the value, and whether the key range checks
 /// the comparison completely.
 fn compared(
-    table: &TableDescriptor,
+    table: KeyTypes<'_>,
     op: CompareOp,
     left: &Expr,
     right: &Expr,
@@ -267,7 +270,7 @@ fn compared(
     let sides = [(left, right, op), (right, left, op.flipped())];
     sides.into_iter().find_map(|(column, value, op)| {
         let column = column_of(column)?;
-        let ty = &table.columns.get(column)?.ty;
+        let ty = table.get(column)?;
         let (value, exact) = key_value(value, ty, op, lowering)?;
         Some((column, if exact { op } else { op.or_equal() }, value, exact))
     })
@@ -275,7 +278,7 @@ fn compared(
 
 /// Returns the column and its values if all parts of an OR compare the same column with a value.
 fn any_of(
-    table: &TableDescriptor,
+    table: KeyTypes<'_>,
     parts: &[Expr],
     lowering: Lowering<'_>,
 ) -> Option<(usize, Vec<Expr>)> {
@@ -304,21 +307,16 @@ pub(super) fn column_of(expr: &Expr) -> Option<usize> {
 
 /// Whether an array can supply keys for a column: it is the same for all rows, and its elements have the
 /// column's type.
-fn gives_keys(
-    array: &Expr,
-    table: &TableDescriptor,
-    column: usize,
-    lowering: Lowering<'_>,
-) -> bool {
+fn gives_keys(array: &Expr, table: KeyTypes<'_>, column: usize, lowering: Lowering<'_>) -> bool {
     let element = match array {
         Expr::Array { element, .. } => Some(element.clone()),
         _ => type_of(array, lowering).and_then(|ty| ty.element()),
     };
-    let (Some(element), Some(column)) = (element, table.columns.get(column)) else { return false };
+    let (Some(element), Some(column)) = (element, table.get(column)) else { return false };
     let is_integer = |ty: &DataType| matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8);
-    let fits = element.oid() == column.ty.oid()
-        || (is_text(&element) && is_text(&column.ty))
-        || (is_integer(&element) && is_integer(&column.ty));
+    let fits = element.oid() == column.oid()
+        || (is_text(&element) && is_text(column))
+        || (is_integer(&element) && is_integer(column));
     fits && is_row_independent(array)
 }
 
@@ -408,6 +406,54 @@ fn type_of(expr: &Expr, lowering: Lowering<'_>) -> Option<DataType> {
     match expr {
         Expr::Const(_, ty) | Expr::Cast { to: ty, .. } | Expr::Call { ty, .. } => Some(ty.clone()),
         Expr::Param(index) => lowering.parameter_type(*index),
+        Expr::Field { record, at } => match type_of(record, lowering)? {
+            DataType::Row(ty) => ty.types().nth(*at).cloned(),
+            _ => None,
+        },
         _ => None, // not used as a key
     }
+}
+
+/// The types of a table's columns and of the expressions of one index.
+#[derive(Clone, Copy)]
+struct KeyTypes<'a>(&'a TableDescriptor, &'a [(String, DataType)]);
+
+impl<'a> KeyTypes<'a> {
+    fn get(self, column: usize) -> Option<&'a DataType> {
+        match column.checked_sub(FIRST_EXPRESSION.into()) {
+            Some(at) => self.1.get(at).map(|(_, ty)| ty),
+            None => self.0.columns.get(column).map(|column| &column.ty),
+        }
+    }
+}
+
+/// Returns the access through a partial or expression index. `None` if it may lack rows of the result.
+fn computed_access(
+    table: &TableDescriptor,
+    at: usize,
+    conjuncts: &[Expr],
+    lowering: Lowering<'_>,
+) -> Option<AccessPath> {
+    let index = &table.indexes[at];
+    let bound = index.options.bound.0.get().filter(|_| index.options.has_entries())?;
+    let mut conjuncts: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();
+    if bound
+        .predicate
+        .as_ref()
+        .is_some_and(|needed| !Expr::And(conjuncts.clone()).implies(&needed.normalized()))
+    {
+        return None;
+    }
+    let keys: Vec<Expr> = bound.expressions.iter().map(Expr::normalized).collect();
+    for operand in conjuncts.iter_mut().flat_map(Expr::children_mut) {
+        if let Some(at) = keys.iter().position(|key| key.is_identical(operand)) {
+            *operand = Expr::Column(usize::from(FIRST_EXPRESSION) + at);
+        }
+    }
+    let path = index_access(
+        index,
+        at,
+        &restrictions(KeyTypes(table, &index.options.expressions), &conjuncts, lowering),
+    );
+    Some(AccessPath { score: path.score + usize::from(bound.predicate.is_some()), ..path })
 }

@@ -4,38 +4,46 @@ use super::show::show;
 use crate::row::eval::Expr;
 use crate::row::functions;
 use crate::sql::catalog::descriptor::IndexDescriptor;
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::plan::{
-    Access, ChangeSource, ConflictPlan, JoinType, Lookup, PhysicalPlan, Plan, PlanRoot, SetCall,
-    SortKey, Subquery, SubqueryKind, TableScan,
+    Access, ChangeSource, ConflictPlan, JoinType, Lookup, MergePlan, PhysicalPlan, Plan, PlanRoot,
+    SetCall, SortKey, Subquery, SubqueryKind, TableScan,
 };
 
 /// Returns the lines that describe a plan, in PostgreSQL's layout. There are no estimates, because there are
 /// no statistics yet.
 pub fn explain(plan: &Plan) -> Vec<String> {
     let mut out = Out { lines: Vec::new() };
-    match &plan.root {
-        PlanRoot::Query(query) => out.plan(query, 0, &plan_names(query)),
-        PlanRoot::Insert(insert) => {
-            out.node(0, &format!("Insert on {}", insert.table.name));
-            if let Some(conflict) = &insert.conflict {
-                out.conflict(conflict, &insert.table.indexes);
+    for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
+        match root {
+            PlanRoot::Merge(MergePlan { source, .. }) => {
+                out.node(0, &format!("Merge on {}", source.table.name));
+                out.plan(&source.plan, 1, &plan_names(&source.plan));
             }
-            out.plan(&insert.source, 1, &plan_names(&insert.source));
-        }
-        PlanRoot::Update(update) => {
-            out.node(0, &format!("Update on {}", update.source.table().name));
-            out.modify(&update.source);
-        }
-        PlanRoot::Delete(delete) => {
-            out.node(0, &format!("Delete on {}", delete.source.table().name));
-            out.modify(&delete.source);
+            PlanRoot::Query(query) => out.plan(query, 0, &plan_names(query)),
+            PlanRoot::Insert(insert) => {
+                out.node(0, &format!("Insert on {}", insert.table.name));
+                if let Some(conflict) = &insert.conflict {
+                    out.conflict(conflict, &insert.table.indexes);
+                }
+                out.plan(&insert.source, 1, &plan_names(&insert.source));
+            }
+            PlanRoot::Update(update) => {
+                out.node(0, &format!("Update on {}", update.source.table().name));
+                out.modify(&update.source);
+            }
+            PlanRoot::Delete(delete) => {
+                out.node(0, &format!("Delete on {}", delete.source.table().name));
+                out.modify(&delete.source);
+            }
         }
     }
     for (number, cte) in plan.ctes.iter().enumerate() {
         out.detail(0, &format!("CTE {}", number + 1));
         out.plan(cte, 1, &plan_names(cte));
     }
-    out.lines
+    // The names of internal functions begin with a zero byte.
+    out.lines.iter().map(|line| line.replace(NUMBERED, "")).collect()
 }
 
 struct Out {
@@ -403,11 +411,8 @@ fn scan_names(scan: &TableScan) -> Vec<String> {
 }
 
 fn key_names(scan: &TableScan, index: usize) -> Vec<String> {
-    let columns = scan.table.indexes.get(index).map_or(&[][..], |index| &index.columns);
-    let name = |ordinal: u16| {
-        scan.table.columns.get(usize::from(ordinal)).map_or("?", |column| &column.name).to_owned()
-    };
-    columns.iter().map(|key| name(key.column)).collect()
+    let Some(index) = scan.table.indexes.get(index) else { return Vec::new() };
+    index.columns.iter().map(|key| index.key(&scan.table, key.column).0.to_owned()).collect()
 }
 
 /// Returns the names that a plan's columns have in conditions.

@@ -120,7 +120,9 @@ fn lookup(table: Option<&TableScan>, keys: &[Expr], always: bool) -> Option<Look
         keys.iter().position(|key| fits && column_of(key) == Some(column))
     };
     let mut best: Option<(bool, usize, Vec<usize>)> = None;
-    for (index, descriptor) in scan.table.indexes.iter().enumerate() {
+    for (index, descriptor) in
+        scan.table.indexes.iter().enumerate().filter(|(_, index)| index.options.is_plain())
+    {
         let found: Vec<usize> =
             descriptor.columns.iter().map_while(|column| place(column.column)).collect();
         let whole = descriptor.unique && found.len() == descriptor.columns.len();

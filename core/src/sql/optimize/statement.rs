@@ -10,7 +10,7 @@ use crate::row::types::DataType;
 use crate::sql::bind::{self, BoundRoot, BoundStatement, Names};
 use crate::sql::parse::ast::Statement;
 use crate::sql::plan::{
-    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource,
+    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource, MergePlan,
     ModifySource, Plan, PlanRoot, UpdatePlan,
 };
 
@@ -29,10 +29,17 @@ pub fn plan(
 
 /// Converts a bound statement into a plan that the executor can run.
 pub fn optimize(bound: BoundStatement) -> Plan {
-    let BoundStatement { root, fields, parameters, slot_types, ctes } = bound;
+    let BoundStatement { root, fields, parameters, slot_types, ctes, changes } = bound;
     let lowering = Lowering { parameters: &parameters, slots: &slot_types, order: None };
     let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).collect();
-    let root = match root {
+    let lower = |root| match root {
+        BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
+            PlanRoot::Merge(MergePlan {
+                source: JoinSource { table, plan: lowering.whole(plan), first },
+                actions,
+                returning,
+            })
+        }
         BoundRoot::Query(plan) => PlanRoot::Query(lowering.whole(plan)),
         BoundRoot::Insert { table, source, conflict, returning } => {
             let source = lowering.whole(source);
@@ -48,8 +55,10 @@ pub fn optimize(bound: BoundStatement) -> Plan {
             PlanRoot::Delete(DeletePlan { source: change(lowering, source), returning })
         }
     };
+    let (root, changes) =
+        (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
     let parameter_slots = parameters.len() + slot_types.len();
-    let mut plan = Plan { root, fields, parameters, parameter_slots, ctes };
+    let mut plan = Plan { root, fields, parameters, parameter_slots, ctes, changes };
     if !slot_types.is_empty() {
         renumber(&mut plan);
     }
@@ -116,20 +125,23 @@ fn renumber(plan: &mut Plan) {
             source.filter.iter_mut().for_each(|filter| renumber.expr(filter));
         }
     };
-    match &mut plan.root {
-        PlanRoot::Query(query) => renumber.plan(query),
-        PlanRoot::Insert(insert) => {
-            renumber.plan(&mut insert.source);
-            if let Some(update) = insert.conflict.as_mut().and_then(|on| on.update.as_mut()) {
-                update.subqueries.iter_mut().for_each(|subquery| renumber.subquery(subquery));
-                update.filter.iter_mut().for_each(|filter| renumber.expr(filter));
+    for root in plan.changes.iter_mut().map(|(_, root)| root).chain([&mut plan.root]) {
+        match root {
+            PlanRoot::Merge(merge) => renumber.plan(&mut merge.source.plan),
+            PlanRoot::Query(query) => renumber.plan(query),
+            PlanRoot::Insert(insert) => {
+                renumber.plan(&mut insert.source);
+                if let Some(update) = insert.conflict.as_mut().and_then(|on| on.update.as_mut()) {
+                    update.subqueries.iter_mut().for_each(|subquery| renumber.subquery(subquery));
+                    update.filter.iter_mut().for_each(|filter| renumber.expr(filter));
+                    assignments(&mut update.assignments);
+                }
+            }
+            PlanRoot::Update(update) => {
+                modify(&mut update.source);
                 assignments(&mut update.assignments);
             }
+            PlanRoot::Delete(delete) => modify(&mut delete.source),
         }
-        PlanRoot::Update(update) => {
-            modify(&mut update.source);
-            assignments(&mut update.assignments);
-        }
-        PlanRoot::Delete(delete) => modify(&mut delete.source),
     }
 }

@@ -143,7 +143,13 @@ impl<'a> Cursor<'a> {
     pub(super) fn object_name(&mut self) -> Result<ObjectName, SqlError> {
         let mut parts = vec![self.name()?];
         while self.eat_token(&Token::Period) {
-            parts.push(self.name()?);
+            // Reserved words are allowed after a dot.
+            let Some(word) = self.peek_word() else {
+                parts.push(self.name()?);
+                continue;
+            };
+            parts.push(Name::new(&word, false, self.position()));
+            self.index += 1;
         }
         if 3 < parts.len() {
             return Err(adapter::too_many_dots(&parts));
@@ -271,11 +277,31 @@ impl<'a> Cursor<'a> {
     pub(super) fn source_expr(&mut self) -> Result<SourceExpr, SqlError> {
         let first = self.index;
         let expr = self.expr()?;
-        let end = |at: usize| self.scan.bytes.get(at).map_or(0, |bytes| bytes.end);
-        let start = self.scan.bytes.get(first).map_or(0, |bytes| bytes.start);
-        let range = start..end(self.index.saturating_sub(1)).max(start);
-        let text = self.scan.text.get(range).unwrap_or_default().to_owned();
-        Ok(SourceExpr { expr, text })
+        Ok(SourceExpr { expr, text: self.scan.text_of(first..self.index).to_owned() })
+    }
+
+    /// Skips `COLLATE name` if it names the order of bytes, which is the only supported one.
+    pub(super) fn collation(&mut self) -> Result<(), SqlError> {
+        if !self.eat("collate") {
+            return Ok(());
+        }
+        let name = self.object_name()?;
+        match name.name().text.as_str() {
+            "default" | "C" | "POSIX" | "C.UTF-8" | "ucs_basic" => Ok(()),
+            other => Err(unsupported(&format!("collation \"{other}\""), name.position())),
+        }
+    }
+
+    /// Parses a list in parentheses that may be empty.
+    pub(super) fn parens_or_empty<T>(
+        &mut self,
+        item: impl FnMut(&mut Self) -> Result<T, SqlError>,
+    ) -> Result<Vec<T>, SqlError> {
+        if self.peek_is_open() && self.peek_at(1) == Some(&Token::RParen) {
+            self.index += 2;
+            return Ok(Vec::new());
+        }
+        self.parens(item)
     }
 
     /// Reads the expression after DEFAULT.

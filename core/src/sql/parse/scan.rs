@@ -166,6 +166,16 @@ impl<'a> Scan<'a> {
         self.bytes.get(index).and_then(|range| self.text.get(range.clone())).unwrap_or_default()
     }
 
+    /// Returns the text from the first to the last of some tokens.
+    pub(super) fn text_of(&self, tokens: Range<usize>) -> &'a str {
+        let bytes = self.bytes.get(tokens).unwrap_or_default();
+        bytes
+            .first()
+            .zip(bytes.last())
+            .and_then(|(first, last)| self.text.get(first.start..last.end))
+            .unwrap_or_default()
+    }
+
     /// Returns the position of token `index`, or the end of the text if there is no such token.
     pub(super) fn position(&self, index: usize) -> u32 {
         self.tokens

@@ -1,6 +1,6 @@
 //! Expressions that the catalog stores as text: the conditions of CHECK constraints and computed columns.
 
-use super::ast::Expr;
+use super::ast::{Expr, ObjectName, TypeName};
 use super::cursor::Cursor;
 use super::limits;
 use super::scan::Scan;
@@ -62,6 +62,56 @@ pub fn with_plain_columns(text: &str, renamed: Option<(&str, &str)>) -> Result<S
     }
     out.push_str(text.get(end..).unwrap_or_default());
     Ok(out)
+}
+
+/// What a name in an expression or query refers to.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum NameUse {
+    Function,
+    Type,
+    Other,
+}
+
+/// Replaces names in an expression or query. `replace` returns the new text of a name, or `None` to keep it.
+pub(crate) fn replace_names(
+    text: &str,
+    replace: impl Fn(NameUse, &ObjectName) -> Option<String>,
+) -> Result<String, SqlError> {
+    let scan = scanned(text)?;
+    let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
+    // For each open parenthesis, whether it follows CAST.
+    let (mut out, mut end, mut casts) = (String::new(), 0, Vec::new());
+    while !cursor.at_end() {
+        let first = cursor.index;
+        let follows = |word: &str| scan.raw(first.wrapping_sub(1)).eq_ignore_ascii_case(word);
+        let Ok(name) = cursor.object_name() else {
+            match scan.raw(first) {
+                "(" => casts.push(follows("cast")),
+                ")" => drop(casts.pop()),
+                _ => {}
+            }
+            cursor.index = first + 1;
+            continue;
+        };
+        let what = if follows("::") || follows("as") && casts.last() == Some(&true) {
+            NameUse::Type
+        } else if cursor.peek_is_open() && !follows("as") {
+            NameUse::Function
+        } else {
+            NameUse::Other
+        };
+        if let Some(new) = replace(what, &name) {
+            out.extend([&text[end..scan.bytes[first].start], &new]);
+            end = scan.bytes[cursor.index - 1].end;
+        }
+    }
+    Ok(out + &text[end..])
+}
+
+/// Parses the name of a type.
+pub(crate) fn parse_type_name(text: &str) -> Result<TypeName, SqlError> {
+    limits::check_bytes(text)?;
+    super::type_name::parse_text(text, 0).map_err(|error| SqlError { position: None, ..error })
 }
 
 #[cfg(test)]

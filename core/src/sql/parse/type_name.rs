@@ -34,9 +34,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<TypeName, SqlError> {
         } else if !cursor.eat("array") {
             break;
         }
-        if array {
-            return Err(unsupported("an array of more than one dimension", position));
-        }
+        // As in PostgreSQL, the number of dimensions is not part of the type.
+
         array = true;
     }
     Ok(TypeName { name, modifiers, array, position })
@@ -98,11 +97,13 @@ fn standard(cursor: &mut Cursor<'_>, word: &str) -> Result<Option<(String, Vec<i
             let modifiers = modifiers(cursor)?;
             plain("varchar", modifiers)
         }
-        "char" | "character" | "nchar" => {
+        "char" | "character" | "nchar" | "bit" => {
             cursor.index += 1;
-            let name = if cursor.eat("varying") { "varchar" } else { "bpchar" };
+            let [fixed, varying] =
+                if word == "bit" { ["bit", "varbit"] } else { ["bpchar", "varchar"] };
+            let name = if cursor.eat("varying") { varying } else { fixed };
             let mut modifiers = modifiers(cursor)?;
-            if name == "bpchar" && modifiers.is_empty() {
+            if name == fixed && modifiers.is_empty() {
                 modifiers.push(1);
             }
             plain(name, modifiers)

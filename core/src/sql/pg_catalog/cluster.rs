@@ -3,12 +3,14 @@
 use std::rc::Rc;
 
 use super::fixed::BTREE;
+use super::relations::owner;
+use super::routines::{PLPGSQL, SQL};
 use super::rows::Source;
 use crate::auth::principal::{Principal, SUPERUSER_OID};
 use crate::row::datum::{Datum, Row};
 use crate::row::types::DataType;
-use crate::sql::catalog::objects::SchemaDescriptor;
-use crate::sql::catalog::snapshot::DATABASE_OWNER;
+use crate::sql::catalog::objects::{DefaultSetting, SchemaDescriptor};
+use crate::sql::catalog::snapshot::{DATABASE_OWNER, PUBLIC};
 use crate::sql::statement::settings::SettingLine;
 
 /// PostgreSQL's number for the encoding UTF8.
@@ -21,6 +23,14 @@ pub(super) fn namespaces(source: &Source<'_>) -> Vec<Row> {
             .oid("oid", schema.oid)
             .text("nspname", &schema.name)
             .oid("nspowner", schema.owner)
+            .set(
+                "nspacl",
+                if schema.name == PUBLIC {
+                    public_privileges(&owner(source, schema.owner))
+                } else {
+                    Datum::Null
+                },
+            )
             .done()
     };
     source.catalog.schemas(source.database).map(line).collect()
@@ -101,7 +111,11 @@ pub(super) fn access_methods(source: &Source<'_>) -> Vec<Row> {
     let line = |(oid, name, kind): (u32, &str, &str)| {
         source.line().oid("oid", oid).text("amname", name).text("amtype", kind).done()
     };
-    [(2, "heap", "t"), (BTREE, "btree", "i")].into_iter().map(line).collect()
+    [(2, "heap", "t")]
+        .into_iter()
+        .chain(ACCESS_METHODS.map(|(oid, name)| (oid, name, "i")))
+        .map(line)
+        .collect()
 }
 
 pub(super) fn settings(source: &Source<'_>) -> Vec<Row> {
@@ -158,7 +172,53 @@ pub(super) fn collations(source: &Source<'_>) -> Vec<Row> {
 
 pub(super) fn languages(source: &Source<'_>) -> Vec<Row> {
     let line = |(oid, name): (u32, &str)| {
-        source.line().oid("oid", oid).text("lanname", name).oid("lanowner", SUPERUSER_OID).done()
+        source
+            .line()
+            .oid("oid", oid)
+            .text("lanname", name)
+            .oid("lanowner", SUPERUSER_OID)
+            .bool("lanispl", oid == PLPGSQL)
+            .bool("lanpltrusted", SQL <= oid)
+            .done()
     };
-    [(12, "internal"), (14, "sql")].into_iter().map(line).collect()
+    [(12, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")].map(line).into()
+}
+
+/// The access methods of indexes, with their OIDs.
+pub(crate) const ACCESS_METHODS: [(u32, &str); 6] = [
+    (BTREE, "btree"),
+    (405, "hash"),
+    (783, "gist"),
+    (2742, "gin"),
+    (3580, "brin"),
+    (4000, "spgist"),
+];
+
+/// `pg_db_role_setting`
+pub(super) fn default_settings(source: &Source<'_>) -> Vec<Row> {
+    let line = |all: &[DefaultSetting]| {
+        let values = all.iter().map(|own| Datum::text(&format!("{}={}", own.name, own.value)));
+        source
+            .line()
+            .oid("setdatabase", all[0].database)
+            .oid("setrole", all[0].role)
+            .set("setconfig", Datum::array(DataType::Text, values.collect()))
+            .done()
+    };
+    source
+        .catalog
+        .settings
+        .chunk_by(|a, b| (a.role, a.database) == (b.role, b.database))
+        .map(line)
+        .collect()
+}
+
+/// Returns the privileges of the schema `public` for which pg_dump writes no GRANT or REVOKE.
+fn public_privileges(owner: &str) -> Datum {
+    Datum::array(
+        DataType::Text,
+        [format!("{owner}=UC/{owner}"), format!("=U/{owner}")]
+            .map(|item| Datum::text(&item))
+            .into(),
+    )
 }

@@ -5,12 +5,16 @@ use crate::auth::principal::SUPERUSER_OID;
 use crate::base::error::SqlError;
 use crate::row::datum::{Datum, Row};
 use crate::sql::catalog::objects::CommentDescriptor;
-use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::pg_catalog::views;
 use crate::sql::statement::context::ExecContext;
 
 /// The extensions whose functions exist: names, versions in PostgreSQL 15, and descriptions.
 pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
+    ("btree_gin", "1.3", "GIN indexes on simple types"),
+    ("btree_gist", "1.7", "GiST indexes on simple types"),
+    ("citext", "1.6", "strings that ignore case"),
+    ("hstore", "1.8", "maps of strings"),
+    ("pg_trgm", "1.6", "similarity of strings by trigrams"),
     ("pgcrypto", "1.3", "cryptographic functions"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
@@ -18,18 +22,6 @@ pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
 
 /// Classes of objects that all databases share: databases and roles.
 const SHARED: [u32; 2] = [1262, 1260];
-
-/// Returns the number of a column as clients see it, or 0 for a comment on the whole object.
-fn number(catalog: &Catalog, comment: &CommentDescriptor) -> i32 {
-    let Some(id) = comment.part.checked_sub(1) else { return 0 };
-    let at = match catalog.relation_by_oid(comment.object) {
-        Some(Relation::Table(table)) => {
-            table.columns.iter().position(|column| u32::from(column.id) == id)
-        }
-        _ => usize::try_from(id).ok(), // columns of a view do not move
-    };
-    at.and_then(|at| i32::try_from(at + 1).ok()).unwrap_or(0)
-}
 
 /// Calls `obj_description`, `col_description` or `shobj_description`.
 pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
@@ -40,7 +32,7 @@ pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<
     let class = class.map(|class| views::view("pg_catalog", class).map_or(0, |view| view.oid));
     let column = if name == "col_description" { number_at(1).unwrap_or(0) } else { 0 };
     let is_it = |comment: &&std::rc::Rc<CommentDescriptor>| {
-        let is_part = column == i64::from(number(&catalog, comment));
+        let is_part = column == i64::from(comment.part);
         is_part && class.is_none_or(|class| class == comment.class)
     };
     let found = catalog.comments_on(object).find(is_it);
@@ -59,7 +51,7 @@ pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
             .text("description", &comment.text);
         match wants_shared {
             true => line.done(),
-            false => line.int4("objsubid", number(&source.catalog, comment)).done(),
+            false => line.int4("objsubid", comment.part as i32).done(),
         }
     };
     let is_wanted =

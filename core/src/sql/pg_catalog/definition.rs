@@ -3,28 +3,132 @@
 
 use std::rc::Rc;
 
-use super::names::{expression, relation_name};
+use super::fixed::operator_class;
+use super::names::{expression, relation_name, scope};
+use crate::row::types::DataType;
 use crate::sql::bind::deparse::identifier;
-use crate::sql::bind::{self, NUMBERED, Names, bind_check, bind_computed, print};
+use crate::sql::bind::{Names, bind_computed, bind_key, print};
 use crate::sql::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
+use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
+use crate::sql::parse::ast::ExprKind;
 use crate::sql::parse::parse_expression;
 use crate::sql::statement::context::ExecContext;
 
 /// Returns the CREATE INDEX statement of an index. With `qualified`, the table's name includes its schema.
-pub(super) fn index(table: &TableDescriptor, index: &IndexDescriptor, qualified: bool) -> String {
+pub(super) fn index(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    index: &IndexDescriptor,
+    qualified: bool,
+    pretty: bool,
+) -> String {
     let schema = if qualified { format!("{}.", identifier(&table.schema)) } else { String::new() };
-    let unique = if index.unique { "UNIQUE " } else { "" };
-    let columns: Vec<_> = index.columns.iter().map(|key| with_order(table, key)).collect();
-    format!(
-        "CREATE {unique}INDEX {} ON {schema}{} USING btree ({})",
+    let (unique, options) = (if index.unique { "UNIQUE " } else { "" }, &index.options);
+    let element = |(at, own): (usize, &IndexColumn)| {
+        let class = options
+            .classes
+            .get(at)
+            .and_then(Option::as_deref)
+            .map(|name| format!(" {}", class_name(context, name)));
+        format!(
+            "{}{}{}",
+            key(context, table, index, own, pretty),
+            class.unwrap_or_default(),
+            order(own)
+        )
+    };
+    let keys = index.columns.iter().enumerate().map(element).collect::<Vec<_>>().join(", ");
+    let predicate = options
+        .predicate
+        .as_ref()
+        .map(|text| format!(" WHERE {}", over_table(context, table, text, pretty)))
+        .unwrap_or_default();
+    let (name, on, method) = (
         identifier(&index.name),
         identifier(&table.name),
-        columns.join(", ")
+        options.method.as_deref().unwrap_or("btree"),
+    );
+    format!(
+        "CREATE {unique}INDEX {name} ON {schema}{on} USING {method} ({keys}){}{}{predicate}",
+        included(table, options),
+        nulls(options)
     )
+}
+
+fn class_name(context: &ExecContext, name: &str) -> String {
+    let qualified =
+        || {
+            let catalog = context.catalog().ok()?;
+            let scope = scope(context, &catalog);
+            Some(scope.qualified(
+                scope.extension_schema(operator_class(&DataType::Text, Some(name)))?,
+                name,
+            ))
+        };
+    qualified().unwrap_or_else(|| identifier(name))
+}
+
+fn included(table: &TableDescriptor, options: &IndexOptions) -> String {
+    let names: Vec<_> = options
+        .include
+        .iter()
+        .filter_map(|id| table.column_by_id(*id))
+        .map(|column| identifier(&column.name))
+        .collect();
+    if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
+}
+
+fn nulls(options: &IndexOptions) -> &'static str {
+    if options.nulls_equal { " NULLS NOT DISTINCT" } else { "" }
+}
+
+/// Returns the column or expression of a key.
+pub(super) fn key(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    index: &IndexDescriptor,
+    key: &IndexColumn,
+    pretty: bool,
+) -> String {
+    if key.column < FIRST_EXPRESSION {
+        return column(table, key);
+    }
+    let text = over_table(context, table, index.key(table, key.column).0, pretty);
+    if !text.starts_with('(')
+        && parse_expression(&text).is_ok_and(|expr| matches!(expr.kind, ExprKind::Function(_)))
+    {
+        text
+    } else {
+        format!("({text})")
+    }
+}
+
+/// Returns a stored expression over the columns of a table as PostgreSQL shows it.
+pub(super) fn over_table(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    text: &str,
+    pretty: bool,
+) -> String {
+    let printed = || {
+        print::printed(
+            &bind_key(
+                &parse_expression(text)?,
+                false,
+                table,
+                &scope(context, &*context.catalog()?),
+            )?
+            .0,
+            &table.columns,
+            pretty,
+        )
+    };
+    expression(context, printed().as_deref().unwrap_or(text))
 }
 
 /// Returns the definition of one key column, as `pg_get_indexdef` does if it is called with a column number.
@@ -32,21 +136,25 @@ pub(super) fn column(table: &TableDescriptor, key: &IndexColumn) -> String {
     identifier(&table.columns[usize::from(key.column)].name)
 }
 
-fn with_order(table: &TableDescriptor, key: &IndexColumn) -> String {
-    let order = match (key.descending, key.nulls_first) {
+fn order(key: &IndexColumn) -> &'static str {
+    match (key.descending, key.nulls_first) {
         (false, false) => "",
         (false, true) => " NULLS FIRST",
         (true, true) => " DESC",
         (true, false) => " DESC NULLS LAST",
-    };
-    format!("{}{order}", column(table, key))
+    }
 }
 
 /// Returns the definition of a constraint, such as `PRIMARY KEY (a, b)`.
 pub(super) fn constraint(table: &TableDescriptor, index: &IndexDescriptor) -> String {
     let columns: Vec<_> = index.columns.iter().map(|key| column(table, key)).collect();
     let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
-    format!("{kind} ({})", columns.join(", "))
+    format!(
+        "{kind}{} ({}){}",
+        nulls(&index.options),
+        columns.join(", "),
+        included(table, &index.options)
+    )
 }
 
 /// Returns the query of a view, as `pg_get_viewdef` does.
@@ -59,18 +167,28 @@ pub(super) fn view(context: &ExecContext, catalog: &Catalog, view: &ViewDescript
             Some(relation) => {
                 let own = relation_name(context, catalog, relation);
                 let same = relation.name() == table.name && columns_are(relation, &table.columns);
-                if same { own } else { format!("{own} {}", alias()) }
+                if same {
+                    own
+                } else if columns_are(relation, &table.columns) {
+                    format!("{own} {}", identifier(&table.name))
+                } else {
+                    format!("{own} {}", alias())
+                }
             }
-            None => table.name.clone(), // a system view
+            None => super::views::by_oid(table.oid)
+                .map(|view| format!("{}.{} {}", view.schema, view.name, identifier(&table.name)))
+                .unwrap_or_default(), // a system view
         }
     };
-    let mut parts = view.query.split(NUMBERED);
+    let query = scope(context, catalog).shown(&view.query, &view.path);
+    let mut parts = query.split(NUMBERED);
     let first = parts.next().unwrap_or_default();
-    let mut out = format!(" {}", first.strip_suffix('"').unwrap_or(first));
+    let mut out = format!(" {}", first);
     for part in parts {
         let (number, rest) = part.split_once('"').unwrap_or((part, ""));
+        out.pop(); // the quote before the number
         out.push_str(&table(number.parse().unwrap_or(usize::MAX)));
-        out.push_str(rest.strip_suffix('"').unwrap_or(rest));
+        out.push_str(rest);
     }
     out.push(';');
     out
@@ -86,28 +204,14 @@ fn columns_are(relation: &Relation, columns: &[(u16, String)]) -> bool {
     names.into_iter().eq(columns.iter().map(|(_, name)| name.as_str()))
 }
 
-/// Stored expressions contain no names of other relations.
-struct NoRelations;
-
-impl Names for NoRelations {
-    fn relation(&self, _: Option<&str>, _: &str) -> Option<bind::Relation> {
-        None
-    }
-    fn has_schema(&self, _: &str) -> bool {
-        false
-    }
-    fn database(&self) -> &str {
-        ""
-    }
-}
-
 /// Returns the definition of a CHECK constraint.
-pub(super) fn check(table: &TableDescriptor, check: &CheckDescriptor, pretty: bool) -> String {
-    let shared = Rc::new(table.clone());
-    let printed = parse_expression(&check.expr)
-        .and_then(|expr| bind_check(&expr, &shared, &NoRelations))
-        .and_then(|bound| print::printed(&bound, &table.columns, pretty));
-    let condition = printed.unwrap_or_else(|_| check.expr.clone());
+pub(super) fn check(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    check: &CheckDescriptor,
+    pretty: bool,
+) -> String {
+    let condition = over_table(context, table, &check.expr, pretty);
     let inherit = if check.no_inherit { " NO INHERIT" } else { "" };
     let valid = if check.valid { "" } else { " NOT VALID" };
     format!("CHECK ({condition}){inherit}{valid}")
@@ -128,9 +232,11 @@ pub(super) fn default(
     let shared = Rc::new(table.clone());
     let ordinal = table.ordinal(&column.name)?;
     let printed = parse_expression(text)
-        .and_then(|expr| bind_computed(&expr, &shared, ordinal, &NoRelations))
+        .and_then(|expr| {
+            bind_computed(&expr, &shared, ordinal, &scope(context, &*context.catalog()?))
+        })
         .and_then(|bound| print::printed(&bound, &table.columns, pretty));
-    Some(printed.unwrap_or_else(|_| text.clone()))
+    Some(expression(context, printed.as_deref().unwrap_or(text)))
 }
 
 /// Removes parentheses around a whole expression.

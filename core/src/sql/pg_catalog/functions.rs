@@ -31,7 +31,10 @@ pub(crate) fn call(
     let oid = |at: usize| args.get(at).and_then(Datum::as_i64).and_then(|n| u32::try_from(n).ok());
     let text = |at: usize| args.get(at).and_then(Datum::as_str).unwrap_or_default();
     Ok(match name {
-        "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => {
+        "\0routine" | "\0domain" => {
+            return context.result_of(|| Need::Routine(oid(0).unwrap_or(0), args[1..].to_vec()));
+        }
+        "\0sequence" | "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => {
             return sequence_call(context, name, args);
         }
         "pg_notify" => {
@@ -84,6 +87,9 @@ pub(crate) fn call(
         "pg_char_to_encoding" => Datum::Int4(-1),
         other => match constant(context, other) {
             Some(value) => value,
+            None if name.starts_with("pg_get_function") || name == "pg_get_triggerdef" => {
+                return super::routines::definition(context, name, args);
+            }
             None if name.contains("advisory") => return advisory::call(context, name, args),
             None => return Err(SqlError::unsupported(format!("function {other}"))),
         },
@@ -98,9 +104,6 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
         }
         // Partitions, extended statistics and locations of tablespaces are not supported.
         "pg_get_partkeydef"
-        | "pg_get_function_arguments"
-        | "pg_get_function_result"
-        | "pg_get_function_identity_arguments"
         | "pg_get_statisticsobjdef_columns"
         | "pg_tablespace_location"
         | "pg_get_function_sqlbody"
@@ -118,7 +121,7 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
         // The privileges of an object without changes.
         "acldefault" => Datum::array(DataType::Text, Vec::new()),
         "getdatabaseencoding" => Datum::text("UTF8"),
-        "pg_trigger_depth" => Datum::Int4(0),
+        "pg_trigger_depth" => Datum::Int4(context.nesting.triggers as i32),
         // INSERT, UPDATE and DELETE are possible.
         "pg_relation_is_updatable" => Datum::Int4(28),
         "txid_current" | "txid_current_if_assigned" => {
@@ -166,16 +169,28 @@ fn index_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
         return Ok(Datum::Null);
     };
     let index = &table.indexes[*at];
+    let pretty = args.get(2).and_then(Datum::as_bool).unwrap_or(false);
     match args.get(1).and_then(Datum::as_i64) {
         None | Some(0) => {
             let visible = names::is_visible(context, &catalog, &Relation::Table(Rc::clone(table)));
-            let pretty = args.get(2).and_then(Datum::as_bool).unwrap_or(false);
-            Ok(Datum::text(&definition::index(table, index, !(pretty && visible))))
+
+            Ok(Datum::text(&definition::index(context, table, index, !(pretty && visible), pretty)))
         }
         Some(column) => {
             let at = usize::try_from(column - 1).ok();
             let key = at.and_then(|at| index.columns.get(at));
-            Ok(key.map_or(Datum::text(""), |key| Datum::text(&definition::column(table, key))))
+            let included = || {
+                Some(identifier(
+                    &table
+                        .column_by_id(*index.options.include.get(at? - index.columns.len())?)?
+                        .name,
+                ))
+            };
+            Ok(Datum::text(
+                &key.map(|key| definition::key(context, table, index, key, pretty))
+                    .or_else(included)
+                    .unwrap_or_default(),
+            ))
         }
     }
 }
@@ -187,8 +202,9 @@ fn view_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
         other => other.and_then(Datum::as_i64),
     };
     let catalog = context.catalog()?;
-    let view = oid.and_then(|oid| catalog.view_by_oid(u32::try_from(oid).ok()?));
-    let text = |view: &Rc<ViewDescriptor>| Datum::text(&definition::view(context, &catalog, view));
+    let view =
+        catalog.queries(context.facts.database.oid).find(|view| Some(view.oid.into()) == oid);
+    let text = |view: &ViewDescriptor| Datum::text(&definition::view(context, &catalog, view));
     Ok(view.map_or(Datum::Null, text))
 }
 
@@ -206,6 +222,14 @@ fn shown_expression(context: &ExecContext, args: &[Datum]) -> Outcome {
     let Some(Relation::Table(table)) = oid.and_then(|oid| catalog.relation_by_oid(oid)) else {
         return Ok(text);
     };
+    if let Some(own) = table
+        .indexes
+        .iter()
+        .flat_map(|index| index.options.texts())
+        .find(|own| definition::over_table(context, table, own, false) == stored)
+    {
+        return Ok(Datum::text(&definition::over_table(context, table, own, true)));
+    }
     let shown = table.columns.iter().find_map(|column| {
         let plain = definition::default(context, table, column, false)?;
         (plain == stored).then(|| definition::default(context, table, column, true)).flatten()
@@ -218,7 +242,7 @@ fn constraint_definition(context: &ExecContext, oid: Option<u32>, pretty: bool) 
     let database = context.facts.database.oid;
     for table in catalog.tables(database) {
         if let Some(check) = table.checks.iter().find(|check| Some(check.oid) == oid) {
-            return Ok(Datum::text(&definition::check(table, check, pretty)));
+            return Ok(Datum::text(&definition::check(context, table, check, pretty)));
         }
     }
     match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
@@ -226,7 +250,10 @@ fn constraint_definition(context: &ExecContext, oid: Option<u32>, pretty: bool) 
             Ok(Datum::text(&definition::constraint(table, &table.indexes[*at])))
         }
         _ => {
-            let text = oid.and_then(|oid| references::definition(context, &catalog, oid));
+            let text = oid.and_then(|oid| {
+                references::definition(context, &catalog, oid)
+                    .or_else(|| super::types::check_definition(context, &catalog, oid, pretty))
+            });
             Ok(text.map_or(Datum::Null, |text| Datum::text(&text)))
         }
     }
@@ -352,7 +379,7 @@ fn sequence_call(context: &ExecContext, name: &str, args: &[Datum]) -> Outcome {
             }
             Ok(Datum::Int8(value))
         }
-        _ => Ok(Datum::Null), // pg_sequence_last_value: another node may have taken later values
+        _ => sequence_state(context, name, sequence),
     }
 }
 
@@ -363,6 +390,10 @@ impl OidNames for ExecContext {
 }
 
 impl crate::row::eval::Catalog for ExecContext {
+    fn once(&self, compute: &dyn Fn() -> Outcome) -> Outcome {
+        ExecContext::once(self, compute)
+    }
+
     fn call(
         &self,
         name: &str,
@@ -371,4 +402,13 @@ impl crate::row::eval::Catalog for ExecContext {
     ) -> Result<Datum, SqlError> {
         call(self, name, args, context)
     }
+}
+
+fn sequence_state(context: &ExecContext, name: &str, sequence: Rc<SequenceDescriptor>) -> Outcome {
+    Ok(match context.result_of(|| Need::State(sequence))? {
+        Datum::Record(state) if name == "pg_sequence_last_value" => {
+            if state.values[1] == Datum::Bool(true) { state.values[0].clone() } else { Datum::Null }
+        }
+        state => state,
+    })
 }

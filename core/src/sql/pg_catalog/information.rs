@@ -1,8 +1,10 @@
 //! Views of the standard's `information_schema`.
 
+use super::line::Line;
 use super::relations::{each_sequence, owner};
 use super::rows::Source;
 use super::{definition, references};
+use crate::row::compound::CompoundType;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::types::DataType;
@@ -17,6 +19,8 @@ pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
         "tables" => tables(source),
         "columns" => columns(source),
         "schemata" => schemata(source),
+        "routines" => super::routines::standard_routines(source),
+        "triggers" => super::routines::standard_triggers(source),
         "views" => views(source),
         "sequences" => sequences(source),
         "table_constraints" => {
@@ -65,7 +69,10 @@ fn tables(source: &Source<'_>) -> Vec<Row> {
     // The standard shows no temporary tables of other sessions.
     let own = source.context.facts.temporary.schema();
     let is_shown = |schema: &str| !is_temporary(schema) || schema == own;
-    let tables = source.catalog.tables(source.database).filter(|table| is_shown(&table.schema));
+    let tables = source
+        .catalog
+        .tables(source.database)
+        .filter(|table| is_shown(&table.schema) && table.materialized.is_none());
     let views = source.catalog.views(source.database).filter(|view| is_shown(&view.schema));
     tables.map(line).chain(views.map(view)).collect()
 }
@@ -91,7 +98,8 @@ fn views(source: &Source<'_>) -> Vec<Row> {
 
 fn columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
-    for table in source.catalog.tables(source.database) {
+    for table in source.catalog.tables(source.database).filter(|table| table.materialized.is_none())
+    {
         for column in &table.columns {
             let text = definition::default(source.context, table, column, false);
             let at = usize::from(column.id);
@@ -139,33 +147,19 @@ fn column_row(
     };
     let number = |value: Option<i32>| value.map_or(Datum::Null, Datum::Int4);
     let length = match &column.ty {
-        DataType::Varchar(Some(n)) | DataType::Char(Some(n)) => i32::try_from(*n).ok(),
+        DataType::Varchar(Some(n))
+        | DataType::Char(Some(n))
+        | DataType::Compound(CompoundType { length: Some(n), .. }) => i32::try_from(*n).ok(),
         _ => None, // without a length
     };
     let (precision, radix, scale) = number_limits(&column.ty);
-    let datetime = match &column.ty {
-        DataType::Date => Some(0),
-        DataType::Time | DataType::Timestamp | DataType::Timestamptz | DataType::Interval => {
-            Some(6)
-        }
-        _ => None, // not a date or time
-    };
+
     let generation = match column.generated {
         Some(Generated::Always) => Datum::text("ALWAYS"),
         Some(Generated::ByDefault) => Datum::text("BY DEFAULT"),
         Some(Generated::Stored) | None => Datum::Null,
     };
-    let data_type = match &column.ty {
-        DataType::Array(_) => "ARRAY".into(),
-        DataType::Enum(_) => "USER-DEFINED".into(),
-        ty => ty.base_name(),
-    };
-    let udt_schema = match column.ty.element().as_ref().unwrap_or(&column.ty) {
-        DataType::Enum(definition) => definition.schema.clone(),
-        _ => "pg_catalog".to_owned(),
-    };
-    source
-        .line()
+    typed_line(source, column)
         .text("table_catalog", database(source))
         .text("table_schema", schema)
         .text("table_name", table)
@@ -173,16 +167,13 @@ fn column_row(
         .int4("ordinal_position", i32::try_from(at + 1).unwrap_or(i32::MAX))
         .set("column_default", default)
         .text("is_nullable", if column.nullable { "YES" } else { "NO" })
-        .text("data_type", &data_type)
         .text("udt_catalog", database(source))
-        .text("udt_schema", &udt_schema)
         .text("udt_name", &column.ty.typname())
         .set("character_maximum_length", number(length))
         .set("character_octet_length", number(length.map(|n| n.saturating_mul(4))))
         .set("numeric_precision", number(precision))
         .set("numeric_precision_radix", number(radix))
         .set("numeric_scale", number(scale))
-        .set("datetime_precision", number(datetime))
         .set("interval_precision", Datum::Null)
         .set("maximum_cardinality", Datum::Null)
         .text("dtd_identifier", &(at + 1).to_string())
@@ -286,7 +277,7 @@ fn checks(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.catalog.tables(source.database) {
         for check in &table.checks {
-            let text = definition::check(table, check, false);
+            let text = definition::check(source.context, table, check, false);
             let clause = text.strip_prefix("CHECK ").unwrap_or(&text);
             rows.push(line(table, &check.name, clause));
         }
@@ -344,4 +335,36 @@ fn key_columns(source: &Source<'_>) -> Vec<Row> {
         }
     }
     rows
+}
+
+/// Begins a row of `columns` with the kind, schema, domain and precision of a column's type.
+fn typed_line(source: &Source<'_>, column: &ColumnDescriptor) -> Line {
+    let (ty, scope) = (&column.ty, super::scope(source.context, &source.catalog));
+    let defined = |oid: Option<u32>| {
+        source.catalog.type_by_oid(oid?).map(|known| &known.descriptor.definition)
+    };
+    let schema =
+        defined(ty.user_oid()).map(|own| own.schema.as_str()).or(scope.extension_schema(ty.oid()));
+    let kind = match ty {
+        DataType::Array(_) => "ARRAY".into(),
+        _ if schema.is_some() => "USER-DEFINED".into(),
+        _ => ty.base_name(),
+    };
+    let digits = match ty.category() {
+        _ if *ty == DataType::Date => Datum::Int4(0),
+        b'D' | b'T' => Datum::Int4(column.rules.precision.unwrap_or(6).into()),
+        _ => Datum::Null,
+    };
+    let line = source
+        .line()
+        .text("data_type", &kind)
+        .text("udt_schema", schema.unwrap_or("pg_catalog"))
+        .set("datetime_precision", digits);
+    match defined(column.rules.domain) {
+        Some(own) => line
+            .text("domain_catalog", database(source))
+            .text("domain_schema", &own.schema)
+            .text("domain_name", &own.name),
+        None => line,
+    }
 }

@@ -2,13 +2,17 @@
 
 use super::{fixed, views};
 use crate::base::error::{SqlError, SqlState, sqlstate};
+use crate::row::compound::CompoundType;
 use crate::row::datum::Datum;
 use crate::row::functions;
 use crate::row::type_table::TYPES;
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::{self, identifier, split_name};
+use crate::sql::bind::{resolve_type, rules_in, with_precision};
+use crate::sql::catalog::lookup::{CatalogScope, extension_of};
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::error::INVALID_NAME;
+use crate::sql::parse::parse_type_name;
 use crate::sql::statement::context::ExecContext;
 
 /// Returns the oid of the object with this name. `function` is the input function of a `reg…` type.
@@ -34,6 +38,7 @@ pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result
             let plain = name.strip_prefix("pg_catalog.").unwrap_or(name);
             let found = functions::candidates(plain).first().map(|function| function.oid);
             let found = found.or_else(|| fixed::type_function(plain));
+            let found = found.or(super::routines::find(context, name)?);
             (found, "function", sqlstate::UNDEFINED_FUNCTION)
         }
     };
@@ -61,10 +66,16 @@ pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<
             None => views::by_oid(oid).map(|view| view.name.to_owned()),
         },
         DataType::Regtype => {
+            if let Some(name) = defined_name(context, &catalog, oid) {
+                return Some(name);
+            }
             let ty = catalog.data_type(oid, -1)?;
             Some(type_name(context, &catalog, &ty.without_modifier()))
         }
         DataType::Regproc => {
+            if let Some(own) = catalog.routine(oid) {
+                return Some(scope(context, &catalog).qualified(&own.schema, &own.name));
+            }
             let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
             registered.or_else(|| fixed::type_function_name(oid)).map(str::to_owned)
         }
@@ -91,7 +102,7 @@ pub(super) fn is_visible(context: &ExecContext, catalog: &Catalog, relation: &Re
 pub(super) fn type_is_visible(context: &ExecContext, oid: Option<u32>) -> Result<Datum, SqlError> {
     let catalog = context.catalog()?;
     let Some(known) = oid.and_then(|oid| catalog.type_by_oid(oid)) else {
-        let exists = oid.is_some_and(|oid| DataType::from_oid(oid, -1).is_some());
+        let exists = oid.is_some_and(|oid| catalog.data_type(oid, -1).is_some());
         return Ok(if exists { Datum::Bool(true) } else { Datum::Null });
     };
     let (database, path) = (context.facts.database.oid, &context.facts.search_path);
@@ -116,21 +127,14 @@ pub(super) fn relation_name(
 pub(super) fn type_name(context: &ExecContext, catalog: &Catalog, ty: &DataType) -> String {
     match ty {
         DataType::Array(element) => format!("{}[]", type_name(context, catalog, element)),
-        DataType::Enum(definition) => {
-            let (database, path) = (context.facts.database.oid, &context.facts.search_path);
-            let name = identifier(&definition.name);
-            match catalog.user_type(database, path, None, &definition.name) {
-                Some(found) if found == *ty => name,
-                _ => format!("{}.{name}", identifier(&definition.schema)),
-            }
-        }
-        _ => ty.name(),
+        _ => defined_name(context, catalog, ty.oid()).unwrap_or_else(|| ty.name()),
     }
 }
 
 /// Returns a stored expression as `pg_get_expr` does.
 pub(super) fn expression(context: &ExecContext, text: &str) -> String {
-    deparse::shown(text, |ty, oid| name_of(context, ty, oid))
+    let Ok(catalog) = context.catalog() else { return text.to_owned() };
+    deparse::shown(&scope(context, &catalog).shown(text, &[]), |ty, oid| name_of(context, ty, oid))
 }
 
 /// `format_type`
@@ -141,7 +145,16 @@ pub(super) fn format_type(context: &ExecContext, args: &[Datum]) -> Result<Datum
     };
     let typmod = args.get(1).and_then(Datum::as_i64).and_then(|n| i32::try_from(n).ok());
     let catalog = context.catalog()?;
+    if let Some(name) = defined_name(context, &catalog, oid) {
+        return Ok(Datum::text(&name));
+    }
     Ok(match catalog.data_type(oid, typmod.unwrap_or(-1)) {
+        Some(ty)
+            if Some(0) <= typmod
+                && matches!(ty.element().as_ref().unwrap_or(&ty).category(), b'D' | b'T') =>
+        {
+            Datum::text(&with_precision(&ty, (typmod.unwrap_or(0) & 0xffff).into()))
+        }
         _ if oid == 0 => Datum::text("-"),
         None => Datum::text("???"),
         Some(ty @ (DataType::Enum(_) | DataType::Array(_))) => {
@@ -158,6 +171,9 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     let (schema, name) = match parts.as_slice() {
         [name] => (None, name),
         [schema, name] => (Some(schema.as_str()), name),
+        [database, schema, name] if *database == context.facts.database.name => {
+            (Some(schema.as_str()), name)
+        }
         _ => return Err(invalid_name()),
     };
     let catalog = context.catalog()?;
@@ -191,28 +207,45 @@ fn reg_type(context: &ExecContext, name: &str) -> Result<Datum, SqlError> {
 
 /// Returns the oid of the type with this name.
 pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>, SqlError> {
-    let name = name.trim();
-    let (element, is_array) = match name.strip_suffix("[]") {
-        Some(element) => (element, true),
-        None => (name, false),
-    };
-    let found = DataType::from_sql_name(&element.to_ascii_lowercase(), &[]).ok();
-    let found = match found {
-        Some(ty) => Some(ty),
-        None => {
-            let parts = split_name(element);
-            let (schema, name) = match parts.as_slice() {
-                [schema, name] => (Some(schema.as_str()), name.as_str()),
-                _ => (None, parts.last().map_or("", String::as_str)),
-            };
-            let (database, path) = (context.facts.database.oid, &context.facts.search_path);
-            context.catalog()?.user_type(database, path, schema, name)
-        }
-    };
-    let ty = match found {
-        Some(ty) if is_array => DataType::array_of(ty),
-        Some(ty) => ty,
-        None => return Ok(TYPES.iter().find(|row| row.typname == name).map(|row| row.oid)),
-    };
-    Ok(Some(ty.oid()))
+    let catalog = context.catalog()?;
+    let (scope, name) = (scope(context, &catalog), parse_type_name(name)?);
+    let oid = rules_in(&name, &scope, None)
+        .domain
+        .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));
+    let oid = oid.or_else(|| {
+        catalog
+            .user_type(scope.database, scope.path, None, &name.name.name().text)
+            .map(|ty| ty.oid())
+    });
+    let oid = oid.or_else(|| {
+        TYPES.iter().find(|row| row.typname == name.name.name().text).map(|row| row.oid)
+    });
+    Ok(oid.filter(|oid| extension_of(*oid).is_none() || scope.extension_schema(*oid).is_some()))
+}
+
+pub(crate) fn scope<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> CatalogScope<'a> {
+    CatalogScope { catalog, database: context.facts.database.oid, path: &context.facts.search_path }
+}
+
+/// Returns the name of a type that a user or an extension has defined, unless it is an array type.
+fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
+    let scope = scope(context, catalog);
+    if let Some(known) =
+        catalog.type_by_oid(oid).filter(|known| known.descriptor.definition.oid == oid)
+    {
+        let own = &known.descriptor.definition;
+        let is_first = catalog.user_type(scope.database, scope.path, None, &own.name).as_ref()
+            == Some(&known.ty);
+        return Some(
+            CatalogScope { path: if is_first { scope.path } else { &[] }, ..scope }
+                .qualified(&own.schema, &own.name),
+        );
+    }
+    if let Some(relation) = catalog.relation_by_oid(oid) {
+        return Some(relation_name(context, catalog, relation));
+    }
+    Some(scope.qualified(
+        scope.extension_schema(oid)?,
+        &DataType::Compound(CompoundType::of(oid)?).name(),
+    ))
 }

@@ -41,7 +41,7 @@ fn words(action: ReferentialAction) -> &'static str {
     }
 }
 
-fn numbers(columns: &[u16]) -> Datum {
+pub(super) fn numbers(columns: &[u16]) -> Datum {
     let number = |id: &u16| Datum::Int2(i16::try_from(id + 1).unwrap_or(i16::MAX));
     vector(DataType::Int2, columns.iter().map(number))
 }

@@ -3,14 +3,16 @@
 use std::rc::Rc;
 
 use super::fixed::{BTREE, operator_class};
+use super::line::Line;
 use super::rows::Source;
-use super::{definition, system};
+use super::{ACCESS_METHODS, definition, system};
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{
     ColumnDescriptor, Generated, IndexDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::{DATABASE_OWNER, Relation};
 use crate::sql::statement::temporary::is_temporary;
@@ -32,7 +34,18 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             .bool("relispopulated", true);
         match relation {
             Relation::Table(table) => line
-                .text("relkind", "r")
+                .text("relkind", if table.materialized.is_some() { "m" } else { "r" })
+                .bool(
+                    "relispopulated",
+                    table.materialized.as_ref().is_none_or(|view| view.is_populated),
+                )
+                .oid("reltype", table.oid)
+                .bool(
+                    "relhastriggers",
+                    !(table.triggers.is_empty()
+                        && table.foreign_keys.is_empty()
+                        && source.catalog.references_to(table.oid).is_empty()),
+                )
                 .oid("relowner", table.owner)
                 .oid("relam", HEAP)
                 .int2("relnatts", usize::from(table.next_column()))
@@ -42,7 +55,15 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
                 .text("relkind", "i")
                 .text("relreplident", "n")
                 .oid("relowner", table.owner)
-                .oid("relam", BTREE)
+                .oid(
+                    "relam",
+                    ACCESS_METHODS
+                        .iter()
+                        .find(|(_, name)| {
+                            Some(*name) == table.indexes[*at].options.method.as_deref()
+                        })
+                        .map_or(BTREE, |(oid, _)| *oid),
+                )
                 .int2("relnatts", table.indexes[*at].columns.len()),
             Relation::Sequence(sequence) => line
                 .text("relkind", "S")
@@ -51,6 +72,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
                 .int2("relnatts", 3),
             Relation::View(view) => line
                 .text("relkind", "v")
+                .oid("reltype", view.oid)
                 .text("relreplident", "n")
                 .oid("relowner", view.owner)
                 .bool("relhasrules", true)
@@ -60,7 +82,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
     };
     let wanted = |relation: &&Relation| source.wants("oid", relation.oid());
     let own = source.catalog.relations(source.database).filter(wanted).map(line);
-    own.chain(system::classes(source)).collect()
+    own.chain(system::classes(source)).chain(super::types::classes(source)).collect()
 }
 
 /// A column of a table, index or sequence, for `pg_attribute`.
@@ -74,20 +96,9 @@ pub(super) struct Attribute<'a> {
     pub(super) generated: Option<Generated>,
 }
 
-pub(super) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> Row {
+pub(super) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> Line {
     let by_value = matches!(attribute.ty.len(), 1 | 2 | 4 | 8);
-    let align = match attribute.ty.len() {
-        1 => "c",
-        2 => "s",
-        8 => "d",
-        _ => "i",
-    };
-    let collation = if attribute.ty.is_string() { 100 } else { 0 };
-    let storage = match attribute.ty {
-        DataType::Numeric { .. } => "m",
-        ty if ty.len() < 0 => "x",
-        _ => "p", // fixed length
-    };
+    let (align, storage, collation) = super::types::layout(attribute.ty);
     let (identity, computed) = match attribute.generated {
         None => ("", ""),
         Some(Generated::Always) => ("a", ""),
@@ -113,11 +124,12 @@ pub(super) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> Row {
         .text("attgenerated", computed)
         .bool("attislocal", true)
         .oid("attcollation", collation)
-        .done()
+        .int4("attndims", i32::from(matches!(attribute.ty, DataType::Array(_))))
 }
 
 pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
-    let mut rows: Vec<Row> = system::attributes(source).collect();
+    let mut rows: Vec<Row> =
+        system::attributes(source).chain(super::types::attributes(source)).collect();
     let wanted = |relation: &&Relation| source.wants("attrelid", relation.oid());
     for relation in source.catalog.relations(source.database).filter(wanted) {
         let oid = relation.oid();
@@ -127,7 +139,7 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
             let generated = None;
             let attribute_of =
                 Attribute { relation: oid, number, name, ty, not_null, has_default, generated };
-            rows.push(attribute(source, &attribute_of));
+            rows.push(attribute(source, &attribute_of).done());
         };
         match relation {
             Relation::Table(table) => {
@@ -141,13 +153,30 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
                         has_default: has_stored_default(column),
                         generated: column.generated,
                     };
-                    rows.push(attribute(source, &described));
+                    let (ty, modifier) = super::types::declared(&column.ty, column.rules);
+                    rows.push(
+                        attribute(source, &described)
+                            .oid("atttypid", ty)
+                            .int4("atttypmod", modifier)
+                            .done(),
+                    );
                 }
+                rows.extend(
+                    table
+                        .dropped
+                        .iter()
+                        .map(|column| dropped(source, oid, usize::from(column.id) + 1)),
+                );
             }
             Relation::Index(table, place) => {
                 for (at, key) in table.indexes[*place].columns.iter().enumerate() {
-                    let column = &table.columns[usize::from(key.column)];
-                    add(at + 1, &column.name, &column.ty, (false, false));
+                    let (name, ty) = table.indexes[*place].key(table, key.column);
+                    add(
+                        at + 1,
+                        if key.column < FIRST_EXPRESSION { name } else { "expr" },
+                        ty,
+                        (false, false),
+                    );
                 }
             }
             Relation::View(view) => {
@@ -171,7 +200,7 @@ fn has_stored_default(column: &ColumnDescriptor) -> bool {
 }
 
 /// Returns an oid for the default of a column.
-fn default_oid(table: &TableDescriptor, column: u16) -> u32 {
+pub(super) fn default_oid(table: &TableDescriptor, column: u16) -> u32 {
     let column = u32::from(column);
     0x8000_0000 | (table.oid.wrapping_mul(1_601).wrapping_add(column) & 0x7fff_ffff)
 }
@@ -218,29 +247,40 @@ fn key_numbers<'a>(
     table: &'a TableDescriptor,
     index: &'a IndexDescriptor,
 ) -> impl Iterator<Item = Datum> {
-    index.columns.iter().map(|key| attnum(table.columns[usize::from(key.column)].id))
+    index.columns.iter().map(|key| {
+        table
+            .columns
+            .get(usize::from(key.column))
+            .map_or(Datum::Int2(0), |column| attnum(column.id))
+    })
 }
 
 pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
     let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
-        let keys = key_numbers(table, index);
+        let keys =
+            key_numbers(table, index).chain(index.options.include.iter().map(|id| attnum(*id)));
+        let shown = |text: &String| definition::over_table(source.context, table, text, false);
+        let expressions: Vec<_> =
+            index.options.expressions.iter().map(|(text, _)| shown(text)).collect();
         let options = index
             .columns
             .iter()
             .map(|key| Datum::Int2(i16::from(key.descending) | i16::from(key.nulls_first) << 1));
-        let collations = index.columns.iter().map(|key| {
-            let is_string = table.columns[usize::from(key.column)].ty.is_string();
-            Datum::Oid(if is_string { 100 } else { 0 })
-        });
-        let classes = index
+        let collations = index
             .columns
             .iter()
-            .map(|key| Datum::Oid(operator_class(&table.columns[usize::from(key.column)].ty)));
+            .map(|key| Datum::Oid(super::types::layout(index.key(table, key.column).1).2));
+        let classes = index.columns.iter().enumerate().map(|(at, key)| {
+            Datum::Oid(operator_class(
+                index.key(table, key.column).1,
+                index.options.classes.get(at).and_then(Option::as_deref),
+            ))
+        });
         source
             .line()
             .oid("indexrelid", index.oid)
             .oid("indrelid", table.oid)
-            .int2("indnatts", index.columns.len())
+            .int2("indnatts", index.columns.len() + index.options.include.len())
             .int2("indnkeyatts", index.columns.len())
             .bool("indisunique", index.unique)
             .bool("indisprimary", index.primary)
@@ -248,6 +288,23 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .bool("indisvalid", true)
             .bool("indisready", true)
             .bool("indislive", true)
+            .bool("indnullsnotdistinct", index.options.nulls_equal)
+            .set(
+                "indexprs",
+                if expressions.is_empty() {
+                    Datum::Null
+                } else {
+                    Datum::text(&expressions.join(", "))
+                },
+            )
+            .set(
+                "indpred",
+                index
+                    .options
+                    .predicate
+                    .as_ref()
+                    .map_or(Datum::Null, |text| Datum::text(&shown(text))),
+            )
             .set("indkey", vector(DataType::Int2, keys))
             .set("indcollation", vector(DataType::Oid, collations))
             .set("indclass", vector(DataType::Oid, classes))
@@ -295,7 +352,7 @@ fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
                 .bool("conislocal", true)
                 .bool("connoinherit", check.no_inherit)
                 .set("conkey", vector(DataType::Int2, check.columns.iter().map(|id| attnum(*id))))
-                .set("conbin", Datum::text(&check.expr))
+                .set("conbin", Datum::text(&super::names::expression(source.context, &check.expr)))
                 .done()
         })
     })
@@ -363,9 +420,15 @@ pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
             .text("tablename", &table.name)
             .text("tableowner", &owner(source, table.owner))
             .bool("hasindexes", !table.indexes.is_empty())
+            .bool("hastriggers", !table.triggers.is_empty())
             .done()
     };
-    source.catalog.tables(source.database).map(line).collect()
+    source
+        .catalog
+        .tables(source.database)
+        .filter(|table| table.materialized.is_none())
+        .map(line)
+        .collect()
 }
 
 pub(super) fn table_statistics(source: &Source<'_>) -> Vec<Row> {
@@ -387,7 +450,7 @@ pub(super) fn index_texts(source: &Source<'_>) -> Vec<Row> {
             .text("schemaname", &table.schema)
             .text("tablename", &table.name)
             .text("indexname", &index.name)
-            .text("indexdef", &definition::index(table, index, true))
+            .text("indexdef", &definition::index(source.context, table, index, true, false))
             .done()
     };
     each_index(source).map(line).collect()
@@ -426,4 +489,50 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
         Some(row)
     };
     each_sequence(source).filter_map(line).collect()
+}
+
+/// The row of `pg_attribute` for a dropped column. pg_dump requires one for each number.
+fn dropped(source: &Source<'_>, table: u32, number: usize) -> Row {
+    source
+        .line()
+        .oid("attrelid", table)
+        .text("attname", &format!("........pg.dropped.{number}........"))
+        .int2("attnum", number)
+        .bool("attisdropped", true)
+        .bool("attislocal", true)
+        .done()
+}
+
+/// `pg_matviews`
+pub(super) fn materialized_views(source: &Source<'_>) -> Vec<Row> {
+    let line = |table: &Rc<TableDescriptor>| {
+        let own = table.materialized.as_ref()?;
+        Some(
+            source
+                .line()
+                .text("schemaname", &table.schema)
+                .text("matviewname", &table.name)
+                .text("matviewowner", &owner(source, table.owner))
+                .bool("hasindexes", !table.indexes.is_empty())
+                .bool("ispopulated", own.is_populated)
+                .text("definition", &definition::view(source.context, &source.catalog, &own.view))
+                .done(),
+        )
+    };
+    source.catalog.tables(source.database).filter_map(line).collect()
+}
+
+/// `pg_stat_user_indexes`, without counters.
+pub(super) fn index_statistics(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+        source
+            .line()
+            .oid("relid", table.oid)
+            .oid("indexrelid", index.oid)
+            .text("schemaname", &table.schema)
+            .text("relname", &table.name)
+            .text("indexrelname", &index.name)
+            .done()
+    };
+    each_index(source).map(line).collect()
 }

@@ -58,14 +58,19 @@ pub(crate) async fn rows(
         (_, "pg_attribute") => relations::attributes(&source),
         (_, "pg_attrdef") => relations::defaults(&source),
         (_, "pg_index") => relations::indexes(&source),
-        (_, "pg_constraint") => {
-            [relations::constraints(&source), references::constraints(&source)].concat()
-        }
+        (_, "pg_constraint") => [
+            relations::constraints(&source),
+            references::constraints(&source),
+            types::constraints(&source),
+        ]
+        .concat(),
         (_, "pg_sequence" | "pg_sequences") => relations::sequences(&source),
         (_, "pg_tables") => relations::tables(&source),
         (_, "pg_stat_user_tables" | "pg_stat_all_tables") => relations::table_statistics(&source),
         (_, "pg_indexes") => relations::index_texts(&source),
-        (_, "pg_depend") => relations::dependencies(&source),
+        (_, "pg_depend") => {
+            [relations::dependencies(&source), super::depend::dependencies(&source)].concat()
+        }
         (_, "pg_namespace") => cluster::namespaces(&source),
         (_, "pg_database") => cluster::databases(&source),
         (_, "pg_roles" | "pg_authid" | "pg_user" | "pg_shadow") => cluster::roles(&source),
@@ -85,7 +90,13 @@ pub(crate) async fn rows(
         (_, "pg_opclass") => fixed::operator_classes(&source),
         (_, "pg_opfamily") => fixed::operator_families(&source),
         (_, "pg_cast") => fixed::casts(&source),
-        (_, "pg_proc") => fixed::functions(&source),
+        (_, "pg_proc") => [fixed::functions(&source), super::routines::routines(&source)].concat(),
+        (_, "pg_rewrite") => super::depend::rules(&source),
+        (_, "pg_stat_user_indexes" | "pg_stat_all_indexes") => relations::index_statistics(&source),
+        (_, "pg_trigger") => super::routines::triggers(&source),
+        (_, "pg_range") => types::ranges(&source),
+        (_, "pg_matviews") => relations::materialized_views(&source),
+        (_, "pg_db_role_setting") => cluster::default_settings(&source),
         (_, "pg_cursors") => session::cursors(&source),
         (_, "pg_prepared_statements") => session::prepared_statements(&source),
         (_, "pg_prepared_xacts") => session::prepared_transactions(&source).await?,

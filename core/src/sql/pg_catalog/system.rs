@@ -49,7 +49,7 @@ pub(super) fn attributes<'a>(source: &'a Source<'_>) -> impl Iterator<Item = Row
                 has_default: false,
                 generated: None,
             };
-            attribute(source, &column)
+            attribute(source, &column).done()
         })
     })
 }

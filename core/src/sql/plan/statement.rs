@@ -6,7 +6,7 @@ use super::{PhysicalPlan, Subquery, TableScan};
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::parse::ast::{LockStrength, LockWait};
+use crate::sql::parse::ast::{LockStrength, LockWait, TriggerKind};
 
 /// A column of a result.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -55,6 +55,8 @@ pub struct Plan {
     pub parameter_slots: usize,
     /// Common table expressions. Each runs at most once and may read earlier ones.
     pub ctes: Vec<PhysicalPlan>,
+    /// The statements in WITH that change rows, with the numbers of their results.
+    pub changes: Vec<(usize, PlanRoot)>,
 }
 
 /// The operation of a statement.
@@ -68,6 +70,8 @@ pub enum PlanRoot {
     Update(UpdatePlan),
     /// Deletes.
     Delete(DeletePlan),
+    /// MERGE
+    Merge(MergePlan),
 }
 
 /// An INSERT.
@@ -169,4 +173,65 @@ pub struct DeletePlan {
     pub source: ChangeSource,
     /// RETURNING, computed from the old row. With a join, from its row.
     pub returning: Option<Vec<Expr>>,
+}
+
+/// MERGE
+#[derive(Clone, Debug)]
+pub struct MergePlan {
+    /// The left join of the source with the target.
+    pub source: JoinSource,
+    /// The WHEN clauses.
+    pub actions: Vec<MergeAction>,
+    /// RETURNING, over a joined row with the new values.
+    pub returning: Option<Vec<Expr>>,
+}
+
+/// A WHEN clause of MERGE. Its expressions read a joined row.
+#[derive(Clone, Debug)]
+pub struct MergeAction {
+    /// It applies to rows that have a target row.
+    pub matched: bool,
+    /// Its condition.
+    pub condition: Option<Expr>,
+    /// What it does, as an event of triggers. `None` for DO NOTHING.
+    pub event: Option<u8>,
+    /// The new values by the ordinals of their columns.
+    pub values: Vec<(usize, Expr)>,
+}
+
+/// An event of triggers, with the assignments of an UPDATE.
+pub(crate) type ChangeEvent<'a> = (u8, &'a [(usize, Expr)]);
+
+impl PlanRoot {
+    /// Returns the kinds of changes that the statement can make.
+    pub(crate) fn events(&self) -> Vec<ChangeEvent<'_>> {
+        match self {
+            Self::Query(_) => Vec::new(),
+            Self::Update(update) => vec![(TriggerKind::UPDATE, &update.assignments)],
+            Self::Delete(_) => vec![(TriggerKind::DELETE, &[])],
+            Self::Insert(insert) => {
+                let update = insert.conflict.as_ref().and_then(|on| on.update.as_ref());
+                [(TriggerKind::INSERT, &[][..])]
+                    .into_iter()
+                    .chain(update.map(|update| (TriggerKind::UPDATE, &update.assignments[..])))
+                    .collect()
+            }
+            Self::Merge(merge) => merge
+                .actions
+                .iter()
+                .filter_map(|action| Some((action.event?, &action.values[..])))
+                .collect(),
+        }
+    }
+
+    /// Returns the table whose rows the statement changes.
+    pub(crate) fn target(&self) -> Option<&Rc<TableDescriptor>> {
+        match self {
+            Self::Query(_) => None,
+            Self::Insert(insert) => Some(&insert.table),
+            Self::Update(update) => Some(update.source.table()),
+            Self::Delete(delete) => Some(delete.source.table()),
+            Self::Merge(merge) => Some(&merge.source.table),
+        }
+    }
 }

@@ -130,7 +130,7 @@ impl Session {
         }
         let hints: Vec<_> = text.literals().iter().map(|literal| type_of(literal.kind)).collect();
         let plan = self.plan(&statement, &hints, self.services.catalog.newest()?).ok()?;
-        if plan.parameters.len() != hints.len() {
+        if plan.parameters.len() != hints.len() || plan.needs_literals {
             return None;
         }
         prepared.parameters = plan.parameters.clone();

@@ -445,7 +445,8 @@ impl Session {
             matches!(portal.state, PortalState::Running(_) | PortalState::Declared(_))
         };
         let keeps = self.transactions.open.as_ref().is_none_or(|open| {
-            matches!(next, Statement::Query(_)) && open.isolation != Isolation::ReadCommitted
+            matches!(next, Statement::Query(query) if !query.changes_rows())
+                && open.isolation != Isolation::ReadCommitted
         });
         if keeps || !self.portals.values().any(running) {
             return Ok(());

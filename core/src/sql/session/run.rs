@@ -102,6 +102,7 @@ impl Session {
         self.transactions.replays = 0;
         loop {
             let mark = self.replies.mark();
+            self.has_notices = false;
             let notifications = self.mark_notifications();
             let writes = self.write_count();
             let result = self.run_statement(request).await;
@@ -114,7 +115,9 @@ impl Session {
             };
             // A repeated statement would change the session's advisory locks once more.
             let has_effects = self.advisory.calls() != advisory_calls;
-            if repeats == Repeats::Never || has_effects || !self.replies.rewind(mark) {
+            // The notices before an error that is no conflict are sent.
+            let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
+            if repeats == Repeats::Never || has_effects || is_final || !self.replies.rewind(mark) {
                 return Err(error);
             }
             replays += 1;
@@ -298,8 +301,9 @@ impl Session {
         context: &Rc<ExecContext>,
     ) -> Result<Cursor, SqlError> {
         let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
-        let work = Cursor::start(planned, context);
-        Self::guarded(&inbox, expiry, work).await
+        let started = Self::guarded(&inbox, expiry, Cursor::start(planned, context)).await;
+        self.send_notices(context);
+        started
     }
 
     /// Sends at most `rows_max` rows of a cursor, or all rows if it is zero.
@@ -313,7 +317,9 @@ impl Session {
         let mut left = if rows_max == 0 { u64::MAX } else { rows_max };
         while 0 < left {
             let expiry = self.statement_expiry();
-            match Self::guarded(&inbox, expiry, cursor.next(left)).await? {
+            let next = Self::guarded(&inbox, expiry, cursor.next(left)).await;
+            self.send_notices(cursor.context());
+            match next? {
                 Started::Rows(rows) => {
                     left -= u64::try_from(rows.len()).unwrap_or(left).min(left);
                     self.send_batch(cursor, &rows, formats)?;
@@ -360,13 +366,18 @@ impl Session {
 
     /// Sends the notices of a statement, and adopts the settings that it has changed.
     pub(super) fn conclude(&mut self, context: &ExecContext) -> Result<(), SqlError> {
-        for (severity, notice) in context.take_notices() {
-            self.tell(severity, notice);
-        }
+        self.send_notices(context);
         for change in context.take_setting_changes() {
             self.set(&change)?;
         }
         Ok(())
+    }
+
+    fn send_notices(&mut self, context: &ExecContext) {
+        for (severity, notice) in context.take_notices() {
+            self.tell(severity, notice);
+            self.has_notices = true;
+        }
     }
 }
 

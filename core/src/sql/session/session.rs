@@ -84,6 +84,8 @@ pub(crate) struct Session {
     pub(super) statements: BTreeMap<String, Rc<Prepared>>,
     pub(super) portals: BTreeMap<String, Portal>,
     pub(super) skip_to_sync: bool,
+    /// The current attempt of a statement has sent notices.
+    pub(super) has_notices: bool,
     /// Whether the current message belongs to an extended batch. Its replies are then sent at the end of the batch,
     /// as in PostgreSQL.
     in_extended_batch: bool,
@@ -127,6 +129,7 @@ impl Session {
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
             skip_to_sync: false,
+            has_notices: false,
             in_extended_batch: false,
             statement_deadline: None,
             sequences: Rc::default(),

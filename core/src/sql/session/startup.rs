@@ -45,6 +45,11 @@ impl Session {
             return Err(End::Fatal(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message)));
         };
         self.database = Rc::clone(found);
+        for own in catalog.settings.iter().filter(|own| {
+            [0, found.oid].contains(&own.database) && [0, self.user.oid].contains(&own.role)
+        }) {
+            self.settings.start_up(&own.name, &own.value).map_err(End::Fatal)?;
+        }
         self.apply_parameters(&parameters).map_err(End::Fatal)
     }
 

@@ -10,6 +10,7 @@ use super::wire::text_of;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{IndexId, TableId};
 use crate::base::key::Key;
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::table_access::TableAccess;
 
 /// Maximum number of constraints in one transaction.
@@ -112,11 +113,10 @@ pub(crate) fn key_detail(
     key: &Key,
 ) -> Option<String> {
     let values = access.key_values(index, key).ok()?;
-    let columns = &access.descriptor.columns;
-    let column = |at: usize| &columns[usize::from(index.columns[at].column)];
-    let names: Vec<_> = (0..values.len()).map(|at| column(at).name.clone()).collect();
+    let column = |at: usize| index.key(&access.descriptor, index.columns[at].column);
+    let names: Vec<_> = (0..values.len()).map(|at| column(at).0.replace(NUMBERED, "")).collect();
     let texts: Vec<_> =
-        values.iter().enumerate().map(|(at, value)| text_of(value, &column(at).ty)).collect();
+        values.iter().enumerate().map(|(at, value)| text_of(value, column(at).1)).collect();
     Some(format!("({})=({})", names.join(", "), texts.join(", ")))
 }
 

@@ -2,13 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::advisory::{self, AdvisoryCall};
+use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
 use super::services::Services;
-use super::settings::SettingsView;
-use super::temporary::TemporaryObjects;
+use super::settings::{SettingsView, search_path_of};
+use super::temporary::{TemporaryObjects, is_temporary};
 use super::transaction::OpenTransaction;
 use super::volatile::SequenceMemory;
 use crate::auth::principal::Principal;
@@ -19,7 +21,9 @@ use crate::base::work;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::SessionInfo;
+use crate::row::record::{Record, RowType};
 use crate::row::style::TextStyle;
+use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::parse::ast::Setting;
@@ -62,6 +66,10 @@ pub(crate) enum Need {
     Sleep(std::time::Duration),
     /// A change of advisory locks.
     Advisory(AdvisoryCall),
+    /// The last value of a sequence.
+    State(Rc<SequenceDescriptor>),
+    /// The result of a routine or of a domain's checks, which the executor computes.
+    Routine(u32, Vec<Datum>),
 }
 
 /// The execution context of one statement.
@@ -83,7 +91,10 @@ pub(crate) struct ExecContext {
     need: RefCell<Option<Need>>,
     /// The results of the side effects that the current evaluation has completed. If it is repeated, they must not
     /// happen again.
-    effects_had: RefCell<Vec<bool>>,
+    effects_had: RefCell<Vec<Datum>>,
+    /// The result of the need that was met last.
+    met: RefCell<Option<Datum>>,
+    pub(crate) nesting: Nesting,
     /// Number of side effects that the current pass of the evaluation has reached.
     effects_seen: Cell<usize>,
 }
@@ -118,13 +129,18 @@ impl ExecContext {
             need: RefCell::default(),
             effects_had: RefCell::default(),
             effects_seen: Cell::new(0),
+            met: RefCell::default(),
+            nesting: Nesting::default(),
         }
     }
 
     /// Adds a notice. It is sent to the client at the end of the statement.
     pub(crate) fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
         let mut notices = self.notices.borrow_mut();
-        if notices.len() < NOTICES_MAX {
+        let texts = [Some(&notice.message), notice.detail.as_ref(), notice.hint.as_ref()];
+        if notices.len() < NOTICES_MAX
+            && self.charge(texts.into_iter().flatten().map(String::len).sum()).is_ok()
+        {
             notices.push((severity, notice));
         }
     }
@@ -244,18 +260,31 @@ impl ExecContext {
                 let numbers = &self.services.numbers;
                 let is_new = self.open.is_new_sequence(sequence.oid);
                 numbers.set_sequence(source, &sequence, (value, called), is_new).await?;
-                self.effects_had.borrow_mut().push(true);
+                self.meet(Datum::Bool(true));
                 Ok(())
             }
+            Need::State(sequence) => {
+                let (last, is_called) = self.services.numbers.state(source, &sequence).await?;
+                let ty = RowType::new(vec![
+                    (String::new(), DataType::Int8),
+                    (String::new(), DataType::Bool),
+                ]);
+                self.meet(Record::datum(
+                    &Arc::new(ty),
+                    vec![Datum::Int8(last), Datum::Bool(is_called)],
+                ));
+                Ok(())
+            }
+            Need::Routine(..) => Err(SqlError::unsupported("a routine in this place")),
             Need::Sleep(time) => {
                 let clock = &self.services.clock;
                 clock.sleep_until(clock.now().mono + time).await;
-                self.effects_had.borrow_mut().push(true);
+                self.meet(Datum::Bool(true));
                 Ok(())
             }
             Need::Advisory(call) => {
                 let result = Box::pin(advisory::perform(self, call)).await?;
-                self.effects_had.borrow_mut().push(result);
+                self.meet(Datum::Bool(result));
                 Ok(())
             }
         }
@@ -267,20 +296,74 @@ impl ExecContext {
         SqlError::unsupported("a function with side effects in this place")
     }
 
-    /// Begins a pass of an evaluation.
-    pub(crate) fn begin_pass(&self) {
+    /// Ends an evaluation. The side effects of the next one are counted anew.
+    pub(crate) fn end_evaluation(&self) {
+        if self.need.borrow().is_none() {
+            self.effects_had.borrow_mut().clear();
+        }
         self.effects_seen.set(0);
     }
 
-    /// Ends an evaluation. The side effects of the next one are counted anew.
-    pub(crate) fn end_evaluation(&self) {
-        self.effects_had.borrow_mut().clear();
+    /// Returns the result of the need that the calling function has asked for, once it is met.
+    pub(crate) fn take_met(&self) -> Option<bool> {
+        self.met.take()?.as_bool()
     }
 
-    /// Returns the result of the next side effect if an earlier pass has completed it.
-    pub(crate) fn take_met(&self) -> Option<bool> {
-        let at = self.effects_seen.get();
-        self.effects_seen.set(at + 1);
-        self.effects_had.borrow().get(at).copied()
+    /// Stores the result of a need.
+    pub(crate) fn meet(&self, result: Datum) {
+        *self.met.borrow_mut() = Some(result);
+    }
+
+    /// Returns the result of a need if it is met, and otherwise asks for it.
+    pub(crate) fn result_of(&self, need: impl FnOnce() -> Need) -> Result<Datum, SqlError> {
+        self.met.take().ok_or_else(|| self.ask(need()))
+    }
+
+    /// Computes the result of a volatile call, or returns the one from an earlier pass of this evaluation.
+    pub(crate) fn once(
+        &self,
+        compute: &dyn Fn() -> Result<Datum, SqlError>,
+    ) -> Result<Datum, SqlError> {
+        let at = self.effects_seen.replace(self.effects_seen.get() + 1);
+        if let Some(result) = self.effects_had.borrow().get(at) {
+            return Ok(result.clone());
+        }
+        compute().inspect(|result| self.effects_had.borrow_mut().push(result.clone()))
+    }
+
+    /// Creates the context of a routine that this statement calls, or of a statement of this routine.
+    pub(crate) fn child(&self, parameters: Rc<[Datum]>) -> Self {
+        let mut facts = SessionFacts { settings: self.settings(), ..self.facts.clone() };
+        if self.setting_changes.borrow().iter().any(|change| change.name == "search_path") {
+            facts.search_path = search_path_of(
+                &facts.settings.show("search_path").unwrap_or_default(),
+                &facts.user.name,
+            );
+        }
+        if !facts.search_path.iter().any(|schema| is_temporary(schema)) {
+            facts.search_path = facts.temporary.extend(&facts.search_path);
+        }
+        let child = Self::new(Rc::clone(&self.services), Rc::clone(&self.open), parameters, facts);
+        Self {
+            began: self.began,
+            memory_bytes: self.memory_bytes.clone(),
+            nesting: self.nesting.child(),
+            ..child
+        }
+    }
+
+    /// Takes over the notices and changed settings of a child.
+    pub(crate) fn absorb(&self, child: &Self) -> Result<(), SqlError> {
+        child
+            .take_notices()
+            .into_iter()
+            .for_each(|(severity, notice)| self.notice(severity, notice));
+        child.take_setting_changes().into_iter().try_for_each(|change| self.change_setting(change))
+    }
+
+    /// Allows the routines that this statement calls to change rows.
+    pub(crate) fn allow_nested_writes(&self) {
+        self.nesting.allows_writes.set(true);
+        self.open.txn.check_inserts_at_once();
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod advisory;
 pub(crate) mod bulk_keys;
 pub(crate) mod context;
 pub(crate) mod modes;
+pub(crate) mod nesting;
 pub(crate) mod notify;
 pub(crate) mod objects;
 pub(crate) mod references;

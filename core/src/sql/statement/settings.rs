@@ -469,7 +469,7 @@ fn unrecognized(name: &str) -> SqlError {
     SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
 }
 
-fn search_path_of(value: &str, user: &str) -> Rc<[String]> {
+pub(crate) fn search_path_of(value: &str, user: &str) -> Rc<[String]> {
     let names = search_path::parse(value).unwrap_or_default().into_iter();
     names.map(|name| if name == "$user" { user.to_owned() } else { name }).collect()
 }

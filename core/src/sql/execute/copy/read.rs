@@ -15,8 +15,9 @@ use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::planned::{self, DefaultValues};
 use crate::sql::execute::reference;
+use crate::sql::execute::routine::trigger;
 use crate::sql::execute::write::TableWriter;
-use crate::sql::parse::ast::{CopyFormat, CopyOptions, Name};
+use crate::sql::parse::ast::{CopyFormat, CopyOptions, Name, TriggerKind};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::moment_micros;
 
@@ -49,6 +50,17 @@ impl<'a> CopyIn<'a> {
         let absent = (0..table.columns.len()).filter(|at| !columns.contains(at));
         let defaults = planned::default_values(&table, absent, &facts, context)?;
         let access = Rc::new(TableAccess::new(Rc::clone(&table)));
+        if table.materialized.is_some() {
+            let message = format!("cannot copy to materialized view \"{}\"", table.name);
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
+        trigger::fire_statement(
+            &table,
+            TriggerKind::BEFORE,
+            &[(TriggerKind::INSERT, &[])],
+            context,
+        )
+        .await?;
         let writer = TableWriter::new(context, access);
         let (splitter, skip_header) = (Splitter::new(options.clone()), options.header);
         let binary = (options.format == CopyFormat::Binary).then(RowReader::default);
@@ -100,6 +112,8 @@ impl<'a> CopyIn<'a> {
         };
         let finished = self.writer.finish().await;
         finished.map_err(|error| in_line(error, &self.table.name, line, None))?;
+        trigger::fire_statement(&self.table, 0, &[(TriggerKind::INSERT, &[])], self.context)
+            .await?;
         reference::settle(self.context).await?;
         Ok(self.rows)
     }
@@ -114,7 +128,9 @@ impl<'a> CopyIn<'a> {
             let fields = format::fields(&record, &self.options)
                 .map_err(|error| in_line(error, &self.table.name, line, None))?;
             let mut row = self.row(fields, line, &shown).await?;
-            self.writer.complete(&mut row).await?;
+            if !self.writer.complete(&mut row).await? {
+                continue;
+            }
             let inserted = self.writer.insert(&row).await;
             inserted.map_err(|error| in_line(error, &self.table.name, line, Some(&shown())))?;
             self.rows += 1;
@@ -139,7 +155,9 @@ impl<'a> CopyIn<'a> {
                 })?;
             }
             self.defaults.fill(&mut row).await?;
-            self.writer.complete(&mut row).await?;
+            if !self.writer.complete(&mut row).await? {
+                continue;
+            }
             self.writer.insert(&row).await.map_err(|error| place(error, line))?;
             self.rows += 1;
         }

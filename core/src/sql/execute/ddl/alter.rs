@@ -3,14 +3,16 @@
 use super::create_table;
 use super::fill::{self, Filling};
 use super::{lock, names};
-use crate::base::error::{SqlError, sqlstate};
+use crate::base::error::SqlError;
 use crate::base::id::IndexId;
 use crate::bug;
 use crate::replica::request::TableUse;
-use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Locked};
-use crate::sql::parse::ast::{CreateIndex, ExprKind, Name, OrderItem};
+use crate::sql::error::SUCCESS;
+use crate::sql::execute::planned::PlanFacts;
+use crate::sql::parse::ast::{CreateIndex, Name};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 
@@ -35,9 +37,14 @@ pub(super) async fn create_index(
     };
     let (catalog, table) = (context.open.catalog().await?, &locked.value);
     create_table::storage_options(context, &create.options, create.tablespace.as_ref())?;
-    let columns = index_columns(table, &create.columns)?;
-    let ordinals: Vec<_> = columns.iter().map(|column| column.column).collect();
-    create_table::check_index_columns(table, &ordinals)?;
+    let (columns, options) = super::index::describe(create, table, &PlanFacts::of(context).await?)?;
+    let has_entries = options.has_entries();
+    if !has_entries {
+        context.notice(
+            NoticeSeverity::Notice,
+            SqlError::new(SUCCESS, "queries do not use indexes of this access method"),
+        );
+    }
     if is_taken(&catalog, table, create.name.as_ref()) {
         let name = create.name.as_ref().map_or("", |name| &name.text);
         return Err(names::exists_already(name));
@@ -45,8 +52,12 @@ pub(super) async fn create_index(
     let name = match &create.name {
         Some(name) => name.text.clone(),
         None => {
-            let names: Vec<_> =
-                ordinals.iter().map(|at| table.columns[usize::from(*at)].name.as_str()).collect();
+            let names: Vec<_> = create
+                .columns
+                .iter()
+                .map(|key| super::index::key_name(&key.value.expr))
+                .chain(create.key.include.iter().map(|name| name.text.as_str()))
+                .collect();
             let joined = names.join("_");
             let parts = (table.name.as_str(), joined.as_str(), "idx");
             names::choose(&catalog, table.database, &table.schema, parts, &[])
@@ -65,12 +76,15 @@ pub(super) async fn create_index(
         primary,
         constraint,
         columns,
+        options,
     });
     names::claim(context, &table.schema, &name, oid).await?;
     lock::fence(context, &locked).await?;
     let at = new.indexes.len() - 1;
     let filling = Filling { indexes: vec![at], ..Filling::default() };
-    fill::table(context, table, &new, &filling).await?;
+    if has_entries {
+        fill::table(context, table, &new, &filling).await?;
+    }
     replace(context, &locked, &new).await
 }
 
@@ -88,36 +102,6 @@ pub(super) fn added_id(context: &ExecContext, table: &mut TableDescriptor, oid: 
     debug_assert!(table.indexes.iter().all(|index| index.id != fresh), "an oid was used twice");
     // B61: the id comes from the descriptor's counter, which a rollback resets.
     bug!(context.services.config.faults, 61, create_table::next_index(table), fresh)
-}
-
-fn index_columns(
-    table: &TableDescriptor,
-    items: &[OrderItem],
-) -> Result<Vec<IndexColumn>, SqlError> {
-    let column = |item: &OrderItem| {
-        let name = match &item.expr.kind {
-            ExprKind::Column(parts) => parts.last(),
-            _ => None, // an expression
-        };
-        let Some(name) = name else {
-            return Err(SqlError::unsupported("an index on an expression").at(item.expr.position));
-        };
-        let Some(ordinal) = table.ordinal(&name.text) else {
-            let message = format!("column \"{name}\" does not exist");
-            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
-        };
-        // NULLs are the largest values, so they come first in descending order. No other order can be stored.
-        if item.nulls_first.is_some_and(|first| first != item.descending) {
-            let what = "NULLS FIRST or LAST against the order of an index column";
-            return Err(SqlError::unsupported(what).at(item.expr.position));
-        }
-        Ok(IndexColumn {
-            column: u16::try_from(ordinal).unwrap_or(u16::MAX),
-            descending: item.descending,
-            nulls_first: item.descending,
-        })
-    };
-    items.iter().map(column).collect()
 }
 
 /// Replaces the descriptor of a locked table.

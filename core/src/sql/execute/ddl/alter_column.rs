@@ -3,14 +3,15 @@
 use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
-use super::create_table::{self, Draft};
+use super::create_table::Draft;
 use super::{default, drop, foreign_key, lock, sequence};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_conversion, bind_default};
+use crate::sql::bind::{bind_conversion, bind_default, rules_in};
 use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated};
+use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::error::SUCCESS;
 use crate::sql::execute::planned::{self, PlanFacts};
@@ -221,18 +222,7 @@ async fn set_type(
         let message = format!("column \"{}\" has pseudo-type {}", column.name, to.name());
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
-    if let Some(user) = change.computed_from(ordinal).await?.first() {
-        let message = "cannot alter type of a column used by a generated column";
-        let user = &change.new.columns[*user].name;
-        let detail = format!("Column \"{}\" is used by generated column \"{user}\".", column.name);
-        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
-    }
-    if let Some(view) = change.views_of(ordinal).await?.first() {
-        let message = "cannot alter type of a column used by a view or rule";
-        let detail =
-            format!("rule _RETURN on view {} depends on column \"{}\"", view.name, column.name);
-        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
-    }
+    check_users(change, ordinal).await?;
     let facts = PlanFacts::of(change.context).await?;
     let old = change.old.value.columns.iter().position(|old| old.id == column.id);
     let Some(old) = old else {
@@ -261,7 +251,10 @@ async fn set_type(
         change_sequences(change, &column, &options).await?;
     }
     let is_plain = is_column(&value, old);
-    if !(keeps_bytes(&column.ty, &to) && is_plain) {
+    let rules = rules_in(name, &facts, None);
+    let keeps_rules = rules == column.rules || rules == TypeRules::default();
+    change.new.columns[ordinal].rules = rules;
+    if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
         change.converts = true;
         change.values[ordinal] = value;
         let reads = change.new.checks.iter().filter(|check| check.columns.contains(&column.id));
@@ -269,11 +262,7 @@ async fn set_type(
     }
     change.new.columns[ordinal].ty = to;
     check_references(change, column.id, &column.name, is_plain).await?;
-    for index in &change.new.indexes {
-        let columns: Vec<u16> = index.columns.iter().map(|key| key.column).collect();
-        create_table::check_index_columns(&change.new, &columns)?;
-    }
-    Ok(())
+    super::index::retype(&mut change.new, ordinal, &facts)
 }
 
 /// Fails if a new type or new values of a column could violate foreign keys. `is_plain` means that the values stay equal.
@@ -328,4 +317,26 @@ fn keeps_bytes(from: &DataType, to: &DataType) -> bool {
         ) => scale == same && from <= to,
         _ => from == to, // any other conversion may change the bytes
     }
+}
+
+/// Fails if another object depends on the type of a column.
+async fn check_users(change: &TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
+    let column = &change.new.columns[ordinal];
+    if let Some(user) = change.computed_from(ordinal).await?.first() {
+        let message = "cannot alter type of a column used by a generated column";
+        let user = &change.new.columns[*user].name;
+        let detail = format!("Column \"{}\" is used by generated column \"{user}\".", column.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
+    }
+    if let Some(view) = change.views_of(ordinal).await?.first() {
+        let message = "cannot alter type of a column used by a view or rule";
+        let detail =
+            format!("rule _RETURN on view {} depends on column \"{}\"", view.name, column.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
+    }
+    if change.new.triggers.iter().any(|trigger| trigger.uses.contains(&column.id)) {
+        let message = "cannot alter type of a column used in a trigger definition";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(())
 }

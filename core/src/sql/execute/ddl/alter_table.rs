@@ -7,11 +7,12 @@ use super::create_table::{self, Draft};
 use super::depend::Object;
 use super::{alter_column, drop, foreign_key, lock, names, sequence};
 use crate::base::error::{SqlError, sqlstate};
+use crate::sql::catalog::descriptor::IndexDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
 use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{
-    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
-    SequenceOptions, TableConstraint, TableConstraintKind,
+    AlterObject, AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
+    ObjectChange, ObjectKind, SequenceOptions, TableConstraint, TableConstraintKind,
 };
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
@@ -25,6 +26,17 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         let owner = Some(owner.clone());
         let alter = AlterSequence { name, if_exists: alter.if_exists, options, owner };
         return sequence::alter(&alter, context).await;
+    }
+    if let [AlterTableAction::Owner(owner)] = alter.actions.as_slice()
+        && let Some(Relation::View(_)) =
+            names::find(context, &*context.open.catalog().await?, &alter.name)?
+    {
+        let (name, change) = (alter.name.clone(), ObjectChange::Owner(owner.clone()));
+        return super::view::alter(
+            &AlterObject { kind: ObjectKind::View, name, if_exists: alter.if_exists, change },
+            context,
+        )
+        .await;
     }
     if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {
         return set_schema(alter, to, context).await;
@@ -95,6 +107,7 @@ fn pass(action: &AlterTableAction) -> u8 {
         AlterTableAction::ValidateConstraint(_)
         | AlterTableAction::Owner(_)
         | AlterTableAction::Schema(_)
+        | AlterTableAction::EnableTrigger(..)
         | AlterTableAction::Options(_) => 6,
     }
 }
@@ -102,6 +115,15 @@ fn pass(action: &AlterTableAction) -> u8 {
 async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Result<(), SqlError> {
     let context = change.context;
     match action {
+        _ if change.new.materialized.is_some() && !matches!(action, AlterTableAction::Owner(_)) => {
+            Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not a table", change.new.name),
+            ))
+        }
+        AlterTableAction::EnableTrigger(name, enabled) => {
+            super::trigger::enable(&mut change.new, name.as_ref(), *enabled)
+        }
         AlterTableAction::AddConstraint(constraint) => add_constraint(change, constraint).await,
         AlterTableAction::AddColumn { column, if_not_exists } => {
             add_column(change, column, *if_not_exists).await
@@ -135,6 +157,9 @@ async fn add_constraint(
     change: &mut TableChange<'_>,
     constraint: &TableConstraint,
 ) -> Result<(), SqlError> {
+    if let Some(index) = &constraint.key.index {
+        return adopt_index(change, constraint, index).await;
+    }
     let catalog = change.context.open.catalog().await?;
     let mut draft = Draft::extending(change.context, &catalog, change.new.clone());
     draft.constraint(constraint)?;
@@ -166,7 +191,7 @@ async fn add_column(
     change.extend(draft).await
 }
 
-async fn drop_column(
+pub(super) async fn drop_column(
     change: &mut TableChange<'_>,
     name: &Name,
     if_exists: bool,
@@ -200,6 +225,9 @@ async fn drop_column(
             || !table.foreign_keys[*at].columns.contains(&change.new.columns[ordinal].id)
     });
     names.extend(keys.iter().map(foreign_key::shown));
+    let triggers =
+        change.new.triggers.iter().filter(|own| own.uses.contains(&change.new.columns[ordinal].id));
+    names.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
     if !names.is_empty() && !cascade {
         let message = format!(
             "cannot drop column {name} of table {table} because other objects depend on it"
@@ -305,4 +333,28 @@ async fn set_owner(change: &mut TableChange<'_>, name: &Name) -> Result<(), SqlE
         }
     }
     Ok(())
+}
+
+/// ADD CONSTRAINT … USING INDEX. The index gets the name of the constraint.
+async fn adopt_index(
+    change: &mut TableChange<'_>,
+    constraint: &TableConstraint,
+    name: &Name,
+) -> Result<(), SqlError> {
+    let fits = |index: &IndexDescriptor| {
+        index.name == name.text && index.unique && !index.constraint && index.options.is_plain()
+    };
+    let Some(at) = change.new.indexes.iter().position(fits) else {
+        let message = format!("\"{name}\" is not a unique index on columns of the table");
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    };
+    let name = &constraint.name.as_ref().unwrap_or(name).text;
+    if constraint.kind == TableConstraintKind::PrimaryKey {
+        return Err(SqlError::unsupported("PRIMARY KEY USING INDEX").hint("Name the columns."));
+    }
+    change.new.indexes[at].constraint = true;
+    if change.new.indexes[at].name == *name {
+        return Ok(());
+    }
+    super::rename::rename_index_at(&mut change.new, at, name, change.context).await
 }

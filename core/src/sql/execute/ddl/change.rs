@@ -21,8 +21,10 @@ use crate::base::id::{IndexId, TableId};
 use crate::row::codec::encode_field;
 use crate::row::datum::Datum;
 use crate::row::eval::{Expr, eval};
-use crate::sql::bind::bind_default;
+use crate::row::types::DataType;
+use crate::sql::bind::{bind_default, restricted};
 use crate::sql::catalog::descriptor::{DroppedColumn, SequenceDescriptor, TableDescriptor};
+use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use crate::sql::catalog::objects::{ViewDescriptor, ViewUse};
 use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
 use crate::sql::catalog::store::Locked;
@@ -110,8 +112,8 @@ impl<'a> TableChange<'a> {
             let value = self.first_value(ordinal).await?;
             self.values.push(value);
         }
-        for (name, columns, primary) in keys {
-            self.add_key(name, columns, primary).await?;
+        for (name, columns, primary, options) in keys {
+            self.add_key(name, columns, primary, options).await?;
         }
         Ok(())
     }
@@ -129,6 +131,7 @@ impl<'a> TableChange<'a> {
             Some(text) => {
                 let facts = PlanFacts::of(self.context).await?;
                 let value = bind_default(text, &column.ty, &column.name, &facts)?;
+                let value = restricted(value, &column.ty, column.rules);
                 if value.is_volatile() {
                     self.converts = true;
                     value
@@ -143,6 +146,7 @@ impl<'a> TableChange<'a> {
                 }
             }
         };
+        self.converts |= column.rules.domain.is_some();
         let is_present = matches!(&value, Expr::Const(datum, _) if !datum.is_null());
         if !column.nullable && !is_present {
             self.not_null.insert(column.id);
@@ -156,6 +160,7 @@ impl<'a> TableChange<'a> {
         name: Option<String>,
         columns: Vec<u16>,
         primary: bool,
+        options: IndexOptions,
     ) -> Result<(), SqlError> {
         let (context, table) = (self.context, &mut self.new);
         if primary && table.primary().is_some() {
@@ -168,7 +173,7 @@ impl<'a> TableChange<'a> {
         let id = if primary { IndexId(0) } else { alter::added_id(context, table, oid) };
         let ids = columns.iter().map(|at| table.columns[usize::from(*at)].id);
         let ids: Vec<u16> = ids.collect();
-        let draft = KeyDraft { id, oid, name, columns, primary };
+        let draft = KeyDraft { id, oid, name, columns, primary, options };
         let name = create_table::add_key(&catalog, table, draft, &self.taken)?;
         names::claim(context, &table.schema, &name, oid).await?;
         self.taken.push(name);
@@ -211,8 +216,8 @@ impl<'a> TableChange<'a> {
     ) -> Result<Vec<Rc<ViewDescriptor>>, SqlError> {
         let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
         let catalog = self.context.open.catalog().await?;
-        let views = catalog.views(self.new.database).filter(|view| view.uses.contains(&column));
-        Ok(views.map(Rc::clone).collect())
+        let views = catalog.queries(self.new.database).filter(|view| view.uses.contains(&column));
+        Ok(views.cloned().map(Rc::new).collect())
     }
 
     /// Returns the foreign keys that refer to a column, as its id, or to an index, as its number.
@@ -249,9 +254,11 @@ impl<'a> TableChange<'a> {
 
     /// Removes a column with its constraints, indexes and sequences.
     pub(super) async fn remove_column(&mut self, ordinal: usize) -> Result<(), SqlError> {
-        let is_it = |at: u16| usize::from(at) == ordinal;
-        while let Some(at) =
-            self.new.indexes.iter().position(|index| index.columns.iter().any(|c| is_it(c.column)))
+        while let Some(at) = self
+            .new
+            .indexes
+            .iter()
+            .position(|index| index.ordinals(&self.new).any(|at| at == ordinal))
         {
             self.remove_index(at).await?;
         }
@@ -267,8 +274,11 @@ impl<'a> TableChange<'a> {
         let later = |at: &mut u16| *at -= u16::from(ordinal < usize::from(*at));
         self.new.shard_key.iter_mut().for_each(later);
         let keys = self.new.indexes.iter_mut().flat_map(|index| &mut index.columns);
-        keys.for_each(|key| later(&mut key.column));
-        self.new.dropped.push(DroppedColumn { id: column.id, ty: column.ty });
+        keys.filter(|key| key.column < FIRST_EXPRESSION).for_each(|key| later(&mut key.column));
+        self.new.triggers.retain(|trigger| !trigger.uses.contains(&column.id));
+        // A stored type that a user has defined is skipped like an enum, unless it is an array.
+        let ty = if matches!(column.ty, DataType::Row(_)) { DataType::Bytea } else { column.ty };
+        self.new.dropped.push(DroppedColumn { id: column.id, ty });
         self.new.dropped.sort_by_key(|column| column.id);
         Ok(())
     }

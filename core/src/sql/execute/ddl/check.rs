@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
-use crate::sql::bind::bind_check;
+use crate::sql::bind::{bind_check, numbered};
 use crate::sql::catalog::descriptor::{CheckDescriptor, TableDescriptor};
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::CheckClause;
@@ -60,7 +60,7 @@ impl CheckDraft {
         Ok(CheckDescriptor {
             oid,
             name,
-            expr: with_plain_columns(&condition.text, None)?,
+            expr: numbered(&with_plain_columns(&condition.text, None)?, &bound, facts)?,
             columns: ordinals.iter().map(|at| table.columns[*at].id).collect(),
             valid: !self.clause.not_valid,
             no_inherit: self.clause.no_inherit,

@@ -17,6 +17,8 @@ const DATABASE: u32 = 1262;
 const ROLE: u32 = 1260;
 const CONSTRAINT: u32 = 2606;
 const EXTENSION: u32 = 3079;
+const PROCEDURE: u32 = 1255;
+const TRIGGER: u32 = 2620;
 
 pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -25,17 +27,27 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             let (class, object) = find(context, &catalog, *kind, name)?;
             (class, object, 0)
         }
+        CommentTarget::Routine(name) => {
+            (PROCEDURE, super::routine::find(name, context, &catalog)?.oid, 0)
+        }
+        CommentTarget::Trigger(name, table) => {
+            let table = names::table(context, &catalog, table)?;
+            (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
+        }
         CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,
         CommentTarget::Constraint(name, table) => {
             let table = names::table(context, &catalog, table)?;
-            let mut constraints = table.indexes.iter().filter(|index| index.constraint);
-            let found = constraints.find(|index| index.name == name.text);
+            let keys = table.indexes.iter().filter(|index| index.constraint).map(|own| own.oid);
+            let oids = keys
+                .chain(table.checks.iter().map(|own| own.oid))
+                .chain(table.foreign_keys.iter().map(|own| own.oid));
+            let found = table.constraint_names().zip(oids).find(|(own, _)| *own == name.text);
             let found = found.ok_or_else(|| {
                 let table = &table.name;
                 let message = format!("constraint \"{name}\" for table \"{table}\" does not exist");
                 SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
             })?;
-            (CONSTRAINT, found.oid, 0)
+            (CONSTRAINT, found.1, 0)
         }
     };
     context.open.change_catalog()?;
@@ -68,7 +80,7 @@ fn find(
             let found = catalog.schema(context.facts.database.oid, text).map(|schema| schema.oid);
             (NAMESPACE, found, missing("schema", sqlstate::INVALID_SCHEMA_NAME))
         }
-        ObjectKind::Type => {
+        ObjectKind::Type | ObjectKind::Domain => {
             let found = names::find_type(context, catalog, name)?.map(|ty| ty.definition.oid);
             (TYPE, found, missing("type", sqlstate::UNDEFINED_OBJECT))
         }
@@ -85,14 +97,13 @@ fn find(
             let found = extensions.find(|known| known.name == *text).map(|known| known.oid);
             (EXTENSION, found, missing("extension", sqlstate::UNDEFINED_OBJECT))
         }
-        ObjectKind::Table | ObjectKind::Index | ObjectKind::Sequence | ObjectKind::View => {
+        ObjectKind::Table
+        | ObjectKind::Index
+        | ObjectKind::Sequence
+        | ObjectKind::MaterializedView
+        | ObjectKind::View => {
             let found = names::find(context, catalog, name)?;
-            let word = match kind {
-                ObjectKind::Table => "table",
-                ObjectKind::Index => "index",
-                ObjectKind::Sequence => "sequence",
-                _ => "view", // the last of the four
-            };
+            let word = super::drop::word(kind);
             if let Some(other) = found.filter(|relation| names::kind_of(relation) != word) {
                 let article = if word == "index" { "an" } else { "a" };
                 let message = format!("\"{}\" is not {article} {word}", other.name());
@@ -155,7 +166,10 @@ pub(super) async fn remove(
 ) -> Result<(), SqlError> {
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     for target in targets {
-        let (Object::Schema(oid) | Object::Relation(oid) | Object::Type(oid)) = target.object
+        let (Object::Schema(oid)
+        | Object::Relation(oid)
+        | Object::Routine(oid)
+        | Object::Type(oid)) = target.object
         else {
             continue;
         };

@@ -3,17 +3,20 @@
 use std::rc::Rc;
 
 use super::check::CheckDraft;
+use super::domain::default_of;
 use super::foreign_key::{self, ReferenceDraft};
+use super::index::key_options;
 use super::{comment, default, names, sequence, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
 use crate::base::limit;
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_computed, deparse};
+use crate::sql::bind::{bind_computed, deparse, numbered, rules_in};
 use crate::sql::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexColumn, IndexDescriptor, SequenceDescriptor,
     TableDescriptor,
 };
+use crate::sql::catalog::index::IndexOptions;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store;
 use crate::sql::error::SUCCESS;
@@ -25,9 +28,6 @@ use crate::sql::parse::ast::{
 use crate::sql::parse::with_plain_columns;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
-
-/// Maximum number of columns of an index.
-const INDEX_COLUMNS_MAX: usize = 32;
 
 pub(super) async fn create_table(
     create: &CreateTable,
@@ -81,7 +81,7 @@ pub(super) struct Draft<'a> {
     /// The sequences of the new columns.
     pub(super) sequences: Vec<SequenceDescriptor>,
     /// Unique constraints: name, columns, and whether it is the primary key.
-    pub(super) keys: Vec<(Option<String>, Vec<u16>, bool)>,
+    pub(super) keys: Vec<(Option<String>, Vec<u16>, bool, IndexOptions)>,
     checks: Vec<CheckDraft>,
     /// Ordinals and expressions of computed columns.
     computed: Vec<(usize, Expr)>,
@@ -170,6 +170,8 @@ impl<'a> Draft<'a> {
                 return Err(declared(what, &self.table.name, &column.name.text, constraint));
             }
         }
+        described.rules = rules_in(&column.ty, &names::scope(self.context, self.catalog), None);
+        described.default = described.default.or_else(|| default_of(described.rules, self.catalog));
         self.table.columns.push(described);
         Ok(())
     }
@@ -196,8 +198,12 @@ impl<'a> Draft<'a> {
             ColumnConstraintKind::Default(expr) => {
                 described.default = default::text(expr, described, self.context).await?;
             }
-            ColumnConstraintKind::PrimaryKey => self.key(name, vec![ordinal], true)?,
-            ColumnConstraintKind::Unique => self.key(name, vec![ordinal], false)?,
+            ColumnConstraintKind::PrimaryKey => {
+                self.key(name, vec![ordinal], true, IndexOptions::default())?
+            }
+            ColumnConstraintKind::Unique => {
+                self.key(name, vec![ordinal], false, IndexOptions::default())?
+            }
             ColumnConstraintKind::Check(clause) => {
                 self.checks.push(CheckDraft::new(name, clause, constraint.position));
             }
@@ -261,7 +267,10 @@ impl<'a> Draft<'a> {
         let columns = key_columns(&self.table, &constraint.columns)?;
         let name = constraint.name.as_ref().map(|name| name.text.clone());
         let primary = constraint.kind == TableConstraintKind::PrimaryKey;
-        self.key(name, columns, primary)
+        if columns.is_empty() {
+            return Err(SqlError::unsupported("USING INDEX in CREATE TABLE"));
+        }
+        self.key(name, columns, primary, key_options(&self.table, &constraint.key)?)
     }
 
     pub(super) fn key(
@@ -269,13 +278,14 @@ impl<'a> Draft<'a> {
         name: Option<String>,
         columns: Vec<u16>,
         primary: bool,
+        options: IndexOptions,
     ) -> Result<(), SqlError> {
-        if primary && self.keys.iter().any(|(_, _, primary)| *primary) {
+        if primary && self.keys.iter().any(|(_, _, primary, _)| *primary) {
             let message =
                 format!("multiple primary keys for table \"{}\" are not allowed", self.table.name);
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
-        self.keys.push((name, columns, primary));
+        self.keys.push((name, columns, primary, options));
         Ok(())
     }
 
@@ -296,7 +306,10 @@ impl<'a> Draft<'a> {
         if !self.computed.is_empty() {
             let table = Rc::new(self.table.clone());
             for (ordinal, expr) in std::mem::take(&mut self.computed) {
-                bind_computed(&expr, &table, ordinal, &facts)?;
+                let bound = bind_computed(&expr, &table, ordinal, &facts)?;
+                if let Some(text) = &mut self.table.columns[ordinal].default {
+                    *text = numbered(text, &bound, &facts)?;
+                }
             }
         }
         self.checks.sort_by_key(|check| check.position);
@@ -318,12 +331,12 @@ impl<'a> Draft<'a> {
         self.settle().await?;
         // No rows exist, so NOT VALID has no effect.
         self.table.checks.iter_mut().for_each(|check| check.valid = true);
-        self.keys.sort_by_key(|(_, _, primary)| !primary);
+        self.keys.sort_by_key(|(_, _, primary, _)| !primary);
         let mut taken: Vec<String> = vec![self.table.name.clone()];
-        for (name, columns, primary) in std::mem::take(&mut self.keys) {
+        for (name, columns, primary, options) in std::mem::take(&mut self.keys) {
             let oid = self.context.new_number().await?;
             let id = if primary { IndexId(0) } else { next_index(&mut self.table) };
-            let draft = KeyDraft { id, oid, name, columns, primary };
+            let draft = KeyDraft { id, oid, name, columns, primary, options };
             taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
         }
         self.copy_indexes(&taken).await?;
@@ -357,6 +370,7 @@ pub(super) struct KeyDraft {
     pub(super) name: Option<String>,
     pub(super) columns: Vec<u16>,
     pub(super) primary: bool,
+    pub(super) options: IndexOptions,
 }
 
 /// Adds the index of a PRIMARY KEY or UNIQUE constraint to a descriptor. Returns the index's name.
@@ -366,8 +380,11 @@ pub(super) fn add_key(
     draft: KeyDraft,
     taken: &[String],
 ) -> Result<String, SqlError> {
-    let KeyDraft { id, oid, name, columns, primary } = draft;
-    check_index_columns(table, &columns)?;
+    let KeyDraft { id, oid, name, columns, primary, options } = draft;
+    super::index::check_count(columns.len())?;
+    columns
+        .iter()
+        .try_for_each(|at| super::index::check_type(&table.columns[usize::from(*at)].ty))?;
     let name = match name {
         Some(name) => {
             let exists = catalog.relation(table.database, &[], Some(&table.schema), &name);
@@ -397,6 +414,7 @@ pub(super) fn add_key(
         unique: true,
         primary,
         constraint: true,
+        options,
         columns: columns.iter().map(ascending).collect(),
     };
     if primary {
@@ -418,30 +436,6 @@ pub(super) fn next_index(table: &mut TableDescriptor) -> IndexId {
     let id = IndexId(table.next_index);
     table.next_index += 1;
     id
-}
-
-pub(super) fn check_index_columns(
-    table: &TableDescriptor,
-    columns: &[u16],
-) -> Result<(), SqlError> {
-    if INDEX_COLUMNS_MAX < columns.len() {
-        let message = format!("cannot use more than {INDEX_COLUMNS_MAX} columns in an index");
-        return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
-    }
-    for column in columns {
-        let ty = &table.columns[usize::from(*column)].ty;
-        if matches!(ty, DataType::Json | DataType::Jsonb | DataType::Xid) {
-            let message = format!(
-                "data type {} has no default operator class for access method \"btree\"",
-                ty.name()
-            );
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint(
-                "You must specify an operator class for the index or define a default operator \
-                 class for the data type.",
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Returns the ordinals of a key's columns.

@@ -2,18 +2,20 @@
 
 use std::rc::Rc;
 
-use super::{drop, lock};
+use super::{drop, lock, names};
 use crate::auth::principal::{Principal, SUPERUSER};
 use crate::auth::scram;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::DatabaseDescriptor;
+use crate::sql::catalog::objects::DefaultSetting;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store::{self, Described, SystemTable};
 use crate::sql::catalog::two_phase::PreparedTransaction;
 use crate::sql::error::SUCCESS;
-use crate::sql::parse::ast::{CreateDatabase, CreateRole, ObjectName};
+use crate::sql::parse::ast::{CreateDatabase, CreateRole, Name, ObjectName, Setting};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::statement::settings::Settings;
 use crate::txn::error::TxnError;
 
 pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Result<(), SqlError> {
@@ -110,6 +112,13 @@ pub(super) async fn drop(
     for known in catalog.types(locked.value.oid) {
         store::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
     }
+    for routine in catalog.routines(locked.value.oid) {
+        store::remove(txn, SystemTable::Routines, routine.key(), wait).await?;
+    }
+    for extension in catalog.extensions(locked.value.oid) {
+        store::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
+    }
+    remove_defaults(context, &catalog, |own| own.database == locked.value.oid).await?;
     for schema in catalog.schemas(locked.value.oid) {
         store::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
     }
@@ -234,6 +243,61 @@ pub(super) async fn drop_role(
         return Err(no_role(name));
     };
     store::delete(&context.open.txn, &locked).await?;
+    remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
+        .await?;
     context.open.catalog_changed();
+    Ok(())
+}
+
+/// Sets or removes a default of a setting, or all defaults, for a database, a role or both.
+pub(super) async fn set_default(
+    database: Option<&Name>,
+    role: Option<&Name>,
+    setting: Option<&Setting>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let role =
+        role.map_or(Ok(0), |name| names::role(context, &catalog, name).map(|role| role.oid))?;
+    let database = database.map_or(Ok(0), |name| {
+        catalog.database(&name.text).map(|found| found.oid).ok_or_else(|| {
+            SqlError::new(
+                sqlstate::INVALID_CATALOG_NAME,
+                format!("database \"{name}\" does not exist"),
+            )
+        })
+    })?;
+    context.open.change_catalog()?;
+    remove_defaults(context, &catalog, |own| {
+        (own.role, own.database) == (role, database)
+            && setting.is_none_or(|setting| setting.name == own.name)
+    })
+    .await?;
+    if let Some(Setting { name, value: Some(value), .. }) = setting {
+        // A wrong value would prevent all logins.
+        Settings::new(&context.facts.user.name).start_up(name, value)?;
+        let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
+        store::put(
+            &context.open.txn,
+            DefaultSetting::TABLE,
+            new.key(),
+            new.encode(),
+            context.facts.wait,
+        )
+        .await?;
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn remove_defaults(
+    context: &ExecContext,
+    catalog: &Catalog,
+    is_it: impl Fn(&&DefaultSetting) -> bool,
+) -> Result<(), SqlError> {
+    for own in catalog.settings.iter().filter(is_it) {
+        store::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
+            .await?;
+    }
     Ok(())
 }

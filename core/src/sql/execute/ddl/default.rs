@@ -97,8 +97,7 @@ fn is_numbered(ty: &DataType) -> bool {
     let element = ty.element();
     matches!(
         element.as_ref().unwrap_or(ty),
-        DataType::Enum(_)
-            | DataType::Regclass
+        DataType::Regclass
             | DataType::Regtype
             | DataType::Regproc
             | DataType::Regnamespace

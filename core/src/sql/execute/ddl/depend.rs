@@ -11,8 +11,10 @@ use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::names_relation;
+use crate::sql::catalog::lookup::numbers_in;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::error::SUCCESS;
+use crate::sql::pg_catalog::routine_signature;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 
@@ -34,6 +36,9 @@ pub(super) enum Object {
     Default(u32, u16),
     /// A foreign key: its table, and its own number.
     ForeignKey(u32, u32),
+    Routine(u32),
+    /// A check, index or trigger: the OIDs of its table and of itself.
+    Part(u32, u32),
 }
 
 impl Object {
@@ -43,7 +48,9 @@ impl Object {
             Self::Schema(oid)
             | Self::Relation(oid)
             | Self::Type(oid)
-            | Self::ForeignKey(_, oid) => (oid, 0),
+            | Self::ForeignKey(_, oid)
+            | Self::Routine(oid)
+            | Self::Part(_, oid) => (oid, 0),
             Self::ArrayOf(oid) => (oid + 1, 0),
             Self::Column(oid, at) | Self::Default(oid, at) => (oid, at + 1),
         }
@@ -70,9 +77,10 @@ pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec
     let tables: Vec<Object> = found.iter().map(|target| target.object).collect();
     // The columns of a removed table are removed with it.
     found.retain(|target| match target.object {
-        Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _) => {
-            !tables.contains(&Object::Relation(table))
-        }
+        Object::Column(table, _)
+        | Object::Default(table, _)
+        | Object::ForeignKey(table, _)
+        | Object::Part(table, _) => !tables.contains(&Object::Relation(table)),
         _ => true,
     });
     found
@@ -114,7 +122,7 @@ impl Search<'_> {
         match object {
             Object::Schema(oid) => self.in_schema(oid),
             Object::Relation(oid) => {
-                let mut found = self.views_of(oid);
+                let mut found = self.users_of(oid);
                 let others = self.catalog.references_to(oid).iter();
                 found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
                     (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
@@ -140,14 +148,17 @@ impl Search<'_> {
                 found
             }
             Object::Type(oid) => {
-                let mut found = self.views_of(oid);
+                let mut found = self.users_of(oid);
                 found.push((Object::ArrayOf(oid), true));
-                found.extend(self.columns_of(|ty| is_type(ty, oid)));
+                found.extend(self.columns_of(oid, false));
                 found
             }
-            Object::ArrayOf(oid) => self
-                .columns_of(|ty| matches!(ty, DataType::Array(element) if is_type(element, oid))),
-            Object::Column(..) | Object::Default(..) | Object::ForeignKey(..) => Vec::new(),
+            Object::ArrayOf(oid) => self.columns_of(oid, true),
+            Object::Routine(oid) => self.users_of(oid),
+            Object::Part(..)
+            | Object::Column(..)
+            | Object::Default(..)
+            | Object::ForeignKey(..) => Vec::new(),
         }
     }
 
@@ -160,27 +171,74 @@ impl Search<'_> {
         let types = self.catalog.types(self.database).map(|known| &known.descriptor.definition);
         let types = types.filter(|definition| definition.schema == schema.name);
         let relations = relations.map(|relation| (Object::Relation(relation.oid()), false));
-        relations.chain(types.map(|definition| (Object::Type(definition.oid), false))).collect()
+        let routines = self
+            .catalog
+            .routines(self.database)
+            .filter(|own| own.schema == schema.name)
+            .map(|own| (Object::Routine(own.oid), false));
+        relations
+            .chain(routines)
+            .chain(types.map(|definition| (Object::Type(definition.oid), false)))
+            .collect()
     }
 
-    fn views_of(&self, oid: u32) -> Vec<(Object, bool)> {
-        let uses = |view: &&std::rc::Rc<_>| names::is_used_by(view, oid);
-        let views = self.catalog.views(self.database).filter(uses);
-        views.map(|view| (Object::Relation(view.oid), false)).collect()
+    /// Returns the objects whose definitions name an object.
+    fn users_of(&self, oid: u32) -> Vec<(Object, bool)> {
+        let (catalog, database) = (self.catalog, self.database);
+        let mut found: Vec<_> = catalog
+            .queries(database)
+            .filter(|view| names::is_used_by(view, oid))
+            .map(|view| Object::Relation(view.oid))
+            .collect();
+        found.extend(
+            catalog
+                .routines(database)
+                .filter(|own| own.uses().contains(&oid))
+                .map(|own| Object::Routine(own.oid)),
+        );
+        found.extend(
+            catalog
+                .types(database)
+                .filter(|own| own.descriptor.uses().contains(&oid))
+                .map(|own| Object::Type(own.descriptor.definition.oid)),
+        );
+        for table in catalog.tables(database).filter(|_| catalog.relation_by_oid(oid).is_none()) {
+            // The parts and the default of a column of a dropped type are removed with the column.
+            for (at, column) in table
+                .columns
+                .iter()
+                .enumerate()
+                .filter(|(_, column)| column.user_type() != Some(oid))
+            {
+                if column.default.iter().flat_map(|text| numbers_in(text)).any(|used| used == oid) {
+                    found.push(if column.is_computed() {
+                        Object::Column(table.oid, ordinal(at))
+                    } else {
+                        Object::Default(table.oid, ordinal(at))
+                    });
+                }
+            }
+            found.extend(
+                table
+                    .parts()
+                    .filter(|(.., uses)| uses.contains(&oid))
+                    .map(|part| Object::Part(table.oid, part.0)),
+            );
+        }
+        found.into_iter().map(|object| (object, false)).collect()
     }
 
-    fn columns_of(&self, is_it: impl Fn(&DataType) -> bool) -> Vec<(Object, bool)> {
+    fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
         let mut found = Vec::new();
         for table in self.catalog.tables(self.database) {
-            let columns = table.columns.iter().enumerate().filter(|(_, column)| is_it(&column.ty));
+            let columns = table.columns.iter().enumerate().filter(|(_, column)| {
+                column.user_type() == Some(oid)
+                    && is_array == (column.rules.domain.is_none() && column.ty.element().is_some())
+            });
             found.extend(columns.map(|(at, _)| (Object::Column(table.oid, ordinal(at)), false)));
         }
         found
     }
-}
-
-fn is_type(ty: &DataType, oid: u32) -> bool {
-    matches!(ty, DataType::Enum(definition) if definition.oid == oid)
 }
 
 fn ordinal(at: usize) -> u16 {
@@ -203,6 +261,19 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
         Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
         Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
         Object::Column(table, at) => column(table, at),
+        Object::Routine(oid) => format!(
+            "function {}",
+            catalog.routine(oid).map(|own| routine_signature(context, own)).unwrap_or_default()
+        ),
+        Object::Part(table, oid) => match catalog
+            .table_by_oid(table)
+            .and_then(|table| table.parts().find(|part| part.0 == oid))
+        {
+            Some((_, kind, own, _)) if kind != "index" => {
+                format!("{kind} {own} on table {}", name(&DataType::Regclass, table))
+            }
+            _ => format!("index {}", name(&DataType::Regclass, oid)),
+        },
         Object::Default(table, at) => format!("default value for {}", column(table, at)),
         Object::ForeignKey(table, oid) => {
             let keys =

@@ -3,17 +3,18 @@
 use std::rc::Rc;
 
 use super::{
-    alter, alter_table, comment, create_table, database, drop, enumeration, extension, lock_table,
-    rename, schema, sequence, table_as, truncate, view,
+    alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
+    lock_table, materialized, rename, routine, schema, sequence, table_as, trigger, truncate, view,
 };
 use crate::base::error::SqlError;
 use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
 use crate::sql::execute::planned::PlanFacts;
+use crate::sql::execute::routine::anonymous;
 use crate::sql::execute::{cursor, planned};
 use crate::sql::parse::ast::{
-    Distinct, Expr, ObjectKind, Query, Select, SelectItem, SetBody, Statement, Vacuum,
+    Expr, ObjectKind, ObjectStatement, Query, SelectItem, Statement, Vacuum,
 };
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
@@ -27,6 +28,7 @@ pub(crate) async fn run(
     match statement {
         Statement::Vacuum(vacuum) => return self::vacuum(vacuum, context, "VACUUM").await,
         Statement::Analyze(vacuum) => return self::vacuum(vacuum, context, "ANALYZE").await,
+        Statement::Object(own) if matches!(**own, ObjectStatement::Do(_)) => {}
         Statement::Lock(lock) => {
             lock_table::lock_tables(lock, context).await?;
             return Ok(tag.to_owned());
@@ -43,6 +45,7 @@ pub(crate) async fn run(
         Statement::CreateSequence(create) => sequence::create(create, context).await?,
         Statement::CreateRole(role) => database::role(role, context).await?,
         Statement::CreateSchema(create) => schema::create(create, context).await?,
+        Statement::Object(own) => return Box::pin(object(own, context)).await,
         Statement::CreateEnum(create) => enumeration::create(create, context).await?,
         Statement::CreateView(create) => view::create(create, context).await?,
         Statement::CreateTableAs(create) => return table_as::create(create, context).await,
@@ -50,7 +53,9 @@ pub(crate) async fn run(
         Statement::Comment(comment) => comment::comment(comment, context).await?,
         Statement::AlterObject(alter) => match alter.kind {
             ObjectKind::Schema => schema::alter(alter.name.name(), &alter.change, context).await?,
-            ObjectKind::Type => enumeration::alter(&alter.name, &alter.change, context).await?,
+            ObjectKind::Type | ObjectKind::Domain => {
+                enumeration::alter(&alter.name, &alter.change, context).await?
+            }
             _ => view::alter(alter, context).await?, // no other kind is parsed
         },
         Statement::Drop(dropped) => drop::drop(dropped, context).await?,
@@ -77,25 +82,8 @@ pub(crate) async fn constant(
 }
 
 /// Returns the statement `SELECT expr`.
-pub(super) fn select_of(expr: Expr) -> Statement {
-    let select = Select {
-        distinct: Distinct::No,
-        items: vec![SelectItem::Expr { expr, alias: None }],
-        from: Vec::new(),
-        filter: None,
-        group_by: Vec::new(),
-        having: None,
-        windows: Vec::new(),
-    };
-    Statement::Query(Box::new(Query {
-        with: Vec::new(),
-        body: SetBody::Select(Box::new(select)),
-        order_by: Vec::new(),
-        limit: None,
-        with_ties: false,
-        offset: None,
-        locking: Vec::new(),
-    }))
+fn select_of(expr: Expr) -> Statement {
+    Statement::Query(Box::new(Query::selecting(SelectItem::Expr { expr, alias: None }, Vec::new())))
 }
 
 async fn vacuum(
@@ -113,4 +101,45 @@ async fn vacuum(
         context.notice(NoticeSeverity::Notice, SqlError::new(crate::sql::error::SUCCESS, message));
     }
     Ok(tag.to_owned())
+}
+
+async fn object(
+    statement: &ObjectStatement,
+    context: &Rc<ExecContext>,
+) -> Result<String, SqlError> {
+    match statement {
+        ObjectStatement::CreateRoutine(create) => routine::create(create, context).await?,
+        ObjectStatement::AlterRoutine(name, change) => {
+            routine::alter(name, change, context).await?
+        }
+        ObjectStatement::DropRoutines(names, options) => {
+            routine::drop(names, options, context).await?
+        }
+        ObjectStatement::CreateTrigger(create) => trigger::create(create, context).await?,
+        ObjectStatement::DropTrigger(name, table, options) => {
+            trigger::drop(name, table, options.if_exists, context).await?
+        }
+        ObjectStatement::CreateDomain(name, definition) => {
+            domain::create(name, definition, context).await?
+        }
+        ObjectStatement::CreateComposite(name, fields) => {
+            domain::create_composite(name, fields, context).await?
+        }
+        ObjectStatement::CreateMaterialized { view, if_not_exists, with_data } => {
+            if let Some(count) =
+                materialized::create(view, *if_not_exists, *with_data, context).await?
+            {
+                return Ok(format!("SELECT {count}"));
+            }
+        }
+        ObjectStatement::Refresh(name, with_data) => {
+            materialized::refresh(name, *with_data, context).await?
+        }
+        ObjectStatement::SetDefault { database, role, setting } => {
+            database::set_default(database.as_ref(), role.as_ref(), setting.as_ref(), context)
+                .await?
+        }
+        ObjectStatement::Do(code) => anonymous(code, context).await?,
+    }
+    Ok(statement.tag().to_owned())
 }

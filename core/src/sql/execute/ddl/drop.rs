@@ -5,16 +5,18 @@
 
 use std::rc::Rc;
 
+use super::change::TableChange;
 use super::depend::{self, Object, Target};
 use super::lock::BINDS_MAX;
 use super::{alter, comment, database, extension, foreign_key, lock, names, schema};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
-use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor, ViewDescriptor};
+use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor};
+use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::catalog::store::{self, Locked, SystemTable};
 use crate::sql::error::SUCCESS;
-use crate::sql::parse::ast::{Drop, ObjectKind, ObjectName};
+use crate::sql::parse::ast::{Drop, Name, ObjectKind, ObjectName};
 use crate::sql::pg_catalog;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
@@ -43,32 +45,41 @@ pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
         | ObjectKind::Sequence
         | ObjectKind::View
         | ObjectKind::Type
-        | ObjectKind::Schema => drop_objects(dropped, context).await,
+        | ObjectKind::Domain
+        | ObjectKind::MaterializedView
+        | ObjectKind::Schema => {
+            drop_objects(&|catalog| locate(dropped, context, catalog), dropped.cascade, context)
+                .await
+        }
     }
 }
 
 /// Drops objects together with those that depend on them.
-async fn drop_objects(dropped: &Drop, context: &ExecContext) -> Result<(), SqlError> {
+pub(super) async fn drop_objects(
+    locate: &dyn Fn(&Catalog) -> Result<Located, SqlError>,
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
     let database = context.facts.database.oid;
     for _ in 0..BINDS_MAX {
         let catalog = context.open.catalog().await?;
-        let (roots, missing) = locate(dropped, context, &catalog)?;
+        let (roots, missing) = locate(&catalog)?;
         let targets = depend::targets(&catalog, database, &roots);
-        if !dropped.cascade {
+        if !cascade {
             depend::report(context, &catalog, &targets, false)?;
         }
         let locked = lock_targets(context, &catalog, &targets).await?;
         // Other transactions may have changed the catalog while this one waited for the locks.
         let now = context.open.catalog().await?;
         let is_current = Rc::ptr_eq(&catalog, &now) || {
-            let (again, _) = locate(dropped, context, &now)?;
+            let (again, _) = locate(&now)?;
             again == roots && depend::targets(&now, database, &again) == targets
         };
         let (true, Some(locked)) = (is_current, locked) else { continue };
         for notice in missing {
             context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, notice));
         }
-        if dropped.cascade {
+        if cascade {
             depend::report(context, &now, &targets, true)?;
         }
         comment::remove(context, &now, &targets).await?;
@@ -95,11 +106,7 @@ pub(super) async fn remove_all(context: &ExecContext, roots: &[Object]) -> Resul
 }
 
 /// Returns the objects that a statement names, and a notice for each one that does not exist.
-fn locate(
-    dropped: &Drop,
-    context: &ExecContext,
-    catalog: &Catalog,
-) -> Result<(Vec<Object>, Vec<String>), SqlError> {
+fn locate(dropped: &Drop, context: &ExecContext, catalog: &Catalog) -> Result<Located, SqlError> {
     let (mut roots, mut missing) = (Vec::new(), Vec::new());
     for name in &dropped.names {
         let found = match find(dropped.kind, name, context, catalog) {
@@ -123,7 +130,7 @@ fn locate(
 
 fn no_such(kind: ObjectKind, name: &ObjectName) -> SqlError {
     let state = match kind {
-        ObjectKind::Index | ObjectKind::Type => sqlstate::UNDEFINED_OBJECT,
+        ObjectKind::Index | ObjectKind::Type | ObjectKind::Domain => sqlstate::UNDEFINED_OBJECT,
         ObjectKind::Schema => sqlstate::INVALID_SCHEMA_NAME,
         _ => sqlstate::UNDEFINED_TABLE, // other relations
     };
@@ -146,15 +153,18 @@ fn find(
             }
             Ok(found.map(|schema| Object::Schema(schema.oid)))
         }
-        ObjectKind::Type => {
+        ObjectKind::Domain | ObjectKind::Type => {
             let found = names::find_type(context, catalog, name)?;
+            if kind == ObjectKind::Domain
+                && found.as_ref().is_some_and(|ty| !matches!(ty.shape, TypeShape::Domain(_)))
+            {
+                let message = format!("\"{name}\" is not a domain");
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+            }
             Ok(found.map(|known| Object::Type(known.definition.oid)))
         }
         _ => match (kind, names::find(context, catalog, name)?) {
-            (ObjectKind::Table, Some(Relation::Table(_)))
-            | (ObjectKind::View, Some(Relation::View(_)))
-            | (ObjectKind::Sequence, Some(Relation::Sequence(_))) => {
-                let found = names::find(context, catalog, name)?;
+            (_, found @ Some(relation)) if names::kind_of(relation) == word(kind) => {
                 if let Some(Relation::Sequence(sequence)) = found {
                     check_identity(catalog, sequence)?;
                 }
@@ -192,7 +202,7 @@ fn check_identity(catalog: &Catalog, sequence: &SequenceDescriptor) -> Result<()
         .hint(format!("You can drop column {column} of table {table} instead.")))
 }
 
-fn word(kind: ObjectKind) -> &'static str {
+pub(super) fn word(kind: ObjectKind) -> &'static str {
     match kind {
         ObjectKind::Table => "table",
         ObjectKind::Index => "index",
@@ -200,7 +210,8 @@ fn word(kind: ObjectKind) -> &'static str {
         ObjectKind::Database => "database",
         ObjectKind::Role => "role",
         ObjectKind::Schema => "schema",
-        ObjectKind::Type => "type",
+        ObjectKind::MaterializedView => "materialized view",
+        ObjectKind::Domain | ObjectKind::Type => "type",
         ObjectKind::View => "view",
         ObjectKind::Extension => "extension",
     }
@@ -211,6 +222,9 @@ fn wrong_kind(kind: ObjectKind, relation: &Relation) -> SqlError {
     let article = if word == "index" { "an" } else { "a" };
     let message = format!("\"{}\" is not {article} {word}", relation.name());
     let (article, verb) = match relation {
+        Relation::Table(table) if table.materialized.is_some() => {
+            ("a materialized view", "DROP MATERIALIZED VIEW")
+        }
         Relation::Table(_) => ("a table", "DROP TABLE"),
         Relation::Index(..) => ("an index", "DROP INDEX"),
         Relation::Sequence(_) => ("a sequence", "DROP SEQUENCE"),
@@ -228,7 +242,9 @@ enum Held {
     Type(Locked<TypeDescriptor>),
     Schema(Rc<SchemaDescriptor>),
     /// Tables that lose the default of a column.
-    Default(Locked<TableDescriptor>, u16),
+    /// Or another part of a table, with the descriptor that its ordinal refers to.
+    Part(Rc<TableDescriptor>, Object),
+    Routine(Locked<RoutineDescriptor>),
     /// A foreign key: its table, and its own number.
     ForeignKey(u32, u32),
 }
@@ -249,13 +265,15 @@ async fn lock_targets(
             {
                 continue;
             }
-            Object::Column(..) => {
-                return Err(SqlError::unsupported("DROP TYPE … CASCADE of a column's type")
-                    .hint("Drop the column first."));
+            Object::Column(table, _) | Object::Default(table, _) | Object::Part(table, _) => {
+                lock::table(context, table)
+                    .await?
+                    .map(|table| Held::Part(table.value, target.object))
             }
-            Object::Default(table, column) => {
-                let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
-                lock::bind(context, find).await?.map(|table| Held::Default(table, column))
+            Object::Routine(oid) => {
+                lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(oid).cloned()))
+                    .await?
+                    .map(Held::Routine)
             }
             Object::ForeignKey(table, key) => {
                 let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
@@ -305,13 +323,8 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::Type(locked) => Ok(store::delete(txn, locked).await?),
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
-        Held::Default(locked, column) => {
-            let mut new = (*locked.value).clone();
-            lock::fence(context, locked).await?;
-            new.columns[usize::from(*column)].default = None;
-            new.version += 1;
-            alter::replace(context, locked, &new).await
-        }
+        Held::Routine(locked) => Ok(store::delete(txn, locked).await?),
+        Held::Part(table, part) => Box::pin(remove_part(context, table, *part)).await,
     }
 }
 
@@ -435,4 +448,41 @@ fn check_index(table: &TableDescriptor, at: usize) -> Result<(), SqlError> {
         format!("cannot drop index {name} because constraint {name} on table {owner} requires it");
     Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .hint(format!("You can drop constraint {name} on table {owner} instead.")))
+}
+
+/// The named objects that exist, and the notices about the others.
+type Located = (Vec<Object>, Vec<String>);
+
+async fn remove_part(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    part: Object,
+) -> Result<(), SqlError> {
+    context.open.catalog_changed();
+    let Some(locked) = lock::table(context, table.oid).await? else { return Ok(()) };
+    let mut change = TableChange::new(context, locked);
+    let name = |at: u16| Name::new(&table.columns[usize::from(at)].name, true, 0);
+    match part {
+        Object::Column(..) if table.materialized.is_some() => {
+            return Err(SqlError::unsupported("DROP … CASCADE of a type of a materialized view")
+                .hint("Drop the view first."));
+        }
+        Object::Column(_, at) => {
+            super::alter_table::drop_column(&mut change, &name(at), true, true).await?
+        }
+        Object::Default(_, at) => {
+            if let Some(at) = change.new.ordinal(&name(at).text) {
+                change.new.columns[at].default = None;
+            }
+        }
+        Object::Part(_, oid) => {
+            change.new.checks.retain(|own| own.oid != oid);
+            change.new.triggers.retain(|own| own.oid != oid);
+            if let Some(at) = change.new.indexes.iter().position(|own| own.oid == oid) {
+                change.remove_index(at).await?;
+            }
+        }
+        _ => {} // no part of a table
+    }
+    change.finish().await
 }

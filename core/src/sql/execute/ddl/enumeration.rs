@@ -3,12 +3,11 @@
 //! A new label can be used at once, also in the transaction that adds it. PostgreSQL allows this only after the commit.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use super::{lock, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::enums::{EnumLabel, EnumType};
-use crate::sql::catalog::objects::TypeDescriptor;
+use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Locked};
 use crate::sql::error::INVALID_NAME;
@@ -41,10 +40,10 @@ pub(super) async fn create(create: &CreateEnum, context: &ExecContext) -> Result
     }
     names::hold_schema(context, &definition.schema).await?;
     let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
-    insert(context, &TypeDescriptor { database, owner, definition }).await
+    insert(context, &TypeDescriptor { database, owner, definition, shape: TypeShape::Enum }).await
 }
 
-async fn insert(context: &ExecContext, ty: &TypeDescriptor) -> Result<(), SqlError> {
+pub(super) async fn insert(context: &ExecContext, ty: &TypeDescriptor) -> Result<(), SqlError> {
     match store::insert_described(&context.open.txn, ty).await {
         Err(TxnError::Duplicate { .. }) => return Err(already_exists(&ty.definition.name)),
         other => other?,
@@ -58,7 +57,7 @@ fn already_exists(name: &str) -> SqlError {
 }
 
 /// Fails with 42710 if a type or a relation has this name. In PostgreSQL a relation is also a type.
-fn check_free(
+pub(super) fn check_free(
     context: &ExecContext,
     catalog: &Catalog,
     schema: &str,
@@ -123,6 +122,10 @@ pub(super) async fn alter(
         SqlError::new(sqlstate::DUPLICATE_OBJECT, message)
     };
     match change {
+        ObjectChange::AddLabel { .. } if new.shape != TypeShape::Enum => {
+            let message = format!("{name} is not an enum");
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
         ObjectChange::AddLabel { label, if_not_exists, neighbour } => {
             check_label(label)?;
             if position(label).is_ok() {
@@ -146,6 +149,7 @@ pub(super) async fn alter(
             if position(to).is_ok() {
                 return Err(exists(to));
             }
+            check_unused_label(&catalog, new.database, from)?;
             labels[at].text = to.as_str().into();
         }
         ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
@@ -174,11 +178,28 @@ async fn rename(
     new: &TypeDescriptor,
 ) -> Result<(), SqlError> {
     let oid = old.value.definition.oid;
-    let uses = |view: &&Rc<_>| names::is_used_by(view, oid);
-    if let Some(view) = catalog.views(old.value.database).find(uses) {
+
+    if let Some(view) =
+        catalog.queries(old.value.database).find(|view| names::is_used_by(view, oid))
+    {
         let what = format!("another name for a type that view \"{}\" uses", view.name);
         return Err(SqlError::unsupported(what).hint("Drop the view first."));
     }
     store::delete(&context.open.txn, old).await?;
     insert(context, new).await
+}
+
+/// Fails if the text of an index contains a label, because the index could not be used after the label is renamed.
+fn check_unused_label(catalog: &Catalog, database: u32, label: &str) -> Result<(), SqlError> {
+    let mut indexes = catalog.tables(database).flat_map(|table| &table.indexes);
+    match indexes
+        .find(|index| index.options.texts().any(|text| text.contains(&label.replace('\'', "''"))))
+    {
+        Some(index) => Err(SqlError::unsupported(format!(
+            "another name for a label that index \"{}\" contains",
+            index.name
+        ))
+        .hint("Drop the index first.")),
+        None => Ok(()),
+    }
 }

@@ -13,15 +13,6 @@ use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::error::TxnError;
 
-/// Extensions that applications often create, and what to use instead.
-const MISSING: &[(&str, &str)] = &[
-    ("citext", "Use the type text, and compare lower(value)."),
-    ("pg_trgm", "Use LIKE or a regular expression."),
-    ("hstore", "Use the type jsonb."),
-    ("btree_gin", "Use an ordinary index."),
-    ("btree_gist", "Use an ordinary index."),
-];
-
 pub(super) async fn create(
     create: &CreateExtension,
     context: &ExecContext,
@@ -41,8 +32,7 @@ pub(super) async fn create(
         let message = format!("extension \"{name}\" is not available");
         let error =
             SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(create.name.position);
-        let instead = MISSING.iter().find(|(known, _)| known == name).map(|(_, hint)| *hint);
-        return Err(error.hint(instead.unwrap_or("Extensions cannot be installed.")));
+        return Err(error.hint("The view pg_available_extensions lists the extensions."));
     }
     let schema = match &create.schema {
         Some(schema) => schema.text.clone(),

@@ -191,6 +191,7 @@ fn referenced<'a>(
     }
     let fits = |index: &&'a IndexDescriptor| {
         index.unique
+            && index.options.is_plain()
             && index.columns.len() == columns.len()
             && key_of(index).all(|key| columns.iter().any(|column| column.id == key.id))
     };

@@ -6,6 +6,7 @@ use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::snapshot::Relation;
 use crate::sql::parse::ast::{LikePart, SequenceOptions, TableLike};
 
@@ -66,6 +67,7 @@ impl Draft<'_> {
         let has_default = like.including.contains(&LikePart::Defaults);
         let mut column = ColumnDescriptor::new(id, &from.name, from.ty.clone());
         column.nullable = from.nullable;
+        column.rules = from.rules;
         column.default = from.default.clone().filter(|_| has_default && from.generated.is_none());
         self.table.columns.push(column);
         Ok(())
@@ -112,10 +114,18 @@ impl Draft<'_> {
         if like.including.contains(&LikePart::Indexes) {
             for index in &from.indexes {
                 let mut copied = index.clone();
-                copied.columns.iter_mut().for_each(|key| key.column += first);
+                copied
+                    .columns
+                    .iter_mut()
+                    .filter(|key| key.column < FIRST_EXPRESSION)
+                    .for_each(|key| key.column += first);
+                for id in copied.options.uses.iter_mut().chain(&mut copied.options.include) {
+                    *id =
+                        first + from.columns.iter().filter(|column| column.id < *id).count() as u16;
+                }
                 if index.constraint {
                     let columns = copied.columns.iter().map(|key| key.column).collect();
-                    self.key(None, columns, index.primary)?;
+                    self.key(None, columns, index.primary, copied.options)?;
                 } else {
                     self.indexes.push(copied);
                 }
@@ -138,7 +148,8 @@ impl Draft<'_> {
         let mut taken = taken.to_vec();
         for index in std::mem::take(&mut self.indexes) {
             let table = &mut self.table;
-            let name = |at: u16| table.columns[usize::from(at)].name.as_str();
+            let name =
+                |at: u16| table.columns.get(usize::from(at)).map_or("expr", |column| &column.name);
             let columns: Vec<&str> = index.columns.iter().map(|key| name(key.column)).collect();
             let joined = columns.join("_");
             let parts = (table.name.as_str(), joined.as_str(), "idx");

@@ -16,12 +16,13 @@ use std::rc::Rc;
 
 use super::names;
 use crate::auth::principal::Principal;
-use crate::base::error::SqlError;
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
 use crate::bug;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
+use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Described, Locked};
 use crate::sql::catalog::table_access::TableAccess;
@@ -34,7 +35,7 @@ use crate::txn::types::LockWait;
 pub(super) const BINDS_MAX: usize = 64;
 
 /// An object that a schema change can lock.
-pub(super) trait Lockable: Described + PartialEq {
+pub(super) trait Lockable: Described {
     /// Returns the table to lock against its users, if the object is one.
     fn table(&self) -> Option<TableId> {
         None
@@ -49,6 +50,7 @@ impl Lockable for TableDescriptor {
 impl Lockable for SequenceDescriptor {}
 impl Lockable for TypeDescriptor {}
 impl Lockable for ViewDescriptor {}
+impl Lockable for RoutineDescriptor {}
 impl Lockable for DatabaseDescriptor {}
 impl Lockable for Principal {}
 
@@ -72,6 +74,11 @@ pub(super) async fn bind_against<D: Lockable>(
     let (open, wait) = (&context.open, context.facts.wait);
     for _ in 0..BINDS_MAX {
         let Some(found) = find(&*open.catalog().await?)? else { return Ok(None) };
+        if found.table().is_some_and(|table| context.nesting.tables.borrow().contains(&table)) {
+            let message =
+                "cannot change a table that is being used by active queries in this session";
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+        }
         open.change_catalog()?;
         if let Some(table) = found.table().filter(|table| !open.is_new(*table)) {
             open.txn.lock_table(table, from, wait).await?;
@@ -84,7 +91,7 @@ pub(super) async fn bind_against<D: Lockable>(
         });
         let Some(now) = now else { return Ok(None) };
         if let Some(locked) = locked
-            && bug!(context.services.config.faults, 62, true, locked.value == now)
+            && bug!(context.services.config.faults, 62, true, locked.value.encode() == now.encode())
         {
             return Ok(Some(Locked { value: now, ..locked }));
         }
@@ -125,4 +132,22 @@ pub(super) async fn fence(
     context.open.note_fence(locked);
     let place = TableAccess::new(Rc::clone(table)).rows();
     Ok(context.open.txn.fence_table(place).await?)
+}
+
+/// Locks the table with an OID, if it exists.
+pub(super) async fn table(
+    context: &ExecContext,
+    oid: u32,
+) -> Result<Option<Locked<TableDescriptor>>, SqlError> {
+    bind(context, |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned())).await
+}
+
+/// Locks the table with a name.
+pub(super) async fn named_table(
+    context: &ExecContext,
+    name: &ObjectName,
+) -> Result<Locked<TableDescriptor>, SqlError> {
+    bind(context, |catalog: &Catalog| names::table(context, catalog, name).map(Some))
+        .await?
+        .ok_or_else(|| names::undefined(name))
 }

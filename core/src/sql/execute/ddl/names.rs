@@ -11,6 +11,7 @@ use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Rel
 use crate::sql::catalog::store::{self, SystemTable, relation_key, schema_key};
 use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{Name, ObjectName};
+pub(super) use crate::sql::pg_catalog::scope;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
@@ -102,6 +103,7 @@ pub(super) fn role(
 /// Returns the word for a kind of relations in messages.
 pub(super) fn kind_of(relation: &Relation) -> &'static str {
     match relation {
+        Relation::Table(table) if table.materialized.is_some() => "materialized view",
         Relation::Table(_) => "table",
         Relation::Index(..) => "index",
         Relation::Sequence(_) => "sequence",
@@ -116,10 +118,7 @@ pub(super) fn find_type(
     name: &ObjectName,
 ) -> Result<Option<Rc<TypeDescriptor>>, SqlError> {
     check_schema(context, catalog, name)?;
-    let schema = schema_of(context, name);
-    let (database, path) = (context.facts.database.oid, &context.facts.search_path);
-    let found = catalog.user_type(database, path, schema.as_deref(), &name.name().text);
-    let known = found.and_then(|ty| catalog.type_by_oid(ty.oid()));
+    let known = scope(context, catalog).user_type(name);
     Ok(known.map(|known| Rc::clone(&known.descriptor)))
 }
 
@@ -348,4 +347,21 @@ fn joined(first: &str, second: &str, label: &str) -> String {
         "" => format!("{}_{label}", cut(first, one)),
         _ => format!("{}_{}_{label}", cut(first, one), cut(second, two)),
     }
+}
+
+/// Reports an error as a notice if `skips`, which stands for IF EXISTS or IF NOT EXISTS.
+pub(super) fn skip_or_fail(
+    context: &ExecContext,
+    error: SqlError,
+    skips: bool,
+) -> Result<(), SqlError> {
+    if !skips {
+        return Err(error);
+    }
+    let state = if error.message.ends_with("already exists") { error.state } else { SUCCESS };
+    context.notice(
+        NoticeSeverity::Notice,
+        SqlError::new(state, format!("{}, skipping", error.message)),
+    );
+    Ok(())
 }

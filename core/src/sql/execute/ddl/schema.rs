@@ -6,6 +6,7 @@ use super::{lock, names};
 use crate::auth::principal::SUPERUSER_OID;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor, ViewDescriptor};
+use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
 use crate::sql::catalog::store::{self, Described, SystemTable, schema_key};
 use crate::sql::error::DUPLICATE_SCHEMA;
@@ -150,6 +151,14 @@ async fn move_objects(
         let oid = relation.oid();
         if !matches!(relation, Relation::Index(..)) {
             names::set_schema(context, oid, to).await?;
+        }
+    }
+    for own in catalog.routines(database).filter(|own| own.schema == from) {
+        if let Some(locked) =
+            lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(own.oid).cloned())).await?
+        {
+            let new = RoutineDescriptor { schema: to.to_owned(), ..(*locked.value).clone() };
+            super::routine::replace(&locked, &new, context).await?;
         }
     }
     for known in catalog.types(database) {

@@ -7,12 +7,12 @@ use super::lock::BINDS_MAX;
 use super::{names, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
-use crate::sql::catalog::descriptor::ColumnDescriptor;
+use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::cursor::{Cursor, Started};
 use crate::sql::execute::planned::{self, PlanFacts, Planned};
 use crate::sql::execute::write::TableWriter;
-use crate::sql::parse::ast::{CreateTableAs, Statement};
+use crate::sql::parse::ast::{CreateTableAs, Query, Statement};
 use crate::sql::plan::Field;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
@@ -23,7 +23,7 @@ pub(super) async fn create(
     create: &CreateTableAs,
     context: &Rc<ExecContext>,
 ) -> Result<String, SqlError> {
-    let planned = plan(create, context).await?;
+    let planned = plan(&create.query, context).await?;
     let fields = planned.fields.as_deref().unwrap_or_default();
     let Some(oid) = table(create, fields, context).await? else {
         return Ok("CREATE TABLE AS".to_owned());
@@ -32,8 +32,17 @@ pub(super) async fn create(
     let (true, Some(table)) = (create.with_data, catalog.table_by_oid(oid)) else {
         return Ok("CREATE TABLE AS".to_owned());
     };
+    fill(table, &planned, context).await.map(|count| format!("SELECT {count}"))
+}
+
+/// Inserts the result of a query into an empty table. Returns the number of rows.
+pub(super) async fn fill(
+    table: &Rc<TableDescriptor>,
+    planned: &Rc<Planned>,
+    context: &Rc<ExecContext>,
+) -> Result<u64, SqlError> {
     let access = Rc::new(TableAccess::new(Rc::clone(table)));
-    let mut cursor = Cursor::start(&planned, context).await?;
+    let mut cursor = Cursor::start(planned, context).await?;
     let mut writer = TableWriter::new(context, access);
     let mut count = 0u64;
     while let Started::Rows(rows) = cursor.next(u64::MAX).await? {
@@ -43,12 +52,15 @@ pub(super) async fn create(
         count += rows.len() as u64;
     }
     writer.finish().await?;
-    Ok(format!("SELECT {count}"))
+    Ok(count)
 }
 
 /// Plans the query, and registers its tables so that schema changes wait for this transaction.
-async fn plan(create: &CreateTableAs, context: &Rc<ExecContext>) -> Result<Rc<Planned>, SqlError> {
-    let query = Statement::Query(Box::new(create.query.clone()));
+pub(super) async fn plan(
+    query: &Query,
+    context: &Rc<ExecContext>,
+) -> Result<Rc<Planned>, SqlError> {
+    let query = Statement::Query(Box::new(query.clone()));
     for _ in 0..BINDS_MAX {
         let planned = planned::plan(&query, &[], &PlanFacts::of(context).await?)?;
         if !planned.parameters.is_empty() {

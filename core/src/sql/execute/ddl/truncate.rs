@@ -9,7 +9,8 @@ use crate::sql::catalog::descriptor::SequenceDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store;
 use crate::sql::error::SUCCESS;
-use crate::sql::parse::ast::ObjectName;
+use crate::sql::execute::routine::trigger::{fire_queued, fire_statement};
+use crate::sql::parse::ast::{ObjectName, TriggerKind};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 
@@ -23,12 +24,17 @@ pub(super) async fn truncate(
     for name in tables {
         let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
         let Some(locked) = lock::bind(context, find).await? else { continue };
+        if locked.value.materialized.is_some() {
+            let message = format!("\"{name}\" is not a table");
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
         if !all.contains(&locked.value.oid) {
             all.push(locked.value.oid);
         }
     }
     add_referring(&mut all, cascade, context).await?;
-    for oid in all {
+    fire(&all, TriggerKind::BEFORE, context).await?;
+    for oid in all.iter().copied() {
         let find = |catalog: &Catalog| match catalog.relation_by_oid(oid) {
             Some(Relation::Table(table)) => Ok(Some(Rc::clone(table))),
             _ => Ok(None), // dropped meanwhile
@@ -53,7 +59,20 @@ pub(super) async fn truncate(
         }
         context.open.catalog_changed();
     }
-    Ok(())
+    fire(&all, 0, context).await
+}
+
+async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    for table in tables
+        .iter()
+        .filter_map(|oid| catalog.table_by_oid(*oid))
+        .filter(|table| !table.triggers.is_empty())
+    {
+        fire_statement(table, timing, &[(TriggerKind::TRUNCATE, &[])], context).await?;
+        context.nesting.tables.borrow_mut().pop();
+    }
+    fire_queued(context).await
 }
 
 /// Adds the tables that refer to the others. Fails with 0A000 if there are any and `cascade` is not set.

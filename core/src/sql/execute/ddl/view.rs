@@ -31,7 +31,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
         false => names::schema_for_new(context, &catalog, &create.name)?,
     };
     let catalog = context.open.catalog().await?;
-    let columns = columns(create, &query)?;
+
     let old = catalog.relation(context.facts.database.oid, &[], Some(&schema), name);
     let old = match old {
         Some(Relation::View(view)) if create.or_replace => Some(view.oid),
@@ -43,19 +43,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
         None => None,
     };
     names::check_no_type(context, &catalog, &schema, name)?;
-    let ViewQuery { text, tables, uses, .. } = query;
-    let mut view = ViewDescriptor {
-        oid: 0,
-        database: context.facts.database.oid,
-        schema,
-        name: name.clone(),
-        owner: context.facts.user.oid,
-        columns,
-        query: text,
-        tables,
-        path: context.facts.search_path.to_vec(),
-        uses,
-    };
+    let mut view = describe(create, query, schema, context)?;
     match old {
         Some(oid) => {
             let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
@@ -80,7 +68,10 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
 }
 
 /// Returns the query in the form that the catalog stores.
-async fn query(create: &CreateView, context: &ExecContext) -> Result<ViewQuery, SqlError> {
+pub(super) async fn query(
+    create: &CreateView,
+    context: &ExecContext,
+) -> Result<ViewQuery, SqlError> {
     let facts = PlanFacts::of(context).await?;
     // Positions refer to the text of the query, and the client expects those in the whole statement.
     let moved = |error: SqlError| SqlError {
@@ -193,4 +184,26 @@ pub(super) async fn alter(alter: &AlterObject, context: &ExecContext) -> Result<
     store::replace(&context.open.txn, &locked, &new).await?;
     context.open.catalog_changed();
     Ok(())
+}
+
+/// Returns the descriptor of a new view, without its OID.
+pub(super) fn describe(
+    create: &CreateView,
+    query: ViewQuery,
+    schema: String,
+    context: &ExecContext,
+) -> Result<ViewDescriptor, SqlError> {
+    let facts = &context.facts;
+    Ok(ViewDescriptor {
+        oid: 0,
+        database: facts.database.oid,
+        schema,
+        name: create.name.name().text.clone(),
+        owner: facts.user.oid,
+        columns: columns(create, &query)?,
+        query: query.text,
+        tables: query.tables,
+        path: facts.search_path.to_vec(),
+        uses: query.uses,
+    })
 }

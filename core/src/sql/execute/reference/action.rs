@@ -44,7 +44,7 @@ pub(super) async fn perform(
     if due.is_empty() {
         return Ok(());
     }
-    let _view = context.open.txn.view_newest().await?;
+
     for (link, action, removed) in due {
         context.tick(removed.old.len()).await;
         run(&link, action, removed, context).await?;
@@ -95,6 +95,7 @@ async fn run(
             Ok(())
         }
         ReferentialAction::Restrict => {
+            let _view = context.open.txn.view_newest().await?;
             match link.referring(&removed.old, true, context).await?.first() {
                 Some((at, _)) => Err(link.still_referenced(&removed.old[*at])),
                 None => Ok(()),
@@ -115,6 +116,8 @@ async fn lock_referring(
     lock: LockMode,
     context: &Rc<ExecContext>,
 ) -> Result<Vec<(usize, OldRow)>, SqlError> {
+    // The view ends before triggers fire, because their reads must be validated.
+    let _view = context.open.txn.view_newest().await?;
     let found = link.referring(&removed.old, false, context).await?;
     let keys = found.iter().map(|(_, row)| row.key.clone()).collect();
     let newest = link.child.lock(&context.open.txn, keys, (lock, context.facts.wait)).await?;
@@ -144,14 +147,21 @@ async fn cascade(
     let mut writer = TableWriter::for_changes(context, Rc::clone(&link.child));
     for (at, old) in rows {
         match &removed.new[at] {
-            None => writer.delete(&old).await?,
+            None => {
+                writer.delete(&old).await?;
+            }
             Some(key) => {
                 let mut new = old.values.clone();
                 let values = link.as_child(key).unwrap_or_else(|| vec![Datum::Null; key.len()]);
                 for (ordinal, value) in link.child_columns.iter().zip(values) {
                     new[*ordinal] = value;
                 }
-                writer.update(&old, &new).await?;
+                if writer
+                    .complete_update(&old, &mut new, link.child_columns.iter().copied())
+                    .await?
+                {
+                    writer.update(&old, &new).await?;
+                }
             }
         }
     }
@@ -192,7 +202,9 @@ async fn set_values(
         if is_default && values == link.child_values(&old.values) {
             kept.insert(encoded(&values), values);
         }
-        writer.update(&old, &new).await?;
+        if writer.complete_update(&old, &mut new, link.child_columns.iter().copied()).await? {
+            writer.update(&old, &new).await?;
+        }
     }
     writer.finish().await?;
     // A default may be the removed key itself. The writer does not report unchanged values.

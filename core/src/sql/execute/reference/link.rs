@@ -184,7 +184,13 @@ impl ForeignLink {
         let scan = full_scan(&self.child.descriptor);
         let place =
             |column: u16| self.child_columns.iter().position(|known| *known == usize::from(column));
-        let indexes = self.child.descriptor.indexes.iter().enumerate();
+        let indexes = self
+            .child
+            .descriptor
+            .indexes
+            .iter()
+            .enumerate()
+            .filter(|(_, index)| index.options.is_plain());
         let prefixes = indexes.map(|(at, index)| {
             let places = index.columns.iter().map_while(|column| place(column.column));
             (at, places.collect::<Vec<usize>>())

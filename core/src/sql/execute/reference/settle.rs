@@ -9,6 +9,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
 use crate::sql::catalog::foreign_key::ForeignKeyDescriptor;
+use crate::sql::execute::routine::trigger;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{KeyValues, PendingReferences};
 
@@ -22,14 +23,15 @@ const ACTIONS_MAX: usize = 10_000;
 ///
 /// 23503 if a foreign key is violated, and errors of the changes that an action makes.
 pub(crate) async fn settle(context: &Rc<ExecContext>) -> Result<(), SqlError> {
-    if context.references.borrow().is_empty() {
+    if context.references.borrow().is_empty() && context.nesting.events.borrow().is_empty() {
         return Ok(());
     }
     Box::pin(async {
         perform_actions(context).await?;
         let pending = std::mem::take(&mut *context.references.borrow_mut());
         let modes = context.open.constraint_modes().borrow().clone();
-        check(pending, &|key| modes.is_deferred(key), context).await
+        check(pending, &|key| modes.is_deferred(key), context).await?;
+        trigger::fire_queued(context).await
     })
     .await
 }

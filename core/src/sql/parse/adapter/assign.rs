@@ -5,9 +5,10 @@ use sqlparser::ast as sp;
 use super::lower::Lower;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::parse::ast::{
-    Assignment, ConflictTarget, ConflictUpdate, Distinct, Expr, ExprKind, Name, OnConflict, Query,
-    Select, SelectItem, SetBody, TableAlias, TableRef,
+    Assignment, ConflictTarget, ConflictUpdate, Expr, ExprKind, Name, OnConflict, Query,
+    SelectItem, SetBody, TableAlias, TableRef,
 };
+use crate::sql::parse::cursor::Cursor;
 use crate::sql::parse::syntax::unsupported;
 
 /// The alias of a subquery that computes several columns. Quoted names may be the same, but the subquery is the
@@ -27,11 +28,9 @@ impl Lower<'_> {
             Some(_) => return Err(unsupported("ON DUPLICATE KEY", position)),
         };
         let sp::OnConflict { conflict_target, action } = clause;
+        let position = self.conflict_position(position);
         let target = match conflict_target {
-            None => ConflictTarget::Any,
-            Some(sp::ConflictTarget::Columns(columns)) => {
-                ConflictTarget::Columns(self.names(&columns)?)
-            }
+            None | Some(sp::ConflictTarget::Columns(_)) => self.conflict_keys(position)?,
             Some(sp::ConflictTarget::OnConstraint(name)) => {
                 ConflictTarget::Constraint(self.single_name(&name)?)
             }
@@ -45,7 +44,7 @@ impl Lower<'_> {
                 })
             }
         };
-        let position = self.conflict_position(position);
+
         Ok(Some(OnConflict { target, update, position }))
     }
 
@@ -56,6 +55,23 @@ impl Lower<'_> {
         let found = (first..self.scan.tokens.len().saturating_sub(1))
             .find(|at| is(*at, "on") && is(at + 1, "conflict"));
         found.map_or(0, |at| self.scan.position(at))
+    }
+
+    /// Parses the keys and the predicate after ON CONFLICT. `rewrite` has removed them for sqlparser.
+    fn conflict_keys(self, position: u32) -> Result<ConflictTarget, SqlError> {
+        let start = self.scan.index_at(position).map_or(0, |at| at + 2);
+        let count = super::rewrite::conflict_keys(&self.scan.tokens, start).unwrap_or(0);
+        let mut cursor = Cursor::new(self.scan, start..start + count);
+        if cursor.at_end() {
+            return Ok(ConflictTarget::Any);
+        }
+        let keys = cursor.parens(crate::sql::parse::ddl::index_element)?;
+        let predicate = cursor.eat("where").then(|| cursor.expr()).transpose()?;
+        cursor.expect_end()?;
+        Ok(ConflictTarget::Keys(
+            keys.into_iter().map(|key| key.value.expr).collect(),
+            predicate.map(Box::new),
+        ))
     }
 
     /// Converts the assignments of a statement that begins at `position`. `(a, b) = (1, 2)` becomes two of them.
@@ -125,7 +141,7 @@ fn width(query: &Query) -> Option<usize> {
             (!select.items.iter().any(is_star)).then_some(select.items.len())
         }
         SetBody::Values(rows) => rows.first().map(Vec::len),
-        SetBody::Query(_) | SetBody::Operation(_) => None,
+        SetBody::Query(_) | SetBody::Operation(_) | SetBody::Change(_) => None,
     }
 }
 
@@ -142,22 +158,5 @@ fn column_of(query: &Query, width: usize, at: usize) -> Query {
         position: 0,
     };
     let expr = Expr { kind: ExprKind::Column(vec![column(at)]), position: 0 };
-    let select = Select {
-        distinct: Distinct::No,
-        items: vec![SelectItem::Expr { expr, alias: None }],
-        from: vec![from],
-        filter: None,
-        group_by: Vec::new(),
-        having: None,
-        windows: Vec::new(),
-    };
-    Query {
-        with: Vec::new(),
-        body: SetBody::Select(Box::new(select)),
-        order_by: Vec::new(),
-        limit: None,
-        with_ties: false,
-        offset: None,
-        locking: Vec::new(),
-    }
+    Query::selecting(SelectItem::Expr { expr, alias: None }, vec![from])
 }

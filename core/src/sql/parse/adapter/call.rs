@@ -130,6 +130,9 @@ impl Lower<'_> {
         args.into_iter()
             .map(|arg| match arg {
                 sp::FunctionArg::Unnamed(sp::FunctionArgExpr::Expr(expr)) => self.expr(expr),
+                sp::FunctionArg::Unnamed(sp::FunctionArgExpr::QualifiedWildcard(name)) => {
+                    self.wildcard(&name)
+                }
                 sp::FunctionArg::Unnamed(_) => Err(unsupported("* as an argument", position)),
                 sp::FunctionArg::Named { name, arg, operator } => {
                     self.named_argument(&name, arg, &operator, position)

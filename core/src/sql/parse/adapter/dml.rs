@@ -2,7 +2,7 @@
 
 use sqlparser::ast as sp;
 
-use super::lower::{Lower, refuse};
+use super::lower::{Lower, refuse, start};
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
     Delete, Insert, InsertSource, ObjectName, SelectItem, Statement, TableAlias, TableRef, Update,
@@ -172,5 +172,20 @@ impl Lower<'_> {
 
     fn returning(self, items: Option<Vec<sp::SelectItem>>) -> Result<Vec<SelectItem>, SqlError> {
         self.select_items(items.unwrap_or_default())
+    }
+}
+
+impl Lower<'_> {
+    /// Converts a statement in or after WITH.
+    pub(super) fn change(self, statement: sp::Statement) -> Result<Statement, SqlError> {
+        match statement {
+            sp::Statement::Insert(insert) => {
+                let position = start(insert.insert_token.0.span);
+                self.insert(insert, position)
+            }
+            sp::Statement::Update(update) => self.update(update, 0),
+            sp::Statement::Delete(delete) => self.delete(delete, 0),
+            _ => Err(unsupported("this statement in WITH", 0)),
+        }
     }
 }

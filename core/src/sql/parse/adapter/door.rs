@@ -9,7 +9,7 @@ use super::lower::Lower;
 use super::rewrite::{Rewritten, overriding};
 use crate::base::error::SqlError;
 use crate::base::limit;
-use crate::sql::parse::ast::{Expr, Query, Statement};
+use crate::sql::parse::ast::{Assignment, Expr, Query, SelectItem, Statement, TableRef};
 use crate::sql::parse::cursor::Cursor;
 use crate::sql::parse::syntax::{too_complex, unsupported};
 
@@ -97,4 +97,26 @@ fn column(message: &str) -> Option<u32> {
     const MARK: &str = ", Column: ";
     let at = message.rfind(MARK)?;
     message[at + MARK.len()..].trim().parse().ok()
+}
+
+/// Parses an item of FROM.
+pub(in crate::sql::parse) fn table(cursor: &mut Cursor<'_>) -> Result<TableRef, SqlError> {
+    let parsed = run(cursor, |parser| parser.parse_table_and_joins())?;
+    Lower { scan: cursor.scan }.table_with_joins(parsed)
+}
+
+/// Parses the list after SET.
+pub(in crate::sql::parse) fn assignments(
+    cursor: &mut Cursor<'_>,
+) -> Result<Vec<Assignment>, SqlError> {
+    let parsed = run(cursor, |parser| parser.parse_comma_separated(Parser::parse_assignment))?;
+    Lower { scan: cursor.scan }.assignments(parsed, 0)
+}
+
+/// Parses a select list.
+pub(in crate::sql::parse) fn select_items(
+    cursor: &mut Cursor<'_>,
+) -> Result<Vec<SelectItem>, SqlError> {
+    let parsed = run(cursor, |parser| parser.parse_projection())?;
+    Lower { scan: cursor.scan }.select_items(parsed)
 }

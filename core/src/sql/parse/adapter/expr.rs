@@ -4,6 +4,7 @@ use sqlparser::ast as sp;
 
 use super::lower::{Lower, refuse, start};
 use super::place::{end_of, start_of, start_of_query};
+use super::rewrite::ALL_FIELDS;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::sql::parse::ast::{
@@ -101,6 +102,7 @@ impl Lower<'_> {
                 let position = items.first().map_or(0, |item| item.position);
                 Ok(Expr { kind: ExprKind::Row(items), position })
             }
+            sp::Expr::QualifiedWildcard(name, _) => self.wildcard(&name),
             sp::Expr::Array(array) => self.array(array),
             sp::Expr::TypedString(typed) => self.typed_string(typed),
             sp::Expr::Interval(interval) => self.interval(interval),
@@ -127,8 +129,11 @@ impl Lower<'_> {
             sp::Value::Boolean(value) => Literal::Bool(value),
             sp::Value::Null => Literal::Null,
             sp::Value::Placeholder(name) => return parameter(&name, position),
-            sp::Value::HexStringLiteral(_) | sp::Value::SingleQuotedByteStringLiteral(_) => {
-                return Err(unsupported("a bit string", position));
+            sp::Value::HexStringLiteral(digits) => {
+                return Ok(typed(format!("x{digits}"), "bit", position));
+            }
+            sp::Value::SingleQuotedByteStringLiteral(digits) => {
+                return Ok(typed(digits, "bit", position));
             }
             other => return Err(error_near(&self.raw_at(position, &other.to_string()), position)),
         };
@@ -153,7 +158,8 @@ impl Lower<'_> {
     }
 
     fn column(self, idents: &[sp::Ident]) -> Result<Expr, SqlError> {
-        let names = self.names(idents)?;
+        let mut names = self.names(idents)?;
+        names.pop_if(|last| last.text == ALL_FIELDS);
         let position = names.first().map_or(0, |name| name.position);
         if 4 < names.len() {
             return Err(super::lower::too_many_dots(&names));
@@ -213,6 +219,12 @@ impl Lower<'_> {
         } = interval;
         let operand = self.boxed(*value)?;
         let position = operand.position;
+        if let (ExprKind::Literal(Literal::String(count)), Some(unit), None) =
+            (&operand.kind, &leading_field, &last_field)
+            && count.trim().parse::<i64>().is_ok()
+        {
+            return Ok(typed(format!("{count} {unit}"), "interval", position));
+        }
         refuse!(position;
             leading_field.is_some() || last_field.is_some() => "fields of an interval literal",
             leading_precision.is_some() => "the precision of an interval literal",
@@ -256,6 +268,9 @@ impl Lower<'_> {
                     expr = Expr { kind: ExprKind::Slice { operand, low, high }, position };
                 }
                 sp::AccessExpr::Dot(field) => match (&mut expr.kind, field) {
+                    (_, sp::Expr::Identifier(ident)) if ident.value == ALL_FIELDS => {
+                        expr = expr.all_fields()
+                    }
                     (ExprKind::Column(parts), sp::Expr::Identifier(ident)) if is_name => {
                         parts.push(self.name(&ident)?);
                         continue;
@@ -448,5 +463,25 @@ fn parameter(name: &str, position: u32) -> Result<Expr, SqlError> {
             format!("there is no parameter {name}"),
         )
         .at(position)),
+    }
+}
+
+impl Lower<'_> {
+    /// Converts `name.*` in an expression.
+    pub(super) fn wildcard(self, name: &sp::ObjectName) -> Result<Expr, SqlError> {
+        Ok(Expr::column(self.object_name(name)?.parts).all_fields())
+    }
+}
+
+/// Creates a literal of a type.
+fn typed(text: String, ty: &str, position: u32) -> Expr {
+    let operand = Box::new(Expr { kind: ExprKind::Literal(Literal::String(text)), position });
+    let name = ObjectName { parts: vec![Name::new(ty, false, position)] };
+    Expr {
+        kind: ExprKind::Cast {
+            operand,
+            ty: TypeName { name, modifiers: Vec::new(), array: false, position },
+        },
+        position,
     }
 }

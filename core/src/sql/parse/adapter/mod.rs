@@ -20,5 +20,7 @@ mod rewrite;
 mod select;
 mod window;
 
-pub(super) use door::{default_expression, expression, query, statement};
+pub(super) use door::{
+    assignments, default_expression, expression, query, select_items, statement, table,
+};
 pub(super) use lower::too_many_dots;

@@ -105,10 +105,10 @@ impl Lower<'_> {
             sp::SetExpr::Select(select) => Ok(SetBody::Select(Box::new(self.select(*select)?))),
             sp::SetExpr::Query(query) => Ok(SetBody::Query(Box::new(self.query(*query)?))),
             sp::SetExpr::Values(values) => Ok(SetBody::Values(self.values(values)?)),
-            sp::SetExpr::Insert(_)
-            | sp::SetExpr::Update(_)
-            | sp::SetExpr::Delete(_)
-            | sp::SetExpr::Merge(_) => Err(unsupported("a data-modifying statement in WITH", 0)),
+            sp::SetExpr::Insert(change)
+            | sp::SetExpr::Update(change)
+            | sp::SetExpr::Delete(change) => Ok(SetBody::Change(Box::new(self.change(change)?))),
+            sp::SetExpr::Merge(_) => Err(unsupported("MERGE with WITH", 0)),
             sp::SetExpr::Table(_) => Err(unsupported("TABLE", 0)),
             // The caller has already split set operations.
             sp::SetExpr::SetOperation { .. } => self.set_body(body),

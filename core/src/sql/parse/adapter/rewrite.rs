@@ -46,6 +46,8 @@ pub(super) fn overriding(tokens: &[TokenWithSpan], at: usize) -> Option<Overridi
 pub(super) const ROWS_FROM: &str = "\0rows from";
 /// The name before a list of columns that has none. Users cannot write it.
 pub(super) const NO_ALIAS: &str = "\0no alias";
+/// The name of the field that replaces the star in `(value).*`, and in `name.*` before an operator.
+pub(super) const ALL_FIELDS: &str = "\0all fields";
 
 /// The rewritten tokens of a statement.
 pub(super) struct Rewritten {
@@ -73,6 +75,9 @@ impl Rewritten {
                     out.push(long, at + 1);
                 }
                 at += 1;
+            } else if selects_fields(tokens, at) {
+                out.push(named(ALL_FIELDS, token), at + 1);
+                at += 1;
             } else if overriding(tokens, at).is_some() {
                 at += OVERRIDING_TOKENS;
             } else if let Some((clause, count)) = locking::rewritten(&tokens[at..]) {
@@ -87,7 +92,9 @@ impl Rewritten {
             } else if let Some((operator, count)) = like_all(&tokens[at..]) {
                 out.push(TokenWithSpan::new(operator, token.span), at + count);
                 at += count;
-            } else if let Some(count) = exclusion(&tokens[at..]) {
+            } else if let Some(count) =
+                exclusion(&tokens[at..]).or_else(|| conflict_keys(tokens, at))
+            {
                 at += count;
             } else if places.next() && begins_rows_from(&tokens[at..]) {
                 let name = named(ROWS_FROM, token);
@@ -319,4 +326,27 @@ fn check_query(after: &[TokenWithSpan]) -> Result<(), usize> {
             )
         );
     if ends { Ok(()) } else { Err(at) }
+}
+
+/// Returns the number of tokens up to DO, if the keys of ON CONFLICT begin at a token.
+pub(super) fn conflict_keys(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
+    let [on, conflict, open] = tokens.get(at.checked_sub(2)?..=at)? else { return None };
+    if open.token != Token::LParen
+        || keyword(on) != Some(Keyword::ON)
+        || keyword(conflict) != Some(Keyword::CONFLICT)
+    {
+        return None;
+    }
+    tokens[at..].iter().position(|token| keyword(token) == Some(Keyword::DO))
+}
+
+fn selects_fields(tokens: &[TokenWithSpan], at: usize) -> bool {
+    let [.., value, dot, star] = &tokens[..=at] else { return false };
+    let is_operator = |next: &TokenWithSpan| {
+        keyword(next) == Some(Keyword::IS)
+            || matches!(next.token, Token::Eq | Token::Neq | Token::DoubleColon)
+    };
+    star.token == Token::Mul
+        && dot.token == Token::Period
+        && (value.token == Token::RParen || tokens.get(at + 1).is_some_and(is_operator))
 }

@@ -113,9 +113,10 @@ impl Lower<'_> {
                         let position = table.position();
                         Ok(SelectItem::Star { table: Some(table), position })
                     }
-                    sp::SelectItemQualifiedWildcardKind::Expr(_) => {
-                        Err(unsupported("the columns of a composite value", position))
-                    }
+                    sp::SelectItemQualifiedWildcardKind::Expr(value) => Ok(SelectItem::Expr {
+                        expr: Expr { position, ..self.expr(value)? }.all_fields(),
+                        alias: None,
+                    }),
                 }
             }
             sp::SelectItem::Wildcard(options) => {

@@ -14,12 +14,13 @@ pub struct OnConflict {
 }
 
 /// The unique indexes whose duplicates ON CONFLICT handles.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum ConflictTarget {
     /// All of them.
     Any,
     /// `(columns)`: those on exactly these columns.
-    Columns(Vec<Name>),
+    /// They may be expressions, and may be followed by the predicate of a partial index.
+    Keys(Vec<Expr>, Option<Box<Expr>>),
     /// `ON CONSTRAINT name`
     Constraint(Name),
 }

@@ -1,6 +1,6 @@
 //! Syntax trees of statements that change the catalog.
 
-use super::{Expr, Name, ObjectName, OnCommit, OrderItem, References, TableLike, TypeName};
+use super::{Expr, Name, ObjectName, OnCommit, References, TableLike, TypeName};
 
 /// `CREATE TABLE`
 #[derive(Clone, Debug, PartialEq)]
@@ -100,6 +100,8 @@ pub struct TableConstraint {
     pub name: Option<Name>,
     /// The constraint.
     pub kind: TableConstraintKind,
+    /// The options of a primary or unique key.
+    pub key: KeyOptions,
     /// Its columns. Empty for CHECK.
     pub columns: Vec<Name>,
     /// Position in the query string.
@@ -142,7 +144,13 @@ pub struct CreateIndex {
     /// `CONCURRENTLY`
     pub concurrently: bool,
     /// The key columns. Expressions are not supported here.
-    pub columns: Vec<OrderItem>,
+    pub columns: Vec<IndexElement>,
+    /// The name after `USING`.
+    pub method: Option<Name>,
+    /// `INCLUDE` and `NULLS NOT DISTINCT`
+    pub key: KeyOptions,
+    /// `WHERE`
+    pub predicate: Option<SourceExpr>,
     /// `WITH (…)`
     pub options: Vec<StorageOption>,
     /// `TABLESPACE name`
@@ -192,6 +200,8 @@ pub enum AlterTableAction {
     },
     /// `VALIDATE CONSTRAINT name`
     ValidateConstraint(Name),
+    /// `ENABLE TRIGGER` (true) or `DISABLE TRIGGER`, for one or for all of them.
+    EnableTrigger(Option<Name>, bool),
     /// `ALTER [COLUMN] name …`
     AlterColumn {
         /// The column.
@@ -377,6 +387,10 @@ pub enum ObjectKind {
     View,
     /// An extension.
     Extension,
+    /// `DOMAIN`
+    Domain,
+    /// `MATERIALIZED VIEW`
+    MaterializedView,
 }
 
 /// `DROP kind [IF EXISTS] names [CASCADE | RESTRICT]`
@@ -390,4 +404,28 @@ pub struct Drop {
     pub if_exists: bool,
     /// `CASCADE`: drops dependent objects, too.
     pub cascade: bool,
+}
+
+/// A key of an index.
+#[derive(Clone, Debug, PartialEq)]
+pub struct IndexElement {
+    /// A column or an expression.
+    pub value: SourceExpr,
+    /// The operator class.
+    pub class: Option<Name>,
+    /// `DESC`
+    pub descending: bool,
+    /// `NULLS FIRST`, given or by default.
+    pub nulls_first: bool,
+}
+
+/// Options of indexes and of the constraints that have one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct KeyOptions {
+    /// `INCLUDE`
+    pub include: Vec<Name>,
+    /// `NULLS NOT DISTINCT`
+    pub nulls_equal: bool,
+    /// `USING INDEX`: the index that becomes the constraint.
+    pub index: Option<Name>,
 }

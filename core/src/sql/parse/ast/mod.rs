@@ -8,12 +8,14 @@ mod conflict;
 mod ddl;
 mod expr;
 mod lock;
+mod merge;
 mod name;
 mod objects;
 mod parts;
 mod properties;
 mod query;
 mod reference;
+mod routine;
 mod sql_cursor;
 mod statement;
 mod window;
@@ -22,11 +24,12 @@ pub use conflict::{ConflictTarget, ConflictUpdate, OnConflict};
 pub use ddl::{
     AlterSequence, AlterTable, AlterTableAction, CheckClause, ColumnChange, ColumnConstraint,
     ColumnConstraintKind, ColumnDefinition, CreateDatabase, CreateIndex, CreateRole,
-    CreateSequence, CreateTable, Drop, ObjectKind, Rename, RenamedPart, SequenceOptions,
-    SourceExpr, StorageOption, TableConstraint, TableConstraintKind,
+    CreateSequence, CreateTable, Drop, IndexElement, KeyOptions, ObjectKind, Rename, RenamedPart,
+    SequenceOptions, SourceExpr, StorageOption, TableConstraint, TableConstraintKind,
 };
 pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
 pub use lock::{LockTables, TableLockMode};
+pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{Name, ObjectName, TypeName};
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
@@ -39,6 +42,10 @@ pub use query::{
     TableAlias, TableRef,
 };
 pub use reference::{ReferenceAction, References};
+pub use routine::{
+    CreateRoutine, CreateTrigger, DropOptions, ObjectStatement, ParameterDefinition, ParameterMode,
+    RoutineName, RoutineOptions, TriggerKind, TypeReference,
+};
 pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{
     Assignment, Copy, CopyFormat, CopyOptions, CopySource, Delete, EarlierState, Explain, Insert,

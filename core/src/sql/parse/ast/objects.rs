@@ -96,7 +96,7 @@ pub struct CreateTableAs {
 }
 
 /// `COMMENT ON object IS text`
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Comment {
     /// The object.
     pub target: CommentTarget,
@@ -105,7 +105,7 @@ pub struct Comment {
 }
 
 /// The object of a comment.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum CommentTarget {
     /// An object with a name of its own.
     Object(ObjectKind, ObjectName),
@@ -113,6 +113,10 @@ pub enum CommentTarget {
     Column(ObjectName, Name),
     /// A constraint of a table.
     Constraint(Name, ObjectName),
+    /// `TRIGGER name ON table`
+    Trigger(Name, ObjectName),
+    /// `FUNCTION` or `PROCEDURE`
+    Routine(super::RoutineName),
 }
 
 /// `CREATE EXTENSION [IF NOT EXISTS] name`

@@ -3,6 +3,28 @@
 use super::{Expr, ExprKind, Name};
 
 impl Expr {
+    /// Creates a reference to a column.
+    pub fn column(names: Vec<Name>) -> Self {
+        Self {
+            position: names.first().map_or(0, |name| name.position),
+            kind: ExprKind::Column(names),
+        }
+    }
+
+    /// Creates `(self).*`. Its field has an empty name.
+    pub fn all_fields(self) -> Self {
+        let position = self.position;
+        Self {
+            kind: ExprKind::Field { operand: Box::new(self), field: Name::new("", true, position) },
+            position,
+        }
+    }
+
+    /// Whether this is `(value).*` or `name.*`.
+    pub fn is_all_fields(&self) -> bool {
+        matches!(&self.kind, ExprKind::Field { field, .. } if field.text.is_empty())
+    }
+
     /// Returns the direct operands. Subqueries and aggregate clauses are not included.
     fn operands(&self) -> Vec<&Self> {
         match &self.kind {

@@ -65,6 +65,9 @@ impl Statement {
         match self {
             Self::Query(_) => Properties::new("SELECT", Plan),
             Self::Insert(_) => Properties::new("INSERT", Plan).repeating(Repeats::Transaction),
+            Self::Merge(_) => Properties::new("MERGE", Plan).repeating(Repeats::Transaction),
+            Self::Call(_) => Properties::new("CALL", Plan),
+            Self::Object(statement) => Properties::new(statement.tag(), Schema),
             Self::Update(_) => Properties::new("UPDATE", Plan),
             Self::Delete(_) => Properties::new("DELETE", Plan),
             Self::Copy(_) => Properties::new("COPY", Utility).repeating(Repeats::Never),
@@ -144,6 +147,7 @@ fn altering(kind: ObjectKind) -> Properties {
         ObjectKind::Schema => "ALTER SCHEMA",
         ObjectKind::Type => "ALTER TYPE",
         ObjectKind::View => "ALTER VIEW",
+        ObjectKind::Domain => "ALTER DOMAIN",
         _ => "ALTER TABLE", // no other kind is parsed
     };
     Properties::new(tag, Runner::Schema)
@@ -161,6 +165,8 @@ fn dropping(kind: ObjectKind) -> Properties {
         ObjectKind::Schema => "DROP SCHEMA",
         ObjectKind::Type => "DROP TYPE",
         ObjectKind::View => "DROP VIEW",
+        ObjectKind::Domain => "DROP DOMAIN",
+        ObjectKind::MaterializedView => "DROP MATERIALIZED VIEW",
         ObjectKind::Extension => "DROP EXTENSION",
     };
     Properties::new(tag, Runner::Schema)

@@ -45,6 +45,8 @@ pub enum SetBody {
     Query(Box<Query>),
     /// `left UNION [ALL] right`, and the same with INTERSECT and EXCEPT.
     Operation(Box<SetOperation>),
+    /// INSERT, UPDATE or DELETE in or after WITH.
+    Change(Box<super::Statement>),
 }
 
 /// `left UNION [ALL] right`, and the same with INTERSECT and EXCEPT.
@@ -273,4 +275,32 @@ pub enum LockWait {
     NoWait,
     /// `SKIP LOCKED`: omit the row.
     SkipLocked,
+}
+
+impl Query {
+    /// Creates a query without further clauses.
+    pub fn of(body: SetBody) -> Self {
+        let (with, order_by, locking) = Default::default();
+        Self { with, body, order_by, limit: None, with_ties: false, offset: None, locking }
+    }
+
+    /// Creates `SELECT item FROM tables`.
+    pub fn selecting(item: SelectItem, from: Vec<TableRef>) -> Self {
+        let (filter, group_by, having, windows) = Default::default();
+        Self::of(SetBody::Select(Box::new(Select {
+            distinct: Distinct::No,
+            items: vec![item],
+            from,
+            filter,
+            group_by,
+            having,
+            windows,
+        })))
+    }
+
+    /// Whether the query contains INSERT, UPDATE or DELETE.
+    pub fn changes_rows(&self) -> bool {
+        matches!(self.body, SetBody::Change(_))
+            || self.with.iter().any(|cte| cte.query.changes_rows())
+    }
 }

@@ -18,6 +18,12 @@ pub enum Statement {
     Update(Box<Update>),
     /// `DELETE`
     Delete(Box<Delete>),
+    /// `MERGE`
+    Merge(Box<super::MergeStatement>),
+    /// `CALL`, as a query of the result of the procedure.
+    Call(Box<Query>),
+    /// A statement for a routine, trigger, domain, composite type or materialized view.
+    Object(Box<super::ObjectStatement>),
     /// `COPY`
     Copy(Box<Copy>),
     /// `CREATE TABLE`

@@ -91,6 +91,12 @@ fn action(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
             false => AlterTableAction::DropColumn { name, if_exists, cascade },
         });
     }
+    let enables = cursor.eat_all(&["enable", "trigger"]);
+    if enables || cursor.eat_all(&["disable", "trigger"]) {
+        let name =
+            if cursor.eat("all") || cursor.eat("user") { None } else { Some(cursor.name()?) };
+        return Ok(AlterTableAction::EnableTrigger(name, enables));
+    }
     if cursor.eat_all(&["validate", "constraint"]) {
         return Ok(AlterTableAction::ValidateConstraint(cursor.name()?));
     }
@@ -136,9 +142,7 @@ fn add(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
 fn column_change(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
     if cursor.eat("type") || cursor.eat_all(&["set", "data", "type"]) {
         let ty = cursor.type_name()?;
-        if cursor.at_word("collate") {
-            return Err(cursor.unsupported("COLLATE"));
-        }
+        cursor.collation()?;
         let using = if cursor.eat("using") { Some(cursor.expr()?) } else { None };
         return Ok(ColumnChange::Type { ty, using });
     }

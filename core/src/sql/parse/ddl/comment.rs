@@ -12,16 +12,12 @@ const OTHERS: &[&str] = &[
     "cast",
     "collation",
     "conversion",
-    "domain",
     "event",
     "foreign",
-    "function",
     "language",
     "large",
-    "materialized",
     "operator",
     "policy",
-    "procedure",
     "publication",
     "routine",
     "rule",
@@ -31,7 +27,6 @@ const OTHERS: &[&str] = &[
     "tablespace",
     "text",
     "transform",
-    "trigger",
 ];
 
 /// Parses the rest of `COMMENT ON object IS text`.
@@ -56,6 +51,21 @@ fn target(cursor: &mut Cursor<'_>) -> Result<CommentTarget, SqlError> {
         "database" => ObjectKind::Database,
         "role" => ObjectKind::Role,
         "extension" => ObjectKind::Extension,
+        "domain" => ObjectKind::Domain,
+        "materialized" => {
+            cursor.index += 1;
+            ObjectKind::MaterializedView
+        }
+        "function" | "procedure" => {
+            cursor.index += 1;
+            return super::routine::name(cursor, word == "procedure").map(CommentTarget::Routine);
+        }
+        "trigger" => {
+            cursor.index += 1;
+            let name = cursor.name()?;
+            cursor.expect("on")?;
+            return Ok(CommentTarget::Trigger(name, cursor.object_name()?));
+        }
         "column" => {
             cursor.index += 1;
             let mut table = cursor.object_name()?;

@@ -6,8 +6,8 @@ use super::reference::references;
 use super::{like, sequence, table_as};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::parse::ast::{
-    CheckClause, ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, ObjectName,
-    OnCommit, Statement, TableConstraint, TableConstraintKind,
+    CheckClause, ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, KeyOptions,
+    Name, ObjectName, OnCommit, Statement, TableConstraint, TableConstraintKind,
 };
 use crate::sql::parse::cursor::Cursor;
 
@@ -138,6 +138,9 @@ fn element(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlEr
             table.constraints.push(table_constraint(cursor)?);
         }
         // LIKE is a reserved word, so it is not the name of a column.
+        Some("exclude") if cursor.peek_word_at(1).is_none_or(|word| word == "using") => {
+            return Err(cursor.unsupported("EXCLUDE"));
+        }
         Some("like") => table.likes.push(like::like(cursor, table.columns.len())?),
         _ => table.columns.push(column(cursor)?),
     }
@@ -148,20 +151,19 @@ fn element(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlEr
 pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstraint, SqlError> {
     let position = cursor.position();
     let name = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
+    let mut key = KeyOptions::default();
     let kind = if cursor.eat_all(&["primary", "key"]) {
         TableConstraintKind::PrimaryKey
     } else if cursor.eat("unique") {
-        if cursor.at_word("nulls") {
-            return Err(cursor.unexpected());
-        }
+        key.nulls_equal = super::index::nulls_equal(cursor)?;
         TableConstraintKind::Unique
     } else if cursor.eat_all(&["foreign", "key"]) {
         let columns = cursor.parens(Cursor::name)?;
         let kind = TableConstraintKind::ForeignKey(Box::new(references(cursor, true)?));
-        return Ok(TableConstraint { name, kind, columns, position });
+        return Ok(TableConstraint { name, kind, key, columns, position });
     } else if cursor.eat("check") {
         let kind = TableConstraintKind::Check(Box::new(check(cursor)?));
-        return Ok(TableConstraint { name, kind, columns: Vec::new(), position });
+        return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     } else {
         return match cursor.peek_word().as_deref() {
             Some("exclude") => Err(cursor.unsupported("EXCLUDE")),
@@ -169,17 +171,15 @@ pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstrain
         };
     };
     if cursor.eat_all(&["using", "index"]) {
-        if !cursor.at_word("tablespace") {
-            return Err(cursor.unsupported("USING INDEX"));
-        }
-        return Err(cursor.unsupported("USING INDEX TABLESPACE"));
+        key.index = Some(cursor.name()?);
+        return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     }
     let columns = cursor.parens(Cursor::name)?;
     if cursor.eat("include") {
-        return Err(cursor.unsupported("INCLUDE"));
+        key.include = cursor.parens(Cursor::name)?;
     }
     index_parameters(cursor)?;
-    Ok(TableConstraint { name, kind, columns, position })
+    Ok(TableConstraint { name, kind, key, columns, position })
 }
 
 /// Skips `WITH (fillfactor = …) USING INDEX TABLESPACE name [NOT DEFERRABLE]` after a key.
@@ -196,6 +196,7 @@ fn index_parameters(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
         return Err(cursor.unsupported("a deferrable constraint"));
     }
     cursor.eat_all(&["not", "deferrable"]);
+    cursor.eat_all(&["initially", "immediate"]);
     Ok(())
 }
 
@@ -250,9 +251,18 @@ fn generated(cursor: &mut Cursor<'_>) -> Result<ColumnConstraintKind, SqlError> 
 /// Parses the name, the type and the constraints of a column.
 pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<ColumnDefinition, SqlError> {
     let name = cursor.name()?;
+    column_named(cursor, name)
+}
+
+/// Parses the type and the constraints of a column or domain.
+pub(super) fn column_named(
+    cursor: &mut Cursor<'_>,
+    name: Name,
+) -> Result<ColumnDefinition, SqlError> {
     let ty = cursor.type_name()?;
     let mut constraints = Vec::new();
     loop {
+        cursor.collation()?;
         let position = cursor.position();
         let label = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
         match column_constraint(cursor)? {
@@ -293,7 +303,9 @@ fn column_constraint(cursor: &mut Cursor<'_>) -> Result<Option<ColumnConstraintK
         return generated(cursor).map(Some);
     }
     match cursor.peek_word().as_deref() {
-        Some("collate") => Err(cursor.unsupported("COLLATE")),
+        Some("nulls") => Err(cursor
+            .unsupported("NULLS NOT DISTINCT after a column")
+            .hint("Use a table constraint.")),
         Some("storage") => Err(cursor.unsupported("STORAGE")),
         Some("compression") => Err(cursor.unsupported("COMPRESSION")),
         Some("deferrable" | "initially") => Err(cursor.unsupported("a deferrable constraint")),

@@ -3,9 +3,9 @@
 use sqlparser::tokenizer::Token;
 
 use crate::base::error::SqlError;
-use crate::sql::parse::ast::{CreateIndex, Expr, ExprKind, OrderItem, Statement};
+use crate::row::functions::quote_ident;
+use crate::sql::parse::ast::{CreateIndex, Expr, IndexElement, KeyOptions, SourceExpr, Statement};
 use crate::sql::parse::cursor::Cursor;
-use crate::sql::parse::syntax::unsupported;
 
 /// Parses the rest of `CREATE [UNIQUE] INDEX`.
 pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Statement, SqlError> {
@@ -15,10 +15,8 @@ pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Stat
     cursor.expect("on")?;
     cursor.eat("only");
     let table = cursor.object_name()?;
-    if cursor.eat("using") && !cursor.eat("btree") {
-        return Err(cursor.unsupported("an index method other than btree"));
-    }
-    let columns = cursor.parens(column)?;
+    let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
+    let columns = cursor.parens(element)?;
     let mut index = CreateIndex {
         name,
         table,
@@ -27,6 +25,9 @@ pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Stat
         concurrently,
         columns,
         options: Vec::new(),
+        method,
+        key: KeyOptions::default(),
+        predicate: None,
         tablespace: None,
     };
     while !cursor.at_end() {
@@ -34,54 +35,43 @@ pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Stat
             index.options = cursor.storage_options()?;
         } else if cursor.eat("tablespace") {
             index.tablespace = Some(cursor.name()?);
+        } else if cursor.eat("include") {
+            index.key.include = cursor.parens(Cursor::name)?;
+        } else if cursor.at_word("nulls") {
+            index.key.nulls_equal = nulls_equal(cursor)?;
         } else {
-            return match cursor.peek_word().as_deref() {
-                Some(word @ ("include" | "where" | "nulls")) => {
-                    let what = format!("CREATE INDEX … {}", word.to_ascii_uppercase());
-                    Err(cursor.unsupported(&what))
-                }
-                _ => Err(cursor.unexpected()),
-            };
+            cursor.expect("where")?;
+            index.predicate = Some(cursor.source_expr()?);
         }
     }
     Ok(Statement::CreateIndex(Box::new(index)))
 }
 
-fn column(cursor: &mut Cursor<'_>) -> Result<OrderItem, SqlError> {
-    let position = cursor.position();
-    if cursor.peek_is_open() {
-        return Err(cursor.unsupported("an index on an expression"));
+/// Parses `NULLS [NOT] DISTINCT`, if it follows.
+pub(super) fn nulls_equal(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+    if !cursor.eat("nulls") {
+        return Ok(false);
     }
-    let name = cursor.name()?;
-    if cursor.peek_is_open() {
-        return Err(unsupported("an index on an expression", position));
-    }
-    if cursor.at_word("collate") {
-        return Err(cursor.unsupported("COLLATE"));
-    }
-    // Indexes order texts by their bytes, as these operator classes do.
-    for class in ["text_pattern_ops", "varchar_pattern_ops", "bpchar_pattern_ops"] {
-        if cursor.eat(class) {
-            break;
-        }
-    }
-    let descending = cursor.eat("desc");
-    if !descending {
-        cursor.eat("asc");
-    }
-    let nulls_first = if cursor.eat_all(&["nulls", "first"]) {
-        Some(true)
-    } else if cursor.eat_all(&["nulls", "last"]) {
-        Some(false)
+    let not = cursor.eat("not");
+    cursor.expect("distinct").map(|()| not)
+}
+
+/// Parses a key of an index.
+pub(in crate::sql::parse) fn element(cursor: &mut Cursor<'_>) -> Result<IndexElement, SqlError> {
+    let is_column =
+        !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index + 1), "(" | ".");
+    let value = if is_column {
+        let name = cursor.name()?;
+        SourceExpr { text: quote_ident(&name.text), expr: Expr::column(vec![name]) }
     } else {
-        None
+        cursor.source_expr()?
     };
-    if !matches!(cursor.peek(), Some(Token::Comma | Token::RParen)) {
-        return match cursor.peek() {
-            Some(Token::Word(_)) => Err(cursor.unsupported("an operator class")),
-            _ => Err(cursor.unexpected()),
-        };
-    }
-    let expr = Expr { kind: ExprKind::Column(vec![name]), position };
-    Ok(OrderItem { expr, descending, nulls_first })
+    cursor.collation()?;
+    let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
+        && !["asc", "desc", "nulls"].iter().any(|word| cursor.at_word(word));
+    let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
+    let descending = !cursor.eat("asc") && cursor.eat("desc");
+    let nulls_first =
+        cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;
+    Ok(IndexElement { value, class, descending, nulls_first })
 }

@@ -8,9 +8,12 @@ mod like;
 mod object;
 mod reference;
 mod role;
+mod routine;
 mod sequence;
 mod statement;
 mod table_as;
 
+pub(super) use index::element as index_element;
+pub(super) use routine::type_reference;
 pub(super) use statement::statement;
 pub(super) use table_as::select_into;

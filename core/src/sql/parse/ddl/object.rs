@@ -4,7 +4,7 @@ use crate::base::error::SqlError;
 use crate::sql::parse::adapter;
 use crate::sql::parse::ast::{
     AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, Name, ObjectChange,
-    ObjectKind, ObjectName, Statement,
+    ObjectKind, ObjectName, ObjectStatement, Statement,
 };
 use crate::sql::parse::cursor::Cursor;
 
@@ -53,22 +53,19 @@ pub(super) fn role(cursor: &mut Cursor<'_>) -> Result<Name, SqlError> {
 
 fn enumeration(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     let name = cursor.object_name()?;
+    if cursor.scan.raw(cursor.index + 1) == "(" && cursor.eat("as") {
+        let fields = cursor.parens(|cursor| Ok((cursor.name()?, cursor.type_name()?)))?;
+        return Ok(Statement::Object(Box::new(ObjectStatement::CreateComposite(name, fields))));
+    }
     if !cursor.eat_all(&["as", "enum"]) {
         return Err(match cursor.peek_word_at(1).as_deref() {
             Some("range") => cursor.unsupported("a range type"),
-            _ if cursor.at_word("as") => cursor.unsupported("a composite type"),
+
             _ if cursor.at_end() || cursor.peek_is_open() => cursor.unsupported("a base type"),
             _ => cursor.unexpected(),
         });
     }
-    let empty = cursor.rest().get(1).map(|token| &token.token)
-        == Some(&sqlparser::tokenizer::Token::RParen);
-    let labels = if cursor.peek_is_open() && empty {
-        cursor.index += 2;
-        Vec::new()
-    } else {
-        cursor.parens(Cursor::string)?
-    };
+    let labels = cursor.parens_or_empty(Cursor::string)?;
     Ok(Statement::CreateEnum(CreateEnum { name, labels }))
 }
 
@@ -120,6 +117,7 @@ pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlErr
         Some("schema") => ObjectKind::Schema,
         Some("type") => ObjectKind::Type,
         Some("view") => ObjectKind::View,
+        Some("domain") => ObjectKind::Domain,
         _ => return Ok(None),
     };
     cursor.index += 1;
@@ -132,7 +130,7 @@ pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlErr
     Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists, change })))
 }
 
-fn change(cursor: &mut Cursor<'_>, kind: ObjectKind) -> Result<ObjectChange, SqlError> {
+pub(super) fn change(cursor: &mut Cursor<'_>, kind: ObjectKind) -> Result<ObjectChange, SqlError> {
     if cursor.eat_all(&["rename", "to"]) {
         return Ok(ObjectChange::Rename(cursor.name()?));
     }

@@ -41,6 +41,8 @@ fn option(cursor: &mut Cursor<'_>, role: &mut CreateRole) -> Result<(), SqlError
             role.password = Some(if cursor.eat("null") { None } else { Some(cursor.string()?) });
             return Ok(());
         }
+        // The defaults.
+        Some("inherit" | "noreplication" | "nobypassrls") => {}
         Some("login") => role.login = Some(true),
         Some("nologin") => role.login = Some(false),
         Some("superuser") => role.superuser = Some(true),
@@ -50,9 +52,8 @@ fn option(cursor: &mut Cursor<'_>, role: &mut CreateRole) -> Result<(), SqlError
         Some("createrole") => role.create_role = Some(true),
         Some("nocreaterole") => role.create_role = Some(false),
         Some(
-            word @ ("inherit" | "noinherit" | "replication" | "noreplication" | "bypassrls"
-            | "nobypassrls" | "connection" | "valid" | "in" | "role" | "admin" | "user"
-            | "set" | "reset" | "rename"),
+            word @ ("noinherit" | "replication" | "bypassrls" | "connection" | "valid" | "in"
+            | "role" | "admin" | "user" | "set" | "reset" | "rename"),
         ) => {
             let what = format!("role option {}", word.to_ascii_uppercase());
             return Err(cursor.unsupported(&what));

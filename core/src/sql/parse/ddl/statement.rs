@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::{alter, comment, create_table, index, object, role, sequence};
+use super::{alter, comment, create_table, index, object, role, routine, sequence};
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
     CreateDatabase, Drop, ObjectKind, ObjectName, Statement, StorageOption,
@@ -11,7 +11,11 @@ use crate::sql::parse::cursor::Cursor;
 
 /// Parses a statement that begins with CREATE, DROP, ALTER, COMMENT or TRUNCATE.
 pub(in crate::sql::parse) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
-    if cursor.eat("create") {
+    if cursor.eat("call") {
+        routine::call(cursor)
+    } else if let Some(statement) = routine::statement(cursor)? {
+        Ok(Statement::Object(Box::new(statement)))
+    } else if cursor.eat("create") {
         create(cursor)
     } else if cursor.eat("drop") {
         drop_object(cursor)
@@ -138,12 +142,17 @@ fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         Some("schema") => ObjectKind::Schema,
         Some("type") => ObjectKind::Type,
         Some("view") => ObjectKind::View,
+        Some("domain") => ObjectKind::Domain,
+        Some("materialized") if cursor.peek_word_at(1).as_deref() == Some("view") => {
+            cursor.index += 1;
+            ObjectKind::MaterializedView
+        }
         Some("extension") => ObjectKind::Extension,
         _ => return Err(unknown_object(cursor, "DROP")),
     };
     cursor.index += 1;
-    if kind == ObjectKind::Index && cursor.at_word("concurrently") {
-        return Err(cursor.unsupported("DROP INDEX CONCURRENTLY"));
+    if kind == ObjectKind::Index {
+        cursor.eat("concurrently");
     }
     let if_exists = cursor.if_exists();
     let (names, cascade) = match kind {
@@ -163,6 +172,8 @@ fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         | ObjectKind::Index
         | ObjectKind::Sequence
         | ObjectKind::Type
+        | ObjectKind::Domain
+        | ObjectKind::MaterializedView
         | ObjectKind::View => {
             let names = cursor.list(Cursor::object_name)?;
             (names, cursor.cascade())
@@ -179,7 +190,7 @@ fn alter(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     if let Some(statement) = object::alter(cursor)? {
         return Ok(statement);
     }
-    if cursor.eat("table") {
+    if cursor.eat("table") || cursor.eat_all(&["materialized", "view"]) {
         return alter::alter_table(cursor);
     }
     if cursor.eat("index") {

@@ -42,10 +42,8 @@ pub(in crate::sql::parse) fn statement(
             Ok(Statement::Checkpoint)
         }
         "listen" | "unlisten" | "notify" => notify::statement(cursor, word),
-        "alter" | "call" | "cluster" | "do" | "grant" | "import" | "load" | "merge"
-        | "reassign" | "refresh" | "reindex" | "revoke" | "security" => {
-            Err(cursor.unsupported(&word.to_ascii_uppercase()))
-        }
+        "cluster" | "grant" | "import" | "load" | "reassign" | "reindex" | "revoke"
+        | "security" => Err(cursor.unsupported(&word.to_ascii_uppercase())),
         _ => Err(cursor.unexpected()),
     }
 }

@@ -51,6 +51,23 @@ impl OpenTransaction {
         self.txn.set_savepoint();
     }
 
+    /// Sets a savepoint within a statement, which may have one that only covers writes. Returns its number, and the
+
+    /// argument for [`Self::release_inner_savepoint`].
+    pub(crate) fn set_inner_savepoint(&self) -> (usize, usize) {
+        let (number, before) = (self.txn.savepoint_count(), self.savepoints.borrow().len());
+        self.set_savepoint();
+        let mut savepoints = self.savepoints.borrow_mut();
+        let state = Rc::clone(&savepoints[before]);
+        savepoints.resize(number + 1, state);
+        (number, before)
+    }
+
+    pub(crate) fn release_inner_savepoint(&self, (number, before): (usize, usize)) {
+        self.release_savepoint(number);
+        self.savepoints.borrow_mut().truncate(before);
+    }
+
     /// Removes a savepoint and the later ones. What was done since stays.
     pub(crate) fn release_savepoint(&self, savepoint: usize) {
         self.savepoints.borrow_mut().truncate(savepoint);

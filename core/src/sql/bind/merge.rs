@@ -1,0 +1,96 @@
+//! Binds MERGE as a left join of the source with the target.
+
+use super::binder::{Binder, Clause};
+use super::from::{check_duplicates, shift};
+use super::insert::target_columns;
+use super::names::Relation;
+use super::statement::{BoundJoin, BoundRoot};
+use super::table::relation_scope;
+use crate::base::error::SqlError;
+use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::parse::ast::{
+    InsertSource, MergeClause, MergeStatement, MergeVerb, Query, SetBody, TriggerKind,
+};
+use crate::sql::plan::{Field, JoinType, LogicalPlan, MergeAction, ScanSource};
+use std::rc::Rc;
+
+impl Binder<'_> {
+    pub(super) fn merge_statement(
+        &mut self,
+        merge: &MergeStatement,
+    ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        let table = self.target_table(&merge.table)?;
+        let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
+        let (first, source) = (left.width(), self.level().scope.clone());
+        let name = merge.alias.as_ref().map_or(&table.name, |alias| &alias.text);
+        let mut target =
+            relation_scope(&Relation::Table(Rc::clone(&table)), name, merge.alias.is_none());
+        check_duplicates(&target, &source, &merge.source)?;
+        shift(&mut target, first);
+        self.level().scope.columns.append(&mut target.columns);
+        let both = self.level().scope.clone();
+        if let Some(position) = merge.on.subquery_position() {
+            return Err(
+                SqlError::unsupported("a subquery in the join condition of MERGE").at(position)
+            );
+        }
+        let on =
+            Some(self.within(Clause::JoinOn, |binder| binder.condition(&merge.on, "JOIN/ON"))?);
+        let right = Box::new(LogicalPlan::Scan {
+            source: ScanSource::Table(Rc::clone(&table)),
+            row_ids: true,
+        });
+        let plan = LogicalPlan::Join {
+            kind: JoinType::Left,
+            left: Box::new(left),
+            right,
+            on,
+            lateral: Vec::new(),
+        };
+        let mut actions = Vec::new();
+        for clause in &merge.clauses {
+            self.level().scope = if clause.matched { both.clone() } else { source.clone() };
+            actions.push(self.merge_action(&table, clause)?);
+        }
+        let mut exprs: Vec<_> = actions
+            .iter_mut()
+            .flat_map(|action| {
+                action.values.iter_mut().map(|(_, value)| value).chain(&mut action.condition)
+            })
+            .collect();
+        let plan = self.apply_subqueries(plan, &mut exprs);
+        self.level().scope = both;
+        let (returning, fields) = self.returning_items(&merge.returning)?;
+        Ok((BoundRoot::Merge(BoundJoin { table, plan, first }, actions, returning), fields))
+    }
+
+    fn merge_action(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        clause: &MergeClause,
+    ) -> Result<MergeAction, SqlError> {
+        let condition = self.where_clause(clause.condition.as_ref())?;
+        let (event, values) = match &clause.verb {
+            MergeVerb::Nothing => (None, Vec::new()),
+            MergeVerb::Delete => (Some(TriggerKind::DELETE), Vec::new()),
+            MergeVerb::Update(assignments) => {
+                (Some(TriggerKind::UPDATE), self.assignments(table, assignments)?)
+            }
+            MergeVerb::Insert(insert) => {
+                let row = match &insert.source {
+                    InsertSource::Query(Query { body: SetBody::Values(rows), .. }) => self
+                        .insert_values(
+                            table,
+                            &target_columns(table, &insert.columns)?,
+                            insert,
+                            rows,
+                        )?
+                        .concat(),
+                    _ => self.defaults_row(table)?,
+                };
+                (Some(TriggerKind::INSERT), row.into_iter().enumerate().collect())
+            }
+        };
+        Ok(MergeAction { matched: clause.matched, condition, event, values })
+    }
+}

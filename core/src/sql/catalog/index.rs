@@ -1,0 +1,105 @@
+//! Expressions, predicates and other options of an index.
+
+use std::sync::OnceLock;
+
+use super::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::row::eval::Expr;
+use crate::row::types::DataType;
+
+/// A key whose column is this number plus `n` is expression `n` of its index.
+pub const FIRST_EXPRESSION: u16 = 0x8000;
+
+/// The options of an index.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct IndexOptions {
+    /// Text and type of the keys that are no columns.
+    pub expressions: Vec<(String, DataType)>,
+    /// The condition of a partial index.
+    pub predicate: Option<String>,
+    /// Ids of the columns of `INCLUDE`. Entries do not contain them.
+    pub include: Vec<u16>,
+    /// Ids of the columns of the expressions, the predicate and `INCLUDE`.
+    pub uses: Vec<u16>,
+    /// `NULLS NOT DISTINCT`
+    pub nulls_equal: bool,
+    /// The access method, unless it is `btree`.
+    pub method: Option<String>,
+    /// The operator class of each key, if it was given.
+    pub classes: Vec<Option<String>>,
+    /// Set by the binder.
+    #[serde(skip)]
+    pub bound: BoundIndexCell,
+}
+
+/// The bound expressions and predicate of an index.
+#[derive(Debug)]
+pub(crate) struct BoundIndex {
+    pub(crate) expressions: Vec<Expr>,
+    pub(crate) predicate: Option<Expr>,
+}
+
+/// A cache for the bound form of an index. A copy is empty, because its table may get other columns.
+#[derive(Debug, Default)]
+pub struct BoundIndexCell(pub(crate) OnceLock<BoundIndex>);
+
+impl Clone for BoundIndexCell {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for BoundIndexCell {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for BoundIndexCell {}
+
+impl IndexOptions {
+    /// Whether the index has entries. Those of other methods than `btree` and `hash` exist only in the catalog.
+    pub fn has_entries(&self) -> bool {
+        self.method.as_deref().is_none_or(|method| method == "hash")
+    }
+
+    /// Whether each row has an entry that consists of its columns.
+    pub fn is_plain(&self) -> bool {
+        self.expressions.is_empty() && self.predicate.is_none() && self.has_entries()
+    }
+
+    /// Returns the texts of the expressions and of the predicate.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        self.expressions.iter().map(|(text, _)| text).chain(&self.predicate)
+    }
+}
+
+impl IndexDescriptor {
+    /// Returns the name of a key's column or the text of its expression, and its type.
+    pub fn key<'a>(&'a self, table: &'a TableDescriptor, column: u16) -> (&'a str, &'a DataType) {
+        match column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => {
+                let (text, ty) = &self.options.expressions[usize::from(at)];
+                (text, ty)
+            }
+            None => {
+                let column = &table.columns[usize::from(column)];
+                (&column.name, &column.ty)
+            }
+        }
+    }
+
+    /// Returns the ordinals of all columns that the index depends on.
+    pub fn ordinals<'a>(&'a self, table: &'a TableDescriptor) -> impl Iterator<Item = usize> + 'a {
+        let keys = self
+            .columns
+            .iter()
+            .filter(|key| key.column < FIRST_EXPRESSION)
+            .map(|key| usize::from(key.column));
+        keys.chain(
+            self.options
+                .uses
+                .iter()
+                .filter_map(|id| table.columns.iter().position(|column| column.id == *id)),
+        )
+    }
+}

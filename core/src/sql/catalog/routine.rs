@@ -1,0 +1,118 @@
+//! Descriptors of functions, procedures and triggers.
+
+use super::store::{Described, SystemTable};
+use crate::base::format;
+use crate::base::format::Format;
+use crate::base::key::Key;
+use crate::row::record::RowType;
+use crate::row::types::DataType;
+use crate::sql::parse::ast::{ParameterMode, RoutineOptions, TriggerKind};
+use std::sync::Arc;
+
+/// A parameter of a routine.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RoutineParameter {
+    /// Its direction.
+    pub mode: ParameterMode,
+    /// Its name, or empty.
+    pub name: String,
+    /// Its type.
+    pub ty: DataType,
+    /// The text of its default.
+    pub default: Option<String>,
+}
+
+/// A function or procedure.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RoutineDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// OID of its database.
+    pub database: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// OID of its owner.
+    pub owner: u32,
+    /// All parameters.
+    pub parameters: Vec<RoutineParameter>,
+    /// The type of the result, or of its rows. `record` if it consists of output parameters.
+    pub returns: DataType,
+    /// Its code and other properties.
+    pub options: RoutineOptions,
+}
+
+impl RoutineDescriptor {
+    /// Returns the types of the input parameters, which distinguish routines of the same name.
+    pub fn signature(&self) -> impl Iterator<Item = &DataType> {
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.mode.is_input())
+            .map(|parameter| &parameter.ty)
+    }
+
+    /// Whether a call has an argument for a parameter. CALL has one for output parameters too.
+    pub fn takes(&self, parameter: &RoutineParameter) -> bool {
+        self.options.is_procedure || parameter.mode.is_input()
+    }
+
+    /// Returns the type of the result with its fields.
+    pub fn result(&self) -> DataType {
+        let outputs = self.parameters.iter().filter(|parameter| parameter.mode.is_output());
+        let field = |(output, number): (&RoutineParameter, u32)| {
+            (
+                if output.name.is_empty() {
+                    format!("column{number}")
+                } else {
+                    output.name.clone()
+                },
+                output.ty.clone(),
+            )
+        };
+        let fields: Vec<_> = outputs.zip(1..).map(field).collect();
+        if self.returns == DataType::Record && !fields.is_empty() {
+            DataType::Row(Arc::new(RowType::new(fields)))
+        } else {
+            self.returns.clone()
+        }
+    }
+
+    /// Returns `function` or `procedure`.
+    pub fn kind(&self) -> &'static str {
+        if self.options.is_procedure { "procedure" } else { "function" }
+    }
+}
+
+impl Described for RoutineDescriptor {
+    const TABLE: SystemTable = SystemTable::Routines;
+    const FORMAT: Format = format::ROUTINE;
+
+    fn key(&self) -> Key {
+        let types: Vec<_> = self.signature().map(|ty| ty.oid().to_string()).collect();
+        Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
+    }
+}
+
+/// A trigger. It is part of its table's descriptor.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct TriggerDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// Timing, level and events.
+    pub kind: TriggerKind,
+    /// Ids of the columns of `UPDATE OF`.
+    pub columns: Vec<u16>,
+    /// The text of `WHEN`.
+    pub condition: Option<String>,
+    /// Ids of the columns that the trigger names.
+    pub uses: Vec<u16>,
+    /// OID of the function.
+    pub function: u32,
+    /// The values of `TG_ARGV`.
+    pub arguments: Vec<String>,
+    /// Whether it fires.
+    pub enabled: bool,
+}

@@ -1,0 +1,85 @@
+//! The user-defined types and routines that other objects use.
+
+use super::descriptor::{ColumnDescriptor, TableDescriptor};
+use super::lookup::numbers_in;
+use super::objects::{TypeDescriptor, TypeShape};
+use super::routine::RoutineDescriptor;
+use crate::row::types::DataType;
+
+impl ColumnDescriptor {
+    /// Returns the OID of the column's domain or other user-defined type.
+    pub(crate) fn user_type(&self) -> Option<u32> {
+        self.rules.domain.or(self.ty.user_oid())
+    }
+}
+
+impl TableDescriptor {
+    /// Returns the checks, indexes and triggers: OID, kind, name, and the OIDs that each uses.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (u32, &'static str, &str, Vec<u32>)> {
+        let checks = self
+            .checks
+            .iter()
+            .map(|own| (own.oid, "constraint", own.name.as_str(), numbers_in(&own.expr).collect()));
+        let indexes = self.indexes.iter().map(|own| {
+            (
+                own.oid,
+                "index",
+                own.name.as_str(),
+                own.options.texts().flat_map(|text| numbers_in(text)).collect(),
+            )
+        });
+        let triggers = self.triggers.iter().map(|own| {
+            (
+                own.oid,
+                "trigger",
+                own.name.as_str(),
+                own.condition
+                    .iter()
+                    .flat_map(|text| numbers_in(text))
+                    .chain([own.function])
+                    .collect(),
+            )
+        });
+        checks.chain(indexes).chain(triggers)
+    }
+}
+
+impl RoutineDescriptor {
+    /// Returns the OIDs of the objects in the parameters and the result. The code does not count.
+    pub(crate) fn uses(&self) -> Vec<u32> {
+        let types = self
+            .parameters
+            .iter()
+            .map(|own| &own.ty)
+            .chain([&self.returns])
+            .filter_map(DataType::user_oid);
+        types
+            .chain(
+                self.parameters
+                    .iter()
+                    .flat_map(|own| &own.default)
+                    .flat_map(|text| numbers_in(text)),
+            )
+            .collect()
+    }
+}
+
+impl TypeDescriptor {
+    /// Returns the OIDs of the objects in the definition.
+    pub(crate) fn uses(&self) -> Vec<u32> {
+        match &self.shape {
+            TypeShape::Enum => Vec::new(),
+            TypeShape::Composite(fields) => {
+                fields.iter().filter_map(|(_, ty)| ty.user_oid()).collect()
+            }
+            TypeShape::Domain(domain) => {
+                let texts = domain.checks.iter().map(|check| &check.expr).chain(&domain.default);
+                texts
+                    .flat_map(|text| numbers_in(text))
+                    .chain(domain.rules.domain)
+                    .chain(domain.base.user_oid())
+                    .collect()
+            }
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The keys and options of a new index.
+
+use crate::base::error::{SqlError, sqlstate};
+use crate::row::types::DataType;
+use crate::sql::bind::{bind_key, numbered};
+use crate::sql::catalog::descriptor::{IndexColumn, TableDescriptor};
+use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use crate::sql::error::INVALID_OBJECT_DEFINITION;
+use crate::sql::execute::planned::PlanFacts;
+use crate::sql::parse::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
+use crate::sql::parse::{parse_expression, with_plain_columns};
+use crate::sql::pg_catalog::ACCESS_METHODS;
+use std::rc::Rc;
+
+/// Returns the keys and options of CREATE INDEX.
+pub(super) fn describe(
+    create: &CreateIndex,
+    table: &Rc<TableDescriptor>,
+    facts: &PlanFacts,
+) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
+    let (mut columns, mut options) = (Vec::new(), key_options(table, &create.key)?);
+    options.method =
+        create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
+    if let Some(method) = &options.method {
+        if !ACCESS_METHODS.iter().any(|(_, name)| name == method) {
+            let message = format!("access method \"{method}\" does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+        if create.unique {
+            let message = format!("access method \"{method}\" does not support unique indexes");
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+    }
+    check_count(create.columns.len())?;
+    for key in &create.columns {
+        let (bound, ty) = bind_key(&key.value.expr, false, table, facts)?;
+        // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
+        if options.has_entries() && (create.unique || ty != DataType::Jsonb) || ty.is_pseudo() {
+            check_type(&ty)?;
+        }
+        let column = match bound {
+            crate::row::eval::Expr::Column(at) => at as u16,
+            _ => {
+                let text = stored(&key.value, false, table, &mut options, facts)?;
+                options.expressions.push((text, ty));
+                FIRST_EXPRESSION + options.expressions.len() as u16 - 1
+            }
+        };
+        if let Some(class) = key.class.as_ref().filter(|class| !class.text.ends_with("_ops")) {
+            let message = format!("operator class \"{class}\" does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+        options.classes.push(key.class.as_ref().map(|name| name.text.clone()));
+        columns.push(IndexColumn {
+            column,
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        });
+    }
+    options.predicate = create
+        .predicate
+        .as_ref()
+        .map(|source| stored(source, true, table, &mut options, facts))
+        .transpose()?;
+    Ok((columns, options))
+}
+
+/// Returns the text of an expression or predicate for the catalog, and records its columns.
+fn stored(
+    source: &SourceExpr,
+    is_predicate: bool,
+    table: &Rc<TableDescriptor>,
+    options: &mut IndexOptions,
+    facts: &PlanFacts,
+) -> Result<String, SqlError> {
+    let (bound, _) = bind_key(&source.expr, is_predicate, table, facts)?;
+    check_immutable(&bound, is_predicate)?;
+    if source
+        .expr
+        .column_references()
+        .iter()
+        .filter_map(|names| names.last())
+        .any(|name| table.ordinal(&name.text).is_none())
+    {
+        return Err(SqlError::unsupported("a whole row or a system column in an index"));
+    }
+    options.uses.extend(bound.columns().into_iter().map(|at| table.columns[at].id));
+    numbered(&with_plain_columns(&source.text, None)?, &bound, facts)
+}
+
+fn check_immutable(bound: &crate::row::eval::Expr, is_predicate: bool) -> Result<(), SqlError> {
+    if bound.is_indexable() {
+        return Ok(());
+    }
+    let what = if is_predicate { "predicate" } else { "expression" };
+    Err(SqlError::new(
+        INVALID_OBJECT_DEFINITION,
+        format!("functions in index {what} must be marked IMMUTABLE"),
+    ))
+}
+
+/// Checks the indexes of a table after the type of a column has changed, and renews the types of their expressions.
+pub(super) fn retype(
+    table: &mut TableDescriptor,
+    ordinal: usize,
+    facts: &PlanFacts,
+) -> Result<(), SqlError> {
+    let shared = Rc::new(table.clone());
+    for index in
+        table.indexes.iter_mut().filter(|index| index.ordinals(&shared).any(|at| at == ordinal))
+    {
+        let bind = |text: &str, is_predicate| {
+            let (bound, ty) = bind_key(&parse_expression(text)?, is_predicate, &shared, facts)?;
+            check_immutable(&bound, is_predicate).map(|()| ty)
+        };
+        for (text, ty) in &mut index.options.expressions {
+            *ty = bind(text, false)?;
+        }
+        index.options.predicate.as_ref().map(|text| bind(text, true)).transpose()?;
+        for key in index.columns.iter().filter(|_| index.options.has_entries()) {
+            check_type(index.key(&shared, key.column).1)?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn key_options(
+    table: &TableDescriptor,
+    key: &KeyOptions,
+) -> Result<IndexOptions, SqlError> {
+    let include: Vec<_> = super::create_table::key_columns(table, &key.include)?
+        .into_iter()
+        .map(|at| table.columns[usize::from(at)].id)
+        .collect();
+    Ok(IndexOptions {
+        uses: include.clone(),
+        include,
+        nulls_equal: key.nulls_equal,
+        ..IndexOptions::default()
+    })
+}
+
+/// Returns the word for a key in the generated name of an index.
+pub(super) fn key_name(expr: &Expr) -> &str {
+    match &expr.kind {
+        ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
+        ExprKind::Function(call) => &call.name.name().text,
+        ExprKind::Cast { operand, .. } => key_name(operand),
+        _ => "expr",
+    }
+}
+
+pub(super) fn check_count(keys: usize) -> Result<(), SqlError> {
+    const KEYS_MAX: usize = 32;
+    if KEYS_MAX < keys {
+        let message = format!("cannot use more than {KEYS_MAX} columns in an index");
+        return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+    }
+    Ok(())
+}
+
+pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
+    if !matches!(ty, DataType::Json | DataType::Jsonb | DataType::Xid) && !ty.is_pseudo() {
+        return Ok(());
+    }
+    let message =
+        format!("data type {ty} has no default operator class for access method \"btree\"");
+    Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type."))
+}

@@ -1,0 +1,251 @@
+//! CREATE, ALTER and DROP of functions and procedures.
+
+use super::depend::Object;
+use super::{default, lock, names, temporary};
+use crate::base::error::{SqlError, sqlstate};
+use crate::row::types::DataType;
+use crate::sql::bind::deparse::default_text;
+use crate::sql::bind::{is_polymorphic, resolve_reference};
+use crate::sql::catalog::descriptor::ColumnDescriptor;
+use crate::sql::catalog::lookup::numbers_in;
+use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::catalog::store;
+use crate::sql::catalog::store::Described;
+use crate::sql::catalog::store::Locked;
+use crate::sql::execute::planned::PlanFacts;
+use crate::sql::parse::ast::{
+    CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineName,
+};
+use crate::sql::pg_catalog::routine_signature;
+use crate::sql::statement::context::ExecContext;
+use crate::txn::error::TxnError;
+use std::rc::Rc;
+
+const PARAMETERS_MAX: usize = 100;
+
+pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Result<(), SqlError> {
+    let schema = match temporary::action(&create.name, None) {
+        Some(_) => temporary::schema_for(context, &create.name).await?,
+        None => names::schema_for_new(context, &*context.open.catalog().await?, &create.name)?,
+    };
+    names::hold_schema(context, &schema).await?;
+    let parameters = parameters(&create.parameters, context).await?;
+    let returns = result(create, &parameters, &PlanFacts::of(context).await?)?;
+    let (oid, database, owner) =
+        (context.new_number().await?, context.facts.database.oid, context.facts.user.oid);
+    let new = RoutineDescriptor {
+        oid,
+        database,
+        schema,
+        name: create.name.name().text.clone(),
+        owner,
+        parameters,
+        returns,
+        options: create.options.clone(),
+    };
+    if context.settings().show("check_function_bodies")? == "on" {
+        crate::sql::execute::routine::parsed(&new)?;
+    }
+    let find = |catalog: &Catalog| {
+        Ok(catalog
+            .routines(database)
+            .find(|old| create.or_replace && old.name == new.name && old.key() == new.key())
+            .cloned())
+    };
+    let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
+    let old = &locked.value;
+    if (old.result(), old.options.returns_set, old.kind())
+        != (new.result(), new.options.returns_set, new.kind())
+    {
+        let hint = format!("Use DROP FUNCTION {} first.", routine_signature(context, old));
+        let message = "cannot change return type of existing function";
+        return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message).hint(hint));
+    }
+    store::replace(
+        &context.open.txn,
+        &locked,
+        &RoutineDescriptor { oid: old.oid, owner: old.owner, ..new },
+    )
+    .await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    match store::insert_described(&context.open.txn, new).await {
+        Err(TxnError::Duplicate { .. }) => {
+            let message =
+                format!("function \"{}\" already exists with same argument types", new.name);
+            return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
+        }
+        other => other?,
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn parameters(
+    definitions: &[ParameterDefinition],
+    context: &ExecContext,
+) -> Result<Vec<RoutineParameter>, SqlError> {
+    if PARAMETERS_MAX < definitions.len() {
+        let message = format!("functions cannot have more than {PARAMETERS_MAX} arguments");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    let (facts, mut all) = (PlanFacts::of(context).await?, Vec::new());
+    for ParameterDefinition { mode, name, ty, default } in definitions {
+        let column =
+            ColumnDescriptor::new(0, name, resolve_reference(ty, &facts)?.without_modifier());
+        if *mode == ParameterMode::Variadic && !matches!(column.ty, DataType::Array(_)) {
+            let message = "VARIADIC parameter must be an array";
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if mode.is_output() && is_polymorphic(&column.ty)
+            || column.ty.element() == Some(DataType::Record)
+        {
+            return Err(SqlError::unsupported(format!("this parameter of type {}", column.ty)));
+        }
+        let default = match default {
+            Some(source) => Some(
+                default::text(&source.expr, &column, context)
+                    .await?
+                    .map_or_else(|| default_text(&source.expr, &column.ty, &facts), Ok)?,
+            ),
+            None => None,
+        };
+        // Such defaults could refer to each other without end.
+        if default
+            .iter()
+            .flat_map(|text| numbers_in(text))
+            .filter_map(|oid| facts.catalog.routine(oid))
+            .any(|other| other.parameters.iter().any(|own| own.default.is_some()))
+        {
+            return Err(SqlError::unsupported("a default that calls a function with defaults"));
+        }
+        all.push(RoutineParameter { mode: *mode, name: column.name, ty: column.ty, default });
+    }
+    Ok(all)
+}
+
+fn result(
+    create: &CreateRoutine,
+    parameters: &[RoutineParameter],
+    facts: &PlanFacts,
+) -> Result<DataType, SqlError> {
+    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let implied = match (outputs.as_slice(), create.options.is_procedure) {
+        ([], true) => Some(DataType::Void),
+        ([], false) => None,
+        ([one], false) => Some(one.ty.clone()),
+        _ => Some(DataType::Record),
+    };
+    let given = create.returns.as_ref().map(|ty| resolve_reference(ty, facts)).transpose()?;
+    let message = match (given.map(|ty| ty.without_modifier()), implied) {
+        (None, None) => "function result type must be specified".to_owned(),
+        (Some(given), Some(implied)) if given != implied => {
+            format!("function result type must be {implied} because of OUT parameters")
+        }
+        (Some(DataType::Trigger), _) if !create.options.is_plpgsql => {
+            "SQL functions cannot return type trigger".to_owned()
+        }
+        (Some(DataType::Trigger), _) if !parameters.is_empty() || create.options.returns_set => {
+            "trigger functions cannot have declared arguments".to_owned()
+        }
+        (Some(ty), _) | (_, Some(ty)) => return Ok(ty),
+    };
+    Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message))
+}
+
+/// Finds a routine by its name and parameters.
+pub(super) fn find(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Rc<RoutineDescriptor>, SqlError> {
+    let (scope, kind) =
+        (names::scope(context, catalog), if name.is_procedure { "procedure" } else { "function" });
+    let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
+    let types =
+        inputs.map(|own| resolve_reference(&own.ty, &scope)).collect::<Result<Vec<_>, _>>()?;
+    let mut found = scope.routines(&name.name);
+    found.retain(|routine| {
+        name.parameters.is_none()
+            || routine.signature().map(DataType::oid).eq(types.iter().map(DataType::oid))
+    });
+    let shown = format!(
+        "{}({})",
+        name.name,
+        types.iter().map(DataType::base_name).collect::<Vec<_>>().join(", ")
+    );
+    match found.as_slice() {
+        [one] if one.kind() == kind => Ok(Rc::clone(one)),
+        [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
+        [] => Err(SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("{kind} {shown} does not exist"),
+        )),
+        _ => Err(SqlError::new(
+            sqlstate::AMBIGUOUS_FUNCTION,
+            format!("{kind} name \"{}\" is not unique", name.name),
+        )
+        .hint(format!("Specify the argument list to select the {kind} unambiguously."))),
+    }
+}
+
+pub(super) async fn alter(
+    name: &RoutineName,
+    change: &ObjectChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Some(locked) =
+        lock::bind(context, |catalog: &Catalog| find(name, context, catalog).map(Some)).await?
+    else {
+        return Ok(());
+    };
+    let (mut new, catalog) = ((*locked.value).clone(), context.open.catalog().await?);
+    match (change, catalog.queries(new.database).find(|view| names::is_used_by(view, new.oid))) {
+        (ObjectChange::Owner(role), _) => new.owner = names::role(context, &catalog, role)?.oid,
+        (ObjectChange::Rename(to), None) => new.name.clone_from(&to.text),
+        (ObjectChange::Schema(to), None) => {
+            names::hold_schema(context, &to.text).await?;
+            new.schema.clone_from(&to.text);
+        }
+        _ => {
+            return Err(SqlError::unsupported("another name for a function that a view uses")
+                .hint("Drop the view first."));
+        }
+    }
+    replace(&locked, &new, context).await
+}
+
+/// Replaces a routine by one that may have another name.
+pub(super) async fn replace(
+    old: &Locked<RoutineDescriptor>,
+    new: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    store::delete(&context.open.txn, old).await?;
+    insert(new, context).await
+}
+
+pub(super) async fn drop(
+    names: &[RoutineName],
+    options: &DropOptions,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let locate = |catalog: &Catalog| {
+        let (mut roots, mut missing) = (Vec::new(), Vec::new());
+        for name in names {
+            match find(name, context, catalog) {
+                Ok(routine) => roots.push(Object::Routine(routine.oid)),
+                Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
+                    missing.push(format!("{}, skipping", error.message))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((roots, missing))
+    };
+    super::drop::drop_objects(&locate, options.cascade, context).await
+}

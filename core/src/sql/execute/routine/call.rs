@@ -1,0 +1,158 @@
+//! Entry points: calls of routines, DO blocks, and the checks of domains.
+
+use super::frame::{CallFrame, CompiledCode, TypedValue};
+use crate::base::error::{SqlError, sqlstate};
+use crate::row::datum::Datum;
+use crate::row::eval::{Expr, eval};
+use crate::row::types::DataType;
+use crate::sql::bind::restricted;
+use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
+use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::execute::run::evaluated;
+use crate::sql::parse::plpgsql::program::RoutineCode;
+use crate::sql::parse::plpgsql::{parse_plpgsql, parse_sql};
+use crate::sql::statement::context::ExecContext;
+use std::rc::Rc;
+
+/// Returns the parameters in the order of their numbers. In SQL only the inputs have numbers.
+fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParameter> {
+    routine.parameters.iter().filter(|own| routine.options.is_plpgsql || own.mode.is_input())
+}
+
+/// Parses the code of a routine.
+pub(in crate::sql::execute) fn parsed(
+    routine: &RoutineDescriptor,
+) -> Result<RoutineCode, SqlError> {
+    let names: Vec<_> = match routine.returns {
+        DataType::Trigger => super::trigger::VARIABLES.into(),
+        _ => variables(routine).map(|own| own.name.as_str()).collect(),
+    };
+    let parse = if routine.options.is_plpgsql { parse_plpgsql } else { parse_sql };
+    parse(&routine.options.body, &routine.name, &names)
+        .map_err(|error| SqlError { position: None, ..error })
+}
+
+pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>, SqlError> {
+    catalog.routine(oid).ok_or_else(|| {
+        SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("function with OID {oid} does not exist"),
+        )
+    })
+}
+
+/// Calls the routine with an OID, or checks a value of the domain with this OID.
+pub(in crate::sql::execute) async fn call(
+    oid: u32,
+    mut args: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    if catalog.routine(oid).is_none()
+        && let Some(known) = catalog.type_by_oid(oid)
+    {
+        return Box::pin(restrict(&known.descriptor, args.pop().unwrap_or(Datum::Null), context))
+            .await;
+    }
+    let routine = find(&catalog, oid)?;
+    if routine.returns == DataType::Trigger {
+        let message = "trigger functions can only be called as triggers";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    if routine.options.strict && args.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    let element = args
+        .get(routine.signature().count())
+        .and_then(|last| last.natural_type().element())
+        .unwrap_or(DataType::Text);
+    let actual = |ty: &DataType| match ty {
+        DataType::AnyElement => element.clone(),
+        DataType::AnyArray => DataType::array_of(element.clone()),
+        ty => ty.clone(),
+    };
+    let mut args = args.into_iter();
+    let values = variables(routine)
+        .map(|own| {
+            (
+                own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null),
+                actual(&own.ty),
+            )
+        })
+        .collect();
+    let compiled = CompiledCode::cached(&catalog, (oid, 0), || parsed(routine))?;
+    let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
+        .with_options(&routine.options);
+    frame.outputs = variables(routine)
+        .enumerate()
+        .filter(|(_, own)| own.mode.is_output())
+        .map(|(at, _)| at)
+        .collect();
+    frame.run(context).await
+}
+
+/// Runs a DO block.
+pub(in crate::sql::execute) async fn anonymous(
+    code: &str,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let code =
+        parse_plpgsql(code, "", &[]).map_err(|error| SqlError { position: None, ..error })?;
+    context.open.catalog().await?;
+    context.allow_nested_writes();
+    CallFrame::new(CompiledCode::new(code), Vec::new(), DataType::Void, context)?
+        .run(context)
+        .await
+        .map(drop)
+}
+
+/// Evaluates the stored condition of the object with an OID over named values.
+pub(super) async fn condition(
+    (oid, text): (u32, &str),
+    names: &[&str],
+    values: Vec<TypedValue>,
+    context: &ExecContext,
+) -> Result<Option<bool>, SqlError> {
+    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), || {
+        parse_sql(&format!("SELECT {text}"), "", names)
+    })?;
+    Ok(CallFrame::new(compiled, values, DataType::Bool, context)?.run(context).await?.as_bool())
+}
+
+async fn restrict(
+    ty: &TypeDescriptor,
+    value: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let TypeShape::Domain(domain) = &ty.shape else { return Ok(value) };
+    let base = restricted(Expr::Const(value, domain.base.clone()), &domain.base, domain.rules);
+    let value =
+        evaluated(&context.child(Rc::from([])), |context| eval(&base, &[], context)).await?;
+    if domain.not_null && value.is_null() {
+        let message = format!("domain {} does not allow null values", ty.definition.shown());
+        return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
+    }
+    for check in &domain.checks {
+        if condition(
+            (check.oid, &check.expr),
+            &["value"],
+            vec![(value.clone(), domain.base.clone())],
+            context,
+        )
+        .await?
+            == Some(false)
+        {
+            let error = SqlError::new(
+                sqlstate::CHECK_VIOLATION,
+                format!(
+                    "value for domain {} violates check constraint \"{}\"",
+                    ty.definition.shown(),
+                    check.name
+                ),
+            );
+            return Err(SqlError { constraint: Some(check.name.clone()), ..error });
+        }
+    }
+    Ok(value)
+}

@@ -1,0 +1,170 @@
+//! Fires triggers. BEFORE triggers run at once. AFTER triggers run at the end of the statement, after the foreign keys.
+
+use super::call::{condition, find, parsed};
+use super::frame::{CallFrame, CompiledCode, TypedValue};
+use crate::base::error::SqlError;
+use crate::row::datum::Datum;
+use crate::row::eval::Expr;
+use crate::row::record::Record;
+use crate::row::types::DataType;
+use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::execute::run::{Pending, row_bytes};
+use crate::sql::parse::ast::TriggerKind;
+use crate::sql::statement::context::ExecContext;
+use crate::sql::statement::nesting::TriggerEvent;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The variables of a trigger function.
+pub(super) const VARIABLES: [&str; 12] = [
+    "new",
+    "old",
+    "tg_name",
+    "tg_when",
+    "tg_level",
+    "tg_op",
+    "tg_relname",
+    "tg_table_name",
+    "tg_table_schema",
+    "tg_relid",
+    "tg_nargs",
+    "tg_argv",
+];
+
+/// Prepares a statement for the triggers of a table.
+pub(in crate::sql::execute) fn prepare(table: &TableDescriptor, context: &ExecContext) {
+    if !table.triggers.is_empty() {
+        context.allow_nested_writes();
+        context.nesting.tables.borrow_mut().push(table.id);
+    }
+}
+
+/// Fires the statement triggers of some events. `timing` is [`TriggerKind::BEFORE`] or 0.
+pub(in crate::sql::execute) async fn fire_statement(
+    table: &Rc<TableDescriptor>,
+    timing: u8,
+    events: &[(u8, &[(usize, Expr)])],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    prepare(table, context);
+    let mut order =
+        [TriggerKind::INSERT, TriggerKind::UPDATE, TriggerKind::DELETE, TriggerKind::TRUNCATE];
+    if timing == 0 {
+        order.reverse();
+    }
+    for event in order {
+        let own = || events.iter().filter(|(own, _)| *own == event);
+        if own().next().is_some() {
+            let assigned: Vec<_> =
+                own().flat_map(|(_, values)| *values).map(|(at, _)| *at).collect();
+            fire(table, (event | timing, &assigned), None, None, context).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs or queues the triggers of a timing, level and event, given with the assigned columns. Returns false if a
+
+/// trigger has rejected the row.
+pub(in crate::sql::execute) fn fire<'a>(
+    table: &'a Rc<TableDescriptor>,
+    (kind, assigned): (u8, &'a [usize]),
+    old: Option<&'a [Datum]>,
+    mut new: Option<&'a mut [Datum]>,
+    context: &'a ExecContext,
+) -> Pending<'a, bool> {
+    Box::pin(async move {
+        let event = kind & !(TriggerKind::BEFORE | TriggerKind::ROW);
+        for (at, trigger) in table.triggers.iter().enumerate() {
+            let has_column = event != TriggerKind::UPDATE
+                || trigger.columns.is_empty()
+                || assigned.iter().any(|at| trigger.columns.contains(&table.columns[*at].id));
+            if !trigger.enabled
+                || trigger.kind.0 & (TriggerKind::BEFORE | TriggerKind::ROW | event) != kind
+                || !has_column
+            {
+                continue;
+            }
+            let due = TriggerEvent {
+                table: Rc::clone(table),
+                trigger: at,
+                event,
+                old: old.map(Vec::from),
+                new: new.as_deref().map(Vec::from),
+            };
+            if let Some(text) = &trigger.condition
+                && condition((trigger.oid, text), &VARIABLES[..2], rows(&due), context).await?
+                    != Some(true)
+            {
+                continue;
+            }
+            if !trigger.kind.has(TriggerKind::BEFORE) {
+                context.charge(due.old.iter().chain(&due.new).map(|row| row_bytes(row)).sum())?;
+                context.nesting.events.borrow_mut().push(due);
+                continue;
+            }
+            match (run(&due, context).await?, &mut new) {
+                (Datum::Record(row), Some(new)) => new.clone_from_slice(&row.values),
+                (Datum::Null, _) if trigger.kind.has(TriggerKind::ROW) => return Ok(false),
+                _ => {} // the result has no meaning
+            }
+        }
+        Ok(true)
+    })
+}
+
+/// Runs the AFTER triggers of a statement.
+pub(in crate::sql::execute) async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
+    for due in context.nesting.events.take() {
+        run(&due, context).await?;
+    }
+    Ok(())
+}
+
+/// Returns the values of NEW and OLD.
+fn rows(due: &TriggerEvent) -> Vec<TypedValue> {
+    let ty = due.table.row_type();
+    [&due.new, &due.old]
+        .map(|row| {
+            (
+                row.clone().map_or(Datum::Null, |row| Record::datum(&ty, row)),
+                DataType::Row(Arc::clone(&ty)),
+            )
+        })
+        .into()
+}
+
+async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Datum, SqlError> {
+    let (table, trigger, catalog) =
+        (&due.table, &due.table.triggers[due.trigger], context.open.catalog().await?);
+    let routine = find(&catalog, trigger.function)?;
+    let operation = TriggerKind(due.event).events().next().unwrap_or_default();
+    let texts = [
+        &trigger.name,
+        trigger.kind.timing(),
+        trigger.kind.level(),
+        operation,
+        &table.name,
+        &table.name,
+        &table.schema,
+    ];
+    let arguments = Datum::array(
+        DataType::Text,
+        trigger.arguments.iter().map(|text| Datum::text(text)).collect(),
+    );
+    let others = texts.into_iter().map(Datum::text).chain([
+        Datum::Oid(table.oid),
+        Datum::Int4(trigger.arguments.len() as i32),
+        arguments,
+    ]);
+    let mut values = rows(due);
+    values.extend(others.map(|value| (value.clone(), value.natural_type())));
+    let (compiled, returns) = (
+        CompiledCode::cached(&catalog, (routine.oid, table.oid), || parsed(routine))?,
+        values[0].1.clone(),
+    );
+    let mut frame =
+        CallFrame::new(compiled, values, returns, context)?.with_options(&routine.options);
+    frame.context.nesting.triggers += 1;
+    frame.run(context).await
+}

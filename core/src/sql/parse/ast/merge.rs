@@ -1,0 +1,44 @@
+//! Syntax tree of MERGE.
+
+use super::{Assignment, Expr, Insert, Name, ObjectName, SelectItem, TableRef};
+
+/// `MERGE`
+#[derive(Clone, Debug, PartialEq)]
+pub struct MergeStatement {
+    /// The target.
+    pub table: ObjectName,
+    /// Its alias.
+    pub alias: Option<Name>,
+    /// `USING`
+    pub source: TableRef,
+    /// `ON`
+    pub on: Expr,
+    /// The `WHEN` clauses.
+    pub clauses: Vec<MergeClause>,
+    /// `RETURNING`, or empty.
+    pub returning: Vec<SelectItem>,
+}
+
+/// `WHEN [NOT] MATCHED`
+#[derive(Clone, Debug, PartialEq)]
+pub struct MergeClause {
+    /// Without `NOT`.
+    pub matched: bool,
+    /// The condition after `AND`.
+    pub condition: Option<Expr>,
+    /// What follows `THEN`.
+    pub verb: MergeVerb,
+}
+
+/// The action of a clause.
+#[derive(Clone, Debug, PartialEq)]
+pub enum MergeVerb {
+    /// `UPDATE SET`
+    Update(Vec<Assignment>),
+    /// `DELETE`
+    Delete,
+    /// `INSERT` with one row.
+    Insert(Box<Insert>),
+    /// `DO NOTHING`
+    Nothing,
+}

@@ -1,0 +1,127 @@
+//! The rows of `pg_depend` by which pg_dump sorts the objects of a database.
+
+use super::relations::default_oid;
+use super::rows::Source;
+use crate::row::datum::Row;
+use crate::row::type_table::TYPES;
+use crate::sql::catalog::descriptor::ColumnDescriptor;
+use crate::sql::catalog::lookup::{extension_of, numbers_in};
+use crate::sql::catalog::objects::ViewDescriptor;
+use crate::sql::catalog::snapshot::Relation;
+use std::collections::BTreeSet;
+
+/// OIDs of `pg_type`, `pg_proc`, `pg_class`, `pg_constraint` and `pg_attrdef`.
+const TYPE: u32 = 1247;
+const ROUTINE: u32 = 1255;
+const RELATION: u32 = 1259;
+const CONSTRAINT: u32 = 2606;
+const DEFAULT: u32 = 2604;
+/// OID of `pg_extension`.
+const EXTENSION: u32 = 3079;
+/// OID of `pg_rewrite`.
+const RULE: u32 = 2618;
+
+pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
+    let (catalog, database, mut rows) = (&source.catalog, source.database, Vec::new());
+    let mut add = |(class, oid): (u32, u32), used: BTreeSet<u32>| {
+        for used in used {
+            let other = match (catalog.routine(used), catalog.type_by_oid(used)) {
+                (Some(_), _) => ROUTINE,
+                (_, Some(_)) => TYPE,
+                (None, None)
+                    if class == RULE
+                        && catalog.relation_by_oid(used).and_then(Relation::index).is_some() =>
+                {
+                    CONSTRAINT
+                }
+                (None, None) => RELATION,
+            };
+            rows.push(
+                source
+                    .line()
+                    .oid("classid", class)
+                    .oid("objid", oid)
+                    .oid("refclassid", other)
+                    .oid("refobjid", used)
+                    .text("deptype", "n")
+                    .done(),
+            );
+        }
+    };
+    for view in catalog.queries(database) {
+        // GROUP BY may rely on primary keys, which pg_dump creates after the data.
+        let (used, groups) =
+            (view.uses.iter().map(|used| used.oid), view.query.to_lowercase().contains("group"));
+        let keys = used
+            .clone()
+            .filter(|_| groups)
+            .filter_map(|oid| Some(catalog.table_by_oid(oid)?.primary()?.oid));
+        add((RULE, view.oid), used.chain(keys).chain([view.oid]).collect());
+    }
+    catalog.types(database).for_each(|own| {
+        add((TYPE, own.descriptor.definition.oid), own.descriptor.uses().into_iter().collect())
+    });
+    for table in catalog.tables(database) {
+        add(
+            (RELATION, table.oid),
+            table.columns.iter().filter_map(ColumnDescriptor::user_type).collect(),
+        );
+        for index in &table.indexes {
+            add(
+                (if index.constraint { CONSTRAINT } else { RELATION }, index.oid),
+                [table.oid].into(),
+            );
+        }
+        table
+            .checks
+            .iter()
+            .for_each(|check| add((CONSTRAINT, check.oid), numbers_in(&check.expr).collect()));
+        table
+            .foreign_keys
+            .iter()
+            .for_each(|key| add((CONSTRAINT, key.oid), [table.oid, key.table, key.index].into()));
+        for column in
+            table.columns.iter().filter(|column| column.generated.is_none() || column.is_computed())
+        {
+            let Some(text) = &column.default else { continue };
+            let relations = text
+                .split("'::regclass")
+                .filter_map(|before| before.rsplit_once('\'')?.1.parse().ok());
+            add(
+                (DEFAULT, default_oid(table, column.id)),
+                numbers_in(text).chain(relations).collect(),
+            );
+        }
+    }
+    for extension in catalog.extensions(database) {
+        for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
+            rows.push(
+                source
+                    .line()
+                    .oid("classid", TYPE)
+                    .oid("objid", ty.oid)
+                    .oid("refclassid", EXTENSION)
+                    .oid("refobjid", extension.oid)
+                    .text("deptype", "e")
+                    .done(),
+            );
+        }
+    }
+    rows
+}
+
+/// `pg_rewrite`: the rule of each view, which has the view's OID.
+pub(super) fn rules(source: &Source<'_>) -> Vec<Row> {
+    let line = |view: &ViewDescriptor| {
+        source
+            .line()
+            .oid("oid", view.oid)
+            .text("rulename", "_RETURN")
+            .oid("ev_class", view.oid)
+            .text("ev_type", "1")
+            .text("ev_enabled", "O")
+            .bool("is_instead", true)
+            .done()
+    };
+    source.catalog.queries(source.database).map(line).collect()
+}

@@ -24,6 +24,8 @@ struct Group {
     leaders: BTreeMap<u64, (NodeId, u64)>,
     /// The term of every index that was committed on any node.
     committed: BTreeMap<u64, u64>,
+    /// The term in which each index was committed. A leader also commits entries of earlier terms.
+    commit_terms: BTreeMap<u64, u64>,
 }
 
 /// Checker of Raft's invariants.
@@ -121,7 +123,7 @@ impl Group {
         });
         // The leader's log must reach beyond all entries that were committed in earlier terms.
         let last = index(status.last_log);
-        let missing = self.committed.range(last + 1..).find(|(_, of)| **of < term);
+        let missing = self.commit_terms.range(last + 1..).find(|(_, of)| **of < term);
         judge.expect(missing.is_none(), Oracle::LeaderCompleteness, || {
             format!(
                 "{node} leads {shard} in term {term} with a log to {last}, committed was {missing:?}"
@@ -155,6 +157,8 @@ impl Group {
             let Some(term) = term_at(index) else { continue };
             let agreed = *self.committed.entry(index).or_insert_with(|| {
                 news.push((index, term));
+                let newest = look.status.committed.max(look.status.applied);
+                self.commit_terms.insert(index, newest.map_or(term, |at| at.term));
                 term
             });
             look.judge.expect(agreed == term, Oracle::StateMachineSafety, || {

@@ -133,4 +133,5 @@ def main():
     sys.exit(differs)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::check_array;
 use super::datum::Datum;
+use super::dimensions::stacked;
 use super::eval::CompareOp;
 use super::interval::Interval;
 use super::numeric::Numeric;
@@ -452,7 +453,7 @@ impl Accumulator {
             State::Items { items, .. } if items.is_empty() => Datum::Null,
             State::Items { items, bytes } => {
                 work::charge_bytes(*bytes);
-                Datum::array(self.element.clone(), items.clone())
+                stacked(&self.element, items.clone())?
             }
         })
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::datetime::{DATE_MAX, DATE_MIN, TIMESTAMP_END, TIMESTAMP_MIN};
 use super::datum::{Array, DAY_MICROS, Datum};
+use super::dimensions::{DIMENSIONS_MAX, element_count, shaped_array, too_many_dimensions};
 use super::interval::Interval;
 use super::json;
 use super::numeric::{Numeric, Sign};
@@ -104,15 +105,14 @@ fn write_array(out: &mut Vec<u8>, ty: &DataType, array: &Array) {
     };
     // `int2vector` and `oidvector` have lower bound 0.
     let lower_bound = i32::from(matches!(ty, DataType::Array(_)));
-    let empty = array.items.is_empty() && lower_bound == 1;
-    out.put_i32(if empty { 0 } else { 1 });
+    let shape = if lower_bound == 1 { array.shape() } else { vec![array.items.len()] };
+    out.put_i32(shape.len() as i32);
     out.put_i32(i32::from(array.items.iter().any(Datum::is_null)));
     out.put_u32(element.oid());
-    if empty {
-        return;
+    for len in shape {
+        out.put_i32(i32::try_from(len).unwrap_or(i32::MAX));
+        out.put_i32(lower_bound);
     }
-    out.put_i32(i32::try_from(array.items.len()).unwrap_or(i32::MAX));
-    out.put_i32(lower_bound);
     for item in &array.items {
         item.write_sized(element, out);
     }
@@ -297,11 +297,15 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     }
     match dimensions {
         0 => return Ok(Datum::array(element.clone(), Vec::new())),
-        1 => {}
-        _ => return Err(SqlError::unsupported("an array of several dimensions")),
+        count if count as usize <= DIMENSIONS_MAX => {}
+        _ => return Err(too_many_dimensions()),
     }
-    let count = usize::try_from(i32::from_be_bytes(fixed(reader)?)).unwrap_or(usize::MAX);
-    let _lower_bound = i32::from_be_bytes(fixed(reader)?);
+    let mut shape = Vec::new();
+    for _ in 0..dimensions {
+        shape.push(usize::try_from(i32::from_be_bytes(fixed(reader)?)).unwrap_or(usize::MAX));
+        let _lower_bound = i32::from_be_bytes(fixed(reader)?);
+    }
+    let count = element_count(&shape);
     // Each element has a length of four bytes.
     if reader.rest().len() / 4 < count {
         return Err(bad("insufficient data left in message"));
@@ -310,7 +314,7 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     for _ in 0..count {
         items.push(read_sized(element, reader)?);
     }
-    Ok(Datum::array(element.clone(), items))
+    shaped_array(element.clone(), items, &shape)
 }
 
 fn read_interval(reader: &mut Reader<'_>) -> Result<Interval, SqlError> {

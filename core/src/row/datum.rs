@@ -22,7 +22,7 @@ use super::enums::EnumValue;
 use super::interval::Interval;
 use super::json;
 use super::numeric::Numeric;
-use super::record::Record;
+use super::record::{Record, fields_bytes};
 use super::types::DataType;
 use crate::base::codec::CodecError;
 use crate::base::work;
@@ -135,6 +135,8 @@ pub struct Array {
     pub element: DataType,
     /// The elements. They may be null.
     pub items: Vec<Datum>,
+    /// The length of each dimension, if there are several.
+    pub lengths: Box<[usize]>,
 }
 
 /// Serialized form of an array: the element type, and the elements in the format of the row codec.
@@ -144,7 +146,7 @@ struct ArrayParts(DataType, Vec<u8>);
 impl From<Array> for ArrayParts {
     fn from(array: Array) -> Self {
         let mut bytes = Vec::new();
-        let fits = codec::encode_items(&mut bytes, &array.element, &array.items);
+        let fits = codec::encode_items(&mut bytes, &array.element, &array);
         assert!(fits, "array of {} holds {:?}", array.element, array.items);
         Self(array.element, bytes)
     }
@@ -153,7 +155,7 @@ impl From<Array> for ArrayParts {
 impl TryFrom<ArrayParts> for Array {
     type Error = CodecError;
     fn try_from(parts: ArrayParts) -> Result<Self, CodecError> {
-        Ok(Self { items: codec::decode_items(&parts.0, &parts.1)?, element: parts.0 })
+        codec::decode_items(&parts.0, &parts.1)
     }
 }
 
@@ -216,7 +218,7 @@ impl Datum {
 
     /// Creates an array.
     pub fn array(element: DataType, items: Vec<Self>) -> Self {
-        Self::Array(Arc::new(Array { element, items }))
+        Self::Array(Arc::new(Array { element, items, lengths: Box::default() }))
     }
 
     /// Whether it is null.
@@ -287,7 +289,7 @@ impl Datum {
             Self::Compound(value) => 48 + value.parts.iter().map(Self::size_bytes).sum::<usize>(),
             Self::Numeric(number) => number.digits().len() * 2 + 16,
             Self::Array(array) => 48 + array.items.iter().map(Self::size_bytes).sum::<usize>(),
-            Self::Record(record) => 48 + record.values.iter().map(Self::size_bytes).sum::<usize>(),
+            Self::Record(record) => 48 + fields_bytes(&record.values),
             _ => 0, // stored without an allocation
         };
         size_of::<Self>() + heap
@@ -397,10 +399,15 @@ fn charge_long(len: usize) {
 fn compare_arrays(left: &Array, right: &Array) -> Ordering {
     work::charge(left.items.len().min(right.items.len()) as u64 / ELEMENTS_PER_UNIT);
     let pairs = left.items.iter().zip(&right.items);
-    pairs
-        .map(|(left, right)| left.compare(right))
-        .find(|order| order.is_ne())
-        .unwrap_or_else(|| left.items.len().cmp(&right.items.len()))
+    pairs.map(|(left, right)| left.compare(right)).find(|order| order.is_ne()).unwrap_or_else(
+        || {
+            (left.items.len(), left.lengths.len(), &left.lengths).cmp(&(
+                right.items.len(),
+                right.lengths.len(),
+                &right.lengths,
+            ))
+        },
+    )
 }
 
 /// Returns midnight at the beginning of a date. Infinity remains infinity. Dates outside of the range of

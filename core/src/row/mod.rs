@@ -11,6 +11,7 @@ pub mod codec;
 pub mod compound;
 pub mod datetime;
 pub mod datum;
+pub(crate) mod dimensions;
 pub mod enums;
 pub mod eval;
 pub mod float;

@@ -195,3 +195,33 @@ pub(super) fn take_quoted(
         }
     }
 }
+
+/// The bytes that the fields of a record count for. Each level of nesting can double the quotes in the text of a value.
+
+pub(super) fn fields_bytes(values: &[Datum]) -> usize {
+    let factor = |value: &Datum| match value {
+        Datum::Record(_) => 2,
+        Datum::Array(array) if matches!(array.element, DataType::Row(_) | DataType::Record) => 4,
+        _ => 1,
+    };
+    values.iter().fold(0, |sum, value| sum.saturating_add(factor(value) * value.size_bytes()))
+}
+
+/// Fails with 54001 if a type has too many nested fields. A field counts twice as much as the record around it.
+
+pub(crate) fn check_nesting(ty: &DataType) -> Result<(), SqlError> {
+    const WEIGHT_MAX: usize = 50_000;
+    fn left_after(ty: &DataType, weight: usize, left: usize) -> Option<usize> {
+        let left = left.checked_sub(weight)?;
+        match ty {
+            DataType::Row(row) => {
+                row.types().try_fold(left, |left, ty| left_after(ty, 2 * weight, left))
+            }
+            DataType::Array(element) => left_after(element, 2 * weight, left),
+            _ => Some(left),
+        }
+    }
+    left_after(ty, 1, WEIGHT_MAX).map(drop).ok_or_else(|| {
+        SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "record type is nested too deeply")
+    })
+}

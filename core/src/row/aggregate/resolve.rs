@@ -2,9 +2,11 @@
 
 use super::pairs::PairStatistic;
 use super::{AggregateCall, AggregateKind};
+use crate::row::dimensions::stacked_type;
 use crate::row::types::DataType;
 
 const NAMES: &[&str] = &[
+    "any_value",
     "array_agg",
     "avg",
     "bit_and",
@@ -88,10 +90,12 @@ pub fn resolve(name: &str, args: &[DataType]) -> Option<AggregateCall> {
     let same = |kind, returns| call(kind, vec![first.clone()], returns);
     match name {
         "count" => same(Kind::Count, DataType::Int8),
-        "array_agg" if !matches!(first, DataType::Array(_)) => {
+        // The least value is as good as any other, and does not depend on the order of the rows.
+        "any_value" => call(Kind::Min, vec![plain(&first)], plain(&first)),
+        "array_agg" => {
             let element =
                 if first == DataType::Unknown { DataType::Text } else { first.without_modifier() };
-            call(Kind::ArrayAgg, vec![element.clone()], DataType::array_of(element))
+            call(Kind::ArrayAgg, vec![element.clone()], stacked_type(&element))
         }
         "min" | "max" => {
             let kind = if name == "min" { Kind::Min } else { Kind::Max };

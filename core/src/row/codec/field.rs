@@ -6,6 +6,7 @@ use crate::base::codec::{CodecError, Reader, put_blob, put_varint};
 use crate::base::limit;
 use crate::row::compound::Compound;
 use crate::row::datum::{Array, Datum};
+use crate::row::dimensions::DIMENSIONS_MAX;
 use crate::row::interval::Interval;
 use crate::row::numeric::{Numeric, Sign};
 use crate::row::record::Record;
@@ -71,7 +72,7 @@ pub fn encode_field(out: &mut Vec<u8>, ty: &DataType, datum: &Datum) -> bool {
         (_, Datum::Array(array)) => {
             let Some(element) = element_of(ty) else { return false };
             let mut body = Vec::new();
-            if !encode_items(&mut body, element, &array.items) {
+            if !encode_items(&mut body, element, array) {
                 return false;
             }
             put_blob(out, &body);
@@ -97,7 +98,8 @@ fn element_of(ty: &DataType) -> Option<&DataType> {
 
 /// Appends the elements of an array. Each is preceded by its length plus one; 0 stands for null.
 #[must_use]
-pub(in crate::row) fn encode_items(out: &mut Vec<u8>, element: &DataType, items: &[Datum]) -> bool {
+pub(in crate::row) fn encode_items(out: &mut Vec<u8>, element: &DataType, array: &Array) -> bool {
+    let items = &array.items;
     put_varint(out, items.len() as u64);
     let mut field = Vec::new();
     for item in items {
@@ -112,13 +114,12 @@ pub(in crate::row) fn encode_items(out: &mut Vec<u8>, element: &DataType, items:
         put_varint(out, field.len() as u64 + 1);
         out.extend_from_slice(&field);
     }
+    // The lengths of several dimensions follow the elements.
+    array.lengths.iter().for_each(|len| put_varint(out, *len as u64));
     true
 }
 
-pub(in crate::row) fn decode_items(
-    element: &DataType,
-    bytes: &[u8],
-) -> Result<Vec<Datum>, CodecError> {
+pub(in crate::row) fn decode_items(element: &DataType, bytes: &[u8]) -> Result<Array, CodecError> {
     if matches!(element, DataType::Array(_)) {
         return Err(CodecError::Malformed("array of arrays"));
     }
@@ -142,10 +143,13 @@ pub(in crate::row) fn decode_items(
             return Err(CodecError::Malformed("bytes after an array element"));
         }
     }
-    if !reader.is_empty() {
-        return Err(CodecError::Malformed("bytes after an array"));
+    let mut shape = Vec::new();
+    while !reader.is_empty() && shape.len() <= DIMENSIONS_MAX {
+        shape.push(usize::try_from(reader.varint()?).unwrap_or(usize::MAX));
     }
-    Ok(items)
+    Array::shaped(element.clone(), items, &shape)
+        .filter(|array| *array.lengths == shape)
+        .ok_or(CodecError::Malformed("bytes after an array"))
 }
 
 fn encode_numeric(out: &mut Vec<u8>, number: &Numeric) {
@@ -248,8 +252,7 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
         DataType::Bytea => Datum::Bytea(reader.blob(limit::ROW_BYTES_MAX)?.into()),
         DataType::Array(_) | DataType::Int2Vector | DataType::OidVector => {
             let element = element_of(ty).ok_or(CodecError::Malformed("array of arrays"))?;
-            let items = decode_items(element, reader.blob(limit::ROW_BYTES_MAX)?)?;
-            Datum::Array(Array { element: element.clone(), items }.into())
+            Datum::Array(decode_items(element, reader.blob(limit::ROW_BYTES_MAX)?)?.into())
         }
         DataType::Enum(ty) => Datum::Enum(ty.at(u64::from_le_bytes(little(reader)?))?),
         DataType::Compound(ty) => Compound::datum(ty.oid, decode_parts(reader, ty.parts().iter())?),

@@ -37,6 +37,8 @@ const TAG_VALUE: u8 = 0x01;
 const TAG_NULL: u8 = 0x02;
 const ARRAY_END: u8 = 0x01;
 const ARRAY_MORE: u8 = 0x02;
+/// After `ARRAY_MORE`, in place of the tag of an element: the array ends with the lengths of its dimensions.
+const TAG_SHAPE: u8 = 0x00;
 
 /// Appends the table and index ids, with which every key begins.
 pub fn encode_key_prefix(out: &mut Vec<u8>, table_id: u32, index_id: u32) {
@@ -100,6 +102,10 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             for item in &array.items {
                 out.push(ARRAY_MORE);
                 encode(out, item);
+            }
+            if !array.lengths.is_empty() {
+                out.extend([ARRAY_MORE, TAG_SHAPE, array.lengths.len() as u8]);
+                out.extend(array.lengths.iter().flat_map(|len| (*len as u32).to_be_bytes()));
             }
             out.push(ARRAY_END);
         }
@@ -288,15 +294,25 @@ fn decode_array(reader: &mut KeyReader<'_>, element: &DataType) -> Result<Datum,
     if matches!(element, DataType::Array(_)) {
         return Err(CodecError::Malformed("array of arrays in a key"));
     }
-    let mut items = Vec::new();
+    let (mut items, mut shape) = (Vec::new(), Vec::new());
     loop {
         match reader.u8()? {
             ARRAY_END => break,
+            ARRAY_MORE if reader.clone().u8()? == TAG_SHAPE => {
+                let [_, count] = reader.array()?;
+                for _ in 0..count {
+                    shape.push(u32::from_be_bytes(reader.array()?) as usize);
+                }
+            }
             ARRAY_MORE => items.push(decode(reader, element)?),
             _ => return Err(CodecError::Malformed("bad array in a key")),
         }
     }
-    Ok(Datum::Array(Array { element: element.clone(), items }.into()))
+    Ok(Datum::Array(
+        Array::shaped(element.clone(), items, &shape)
+            .ok_or(CodecError::Malformed("bad shape in a key"))?
+            .into(),
+    ))
 }
 
 fn decode_numeric(reader: &mut KeyReader<'_>) -> Result<Numeric, CodecError> {

@@ -59,7 +59,7 @@ pub fn cast(
                 .iter()
                 .map(|item| cast(item, &array.element, element, explicit, context))
                 .collect();
-            Some(Datum::array((**element).clone(), items?))
+            Some(array.with_items((**element).clone(), items?))
         }
         (Datum::Int4(code), DataType::InternalChar) => {
             let byte = u8::try_from(*code).ok().filter(u8::is_ascii);

@@ -7,6 +7,7 @@ use super::expr::Expr;
 use super::run::eval;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
+use crate::row::dimensions::stacked_type;
 use crate::row::functions::{self, Volatility};
 use crate::row::types::DataType;
 
@@ -175,7 +176,7 @@ fn result_type(expr: &Expr) -> Option<DataType> {
         | Expr::IsBool { .. }
         | Expr::IsDistinct { .. }
         | Expr::AnyAll { .. } => Some(DataType::Bool),
-        Expr::Array { element, .. } => Some(DataType::array_of(element.clone())),
+        Expr::Array { element, .. } => Some(stacked_type(element)),
         Expr::Coalesce(args) | Expr::MinMax { args, .. } => of_first(args),
         Expr::NullIf(first, _) => of_first(std::slice::from_ref(first)),
         Expr::Case { branches, .. } => match branches.first() {

@@ -17,8 +17,9 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::{limit, work};
 use crate::row::bounds::{ArrayBuilder, check_array};
 use crate::row::datum::{Array, Datum};
+use crate::row::dimensions::stacked;
 use crate::row::functions::{self, FunctionId};
-use crate::row::record::{Record, compare};
+use crate::row::record::{Record, compare, fields_bytes};
 use crate::row::types::DataType;
 
 type Value<'a> = Result<Cow<'a, Datum>, SqlError>;
@@ -438,15 +439,14 @@ impl<'a> Run<'a> {
                 for item in items {
                     collected.push(self.value(item, depth)?.into_owned())?;
                 }
-                collected.into_array(element.clone())
+                stacked(element, collected.into_items())?
             }
             Expr::Subscript { array, index, base } => {
                 let (array, index) = (self.value(array, depth)?, self.value(index, depth)?);
-                let (Datum::Array(array), Some(index)) = (&*array, index.as_i64()) else {
+                let Datum::Array(array) = &*array else {
                     return Ok(Cow::Owned(Datum::Null));
                 };
-                let at = usize::try_from(index - i64::from(*base)).ok();
-                at.and_then(|at| array.items.get(at)).cloned().unwrap_or(Datum::Null)
+                array.element_at(index.listed(), *base).cloned().unwrap_or(Datum::Null)
             }
             Expr::Slice { array, low, high } => {
                 let array = self.value(array, depth)?;
@@ -454,21 +454,12 @@ impl<'a> Run<'a> {
                     return Ok(Cow::Owned(Datum::Null));
                 };
                 let bound = |expr: &'a Option<Box<Expr>>, otherwise: i64| match expr {
-                    None => Ok(Some(otherwise)),
-                    Some(expr) => Ok::<_, SqlError>(self.value(expr, depth)?.as_i64()),
+                    None => Ok(Cow::Owned(Datum::Int8(otherwise))),
+                    Some(expr) => self.value(expr, depth),
                 };
-                let end = i64::try_from(array.items.len()).unwrap_or(i64::MAX);
-                let (Some(low), Some(high)) = (bound(low, 1)?, bound(high, end)?) else {
-                    return Ok(Cow::Owned(Datum::Null));
-                };
-                let (low, high) = (low.max(1), high.min(end));
-                self.step((high - low).max(0) as usize);
-                let items = if low <= high {
-                    array.items[low as usize - 1..high as usize].to_vec()
-                } else {
-                    Vec::new()
-                };
-                Datum::array(array.element.clone(), items)
+                array
+                    .slice(bound(low, 1)?.listed(), bound(high, i64::MAX)?.listed())
+                    .map_or(Datum::Null, |part| Datum::Array(part.into()))
             }
             Expr::Row { ty, items, is_whole } => {
                 self.step(items.len());
@@ -476,7 +467,7 @@ impl<'a> Run<'a> {
                 for item in items {
                     values.push(self.value(item, depth)?.into_owned());
                 }
-                check_array(values.iter().map(Datum::size_bytes).sum())?;
+                check_array(fields_bytes(&values))?;
                 if *is_whole && values.iter().all(Datum::is_null) {
                     return Ok(Cow::Owned(Datum::Null));
                 }

@@ -2,9 +2,11 @@
 
 use super::string_more::shown;
 use super::{Args, Outcome, check_size, text};
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
 use crate::row::bounds::{ArrayBuilder, check_array};
 use crate::row::datum::{Array, Datum};
+use crate::row::dimensions::shaped_array;
 use crate::row::eval::EvalContext;
 use crate::row::types::DataType;
 
@@ -17,19 +19,16 @@ fn int(value: usize) -> Datum {
 
 /// `array_length` and `array_upper`. Null for empty arrays and for dimensions other than 1.
 pub(super) fn length(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let array = args.array(0)?;
-    let there = args.i64(1)? == 1 && !array.items.is_empty();
-    Ok(if there { int(array.items.len()) } else { Datum::Null })
+    Ok(args.array(0)?.length(args.i64(1)?).map_or(Datum::Null, int))
 }
 
 pub(super) fn lower_bound(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let there = args.i64(1)? == 1 && !args.array(0)?.items.is_empty();
-    Ok(if there { Datum::Int4(1) } else { Datum::Null })
+    Ok(args.array(0)?.length(args.i64(1)?).map_or(Datum::Null, |_| int(1)))
 }
 
 pub(super) fn dimensions(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let empty = args.array(0)?.items.is_empty();
-    Ok(if empty { Datum::Null } else { Datum::Int4(1) })
+    Ok(if empty { Datum::Null } else { int(args.datum(0).shape().len()) })
 }
 
 pub(super) fn cardinality(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
@@ -51,35 +50,49 @@ fn element(datum: &Datum) -> Option<DataType> {
 }
 
 /// Returns an array with the elements of all parts, or an error if it takes too much memory.
-fn joined(element: DataType, parts: &[&[Datum]]) -> Outcome {
+fn joined(element: DataType, parts: &[&[Datum]], shape: &[usize]) -> Outcome {
     let sizes = parts.iter().flat_map(|part| part.iter()).map(Datum::size_bytes);
     check_array(sizes.sum())?;
-    Ok(Datum::array(element, parts.concat()))
+    shaped_array(element, parts.concat(), shape)
 }
 
 pub(super) fn append(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (array, item) = (args.datum(0), args.datum(1));
     let element = element(array).unwrap_or_else(|| item.natural_type());
-    joined(element, &[items(array), std::slice::from_ref(item)])
+    joined(element, &[flat(array)?, std::slice::from_ref(item)], &[])
 }
 
 pub(super) fn prepend(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (item, array) = (args.datum(0), args.datum(1));
     let element = element(array).unwrap_or_else(|| item.natural_type());
-    joined(element, &[std::slice::from_ref(item), items(array)])
+    joined(element, &[std::slice::from_ref(item), flat(array)?], &[])
 }
 
 pub(super) fn concat(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (left, right) = (args.datum(0), args.datum(1));
     let Some(element) = element(left).or_else(|| element(right)) else { return Ok(Datum::Null) };
-    joined(element, &[items(left), items(right)])
+    let mut shapes = [left.shape(), right.shape()];
+    shapes.sort_by_key(Vec::len);
+    let [smaller, mut shape] = shapes;
+    match smaller.split_first() {
+        None => {}
+        Some(_) if smaller == shape[1..] => shape[0] += 1,
+        Some((len, inner)) if *inner == shape[1..] => shape[0] += len,
+        Some(_) => {
+            return Err(SqlError::new(
+                sqlstate::ARRAY_SUBSCRIPT_ERROR,
+                "cannot concatenate incompatible arrays",
+            ));
+        }
+    }
+    joined(element, &[items(left), items(right)], &shape)
 }
 
 pub(super) fn position(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     if args.datum(0).is_null() {
         return Ok(Datum::Null);
     }
-    let found = items(args.datum(0)).iter().position(|item| item == args.datum(1));
+    let found = flat(args.datum(0))?.iter().position(|item| item == args.datum(1));
     Ok(found.map_or(Datum::Null, |at| int(at + 1)))
 }
 
@@ -88,7 +101,7 @@ pub(super) fn remove(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
         return Ok(Datum::Null);
     }
     let array = args.array(0)?;
-    let kept = array.items.iter().filter(|item| *item != args.datum(1)).cloned().collect();
+    let kept = flat(args.datum(0))?.iter().filter(|item| *item != args.datum(1)).cloned().collect();
     Ok(Datum::array(array.element.clone(), kept))
 }
 
@@ -192,4 +205,13 @@ pub(super) fn enum_range(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let is_inside =
         |item: &&Datum| (low.is_null() || low <= *item) && (high.is_null() || *item <= high);
     Ok(Datum::array(all.element.clone(), all.items.iter().filter(is_inside).cloned().collect()))
+}
+
+/// The elements, for a function that accepts only one dimension.
+pub(super) fn flat(datum: &Datum) -> Result<&[Datum], SqlError> {
+    if 1 < datum.shape().len() {
+        let message = "argument must be empty or one-dimensional array";
+        return Err(SqlError::new(sqlstate::DATA_EXCEPTION, message));
+    }
+    Ok(items(datum))
 }

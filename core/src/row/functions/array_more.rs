@@ -1,9 +1,11 @@
 //! Less common array functions.
 
+use super::array::flat;
 use super::{Args, Outcome, text};
 use crate::base::error::{SqlError, SqlState};
 use crate::row::bounds::{ArrayBuilder, check_array};
 use crate::row::datum::Datum;
+use crate::row::dimensions::{element_count, shaped_array};
 use crate::row::eval::EvalContext;
 use crate::row::types::DataType;
 
@@ -14,7 +16,14 @@ fn int(value: usize) -> Datum {
 pub(super) fn dims(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     match args.array(0)?.items.len() {
         0 => Ok(Datum::Null),
-        len => text(format!("[1:{len}]")),
+        _ => text(
+            args.datum(0)
+                .shape()
+                .iter()
+                .map(|len| format!("[1:{len}]"))
+                .collect::<Vec<_>>()
+                .concat(),
+        ),
     }
 }
 
@@ -28,7 +37,7 @@ pub(super) fn position_from(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
         return Err(SqlError::new(SqlState::new("22004"), message));
     }
     let start = usize::try_from(args.i64(2)? - 1).unwrap_or(0);
-    let mut items = args.array(0)?.items.iter().enumerate().skip(start);
+    let mut items = flat(args.datum(0))?.iter().enumerate().skip(start);
     let found = items.find(|(_, item)| *item == args.datum(1));
     Ok(found.map_or(Datum::Null, |(at, _)| int(at + 1)))
 }
@@ -37,7 +46,7 @@ pub(super) fn positions(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     if args.datum(0).is_null() {
         return Ok(Datum::Null);
     }
-    let items = args.array(0)?.items.iter().enumerate();
+    let items = flat(args.datum(0))?.iter().enumerate();
     let found = items.filter(|(_, item)| *item == args.datum(1)).map(|(at, _)| int(at + 1));
     Ok(Datum::array(DataType::Int4, found.collect()))
 }
@@ -51,7 +60,7 @@ pub(super) fn replace(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     for item in &array.items {
         items.push(if item == args.datum(1) { args.datum(2) } else { item }.clone())?;
     }
-    Ok(items.into_array(array.element.clone()))
+    Ok(array.with_items(array.element.clone(), items.into_items()))
 }
 
 /// `array_fill(value, dimensions)`, with one dimension.
@@ -61,20 +70,24 @@ pub(super) fn fill(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
         return Err(SqlError::new(SqlState::new("22004"), message));
     }
     let value = args.datum(0);
-    let count = match args.array(1)?.items.as_slice() {
-        [] => 0,
-        [count] => usize::try_from(count.as_i64().unwrap_or(0)).unwrap_or(0),
-        _ => return Err(SqlError::unsupported("an array with several dimensions")),
-    };
+    let shape: Vec<_> = args
+        .array(1)?
+        .items
+        .iter()
+        .map(|len| usize::try_from(len.as_i64().unwrap_or(0)).unwrap_or(0))
+        .collect();
+    let count = if shape.is_empty() { 0 } else { element_count(&shape) };
     check_array(count.saturating_mul(value.size_bytes()))?;
-    Ok(Datum::array(value.natural_type(), vec![value.clone(); count]))
+    shaped_array(value.natural_type(), vec![value.clone(); count], &shape)
 }
 
 pub(super) fn trim(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (array, count) = (args.array(0)?, args.i64(1)?);
-    let len = array.items.len();
+    let len = array.length(1).unwrap_or(0);
     match usize::try_from(count).ok().and_then(|count| len.checked_sub(count)) {
-        Some(kept) => Ok(Datum::array(array.element.clone(), array.items[..kept].to_vec())),
+        Some(kept) => Ok(array
+            .slice(&[int(1)], &[int(kept)])
+            .map_or(Datum::Null, |part| Datum::Array(part.into()))),
         None => {
             let message = format!("number of elements to trim must be between 0 and {len}");
             Err(SqlError::new(SqlState::new("2202E"), message))

@@ -12,19 +12,11 @@ use std::collections::BTreeSet;
 /// Default of `pg_trgm.similarity_threshold`.
 const SIMILAR: f32 = 0.3;
 
-/// Returns the elements of an array, or a single value.
-fn listed(value: &Datum) -> &[Datum] {
-    match value {
-        Datum::Array(array) => &array.items,
-        one => std::slice::from_ref(one),
-    }
-}
-
 pub(super) fn hstore(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     if args.datum(0).is_null() {
         return Ok(Datum::Null);
     }
-    let (keys, values) = (listed(args.datum(0)), listed(args.datum(1)));
+    let (keys, values) = (args.datum(0).listed(), args.datum(1).listed());
     let pairs: Vec<_> = match args.0 {
         [Datum::Record(record)] => {
             let pair = |((name, ty), value): (&(String, DataType), &Datum)| {
@@ -62,13 +54,13 @@ pub(super) fn fetchval(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 
 pub(super) fn exists_any(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let map = args.compound(0)?;
-    Ok(Datum::Bool(listed(args.datum(1)).iter().any(|key| get(map, key).is_some())))
+    Ok(Datum::Bool(args.datum(1).listed().iter().any(|key| get(map, key).is_some())))
 }
 
 pub(super) fn exists_all(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let map = args.compound(0)?;
     Ok(Datum::Bool(
-        listed(args.datum(1)).iter().all(|key| key.is_null() || get(map, key).is_some()),
+        args.datum(1).listed().iter().all(|key| key.is_null() || get(map, key).is_some()),
     ))
 }
 
@@ -91,7 +83,7 @@ pub(super) fn hs_concat(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 
 /// Keeps the pairs that the second argument names, or the others.
 pub(super) fn select<const NAMED: bool>(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let keys: BTreeSet<_> = listed(args.datum(1)).iter().collect();
+    let keys: BTreeSet<_> = args.datum(1).listed().iter().collect();
     let is_named = |(key, value): &(Datum, Datum)| match args.datum(1) {
         Datum::Compound(other) => get(other, key) == Some(value),
         _ => keys.contains(key),

@@ -15,6 +15,7 @@ use crate::row::json::{
     self, Change, Entries, JsonKind, JsonLiteral, canonical, kind, parts, quote,
 };
 use crate::row::style::{DateFormat, TextStyle};
+use crate::row::type_table::oid;
 
 fn invalid(message: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
@@ -31,8 +32,10 @@ fn path(array: &Array) -> Vec<Option<&str>> {
 }
 
 fn follow_path<'a>(args: Args<'a>) -> Result<Option<&'a str>, SqlError> {
-    let (whole, path) = (args.str(0)?, path(args.array(1)?));
-    let steps: Option<Vec<&str>> = path.into_iter().collect();
+    let whole = args.str(0)?;
+    // The operators pass an array, and the functions a list of arguments.
+    let steps: Option<Vec<&str>> =
+        args.0[1..].iter().flat_map(Datum::listed).map(Datum::as_str).collect();
     Ok(steps.and_then(|steps| json::follow(whole, &steps)))
 }
 
@@ -272,7 +275,9 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
             out.push('[');
             for (at, item) in array.items.iter().enumerate() {
                 out.push_str(if at == 0 { "" } else { "," });
+                out.extend(std::iter::repeat_n('[', array.boundaries(at)));
                 write(out, item, context)?;
+                out.extend(std::iter::repeat_n(']', array.boundaries(at + 1)));
             }
             out.push(']');
         }
@@ -288,6 +293,11 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
             out.push('}');
         }
         // ISO 8601 has a T between date and time, where SQL has a blank.
+        Datum::Compound(value) if value.oid == oid::HSTORE => write(
+            out,
+            &super::extensions::to_json(Args(std::slice::from_ref(datum)), context)?,
+            context,
+        )?,
         Datum::Date(_) => quote(out, &shown(datum, &iso(context))),
         Datum::Timestamp(_) | Datum::Timestamptz(_) => {
             let text = shown(datum, &iso(context)).replacen(' ', "T", 1);

@@ -4,8 +4,10 @@ use std::f64::consts::PI;
 
 use super::{Args, Outcome, beyond};
 use crate::base::error::{SqlError, SqlState};
+use crate::row::bounds::Allowance;
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
+use crate::row::numeric::Numeric;
 
 fn domain(code: &str, message: &str) -> SqlError {
     SqlError::new(SqlState::new(code), message)
@@ -56,6 +58,13 @@ unary! {
     sinh = |x| x.sinh();
     cosh = |x| x.cosh();
     tanh = |x| x.tanh();
+    asinh = |x| x.asinh();
+    acosh = |x| if x < 1.0 { return Err(beyond("input is out of range")) } else { x.acosh() };
+    sind = |x| sine_of_degrees(trigonometric(x)?);
+    cosd = |x| sine_of_degrees(90.0 - trigonometric(x)? % 360.0);
+    asind = |x| if x.abs() == 0.5 { 60.0 * x } else { inverse(x)?.asin().to_degrees() };
+    acosd = |x| if x.abs() == 0.5 { 90.0 - 60.0 * x } else { inverse(x)?.acos().to_degrees() };
+    atand = |x| x.atan().to_degrees();
 }
 
 pub(super) fn exp_f(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
@@ -169,4 +178,75 @@ pub(super) fn scale_n(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 pub(super) fn min_scale_n(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let x = args.numeric(0)?;
     Ok(if x.is_finite() { Datum::Int4(i32::from(x.min_scale())) } else { Datum::Null })
+}
+
+/// The result is exact if it is 0, 0.5 or 1.
+
+fn sine_of_degrees(x: f64) -> f64 {
+    let (turn, half) = (x.rem_euclid(360.0), x.rem_euclid(180.0));
+    let acute = half.min(180.0 - half);
+    let value = if acute == 30.0 { 0.5 } else { acute.to_radians().sin() };
+    if turn <= 180.0 { value } else { -value }
+}
+
+pub(super) fn tand(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let x = trigonometric(args.f64(0)?)? % 360.0;
+    Ok(Datum::Float8(sine_of_degrees(x) / sine_of_degrees(90.0 - x) + 0.0))
+}
+
+pub(super) fn cot(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    Ok(Datum::Float8(1.0 / trigonometric(args.f64(0)?)?.tan()))
+}
+
+pub(super) fn atanh(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    Ok(Datum::Float8(inverse(args.f64(0)?)?.atanh()))
+}
+
+pub(super) fn atan2d(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    Ok(Datum::Float8(args.f64(0)?.atan2(args.f64(1)?).to_degrees()))
+}
+
+pub(super) fn factorial(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let (count, allowance, mut product) = (args.i64(0)?, Allowance::begin(), Numeric::from(1i64));
+    if count < 0 {
+        return Err(beyond("factorial of a negative number is undefined"));
+    }
+    if 32_177 < count {
+        return Err(beyond("value overflows numeric format"));
+    }
+    for factor in 2..=count {
+        allowance.spend(1 + product.digits().len() as u64 / 8)?;
+        product = product.mul(&factor.into())?;
+    }
+    Ok(Datum::Numeric(product))
+}
+
+pub(super) fn width_bucket(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    if let Datum::Array(bounds) = args.datum(1) {
+        return Ok(
+            Datum::Int4(bounds.items.partition_point(|bound| bound <= args.datum(0)) as i32),
+        );
+    }
+    let number = |at| match args.datum(at) {
+        Datum::Float8(value) => Ok(Numeric::from_f64(*value)),
+        _ => args.numeric(at).cloned(),
+    };
+    let (value, first, last, count) = (number(0)?, number(1)?, number(2)?, args.i64(3)?);
+    let problems = [
+        (count <= 0, "count must be greater than zero"),
+        (
+            value.is_nan() || first.is_nan() || last.is_nan(),
+            "operand, lower bound, and upper bound cannot be NaN",
+        ),
+        (!first.is_finite() || !last.is_finite(), "lower and upper bounds must be finite"),
+        (first == last, "lower bound cannot equal upper bound"),
+    ];
+    if let Some((_, message)) = problems.into_iter().find(|(holds, _)| *holds) {
+        return Err(domain("2201G", message));
+    }
+    if value.cmp(&first) == first.cmp(&last) {
+        return Ok(Datum::Int4(0));
+    }
+    let before = value.sub(&first)?.mul(&count.into())?.div_trunc(&last.sub(&first)?)?;
+    before.min(count.into()).add(&1i64.into())?.to_integer("integer").map(Datum::Int4)
 }

@@ -30,6 +30,10 @@ impl FunctionId {
     pub const CHECK_DOMAIN: Self = Self(9204);
     /// Returns the last value of a sequence and whether it was used, as a record.
     pub const SEQUENCE_STATE: Self = Self(9205);
+    /// `json_populate_record`.
+    pub const FROM_JSON: Self = Self(3960);
+    /// The sort key of a string in the collation that the second argument names.
+    pub const SORT_KEY: Self = Self(9213);
 
     /// Whether the executor computes the result while the evaluation waits.
     pub fn is_routine(self) -> bool {

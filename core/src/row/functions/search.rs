@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, manual, "Controlling Text Search". The constants of the ranking are those of `ts_rank`.
 
+use super::registry::text;
 use super::{Args, NativeFn, Outcome};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::bounds::Allowance;
@@ -12,7 +13,7 @@ use crate::row::compound::tsvector::{Lexemes, POSITION, TextConfiguration};
 use crate::row::compound::{Compound, tsquery, tsvector};
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the configuration, which is an optional first argument, and the text.
 fn configured<'a>(
@@ -151,22 +152,7 @@ pub(super) fn tsquery_not(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 }
 
 pub(super) fn ts_rank(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (mut weights, mut args) = ([0.1f32, 0.2, 0.4, 1.0], args);
-    if let Datum::Array(given) = args.datum(0) {
-        for (at, weight) in weights.iter_mut().enumerate() {
-            match given.items.get(at) {
-                Some(Datum::Float4(given)) if *given < 0.0 => {}
-                Some(Datum::Float4(given)) if *given <= 1.0 => *weight = *given,
-                _ => {
-                    return Err(SqlError::new(
-                        sqlstate::INVALID_PARAMETER_VALUE,
-                        "weight out of range",
-                    ));
-                }
-            }
-        }
-        args = Args(&args.0[1..]);
-    }
+    let (weights, args) = weighted(args)?;
     let (vector, allowance) = (args.compound(0)?, Allowance::begin());
     let Some(query) = query(args, 1)?.filter(|_| !vector.items(0).is_empty()) else {
         return Ok(Datum::Float4(0.0));
@@ -248,4 +234,148 @@ fn normalized(rank: f32, vector: &Compound, flags: i64) -> f32 {
         .filter(|(flag, _)| flags & flag != 0)
         .fold(rank, |rank, (_, by)| (f64::from(rank) / by) as f32);
     if flags & 32 == 0 { rank } else { rank / (rank + 1.0) }
+}
+
+/// `ts_rank_cd`: sums the shortest parts of the document that match.
+
+pub(super) fn cover_density(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let (weights, args) = weighted(args)?;
+    let (vector, allowance) = (args.compound(0)?, Allowance::begin());
+    let Some(query) = query(args, 1)? else { return Ok(Datum::Float4(0.0)) };
+    let mut found = BTreeSet::new();
+    for node in query.nodes() {
+        if let TextQuery::Word(word, ..) = node {
+            found.extend(
+                node.occurrences(vector, &allowance)?
+                    .concat()
+                    .into_iter()
+                    .map(|at| (at & POSITION, at, word)),
+            );
+        }
+    }
+    let found = Vec::from_iter(found);
+    let matches = |first: usize, last: usize| {
+        allowance.spend(10 + (last - first) as u64)?;
+        let mut part = Lexemes::new();
+        found[first..=last]
+            .iter()
+            .for_each(|(_, at, word)| part.entry((*word).clone()).or_default().push(*at));
+        query.matches(Args(&[tsvector::datum(part)?]).compound(0)?, &allowance)
+    };
+    let (mut start, mut rank) = (0, 0.0);
+    for last in 0..found.len() {
+        if !matches(start, last)? {
+            continue;
+        }
+        let mut first = last;
+        while !matches(first, last)? {
+            first -= 1;
+        }
+        let inverse: f64 = found[first..=last]
+            .iter()
+            .map(|(_, at, _)| 1.0 / f64::from(weights[usize::from(at >> 14)]))
+            .sum();
+        let others = usize::from(found[last].0 - found[first].0).saturating_sub(last - first);
+        rank += (last - first + 1) as f64 / inverse / (1 + others) as f64;
+        start = first + 1;
+    }
+    match args.datum(2).as_i64().unwrap_or(0) {
+        flags if flags & 5 == 0 => Ok(Datum::Float4(normalized(rank as f32, vector, flags))),
+        _ => Err(SqlError::unsupported("the normalization 1 or 4 of ts_rank_cd")),
+    }
+}
+
+/// Marks the words of a query. A long text is cut to `MaxWords` words around the first of them.
+
+pub(super) fn headline(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
+    let at = if matches!(args.datum(0), Datum::Text(_)) { 1 } else { 2 };
+    let ((configuration, document), query, allowance) =
+        (configured(Args(&args.0[..at]), context)?, query(args, at)?, Allowance::begin());
+    let options = args
+        .datum(at + 1)
+        .as_str()
+        .unwrap_or_default()
+        .split(',')
+        .filter_map(|option| option.split_once('='));
+    let option = |name: &str, default| {
+        options
+            .clone()
+            .find(|(own, _)| own.trim().eq_ignore_ascii_case(name))
+            .map_or(default, |(_, value)| value.trim().trim_matches(['"', '\'']))
+    };
+    let (open, close) = (option("StartSel", "<b>"), option("StopSel", "</b>"));
+    let wanted: Vec<_> = query
+        .iter()
+        .flat_map(TextQuery::nodes)
+        .filter(|node| matches!(node, TextQuery::Word(..)))
+        .collect();
+    let (mut out, mut starts, mut first) = (String::new(), Vec::new(), None);
+    for piece in document.split_inclusive(|c: char| !c.is_alphanumeric()) {
+        allowance.spend(10)?;
+        let word = piece.trim_end_matches(|c: char| !c.is_alphanumeric());
+        let vector = [tsvector::datum(
+            configuration
+                .lexemes(word)?
+                .into_iter()
+                .flatten()
+                .map(|word| (word, Vec::new()))
+                .collect(),
+        )?];
+        let is_wanted = wanted.iter().try_fold(false, |found, node| {
+            Ok::<_, SqlError>(found || node.matches(Args(&vector).compound(0)?, &allowance)?)
+        })?;
+        starts.extend((!word.is_empty()).then_some(out.len()));
+        if is_wanted {
+            first.get_or_insert(starts.len());
+            out.extend([open, word, close, &piece[word.len()..]]);
+        } else {
+            out.push_str(piece);
+        }
+        crate::row::bounds::check_size(out.len())?;
+    }
+    let count = option("MaxWords", "35").parse().unwrap_or(35usize).max(1);
+    if starts.len() <= count || option("HighlightAll", "").starts_with(['t', 'T', '1']) {
+        return text(out);
+    }
+    let from = first.unwrap_or(0).saturating_sub(1 + count / 3).min(starts.len() - count);
+    text(out[starts[from]..starts.get(from + count).copied().unwrap_or(out.len())].trim_end())
+}
+
+pub(super) fn array_to_tsvector(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    tsvector::datum(
+        args.array(0)?
+            .items
+            .iter()
+            .filter_map(|word| Some((word.as_str()?.to_owned(), Vec::new())))
+            .collect(),
+    )
+}
+
+pub(super) fn ts_delete(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let mut all = lexemes(args, 0)?;
+    for word in args.datum(1).listed().iter().filter_map(Datum::as_str) {
+        all.remove(word);
+    }
+    tsvector::datum(all)
+}
+
+/// Separates the weights of the labels D to A from the other arguments.
+fn weighted(args: Args<'_>) -> Result<([f32; 4], Args<'_>), SqlError> {
+    let (mut weights, mut args) = ([0.1f32, 0.2, 0.4, 1.0], args);
+    if let Datum::Array(given) = args.datum(0) {
+        for (at, weight) in weights.iter_mut().enumerate() {
+            match given.items.get(at) {
+                Some(Datum::Float4(given)) if *given < 0.0 => {}
+                Some(Datum::Float4(given)) if *given <= 1.0 => *weight = *given,
+                _ => {
+                    return Err(SqlError::new(
+                        sqlstate::INVALID_PARAMETER_VALUE,
+                        "weight out of range",
+                    ));
+                }
+            }
+        }
+        args = Args(&args.0[1..]);
+    }
+    Ok((weights, args))
 }

@@ -103,10 +103,8 @@ pub(super) fn moments(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
 
 pub(super) fn subscripts(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let reverse = 2 < args.len() && args.bool(2)?;
-    let len = match args.i64(1)? {
-        1 => i32::try_from(args.array(0)?.items.len()).map_err(|_| beyond("array too long"))?,
-        _ => 0, // there is no such dimension
-    };
+    let len = i32::try_from(args.array(0)?.length(args.i64(1)?).unwrap_or(0))
+        .map_err(|_| beyond("array too long"))?;
     column((1..=len).map(move |at| Datum::Int4(if reverse { len + 1 - at } else { at })))
 }
 

@@ -3,6 +3,9 @@
 use super::{Array, DataType, ParseContext};
 use super::{Datum, RenderOptions, parse_text};
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::dimensions::{DIMENSIONS_MAX, shaped_array, too_many_dimensions};
+use std::iter::Peekable;
+use std::str::Chars;
 
 /// Maximum number of elements in an array literal.
 const ELEMENTS_MAX: usize = 1 << 20;
@@ -20,12 +23,11 @@ pub(super) fn write(out: &mut String, ty: &DataType, array: &Array, options: &Re
         if 0 < at {
             out.push(if vector { ' ' } else { ',' });
         }
+        out.extend(std::iter::repeat_n('{', array.boundaries(at)));
+        let text = item.to_text(element, options);
         if item.is_null() {
             out.push_str("NULL");
-            continue;
-        }
-        let text = item.to_text(element, options);
-        if needs_quotes(&text) {
+        } else if needs_quotes(&text) {
             out.push('"');
             for c in text.chars() {
                 if matches!(c, '"' | '\\') {
@@ -37,6 +39,7 @@ pub(super) fn write(out: &mut String, ty: &DataType, array: &Array, options: &Re
         } else {
             out.push_str(&text);
         }
+        out.extend(std::iter::repeat_n('}', array.boundaries(at + 1)));
     }
     if !vector {
         out.push('}');
@@ -79,7 +82,12 @@ pub(super) fn parse(
         let detail = "Array value must start with \"{\" or dimension information.";
         return Err(malformed(text, detail));
     };
-    let items: Result<Vec<Datum>, SqlError> = split(inside, text)?
+    let (mut chars, mut elements) = (inside.chars().peekable(), Vec::new());
+    let shape = nested(&mut chars, &mut elements, text, 1)?;
+    if chars.any(|c| !c.is_ascii_whitespace()) {
+        return Err(malformed(text, "Junk after closing right brace."));
+    }
+    let items: Result<Vec<Datum>, SqlError> = elements
         .into_iter()
         .map(|item| {
             if !item.quoted && item.text.eq_ignore_ascii_case("null") {
@@ -88,22 +96,25 @@ pub(super) fn parse(
             parse_text(element, &item.text, context)
         })
         .collect();
-    Ok(Datum::array(element.clone(), items?))
+    shaped_array(element.clone(), items?, &shape)
 }
 
 /// Splits the text after the opening brace into elements.
-fn split(inside: &str, whole: &str) -> Result<Vec<Element>, SqlError> {
-    let mut items = Vec::new();
-    let mut chars = inside.chars().peekable();
+fn split(
+    chars: &mut Peekable<Chars<'_>>,
+    items: &mut Vec<Element>,
+    whole: &str,
+) -> Result<usize, SqlError> {
+    let before = items.len();
     let unexpected_end = || malformed(whole, "Unexpected end of input.");
     loop {
         while chars.next_if(|c| c.is_ascii_whitespace()).is_some() {}
         match chars.peek() {
-            Some('}') if items.is_empty() => {
+            Some('}') if items.len() == before => {
                 chars.next();
                 break;
             }
-            Some('{') => return Err(SqlError::unsupported("an array of several dimensions")),
+
             Some(_) => {}
             None => return Err(unexpected_end()),
         }
@@ -116,7 +127,7 @@ fn split(inside: &str, whole: &str) -> Result<Vec<Element>, SqlError> {
                 '}' => break true,
                 '"' if !item.quoted && item.text.is_empty() => {
                     item.quoted = true;
-                    read_quoted(&mut chars, &mut item.text).ok_or_else(unexpected_end)?;
+                    read_quoted(chars, &mut item.text).ok_or_else(unexpected_end)?;
                     kept_len = item.text.len();
                 }
                 '\\' if !item.quoted => {
@@ -155,10 +166,7 @@ fn split(inside: &str, whole: &str) -> Result<Vec<Element>, SqlError> {
             break;
         }
     }
-    if chars.any(|c| !c.is_ascii_whitespace()) {
-        return Err(malformed(whole, "Junk after closing right brace."));
-    }
-    Ok(items)
+    Ok(items.len() - before)
 }
 
 fn read_quoted(chars: &mut impl Iterator<Item = char>, out: &mut String) -> Option<()> {
@@ -169,4 +177,41 @@ fn read_quoted(chars: &mut impl Iterator<Item = char>, out: &mut String) -> Opti
             c => out.push(c),
         }
     }
+}
+
+/// Reads an array after its opening brace, and returns its shape.
+
+fn nested(
+    chars: &mut Peekable<Chars<'_>>,
+    items: &mut Vec<Element>,
+    whole: &str,
+    depth: usize,
+) -> Result<Vec<usize>, SqlError> {
+    if DIMENSIONS_MAX < depth {
+        return Err(too_many_dimensions());
+    }
+    let is_visible = |c: &char| !c.is_ascii_whitespace();
+    if chars.clone().find(is_visible) != Some('{') {
+        return Ok(vec![split(chars, items, whole)?]);
+    }
+    let mut shape = vec![0];
+    while chars.find(is_visible) == Some('{') {
+        let inner = nested(chars, items, whole, depth + 1)?;
+        if shape[0] == 0 {
+            shape.extend(inner);
+        } else if shape[1..] != inner {
+            return Err(malformed(
+                whole,
+                "Multidimensional arrays must have sub-arrays with matching dimensions.",
+            ));
+        }
+        shape[0] += 1;
+        match chars.find(is_visible) {
+            Some(',') => {}
+            Some('}') => return Ok(shape),
+            Some(_) => break,
+            None => return Err(malformed(whole, "Unexpected end of input.")),
+        }
+    }
+    Err(malformed(whole, "Unexpected array element."))
 }

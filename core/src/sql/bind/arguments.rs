@@ -55,6 +55,12 @@ fn parameters(name: &str) -> Option<Parameters> {
         "make_time" => TIME,
         "make_interval" => INTERVAL,
         "jsonb_set" => SET,
+        "jsonb_insert" => &[
+            ("jsonb_in", Default::Missing),
+            ("path", Default::Missing),
+            ("replacement", Default::Missing),
+            ("insert_after", Default::Flag(false)),
+        ],
         _ => return None,
     })
 }

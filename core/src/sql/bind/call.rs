@@ -180,6 +180,9 @@ impl Binder<'_> {
             let same = arg.ty.oid() == ty.oid();
             exprs.push(if same { arg.expr } else { self.coerce(arg, ty)?.expr });
         }
+        if candidate.function.name.contains("_populate_record") {
+            exprs.push(Expr::constant(Datum::array(candidate.returns.clone(), Vec::new())));
+        }
         let expr = Expr::call(candidate.function, exprs, candidate.returns.clone());
         Ok(Typed { expr, ty: candidate.returns, position })
     }

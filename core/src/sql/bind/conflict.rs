@@ -39,7 +39,7 @@ impl Binder<'_> {
                     .at(clause.position)
                     .hint("For example, ON CONFLICT (column_name)."));
             }
-            ConflictTarget::Any => chosen(table, |index| index.unique),
+            ConflictTarget::Any => chosen(table, |index| index.unique || index.constraint),
             ConflictTarget::Keys(keys, predicate) => {
                 self.indexes_on(table, keys, predicate.as_deref())?
             }
@@ -55,6 +55,18 @@ impl Binder<'_> {
                 found
             }
         };
+        if let Some(index) =
+            indexes.iter().map(|at| &table.indexes[*at]).find(|index| !index.unique)
+        {
+            return Err(match index.options.deferred {
+                None => SqlError::unsupported("ON CONFLICT for an exclusion constraint")
+                    .hint("Name a unique key."),
+                Some(_) => SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters",
+                ),
+            });
+        }
         let update = match &clause.update {
             Some(update) => Some(self.conflict_update(table, update)?),
             None => None,
@@ -85,7 +97,7 @@ impl Binder<'_> {
             let is_implied = |needed: &Expr| {
                 given.as_ref().is_some_and(|given| given.implies(&needed.normalized()))
             };
-            index.unique
+            index.is_key()
                 && keys.iter().all(|key| wanted.contains(key))
                 && wanted.iter().all(|key| keys.contains(key))
                 && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)

@@ -2,12 +2,14 @@
 
 use super::binder::{Binder, Typed};
 use super::coerce::{cannot_cast, cast_to};
+use super::collation::collated;
 use super::constant;
 use super::scope::Lookup;
 use super::types::{restricted, rules_in};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::eval::Expr;
+use crate::row::record::check_nesting;
 use crate::row::types::{CastContext, DataType};
 use crate::sql::parse::ast::{self, ExprKind, Name, TypeName};
 use crate::sql::parse::with_stack;
@@ -15,7 +17,8 @@ use crate::sql::parse::with_stack;
 impl Binder<'_> {
     /// Binds an expression.
     pub(super) fn expr(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
-        with_stack(|| self.expr_level(expr))
+        let value = with_stack(|| self.expr_level(expr))?;
+        check_nesting(&value.ty).map(|()| value)
     }
 
     /// Binds an expression. A value without a type becomes text.
@@ -65,10 +68,7 @@ impl Binder<'_> {
             ExprKind::Array(items) => self.array(items, position),
             ExprKind::Row(items) => self.row(items, position),
             ExprKind::Field { operand, field } => self.field_of(operand, field, position),
-            ExprKind::Subscript { operand, index } => self.subscript(operand, index, position),
-            ExprKind::Slice { operand, low, high } => {
-                self.slice(operand, low.as_deref(), high.as_deref(), position)
-            }
+            ExprKind::Subscript { .. } | ExprKind::Slice { .. } => self.subscripts(expr),
             ExprKind::GroupingSets { .. } => {
                 let message = "grouping sets are only allowed in GROUP BY";
                 Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position))
@@ -78,9 +78,11 @@ impl Binder<'_> {
             }
             ExprKind::Collate { operand, collation } => {
                 let name = collation.name().text.as_str();
-                if !["default", "C", "POSIX", "C.UTF-8", "ucs_basic"].contains(&name) {
+                if collated(expr).is_some() {
                     let what = format!("collation \"{name}\"");
-                    return Err(SqlError::unsupported(what).at(position));
+                    return Err(SqlError::unsupported(what)
+                        .at(position)
+                        .hint("Use it on an item of ORDER BY or on an operand of a comparison."));
                 }
                 let operand = self.expr(operand)?;
                 self.decided(operand)
@@ -202,7 +204,9 @@ impl Binder<'_> {
         let value = match (&operand.kind, &to) {
             // `ARRAY[]::int[]` has the element type of the cast.
             (ExprKind::Array(items), DataType::Array(element))
-                if items.is_empty() || matches!(**element, DataType::Row(_)) =>
+                if items.is_empty()
+                    || matches!(**element, DataType::Row(_))
+                        && !matches!(items[0].kind, ExprKind::Array(_)) =>
             {
                 let items = items
                     .iter()

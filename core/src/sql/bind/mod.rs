@@ -13,6 +13,7 @@ mod assign;
 mod binder;
 mod call;
 mod coerce;
+mod collation;
 mod conflict;
 mod constant;
 pub(crate) mod deparse;
@@ -38,6 +39,7 @@ mod sets;
 mod special;
 mod statement;
 mod stored;
+mod subscript;
 mod table;
 mod table_function;
 mod types;
@@ -57,6 +59,6 @@ pub(crate) use stored::{
     bind_trigger_condition, numbered,
 };
 pub(crate) use types::{
-    resolve as resolve_type, resolve_reference, restricted, rules_in, with_precision,
+    resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
 };
 pub use view::{ViewQuery, view_query};

@@ -68,6 +68,9 @@ pub trait Names {
     }
     /// Records that the statement calls a routine.
     fn note_routine(&self, _routine: &RoutineDescriptor) {}
+
+    /// Reports the name that CALL passes for its next output parameter.
+    fn note_output(&self, _argument: &[crate::sql::parse::ast::Name]) {}
     /// Finds the variable of a routine with which a name begins: its parameter, the number of parts that it takes, and
 
     /// its precedence.

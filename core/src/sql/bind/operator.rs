@@ -1,6 +1,7 @@
 //! Binds operators: comparisons by type category, all others by overload.
 
 use super::binder::{Binder, Typed};
+use super::collation::collated;
 use super::expr::boolean;
 use super::registry::{self, Choice};
 use crate::base::error::{SqlError, sqlstate};
@@ -35,6 +36,16 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         // A chain of operators is as deep as it is long. A loop needs no stack for it.
+        if let (Some(op), Some((_, name))) = (comparison(op), collated(left).or(collated(right))) {
+            return Ok(boolean(
+                Expr::compare(
+                    op,
+                    self.collation_key(left, name)?,
+                    self.collation_key(right, name)?,
+                ),
+                position,
+            ));
+        }
         let mut spine = vec![(op, right, position)];
         let mut leftmost = left;
         while let ExprKind::Binary { op, left, right } = &leftmost.kind {

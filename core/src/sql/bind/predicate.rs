@@ -7,6 +7,7 @@ use super::operator::{is_integer, is_textual};
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
+use crate::row::dimensions::stacked_type;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::functions::{self, FunctionId};
 use crate::row::type_table::oid;
@@ -309,7 +310,7 @@ impl Binder<'_> {
         };
         let (kind, ty) = match &expr.kind {
             ExprKind::ArrayQuery(_) => {
-                (SubqueryKind::Array(field.ty.clone()), DataType::array_of(field.ty.clone()))
+                (SubqueryKind::Array(field.ty.clone()), stacked_type(&field.ty))
             }
             _ => (SubqueryKind::Scalar, field.ty.clone()),
         };

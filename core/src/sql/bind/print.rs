@@ -183,6 +183,9 @@ impl Printer<'_> {
             (FunctionId::ROUND_TIME, [value, Expr::Const(Datum::Int4(digits), _)]) => {
                 return cast(value, with_precision(ty, (*digits).into()));
             }
+            (FunctionId::SORT_KEY, _) => {
+                return Err(SqlError::unsupported("COLLATE in the catalog"));
+            }
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
                 return cast(value, format!("\"{NUMBERED}{oid}\""));
             }
@@ -413,6 +416,16 @@ impl Printer<'_> {
     }
 
     fn bracketed(&mut self, bounds: &[Option<&Expr>]) -> Result<(), SqlError> {
+        if let Some(Some(Expr::Array { items, .. })) = bounds.first() {
+            for at in 0..items.len() {
+                let own: Vec<_> = bounds
+                    .iter()
+                    .map(|bound| bound.and_then(|all| all.children().get(at).copied()))
+                    .collect();
+                self.bracketed(&own)?;
+            }
+            return Ok(());
+        }
         self.out.push('[');
         for (at, bound) in bounds.iter().enumerate() {
             self.out.push_str(if 0 < at { ":" } else { "" });

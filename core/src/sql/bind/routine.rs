@@ -8,7 +8,7 @@ use super::call::{ambiguous, no_function};
 use super::registry::{self, Candidate, Choice};
 use super::row::field_named;
 use super::statement::bind_default;
-use super::types::scope_in;
+use super::types::{restricted, scope_in};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::aggregate::is_aggregate;
 use crate::row::datum::Datum;
@@ -16,6 +16,7 @@ use crate::row::eval::Expr;
 use crate::row::functions;
 use crate::row::functions::FunctionId;
 use crate::row::types::DataType;
+use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::parse::ast::{ExprKind, FunctionCall, Name, ObjectName, ParameterMode};
 use crate::sql::parse::{NamePrecedence, ast};
@@ -58,6 +59,20 @@ fn candidate(routine: &Rc<RoutineDescriptor>, args: &[ast::Expr]) -> Option<Cand
 }
 
 impl Binder<'_> {
+    fn note_outputs(&self, routine: &RoutineDescriptor, args: &[ast::Expr]) {
+        let places = places(routine, args).unwrap_or_default();
+        for (at, _) in routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_output())
+        {
+            let given =
+                places.iter().position(|place| *place == at).map(|at| &unnamed(&args[at]).kind);
+            self.names.note_output(if let Some(ExprKind::Column(names)) = given {
+                names
+            } else {
+                &[]
+            });
+        }
+    }
+
     /// Whether built-in functions can be named with a schema.
     pub(super) fn has_built_ins(&self, schema: &str) -> bool {
         matches!(schema, "pg_catalog" | "information_schema")
@@ -73,8 +88,9 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
         let is_procedure = std::mem::take(&mut self.calls_procedure);
-        let routines = scope_in(self.names, self.view_path())
+        let mut routines = scope_in(self.names, self.view_path())
             .map_or_else(Vec::new, |scope| scope.routines(&call.name));
+        routines.retain(|routine| self.may_use(routine.oid));
         let (name, is_plain) = (
             call.name.to_string(),
             !call.bare
@@ -93,13 +109,8 @@ impl Binder<'_> {
         let candidates = built_in
             .chain(routines.into_iter().filter_map(|routine| candidate(routine, &call.args)))
             .collect();
-        let args = call
-            .args
-            .iter()
-            .map(|arg| {
-                self.expr(if let ExprKind::Named { value, .. } = &arg.kind { value } else { arg })
-            })
-            .collect::<Result<Vec<_>, _>>()?;
+        let args =
+            call.args.iter().map(|arg| self.expr(unnamed(arg))).collect::<Result<Vec<_>, _>>()?;
         let types: Vec<_> = args.iter().map(|arg| arg.ty.clone()).collect();
         let mut chosen = match registry::choose(candidates, &types, &types) {
             Choice::One(chosen) => *chosen,
@@ -117,6 +128,9 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         }
         self.names.note_routine(&routine);
+        if is_procedure {
+            self.note_outputs(&routine, &call.args);
+        }
         self.note_object(routine.oid);
         chosen.settle(&types);
         let args = args
@@ -183,7 +197,11 @@ impl Binder<'_> {
                     element: first.ty.clone(),
                     items: given.iter().map(|arg| arg.expr.clone()).collect(),
                 },
-                _ => first.expr.clone(),
+                _ => restricted(
+                    first.expr.clone(),
+                    &own.ty,
+                    TypeRules { precision: None, domain: own.domain },
+                ),
             });
         }
         exprs.extend(actual.map(|ty| Expr::constant(Datum::array(ty, Vec::new()))));
@@ -249,4 +267,8 @@ impl Binder<'_> {
             column => column,
         }
     }
+}
+
+fn unnamed(arg: &ast::Expr) -> &ast::Expr {
+    if let ExprKind::Named { value, .. } = &arg.kind { value } else { arg }
 }

@@ -1,6 +1,7 @@
 //! Binds SELECT.
 
 use super::binder::{Binder, BoundQuery, Clause, Typed, apply};
+use super::collation::collated;
 use super::grouping::GroupKeys;
 use super::naming;
 use super::query::{check_width, ordinal, sort_key};
@@ -333,7 +334,12 @@ impl Binder<'_> {
     ) -> Result<Vec<SortKey>, SqlError> {
         let mut keys: Vec<SortKey> = Vec::with_capacity(order_by.len());
         for item in order_by {
-            let expr = self.output_value(&item.expr, items, "ORDER BY")?;
+            let expr = match collated(&item.expr) {
+                Some((operand, name)) => {
+                    self.within(Clause::OrderBy, |binder| binder.collation_key(operand, name))?
+                }
+                None => self.output_value(&item.expr, items, "ORDER BY")?,
+            };
             if !keys.iter().any(|key| key.expr == expr) {
                 keys.push(sort_key(expr, item));
             }

@@ -5,6 +5,7 @@ use super::expr::boolean;
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
+use crate::row::dimensions::stacked_type;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::functions::FunctionId;
 use crate::row::types::DataType;
@@ -116,72 +117,8 @@ impl Binder<'_> {
         }
         let values = items.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
         let (items, element) = self.unify("ARRAY", values)?;
-        if element.element().is_some() {
-            return Err(SqlError::unsupported("an array of arrays").at(position));
-        }
-        let ty = DataType::array_of(element.clone());
+        let ty = stacked_type(&element);
         Ok(Typed { expr: Expr::Array { element, items }, ty, position })
-    }
-
-    /// Binds `array[index]`.
-    pub(super) fn subscript(
-        &mut self,
-        operand: &ast::Expr,
-        index: &ast::Expr,
-        position: u32,
-    ) -> Result<Typed, SqlError> {
-        let array = self.value(operand)?;
-        if array.ty == DataType::Jsonb {
-            let index = self.expr(index)?;
-            return self.binary_typed("->", array, index, position);
-        }
-        if array.ty == DataType::Name {
-            return self.letter(array, index, position);
-        }
-        let Some(element) = array.ty.element() else {
-            let name = array.ty.base_name();
-            let message =
-                format!("cannot subscript type {name} because it does not support subscripting");
-            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(position));
-        };
-        let base = match array.ty {
-            DataType::Int2Vector | DataType::OidVector => 0,
-            _ if matches!(array.expr, Expr::Param(_))
-                && super::naming::column_name(operand) == "tg_argv" =>
-            {
-                0
-            }
-            _ => 1,
-        };
-        let index = self.expr(index)?;
-        let index = Box::new(self.coerce(index, &DataType::Int4)?.expr);
-        let array = Box::new(array.expr);
-        Ok(Typed { expr: Expr::Subscript { array, index, base }, ty: element, position })
-    }
-
-    /// Binds `array[low:high]`.
-    pub(super) fn slice(
-        &mut self,
-        operand: &ast::Expr,
-        low: Option<&ast::Expr>,
-        high: Option<&ast::Expr>,
-        position: u32,
-    ) -> Result<Typed, SqlError> {
-        let array = self.value(operand)?;
-        let Some(element) = array.ty.element() else {
-            let name = array.ty.base_name();
-            let message =
-                format!("cannot subscript type {name} because it does not support subscripting");
-            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(position));
-        };
-        let mut bound = |bound: Option<&ast::Expr>| {
-            let Some(bound) = bound else { return Ok(None) };
-            let bound = self.expr(bound)?;
-            Ok::<_, SqlError>(Some(Box::new(self.coerce(bound, &DataType::Int4)?.expr)))
-        };
-        let (low, high) = (bound(low)?, bound(high)?);
-        let expr = Expr::Slice { array: Box::new(array.expr), low, high };
-        Ok(Typed { expr, ty: DataType::array_of(element), position })
     }
 
     /// Binds the condition `left op right`.

@@ -7,6 +7,7 @@ use super::scope::Scope;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
+use crate::row::functions::FunctionId;
 use crate::row::record::RowType;
 use crate::row::types::{CastContext, DataType};
 use crate::sql::parse::ast;
@@ -179,11 +180,22 @@ impl Binder<'_> {
     /// Returns the member of a JSON object that has the name of a column, in the column's type.
     fn member(&mut self, object: &Typed, name: &Name, ty: &TypeName) -> Result<Typed, SqlError> {
         let to = self.data_type(ty)?;
-        if to.element().is_some() {
-            return Err(SqlError::unsupported("an array from JSON").at(name.position));
-        }
+
         let key = Expr::Const(Datum::text(&name.text), DataType::Text);
         let key = Typed { expr: key, ty: DataType::Text, position: name.position };
+        if matches!(to, DataType::Array(_) | DataType::Row(_)) {
+            let member = self.binary_typed("->", object.clone(), key, name.position)?;
+            let args = vec![
+                Expr::Const(Datum::Null, to.clone()),
+                member.expr,
+                Expr::constant(Datum::array(to.clone(), Vec::new())),
+            ];
+            return Ok(Typed {
+                expr: Expr::Call { function: FunctionId::FROM_JSON, args, ty: to.clone() },
+                ty: to,
+                ..member
+            });
+        }
         let is_json = matches!(to, DataType::Json | DataType::Jsonb);
         let op = if is_json { "->" } else { "->>" };
         let value = self.binary_typed(op, object.clone(), key, name.position)?;

@@ -217,3 +217,11 @@ pub(crate) fn resolve_reference(
     }
     Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
 }
+
+/// Like [`rules_in`] for the type of a parameter or variable.
+pub(crate) fn rules_of(ty: &TypeReference, names: &dyn Names) -> TypeRules {
+    match ty {
+        TypeReference::Named(name) => rules_in(name, names, None),
+        TypeReference::Of(_) => TypeRules::default(),
+    }
+}

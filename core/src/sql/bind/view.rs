@@ -234,3 +234,10 @@ impl Binder<'_> {
         }
     }
 }
+
+impl Binder<'_> {
+    /// False within a view for a routine that the view did not use when it was created.
+    pub(super) fn may_use(&self, oid: u32) -> bool {
+        self.views.within.as_ref().is_none_or(|view| view.uses.iter().any(|used| used.oid == oid))
+    }
+}

@@ -38,7 +38,7 @@ impl CatalogCache {
         if let Some(catalog) = self.at(version) {
             return Ok(catalog);
         }
-        let catalog = Rc::new(Catalog::load(txn, version).await?);
+        let catalog = Rc::new(Catalog::load(txn, version, self.newest().as_deref()).await?);
         self.offer(&catalog);
         Ok(catalog)
     }

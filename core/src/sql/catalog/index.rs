@@ -26,6 +26,10 @@ pub struct IndexOptions {
     pub method: Option<String>,
     /// The operator class of each key, if it was given.
     pub classes: Vec<Option<String>>,
+    /// The operator of each key of an exclusion constraint.
+    pub operators: Vec<String>,
+    /// For a DEFERRABLE constraint, whether it is INITIALLY DEFERRED.
+    pub deferred: Option<bool>,
     /// Set by the binder.
     #[serde(skip)]
     pub bound: BoundIndexCell,
@@ -57,9 +61,19 @@ impl PartialEq for BoundIndexCell {
 impl Eq for BoundIndexCell {}
 
 impl IndexOptions {
+    /// Whether the constraint is checked after the statement. Its entries are stored as those of an index that is not unique.
+    pub fn is_checked_later(&self) -> bool {
+        self.deferred.is_some() || !self.operators.is_empty()
+    }
+
+    /// Whether entries can conflict although their first keys differ. They are then all stored in one shard.
+    pub fn is_one_group(&self) -> bool {
+        self.operators.first().is_some_and(|operator| operator != "=")
+    }
+
     /// Whether the index has entries. Those of other methods than `btree` and `hash` exist only in the catalog.
     pub fn has_entries(&self) -> bool {
-        self.method.as_deref().is_none_or(|method| method == "hash")
+        self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
     }
 
     /// Whether each row has an entry that consists of its columns.
@@ -74,6 +88,11 @@ impl IndexOptions {
 }
 
 impl IndexDescriptor {
+    /// Whether users see the index as unique. This includes deferrable keys.
+    pub fn is_key(&self) -> bool {
+        self.unique || self.constraint && self.options.operators.is_empty()
+    }
+
     /// Returns the name of a key's column or the text of its expression, and its type.
     pub fn key<'a>(&'a self, table: &'a TableDescriptor, column: u16) -> (&'a str, &'a DataType) {
         match column.checked_sub(FIRST_EXPRESSION) {

@@ -20,6 +20,8 @@ pub struct RoutineParameter {
     pub ty: DataType,
     /// The text of its default.
     pub default: Option<String>,
+    /// The OID of the domain, if `ty` is its base type.
+    pub domain: Option<u32>,
 }
 
 /// A function or procedure.

@@ -1,7 +1,8 @@
 //! Catalog snapshot: the whole catalog at one version, immutable and shared by sessions.
 
+use bytes::Bytes;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,13 +13,16 @@ use super::objects::{
 };
 use super::routine::RoutineDescriptor;
 use super::store;
+use super::store::{Described, SystemTable};
 use crate::auth::principal::{Principal, SUPERUSER_OID};
+use crate::base::codec::CodecError;
 use crate::base::id::TableId;
 use crate::row::enums::EnumType;
 use crate::row::record::RowType;
 use crate::row::types::DataType;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
+use crate::txn::types::Found;
 
 /// The schema of users' tables.
 pub const PUBLIC: &str = "public";
@@ -51,6 +55,10 @@ pub enum Relation {
 }
 
 impl Relation {
+    fn full_name(&self) -> (u32, &str, &str) {
+        (self.database(), self.schema(), self.name())
+    }
+
     /// Its number.
     pub fn oid(&self) -> u32 {
         match self {
@@ -123,7 +131,11 @@ pub struct Catalog {
     databases: BTreeMap<String, Rc<DatabaseDescriptor>>,
     schemas: BTreeMap<(u32, String), Rc<SchemaDescriptor>>,
     relations: BTreeMap<u32, Relation>,
-    names: BTreeMap<u32, BTreeMap<(String, String), u32>>,
+    names: Vec<Relation>,
+    /// The rows of the tables and sequences in the order of their keys, each with its OID.
+    stored: Vec<(Found, u32)>,
+    /// The rows of the types and routines. A decoded table depends on them.
+    definitions: Vec<Bytes>,
     types: BTreeMap<u32, UserType>,
     comments: BTreeMap<(u32, u32, u32), Rc<CommentDescriptor>>,
     extensions: Vec<Rc<ExtensionDescriptor>>,
@@ -146,7 +158,13 @@ impl Catalog {
     /// # Errors
     ///
     /// Those of the scans.
-    pub async fn load(txn: &Transaction, version: u64) -> Result<Self, TxnError> {
+    ///
+    /// Tables and sequences whose rows are the same as in `earlier` are not decoded again.
+    pub async fn load(
+        txn: &Transaction,
+        version: u64,
+        earlier: Option<&Self>,
+    ) -> Result<Self, TxnError> {
         let mut catalog = Self { version, ..Self::default() };
         for database in store::load_all::<DatabaseDescriptor>(txn).await? {
             catalog.databases.insert(database.name.clone(), Rc::new(database));
@@ -157,23 +175,21 @@ impl Catalog {
         for schema in store::load_all::<SchemaDescriptor>(txn).await? {
             catalog.schemas.insert((schema.database, schema.name.clone()), Rc::new(schema));
         }
-        let mut types = store::load_all::<TypeDescriptor>(txn).await?;
-        catalog.add_types(&mut types);
-        for sequence in store::load_all::<SequenceDescriptor>(txn).await? {
-            catalog.add(Relation::Sequence(Rc::new(sequence)));
-        }
-        for mut table in store::load_all::<TableDescriptor>(txn).await? {
-            table.columns.iter_mut().for_each(|column| catalog.complete(&mut column.ty));
-            for index in &mut table.indexes {
-                index.options.expressions.iter_mut().for_each(|(_, ty)| catalog.complete(ty));
-            }
-            table
-                .materialized
-                .iter_mut()
-                .flat_map(|own| &mut own.view.columns)
-                .for_each(|column| catalog.complete(&mut column.ty));
-            catalog.add_table(Rc::new(table));
-        }
+        let (types, routines) = (
+            store::rows_of(txn, SystemTable::Types).await?,
+            store::rows_of(txn, SystemTable::Routines).await?,
+        );
+        catalog.add_types(&mut store::decode_all(&types)?);
+        catalog.definitions =
+            types.iter().chain(&routines).map(|found| found.row.clone()).collect();
+        let mut rows = store::rows_of(txn, SystemTable::Tables).await?;
+        let tables = rows.len();
+        rows.extend(store::rows_of(txn, SystemTable::Sequences).await?);
+        catalog.add_stored(
+            rows,
+            tables,
+            earlier.filter(|earlier| earlier.definitions == catalog.definitions),
+        )?;
         for mut view in store::load_all::<ViewDescriptor>(txn).await? {
             view.columns.iter_mut().for_each(|column| catalog.complete(&mut column.ty));
             catalog.add(Relation::View(Rc::new(view)));
@@ -184,11 +200,13 @@ impl Catalog {
         }
         let extensions = store::load_all::<ExtensionDescriptor>(txn).await?;
         catalog.extensions = extensions.into_iter().map(Rc::new).collect();
-        for mut routine in store::load_all::<RoutineDescriptor>(txn).await? {
+        for mut routine in store::decode_all::<RoutineDescriptor>(&routines)? {
             routine.parameters.iter_mut().for_each(|parameter| catalog.complete(&mut parameter.ty));
             catalog.complete(&mut routine.returns);
             catalog.routines.insert(routine.oid, Rc::new(routine));
         }
+        // Most of the list is in order already, which makes the stable sort fast.
+        catalog.names.sort_by(|a, b| a.full_name().cmp(&b.full_name()));
         catalog.settings = store::load_all(txn).await?;
         Ok(catalog)
     }
@@ -342,19 +360,20 @@ impl Catalog {
         schema: Option<&str>,
         name: &str,
     ) -> Option<&Relation> {
-        let names = self.names.get(&database)?;
-        let find = |schema: &str| names.get(&(schema.to_owned(), name.to_owned()));
-        let oid = match schema {
+        let find = |schema: &str| {
+            self.names.binary_search_by(|own| own.full_name().cmp(&(database, schema, name))).ok()
+        };
+        let at = match schema {
             Some(schema) => find(schema),
             None => search_path.iter().find_map(|schema| find(schema)),
         };
-        self.relations.get(oid?)
+        self.names.get(at?)
     }
 
     /// Returns all relations of a database, ordered by schema and name.
     pub fn relations(&self, database: u32) -> impl Iterator<Item = &Relation> {
-        let names = self.names.get(&database).into_iter().flat_map(|names| names.values());
-        names.filter_map(|oid| self.relations.get(oid))
+        let first = self.names.partition_point(|own| own.database() < database);
+        self.names[first..].iter().take_while(move |own| own.database() == database)
     }
 
     /// Returns all tables of a database.
@@ -479,15 +498,84 @@ impl Catalog {
         for at in 0..table.indexes.len() {
             self.add(Relation::Index(Rc::clone(&table), at));
         }
-        for (at, key) in table.foreign_keys.iter().enumerate() {
-            self.references.entry(key.table).or_default().push((Rc::clone(&table), at));
-        }
+
         self.add(Relation::Table(table));
     }
 
     fn add(&mut self, relation: Relation) {
-        let name = (relation.schema().to_owned(), relation.name().to_owned());
-        self.names.entry(relation.database()).or_default().insert(name, relation.oid());
+        self.names.push(relation.clone());
         self.relations.insert(relation.oid(), relation);
+    }
+}
+
+impl Catalog {
+    /// Adds the relations of `rows`: first so many `tables`, then sequences.
+
+    fn add_stored(
+        &mut self,
+        rows: Vec<Found>,
+        tables: usize,
+        earlier: Option<&Self>,
+    ) -> Result<(), TxnError> {
+        let (mut old, mut gone) =
+            (earlier.iter().flat_map(|earlier| &earlier.stored).peekable(), BTreeSet::new());
+        let mut same = |found: &Found| {
+            while let Some((own, oid)) = old.next_if(|(own, _)| own.key <= found.key) {
+                if own.key == found.key && own.row == found.row {
+                    return Some(*oid);
+                }
+                gone.insert(*oid);
+            }
+            None
+        };
+        let unchanged: Vec<_> = rows.iter().map(&mut same).collect();
+        gone.extend(old.map(|(_, oid)| *oid));
+        if let Some(earlier) = earlier {
+            let stays = |own: &Relation| match own {
+                Relation::Table(table) | Relation::Index(table, _) => !gone.contains(&table.oid),
+                Relation::Sequence(sequence) => !gone.contains(&sequence.oid),
+                Relation::View(_) => false,
+            };
+            self.names = earlier.names.iter().filter(|own| stays(own)).cloned().collect();
+            self.relations = earlier.relations.clone();
+            self.relations.retain(|_, own| stays(own));
+        }
+        for (at, (found, oid)) in rows.into_iter().zip(unchanged).enumerate() {
+            let oid = match oid {
+                Some(oid) => oid,
+                None => self.add_row(&found.row, at < tables).map_err(store::corrupted)?,
+            };
+            self.stored.push((found, oid));
+        }
+        for relation in self.relations.values() {
+            let Relation::Table(table) = relation else { continue };
+            for (at, key) in table.foreign_keys.iter().enumerate() {
+                self.references.entry(key.table).or_default().push((Rc::clone(table), at));
+            }
+        }
+        Ok(())
+    }
+
+    /// Decodes and adds a table or a sequence. Returns its OID.
+
+    fn add_row(&mut self, row: &[u8], is_table: bool) -> Result<u32, CodecError> {
+        if !is_table {
+            let sequence = Rc::new(SequenceDescriptor::decode(row)?);
+            self.add(Relation::Sequence(Rc::clone(&sequence)));
+            return Ok(sequence.oid);
+        }
+        let mut table = TableDescriptor::decode(row)?;
+        table.columns.iter_mut().for_each(|column| self.complete(&mut column.ty));
+        for index in &mut table.indexes {
+            index.options.expressions.iter_mut().for_each(|(_, ty)| self.complete(ty));
+        }
+        table
+            .materialized
+            .iter_mut()
+            .flat_map(|own| &mut own.view.columns)
+            .for_each(|column| self.complete(&mut column.ty));
+        let oid = table.oid;
+        self.add_table(Rc::new(table));
+        Ok(oid)
     }
 }

@@ -287,11 +287,19 @@ pub(super) fn corrupted(error: impl std::fmt::Display) -> TxnError {
 ///
 /// Those of the scan; [`TxnError::Corrupted`] if a row cannot be decoded.
 pub async fn load_all<D: Described>(txn: &Transaction) -> Result<Vec<D>, TxnError> {
-    let mut descriptors = Vec::new();
-    let mut span = Some(D::TABLE.span());
+    decode_all(&rows_of(txn, D::TABLE).await?)
+}
+
+pub(super) fn decode_all<D: Described>(rows: &[Found]) -> Result<Vec<D>, TxnError> {
+    rows.iter().map(|found| D::decode(&found.row).map_err(corrupted)).collect()
+}
+
+/// All rows of a system table, in the order of their keys.
+pub(super) async fn rows_of(txn: &Transaction, table: SystemTable) -> Result<Vec<Found>, TxnError> {
+    let (mut rows, mut span) = (Vec::new(), Some(table.span()));
     while let Some(rest) = span {
         let request = ScanRequest {
-            place: D::TABLE.place(),
+            place: table.place(),
             route: Route::All,
             span: rest,
             reverse: false,
@@ -300,12 +308,10 @@ pub async fn load_all<D: Described>(txn: &Transaction) -> Result<Vec<D>, TxnErro
             wait: LockWait::No,
         };
         let batch = txn.scan(request).await?;
-        for found in batch.rows {
-            descriptors.push(D::decode(&found.row).map_err(corrupted)?);
-        }
+        rows.extend(batch.rows);
         span = batch.resume;
     }
-    Ok(descriptors)
+    Ok(rows)
 }
 
 /// Reads one row. Locks it exclusively if `lock` is given.

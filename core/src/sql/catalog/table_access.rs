@@ -243,7 +243,10 @@ impl TableAccess {
         if index.primary {
             return self.point(values).1;
         }
-        values.first().map_or(Route::All, |first| Route::Hash(hash16(std::slice::from_ref(first))))
+        values
+            .first()
+            .filter(|_| !index.options.is_one_group())
+            .map_or(Route::All, |first| Route::Hash(hash16(std::slice::from_ref(first))))
     }
 
     /// Returns the entry of a row in a secondary index.
@@ -273,7 +276,12 @@ impl TableAccess {
         if !index.unique || has_null {
             key.extend_from_slice(&suffix);
         }
-        let hash = hash16(values.next().map_or(&[], std::slice::from_ref));
+        let hash = hash16(
+            values
+                .next()
+                .filter(|_| !index.options.is_one_group())
+                .map_or(&[], std::slice::from_ref),
+        );
         Ok(IndexEntry { key: checked(key, "index row")?, hash, row: suffix })
     }
 

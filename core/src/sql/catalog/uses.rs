@@ -14,6 +14,14 @@ impl ColumnDescriptor {
 }
 
 impl TableDescriptor {
+    /// The stored expressions of the indexes and triggers.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &String> {
+        self.indexes
+            .iter()
+            .flat_map(|index| index.options.texts())
+            .chain(self.triggers.iter().flat_map(|trigger| &trigger.condition))
+    }
+
     /// Returns the checks, indexes and triggers: OID, kind, name, and the OIDs that each uses.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (u32, &'static str, &str, Vec<u32>)> {
         let checks = self
@@ -54,6 +62,7 @@ impl RoutineDescriptor {
             .chain([&self.returns])
             .filter_map(DataType::user_oid);
         types
+            .chain(self.parameters.iter().filter_map(|own| own.domain))
             .chain(
                 self.parameters
                     .iter()

@@ -42,6 +42,20 @@ pub(super) async fn insert(
     access: Rc<TableAccess>,
     run: &Run,
 ) -> Result<Changed, SqlError> {
+    if run
+        .context
+        .nesting
+        .held
+        .borrow()
+        .iter()
+        .flatten()
+        .any(|write| write.place.table == plan.table.id)
+    {
+        return Err(SqlError::unsupported(
+            "ON CONFLICT after another change of a table that the statement also reads",
+        )
+        .hint("Use two statements."));
+    }
     let mut upsert = Upsert::new(conflict, access, run);
     let (mut changed, returning) = (Changed::default(), plan.returning.as_deref());
     let mut source = build(&plan.source);
@@ -116,6 +130,10 @@ impl<'a> Upsert<'a> {
         returning: Option<&[Expr]>,
         changed: &mut Changed,
     ) -> Result<(), SqlError> {
+        if self.plan.update.is_none() && self.run.context.nesting.has_nested_writes.get() {
+            // A routine may have deleted these rows. The transaction has received all writes.
+            self.own.clear();
+        }
         let mut wanted = Wanted::new();
         for row in &rows {
             self.writer.check(row).await?;

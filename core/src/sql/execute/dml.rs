@@ -286,6 +286,10 @@ pub(super) async fn change_all(
     *run.context.nesting.held.borrow_mut() = Some(Vec::new());
     for (number, root) in &planned.plan.changes {
         run.set_work(*number, change(root, planned, run).await?.1.rows);
+        if planned.is_sequential {
+            submit_held(&run.context).await?;
+            *run.context.nesting.held.borrow_mut() = Some(Vec::new());
+        }
     }
     let done = change(&planned.plan.root, planned, run).await?;
     submit_held(&run.context).await.map(|()| done)

@@ -10,6 +10,7 @@ mod cte;
 pub(crate) mod cursor;
 pub(crate) mod ddl;
 mod dml;
+mod exclusion;
 mod expand;
 pub(crate) mod explain;
 mod find;

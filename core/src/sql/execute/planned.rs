@@ -178,6 +178,10 @@ pub(crate) struct Planned {
     /// A table has a partial or expression index, so the plan may depend on the values of literals.
     pub(crate) needs_literals: bool,
     pub(crate) is_call: bool,
+    /// For each output parameter of CALL, the name that was passed for it. Empty for other arguments.
+    pub(crate) outputs: Vec<Vec<ast::Name>>,
+    /// No part of the statement reads what a change in WITH writes, so its writes need not be held back.
+    pub(crate) is_sequential: bool,
     /// Set if the statement only reads one row by its primary key.
     pub(crate) row_query: Option<RowQuery>,
 }
@@ -211,11 +215,12 @@ pub(super) fn plan_with(
     facts: &PlanFacts,
     variables: VariableLookup<'_>,
 ) -> Result<Planned, SqlError> {
-    let (tables, calls_writers, needs_literals) = Default::default();
-    let names = Recorder { facts, variables, tables, calls_writers, needs_literals };
+    let (tables, calls_writers, needs_literals, outputs) = Default::default();
+    let names = Recorder { facts, variables, tables, calls_writers, needs_literals, outputs };
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
     let plan = optimize::optimize(bound);
+    let is_sequential = is_sequential(&plan, &tables);
     let is_call = matches!(statement, Statement::Call(_));
     let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
     let has_result = match &plan.root {
@@ -241,6 +246,8 @@ pub(super) fn plan_with(
         search_path: Rc::clone(&facts.search_path),
         calls_writers: names.calls_writers.get(),
         needs_literals: names.needs_literals.get(),
+        is_sequential,
+        outputs: names.outputs.take(),
         is_call,
         is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
         tables: tables.into_iter().collect(),
@@ -253,16 +260,17 @@ pub(super) fn plan_with(
 /// Records the tables that the binder finds in the catalog.
 struct Recorder<'a> {
     facts: &'a PlanFacts,
-    tables: RefCell<BTreeSet<TableId>>,
+    tables: RefCell<Vec<TableId>>,
     variables: VariableLookup<'a>,
     calls_writers: Cell<bool>,
+    outputs: RefCell<Vec<Vec<ast::Name>>>,
     needs_literals: Cell<bool>,
 }
 
 impl Recorder<'_> {
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {
-            self.tables.borrow_mut().insert(table.id);
+            self.tables.borrow_mut().push(table.id);
             if table.indexes.iter().any(|index| {
                 index.options.has_entries()
                     && index
@@ -300,6 +308,10 @@ impl Names for Recorder<'_> {
 
     fn scope(&self) -> Option<CatalogScope<'_>> {
         self.facts.scope()
+    }
+
+    fn note_output(&self, argument: &[ast::Name]) {
+        self.outputs.borrow_mut().push(argument.to_vec());
     }
 
     fn note_routine(&self, routine: &RoutineDescriptor) {
@@ -434,4 +446,18 @@ pub(crate) fn default_values(
         }
     }
     Ok(DefaultValues { columns, run: Run::bare(context) })
+}
+
+/// `mentions` contains a table once for each place where the statement names it.
+
+fn is_sequential(plan: &Plan, mentions: &[TableId]) -> bool {
+    let roots = || plan.changes.iter().map(|(_, root)| root);
+    roots().filter_map(PlanRoot::target).all(|table| {
+        let own: Vec<_> = roots()
+            .chain([&plan.root])
+            .filter(|root| root.target().is_some_and(|other| other.id == table.id))
+            .collect();
+        own.len() == mentions.iter().filter(|id| **id == table.id).count()
+            && own[1..].iter().all(|root| matches!(root, PlanRoot::Insert(_)))
+    })
 }

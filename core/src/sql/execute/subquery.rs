@@ -7,6 +7,7 @@ use super::run::{Pending, Run};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
+use crate::row::dimensions::stacked;
 use crate::row::eval::CompareOp;
 use crate::row::record::compare;
 use crate::sql::plan::{PhysicalPlan, Subquery, SubqueryKind};
@@ -102,9 +103,7 @@ fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlEr
                 Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message))
             }
         },
-        SubqueryKind::Array(element) => {
-            Ok(Datum::array(element.clone(), rows.iter().map(first).collect()))
-        }
+        SubqueryKind::Array(element) => stacked(element, rows.iter().map(first).collect()),
         SubqueryKind::Compare { op, all, .. } => Ok(compared(*op, *all, left, rows)),
     }
 }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::bulk::{BulkBatch, BulkEntry};
+use super::exclusion::note_entry;
 use super::reference::check_early;
 use super::routine::trigger;
 use super::rules;
@@ -73,7 +74,8 @@ impl<'a> TableWriter<'a> {
         let tags = (0..indexes.max(1)).map(|at| keys.tag(&access, at)).collect();
         drop(keys);
         let (writes, bulk) = (Vec::new(), BTreeMap::new());
-        let (refers, locked) = (!access.descriptor.foreign_keys.is_empty(), Vec::new());
+        let (refers, locked) =
+            (!access.descriptor.foreign_keys.is_empty() && !context.is_replica(), Vec::new());
         Self {
             context,
             access,
@@ -348,6 +350,7 @@ impl<'a> TableWriter<'a> {
         };
         if !self.context.catalog()?.references_to(table.oid).is_empty()
             && new.is_none_or(changes_key)
+            && !self.context.is_replica()
         {
             self.context.charge(2 * row_bytes(&old.values))?;
             let row = ReplacedRow { old: old.values.clone(), new: new.map(<[Datum]>::to_vec) };
@@ -371,6 +374,7 @@ impl<'a> TableWriter<'a> {
             let Some(entry) = rules::entry(&access, self.context, index, (row, key)).await? else {
                 continue;
             };
+            note_entry(self.context, index, &entry.key)?;
             if self.is_bulk {
                 self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
             } else {
@@ -421,6 +425,7 @@ impl<'a> TableWriter<'a> {
                 self.remove_entry(at, gone.key, gone.hash);
             }
             let Some(come) = come else { continue };
+            note_entry(self.context, index, &come.key)?;
             let (place, tag) = (access.place(index.id), self.tags[at]);
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };

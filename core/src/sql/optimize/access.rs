@@ -7,6 +7,7 @@ use super::conjuncts;
 use super::lower::Lowering;
 use super::order::{self, Wanted};
 use crate::row::datum::Datum;
+use crate::row::dimensions::stacked_type;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
@@ -309,7 +310,7 @@ pub(super) fn column_of(expr: &Expr) -> Option<usize> {
 /// column's type.
 fn gives_keys(array: &Expr, table: KeyTypes<'_>, column: usize, lowering: Lowering<'_>) -> bool {
     let element = match array {
-        Expr::Array { element, .. } => Some(element.clone()),
+        Expr::Array { element, .. } => stacked_type(element).element(),
         _ => type_of(array, lowering).and_then(|ty| ty.element()),
     };
     let (Some(element), Some(column)) = (element, table.get(column)) else { return false };

@@ -28,7 +28,7 @@ pub(super) fn index(
     pretty: bool,
 ) -> String {
     let schema = if qualified { format!("{}.", identifier(&table.schema)) } else { String::new() };
-    let (unique, options) = (if index.unique { "UNIQUE " } else { "" }, &index.options);
+    let (unique, options) = (if index.is_key() { "UNIQUE " } else { "" }, &index.options);
     let element = |(at, own): (usize, &IndexColumn)| {
         let class = options
             .classes
@@ -146,11 +146,43 @@ fn order(key: &IndexColumn) -> &'static str {
 }
 
 /// Returns the definition of a constraint, such as `PRIMARY KEY (a, b)`.
-pub(super) fn constraint(table: &TableDescriptor, index: &IndexDescriptor) -> String {
+pub(super) fn constraint(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    index: &IndexDescriptor,
+    pretty: bool,
+) -> String {
+    let options = &index.options;
+    let timing = match options.deferred {
+        None => "",
+        Some(false) => " DEFERRABLE",
+        Some(true) => " DEFERRABLE INITIALLY DEFERRED",
+    };
+    if !options.operators.is_empty() {
+        let keys: Vec<_> = index
+            .columns
+            .iter()
+            .zip(&options.operators)
+            .map(|(own, operator)| {
+                format!("{} WITH {operator}", key(context, table, index, own, pretty))
+            })
+            .collect();
+        let predicate = options
+            .predicate
+            .as_ref()
+            .map(|text| format!(" WHERE ({})", over_table(context, table, text, pretty)))
+            .unwrap_or_default();
+        return format!(
+            "EXCLUDE USING {} ({}){}{predicate}{timing}",
+            options.method.as_deref().unwrap_or("btree"),
+            keys.join(", "),
+            included(table, options)
+        );
+    }
     let columns: Vec<_> = index.columns.iter().map(|key| column(table, key)).collect();
     let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
     format!(
-        "{kind}{} ({}){}",
+        "{kind}{} ({}){}{timing}",
         nulls(&index.options),
         columns.join(", "),
         included(table, &index.options)

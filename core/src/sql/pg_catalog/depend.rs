@@ -61,6 +61,9 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     catalog.types(database).for_each(|own| {
         add((TYPE, own.descriptor.definition.oid), own.descriptor.uses().into_iter().collect())
     });
+    for routine in catalog.routines(database) {
+        add((ROUTINE, routine.oid), routine.uses().into_iter().collect());
+    }
     for table in catalog.tables(database) {
         add(
             (RELATION, table.oid),

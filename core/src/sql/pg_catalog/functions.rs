@@ -247,7 +247,7 @@ fn constraint_definition(context: &ExecContext, oid: Option<u32>, pretty: bool) 
     }
     match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
         Some(Relation::Index(table, at)) => {
-            Ok(Datum::text(&definition::constraint(table, &table.indexes[*at])))
+            Ok(Datum::text(&definition::constraint(context, table, &table.indexes[*at], pretty)))
         }
         _ => {
             let text = oid.and_then(|oid| {

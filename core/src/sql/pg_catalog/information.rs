@@ -241,7 +241,7 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
     };
     let mut rows = Vec::new();
     for table in source.catalog.tables(source.database) {
-        for index in table.indexes.iter().filter(|index| index.constraint) {
+        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
             rows.push(line(table, &index.name, kind));
         }
@@ -316,7 +316,7 @@ fn used_columns(source: &Source<'_>) -> Vec<Row> {
 fn key_columns(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.catalog.tables(source.database) {
-        for index in table.indexes.iter().filter(|index| index.constraint) {
+        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             for (at, key) in index.columns.iter().enumerate() {
                 let column = &table.columns[usize::from(key.column)];
                 let line = source

@@ -173,7 +173,7 @@ pub(super) fn column_usage(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     for table in source.catalog.tables(source.database) {
-        for index in table.indexes.iter().filter(|index| index.constraint) {
+        for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
             for key in &index.columns {
                 let column = &table.columns[usize::from(key.column)].name;
                 rows.push(line(table, &index.name, table, column));

@@ -282,9 +282,10 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .oid("indrelid", table.oid)
             .int2("indnatts", index.columns.len() + index.options.include.len())
             .int2("indnkeyatts", index.columns.len())
-            .bool("indisunique", index.unique)
+            .bool("indisunique", index.is_key())
+            .bool("indisexclusion", !index.options.operators.is_empty())
             .bool("indisprimary", index.primary)
-            .bool("indimmediate", true)
+            .bool("indimmediate", index.options.deferred.is_none())
             .bool("indisvalid", true)
             .bool("indisready", true)
             .bool("indislive", true)
@@ -325,7 +326,18 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .oid("oid", index.oid)
             .text("conname", &index.name)
             .oid("connamespace", source.namespace(&table.schema))
-            .text("contype", if index.primary { "p" } else { "u" })
+            .text(
+                "contype",
+                if index.primary {
+                    "p"
+                } else if index.is_key() {
+                    "u"
+                } else {
+                    "x"
+                },
+            )
+            .bool("condeferrable", index.options.deferred.is_some())
+            .bool("condeferred", index.options.deferred == Some(true))
             .bool("convalidated", true)
             .oid("conrelid", table.oid)
             .oid("conindid", index.oid)

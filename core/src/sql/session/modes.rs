@@ -15,6 +15,7 @@ use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::execute::reference;
 use crate::sql::parse::ast::{ObjectName, TransactionModes};
 use crate::sql::statement::modes::{level_name, level_of};
+use crate::sql::statement::references::ConstraintModes;
 use crate::sql::statement::settings::{Scope, Settings, SettingsView};
 use crate::sql::statement::transaction::OpenTransaction;
 
@@ -133,7 +134,11 @@ impl Session {
                 let message = format!("constraint \"{text}\" does not exist");
                 return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
             }
-            if deferred {
+            if let Some(index) =
+                found.and_then(Relation::index).filter(|index| index.options.deferred.is_some())
+            {
+                open.constraint_modes().borrow_mut().set(index.oid, deferred);
+            } else if deferred {
                 return Err(not_deferrable(text));
             }
         }
@@ -143,7 +148,7 @@ impl Session {
         if !deferred {
             let context = self.context(open, &Rc::from([]));
             let modes = open.constraint_modes().borrow().clone();
-            reference::settle_deferred(&context, &|key| modes.is_deferred(key)).await?;
+            reference::settle_deferred(&context, &modes).await?;
         }
         Ok("SET CONSTRAINTS".to_owned())
     }
@@ -156,7 +161,9 @@ impl Session {
         let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
         let work = async {
             open.catalog().await?;
-            reference::settle_deferred(&context, &|_| false).await
+            let mut modes = ConstraintModes::default();
+            modes.set_all(false);
+            reference::settle_deferred(&context, &modes).await
         };
         Self::guarded(&inbox, expiry, work).await
     }

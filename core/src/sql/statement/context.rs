@@ -340,6 +340,15 @@ impl ExecContext {
                 &facts.user.name,
             );
         }
+        if self
+            .setting_changes
+            .borrow()
+            .iter()
+            .any(|change| change.name.eq_ignore_ascii_case("timezone"))
+        {
+            facts.zone = Zone::parse(&facts.settings.show("timezone").unwrap_or_default())
+                .map_or(facts.zone, Rc::new);
+        }
         if !facts.search_path.iter().any(|schema| is_temporary(schema)) {
             facts.search_path = facts.temporary.extend(&facts.search_path);
         }
@@ -365,5 +374,12 @@ impl ExecContext {
     pub(crate) fn allow_nested_writes(&self) {
         self.nesting.allows_writes.set(true);
         self.open.txn.check_inserts_at_once();
+    }
+}
+
+impl ExecContext {
+    /// Whether `session_replication_role` disables triggers and foreign keys.
+    pub(crate) fn is_replica(&self) -> bool {
+        self.settings.borrow().show("session_replication_role").is_ok_and(|role| role == "replica")
     }
 }

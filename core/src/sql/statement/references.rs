@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::base::key::Key;
 use crate::row::codec::encode_key_column;
 use crate::row::datum::{Datum, Row};
 use crate::sql::catalog::descriptor::TableDescriptor;
@@ -51,12 +52,14 @@ pub(crate) struct ReplacedRow {
 }
 
 /// What the foreign keys of a statement or transaction still have to check.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PendingReferences {
     /// New values of foreign keys. A row with this key must exist.
     pub(crate) added: BTreeMap<ForeignKeyId, KeyValues>,
     /// Values of keys that were removed. No row may refer to them. They are in the order of the foreign key's columns.
     pub(crate) removed: BTreeMap<ForeignKeyId, KeyValues>,
+    /// New entries of exclusion constraints and deferrable keys, by the OID of the index.
+    pub(crate) entries: BTreeMap<u32, BTreeSet<Key>>,
     /// Replaced rows of tables with references, by the number of the table.
     replaced: VecDeque<(u32, Vec<ReplacedRow>)>,
     count: usize,
@@ -64,7 +67,10 @@ pub(crate) struct PendingReferences {
 
 impl PendingReferences {
     pub(crate) fn is_empty(&self) -> bool {
-        self.added.is_empty() && self.removed.is_empty() && self.replaced.is_empty()
+        self.added.is_empty()
+            && self.entries.is_empty()
+            && self.removed.is_empty()
+            && self.replaced.is_empty()
     }
 
     /// Records a new row, or an updated one with its old values.
@@ -132,8 +138,14 @@ pub(crate) struct ConstraintModes {
 impl ConstraintModes {
     /// Whether the check of a foreign key waits for the end of the transaction.
     pub(crate) fn is_deferred(&self, key: &ForeignKeyDescriptor) -> bool {
-        let set = self.single.get(&key.oid).copied().or(self.all);
-        key.deferrable && set.unwrap_or(key.deferred)
+        self.defers(key.oid, key.deferrable.then_some(key.deferred))
+    }
+
+    /// Whether a constraint is deferred now. `initially` is `None` if it is not deferrable.
+    pub(crate) fn defers(&self, oid: u32, initially: Option<bool>) -> bool {
+        initially.is_some_and(|initially| {
+            self.single.get(&oid).copied().or(self.all).unwrap_or(initially)
+        })
     }
 
     /// Sets the mode of all deferrable constraints.

@@ -44,6 +44,8 @@ pub(crate) struct OpenTransaction {
     /// Tables whose shards have refused the statement before. It must wait for the end of their schema changes.
     refused: RefCell<Vec<TableId>>,
     catalog: RefCell<Option<Rc<Catalog>>>,
+    /// The catalog before the last change. Its unchanged parts are used again.
+    outdated: RefCell<Option<Rc<Catalog>>>,
     catalog_is_own: Cell<bool>,
     statements: Cell<u64>,
     changed_catalog: Cell<bool>,
@@ -89,6 +91,7 @@ impl OpenTransaction {
             autocommit,
             refused: RefCell::new(refused),
             catalog: RefCell::default(),
+            outdated: RefCell::default(),
             catalog_is_own: Cell::new(false),
             statements: Cell::new(0),
             changed_catalog: Cell::new(false),
@@ -148,7 +151,10 @@ impl OpenTransaction {
             return Ok(Rc::clone(catalog));
         }
         assert!(self.catalog_is_own.get(), "a statement without a catalog");
-        let own = Rc::new(Catalog::load(&self.txn, self.txn.catalog_version()).await?);
+        let own = Rc::new(
+            Catalog::load(&self.txn, self.txn.catalog_version(), self.outdated.take().as_deref())
+                .await?,
+        );
         *self.catalog.borrow_mut() = Some(Rc::clone(&own));
         Ok(own)
     }
@@ -214,7 +220,9 @@ impl OpenTransaction {
     /// Call this after a change of the catalog. It is loaded again in this transaction, which sees its own changes.
     pub(crate) fn catalog_changed(&self) {
         self.catalog_is_own.set(true);
-        *self.catalog.borrow_mut() = None;
+        if let Some(catalog) = self.catalog.take() {
+            self.outdated.replace(Some(catalog));
+        }
     }
 
     /// Whether new rows of a table are written as a bulk load. This is so if the transaction has created its storage.

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
+use super::domain::default_of;
 use super::{default, drop, foreign_key, lock, sequence};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
@@ -37,8 +38,10 @@ pub(super) async fn alter(
         }
         ColumnChange::DropDefault => {
             check_plain(change, &column, true)?;
-            change.new.columns[ordinal].default = None;
+            change.new.columns[ordinal].default =
+                default_of(column.rules, &*change.context.open.catalog().await?);
         }
+        ColumnChange::Storage => {}
         ColumnChange::NotNull => {
             if column.nullable {
                 change.new.columns[ordinal].nullable = false;

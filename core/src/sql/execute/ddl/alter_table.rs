@@ -90,6 +90,7 @@ fn pass(action: &AlterTableAction) -> u8 {
         AlterTableAction::DropColumn { .. } | AlterTableAction::DropConstraint { .. } => 0,
         AlterTableAction::AlterColumn { change, .. } => match change {
             ColumnChange::DropDefault
+            | ColumnChange::Storage
             | ColumnChange::Nullable
             | ColumnChange::DropExpression { .. } => 0,
             ColumnChange::Type { .. } => 1,
@@ -101,7 +102,9 @@ fn pass(action: &AlterTableAction) -> u8 {
         },
         AlterTableAction::AddColumn { .. } => 2,
         AlterTableAction::AddConstraint(constraint) => match constraint.kind {
-            TableConstraintKind::PrimaryKey | TableConstraintKind::Unique => 4,
+            TableConstraintKind::PrimaryKey
+            | TableConstraintKind::Unique
+            | TableConstraintKind::Exclude(_) => 4,
             TableConstraintKind::Check(_) | TableConstraintKind::ForeignKey(_) => 5,
         },
         AlterTableAction::ValidateConstraint(_)

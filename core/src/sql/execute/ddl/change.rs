@@ -171,7 +171,7 @@ impl<'a> TableChange<'a> {
         let catalog = context.open.catalog().await?;
         let oid = context.new_number().await?;
         let id = if primary { IndexId(0) } else { alter::added_id(context, table, oid) };
-        let ids = columns.iter().map(|at| table.columns[usize::from(*at)].id);
+        let ids = columns.iter().filter_map(|at| Some(table.columns.get(usize::from(*at))?.id));
         let ids: Vec<u16> = ids.collect();
         let draft = KeyDraft { id, oid, name, columns, primary, options };
         let name = create_table::add_key(&catalog, table, draft, &self.taken)?;
@@ -312,6 +312,11 @@ impl<'a> TableChange<'a> {
         context.open.catalog().await?;
         // Fails if a change has made the expression of a constraint invalid.
         rules::rules(&TableAccess::new(Rc::new(self.new.clone())), context)?;
+        for column in
+            self.new.columns.iter().filter(|column| !self.old.value.columns.contains(column))
+        {
+            names::hold_type(context, column.user_type()).await?;
+        }
         lock::fence(context, &self.old).await?;
         self.new.version += 1;
         let rewrites = self.converts || self.moves;

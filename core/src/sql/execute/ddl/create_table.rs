@@ -201,8 +201,8 @@ impl<'a> Draft<'a> {
             ColumnConstraintKind::PrimaryKey => {
                 self.key(name, vec![ordinal], true, IndexOptions::default())?
             }
-            ColumnConstraintKind::Unique => {
-                self.key(name, vec![ordinal], false, IndexOptions::default())?
+            ColumnConstraintKind::Unique(key) => {
+                self.key(name, vec![ordinal], false, key_options(&self.table, key)?)?
             }
             ColumnConstraintKind::Check(clause) => {
                 self.checks.push(CheckDraft::new(name, clause, constraint.position));
@@ -266,6 +266,14 @@ impl<'a> Draft<'a> {
         }
         let columns = key_columns(&self.table, &constraint.columns)?;
         let name = constraint.name.as_ref().map(|name| name.text.clone());
+        if let TableConstraintKind::Exclude(index) = &constraint.kind {
+            let (keys, options) = super::index::describe(
+                index,
+                &Rc::new(self.table.clone()),
+                &PlanFacts::held(self.context)?,
+            )?;
+            return self.key(name, keys.iter().map(|key| key.column).collect(), false, options);
+        }
         let primary = constraint.kind == TableConstraintKind::PrimaryKey;
         if columns.is_empty() {
             return Err(SqlError::unsupported("USING INDEX in CREATE TABLE"));
@@ -346,6 +354,9 @@ impl<'a> Draft<'a> {
             foreign_key::add(context, &mut self.table, &reference).await?;
         }
         names::hold_schema(context, &self.table.schema).await?;
+        for column in &self.table.columns {
+            names::hold_type(context, column.user_type()).await?;
+        }
         names::claim(context, &self.table.schema, &self.table.name, self.table.oid).await?;
         for index in &self.table.indexes {
             names::claim(context, &self.table.schema, &index.name, index.oid).await?;
@@ -382,9 +393,7 @@ pub(super) fn add_key(
 ) -> Result<String, SqlError> {
     let KeyDraft { id, oid, name, columns, primary, options } = draft;
     super::index::check_count(columns.len())?;
-    columns
-        .iter()
-        .try_for_each(|at| super::index::check_type(&table.columns[usize::from(*at)].ty))?;
+
     let name = match name {
         Some(name) => {
             let exists = catalog.relation(table.database, &[], Some(&table.schema), &name);
@@ -394,13 +403,24 @@ pub(super) fn add_key(
             name
         }
         None => {
-            let joined: Vec<_> =
-                columns.iter().map(|at| table.columns[usize::from(*at)].name.as_str()).collect();
+            let joined: Vec<_> = columns
+                .iter()
+                .map(|at| {
+                    table
+                        .columns
+                        .get(usize::from(*at))
+                        .map_or("expr", |column| column.name.as_str())
+                })
+                .collect();
             let joined = joined.join("_");
             let parts = if primary {
                 (table.name.as_str(), "", "pkey")
             } else {
-                (table.name.as_str(), joined.as_str(), "key")
+                (
+                    table.name.as_str(),
+                    joined.as_str(),
+                    if options.operators.is_empty() { "key" } else { "excl" },
+                )
             };
             names::choose(catalog, table.database, &table.schema, parts, taken)
         }
@@ -411,12 +431,13 @@ pub(super) fn add_key(
         id,
         oid,
         name: name.clone(),
-        unique: true,
+        unique: !options.is_checked_later(),
         primary,
         constraint: true,
         options,
         columns: columns.iter().map(ascending).collect(),
     };
+    super::index::check_keys(table, &index)?;
     if primary {
         for column in &columns {
             table.columns[usize::from(*column)].nullable = false;

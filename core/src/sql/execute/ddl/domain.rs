@@ -4,6 +4,7 @@ use super::check::{CheckDraft, has_constraint};
 use super::{default, enumeration, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::enums::EnumType;
+use crate::row::record::check_nesting;
 use crate::row::types::DataType;
 use crate::sql::bind::{resolve_type, rules_in};
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
@@ -23,6 +24,7 @@ pub(super) async fn create(
 ) -> Result<(), SqlError> {
     let facts = PlanFacts::of(context).await?;
     let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts, None));
+    names::hold_type(context, rules.domain.or(base.user_oid())).await?;
     let mut table = TableDescriptor::new(0, 0, ("", &name.name().text), 0);
     table.columns.push(ColumnDescriptor::new(0, "value", base.clone()));
     let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
@@ -108,6 +110,8 @@ pub(super) async fn create_composite(
                 .at(ty.position));
         }
         let ty = storable(ty, &facts)?;
+        check_nesting(&ty)?;
+        names::hold_type(context, ty.user_oid()).await?;
         count += count_fields(&ty);
         if FIELDS_MAX < count {
             let message = format!("composite types can have at most {FIELDS_MAX} fields");

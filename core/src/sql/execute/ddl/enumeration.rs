@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use super::{lock, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::enums::{EnumLabel, EnumType};
+use crate::row::types::DataType;
 use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Locked};
@@ -149,7 +150,7 @@ pub(super) async fn alter(
             if position(to).is_ok() {
                 return Err(exists(to));
             }
-            check_unused_label(&catalog, new.database, from)?;
+            check_unused_label(&catalog, (new.database, new.definition.oid), from)?;
             labels[at].text = to.as_str().into();
         }
         ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
@@ -189,17 +190,37 @@ async fn rename(
     insert(context, new).await
 }
 
-/// Fails if the text of an index contains a label, because the index could not be used after the label is renamed.
-fn check_unused_label(catalog: &Catalog, database: u32, label: &str) -> Result<(), SqlError> {
-    let mut indexes = catalog.tables(database).flat_map(|table| &table.indexes);
-    match indexes
-        .find(|index| index.options.texts().any(|text| text.contains(&label.replace('\'', "''"))))
+/// Indexes, triggers, domains and the defaults of routines store labels as text.
+fn check_unused_label(
+    catalog: &Catalog,
+    (database, oid): (u32, u32),
+    label: &str,
+) -> Result<(), SqlError> {
+    let (label, is_it) = (label.replace('\'', "''"), |ty: &DataType| ty.user_oid() == Some(oid));
+    let tables = catalog
+        .tables(database)
+        .filter(|table| table.columns.iter().any(|column| is_it(&column.ty)));
+    let mut texts: Vec<_> = tables.flat_map(|table| table.expressions()).collect();
+    texts.extend(
+        catalog
+            .routines(database)
+            .flat_map(|own| &own.parameters)
+            .filter(|own| is_it(&own.ty))
+            .flat_map(|own| &own.default),
+    );
+    for ty in catalog.types(database).filter(|own| is_it(&own.ty)) {
+        if let TypeShape::Domain(domain) = &ty.descriptor.shape {
+            texts.extend(domain.checks.iter().map(|check| &check.expr).chain(&domain.default));
+        }
+    }
+    match texts
+        .into_iter()
+        .find(|text| text.split_once('\'').is_some_and(|(_, quoted)| quoted.contains(&label)))
     {
-        Some(index) => Err(SqlError::unsupported(format!(
-            "another name for a label that index \"{}\" contains",
-            index.name
-        ))
-        .hint("Drop the index first.")),
+        Some(text) => Err(SqlError::unsupported(
+            "another name for a label in an index, trigger, domain or routine",
+        )
+        .hint(format!("First drop the object that contains {text}."))),
         None => Ok(()),
     }
 }

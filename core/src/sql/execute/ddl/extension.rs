@@ -4,6 +4,7 @@
 
 use super::names;
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::types::DataType;
 use crate::sql::catalog::objects::ExtensionDescriptor;
 use crate::sql::catalog::store::{self, Described};
 use crate::sql::error::SUCCESS;
@@ -68,6 +69,15 @@ pub(super) async fn drop(
         context.notice(NoticeSeverity::Notice, notice);
         return Ok(());
     };
+    let is_own = |ty: &DataType| ty.element().as_ref().unwrap_or(ty).base_name() == extension.name;
+    if let Some(table) = catalog
+        .tables(extension.database)
+        .find(|table| table.columns.iter().any(|column| is_own(&column.ty)))
+    {
+        let message = format!("cannot drop extension {name} because other objects depend on it");
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .hint(format!("First drop the columns of table {} that have its type.", table.name)));
+    }
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     store::remove(txn, ExtensionDescriptor::TABLE, extension.key(), wait).await?;

@@ -13,6 +13,7 @@ use crate::row::eval::{Expr, eval};
 use crate::shard::routing::Route;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::execute::exclusion::check_entries;
 use crate::sql::execute::rules;
 use crate::sql::execute::run::evaluated;
 use crate::sql::execute::write::TableWriter;
@@ -81,7 +82,16 @@ pub(super) async fn table(
             written.map_err(|error| could_not_create(error, new))?;
         }
     }
-    writer.finish().await.map_err(|error| could_not_create(error, new))
+    writer.finish().await.map_err(|error| could_not_create(error, new))?;
+    context.references.borrow_mut().entries.clear();
+    for (at, index) in new.indexes.iter().enumerate() {
+        if index.options.is_checked_later() && (rewrites || filling.indexes.contains(&at)) {
+            check_entries(&target, index, &[], None, context)
+                .await
+                .map_err(|error| could_not_create(error, new))?;
+        }
+    }
+    Ok(())
 }
 
 async fn converted(

@@ -1,9 +1,10 @@
 //! The keys and options of a new index.
 
 use crate::base::error::{SqlError, sqlstate};
+use crate::row::compound::range;
 use crate::row::types::DataType;
 use crate::sql::bind::{bind_key, numbered};
-use crate::sql::catalog::descriptor::{IndexColumn, TableDescriptor};
+use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use crate::sql::error::INVALID_OBJECT_DEFINITION;
 use crate::sql::execute::planned::PlanFacts;
@@ -117,8 +118,8 @@ pub(super) fn retype(
             *ty = bind(text, false)?;
         }
         index.options.predicate.as_ref().map(|text| bind(text, true)).transpose()?;
-        for key in index.columns.iter().filter(|_| index.options.has_entries()) {
-            check_type(index.key(&shared, key.column).1)?;
+        if index.options.has_entries() {
+            check_keys(&shared, index)?;
         }
     }
     Ok(())
@@ -136,6 +137,8 @@ pub(super) fn key_options(
         uses: include.clone(),
         include,
         nulls_equal: key.nulls_equal,
+        operators: key.operators.clone(),
+        deferred: key.deferred,
         ..IndexOptions::default()
     })
 }
@@ -166,4 +169,23 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
     let message =
         format!("data type {ty} has no default operator class for access method \"btree\"");
     Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type."))
+}
+
+/// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
+
+pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
+    for (at, key) in index.columns.iter().enumerate() {
+        let (_, ty) = index.key(table, key.column);
+        check_type(ty)?;
+        match index.options.operators.get(at).map(String::as_str) {
+            None | Some("=" | "<>") => {}
+            Some("&&" | "-|-") if range::subtype(ty.oid()).is_some() => {}
+            Some(other) => {
+                return Err(SqlError::unsupported(format!(
+                    "operator {other} for type {ty} in an exclusion constraint"
+                )));
+            }
+        }
+    }
+    Ok(())
 }

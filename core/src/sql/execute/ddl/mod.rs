@@ -39,3 +39,5 @@ mod view;
 pub(crate) use dispatch::{constant, run};
 pub(crate) use lock::used_table;
 pub(crate) use temporary::{clear_schema, end_transaction};
+
+pub(crate) use table_as::create_from;

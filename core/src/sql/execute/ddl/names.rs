@@ -8,6 +8,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
+use crate::sql::catalog::store::Described;
 use crate::sql::catalog::store::{self, SystemTable, relation_key, schema_key};
 use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{Name, ObjectName};
@@ -364,4 +365,19 @@ pub(super) fn skip_or_fail(
         SqlError::new(state, format!("{}, skipping", error.message)),
     );
     Ok(())
+}
+
+/// Prevents that another transaction drops a user-defined type. Fails with 42704 if one has done so.
+
+pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
+    let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
+    if let Some(ty) = open.catalog().await?.type_by_oid(oid) {
+        open.change_catalog()?;
+        store::share(&open.txn, SystemTable::Types, ty.descriptor.key(), context.facts.wait)
+            .await?;
+        open.renew_catalog(&context.services).await?;
+    }
+    open.catalog().await?.type_by_oid(oid).map(drop).ok_or_else(|| {
+        SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))
+    })
 }

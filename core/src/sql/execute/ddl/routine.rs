@@ -5,7 +5,7 @@ use super::{default, lock, names, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::default_text;
-use crate::sql::bind::{is_polymorphic, resolve_reference};
+use crate::sql::bind::{is_polymorphic, resolve_reference, rules_of};
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 use crate::sql::catalog::lookup::numbers_in;
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
@@ -17,6 +17,7 @@ use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{
     CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineName,
 };
+use crate::sql::parse::{NameUse, replace_names};
 use crate::sql::pg_catalog::routine_signature;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::error::TxnError;
@@ -62,6 +63,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
         let message = "cannot change return type of existing function";
         return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message).hint(hint));
     }
+    check_parameters(old, &new)?;
     store::replace(
         &context.open.txn,
         &locked,
@@ -73,6 +75,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
 }
 
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    check_hidden(new, &*context.open.catalog().await?)?;
     match store::insert_described(&context.open.txn, new).await {
         Err(TxnError::Duplicate { .. }) => {
             let message =
@@ -123,7 +126,13 @@ async fn parameters(
         {
             return Err(SqlError::unsupported("a default that calls a function with defaults"));
         }
-        all.push(RoutineParameter { mode: *mode, name: column.name, ty: column.ty, default });
+        all.push(RoutineParameter {
+            mode: *mode,
+            name: column.name,
+            ty: column.ty,
+            default,
+            domain: rules_of(ty, &facts).domain,
+        });
     }
     Ok(all)
 }
@@ -238,6 +247,17 @@ pub(super) async fn drop(
         let (mut roots, mut missing) = (Vec::new(), Vec::new());
         for name in names {
             match find(name, context, catalog) {
+                Ok(routine)
+                    if options.cascade
+                        && catalog
+                            .types(routine.database)
+                            .any(|ty| ty.descriptor.uses().contains(&routine.oid)) =>
+                {
+                    return Err(SqlError::unsupported(
+                        "DROP … CASCADE of a function that a domain uses",
+                    )
+                    .hint("Drop the domain first."));
+                }
                 Ok(routine) => roots.push(Object::Routine(routine.oid)),
                 Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
                     missing.push(format!("{}, skipping", error.message))
@@ -248,4 +268,59 @@ pub(super) async fn drop(
         Ok((roots, missing))
     };
     super::drop::drop_objects(&locate, options.cascade, context).await
+}
+
+/// Stored calls rely on the names, domains and defaults of the parameters.
+
+fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<(), SqlError> {
+    let [old, new] =
+        [old, new].map(|routine| routine.parameters.iter().filter(|own| own.mode.is_input()));
+    for (old, new) in old.zip(new) {
+        if !old.name.is_empty() && old.name != new.name {
+            let message = format!("cannot change name of input parameter \"{}\"", old.name);
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if old.default.is_some() && new.default.is_none() {
+            let message = "cannot remove parameter defaults from existing function";
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if old.domain != new.domain {
+            return Err(SqlError::unsupported("an overload that differs only by a domain"));
+        }
+    }
+    Ok(())
+}
+
+/// Tables store calls of built-in functions by name. A routine with such a name could change the keys of an index.
+
+fn check_hidden(new: &RoutineDescriptor, catalog: &Catalog) -> Result<(), SqlError> {
+    if crate::row::functions::candidates(&new.name).iter().all(|def| def.args.is_empty()) {
+        return Ok(());
+    }
+    let calls = |text: &String| {
+        replace_names(text, |what, name| {
+            (matches!(what, NameUse::Function) && name.to_string() == new.name).then(String::new)
+        })
+        .is_ok_and(|without| without != *text)
+    };
+    match catalog.tables(new.database).find(|table| {
+        table
+            .expressions()
+            .chain(table.checks.iter().map(|check| &check.expr))
+            .chain(
+                table
+                    .columns
+                    .iter()
+                    .filter(|column| column.is_computed())
+                    .flat_map(|column| &column.default),
+            )
+            .any(calls)
+    }) {
+        Some(table) => Err(SqlError::unsupported(format!(
+            "an overload of a built-in function that table \"{}\" uses",
+            table.name
+        ))
+        .hint("Choose another name.")),
+        None => Ok(()),
+    }
 }

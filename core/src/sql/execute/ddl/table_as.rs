@@ -23,16 +23,25 @@ pub(super) async fn create(
     create: &CreateTableAs,
     context: &Rc<ExecContext>,
 ) -> Result<String, SqlError> {
-    let planned = plan(&create.query, context).await?;
+    let count = create_from(create, &plan(&create.query, context).await?, context).await?;
+    Ok(count.map_or_else(|| "CREATE TABLE AS".to_owned(), |count| format!("SELECT {count}")))
+}
+
+/// Creates the table for a planned query. Returns the number of rows, if the query has run.
+pub(crate) async fn create_from(
+    create: &CreateTableAs,
+    planned: &Rc<Planned>,
+    context: &Rc<ExecContext>,
+) -> Result<Option<u64>, SqlError> {
     let fields = planned.fields.as_deref().unwrap_or_default();
     let Some(oid) = table(create, fields, context).await? else {
-        return Ok("CREATE TABLE AS".to_owned());
+        return Ok(None);
     };
     let catalog = context.open.catalog().await?;
     let (true, Some(table)) = (create.with_data, catalog.table_by_oid(oid)) else {
-        return Ok("CREATE TABLE AS".to_owned());
+        return Ok(None);
     };
-    fill(table, &planned, context).await.map(|count| format!("SELECT {count}"))
+    fill(table, planned, context).await.map(Some)
 }
 
 /// Inserts the result of a query into an empty table. Returns the number of rows.

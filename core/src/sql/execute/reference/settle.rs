@@ -8,10 +8,12 @@ use super::link::ForeignLink;
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
-use crate::sql::catalog::foreign_key::ForeignKeyDescriptor;
+use crate::sql::catalog::snapshot::Relation;
+use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::execute::exclusion::check_new;
 use crate::sql::execute::routine::trigger;
 use crate::sql::statement::context::ExecContext;
-use crate::sql::statement::references::{KeyValues, PendingReferences};
+use crate::sql::statement::references::{ConstraintModes, KeyValues, PendingReferences};
 
 /// Maximum number of actions that follow one statement, counted by table.
 const ACTIONS_MAX: usize = 10_000;
@@ -30,26 +32,32 @@ pub(crate) async fn settle(context: &Rc<ExecContext>) -> Result<(), SqlError> {
         perform_actions(context).await?;
         let pending = std::mem::take(&mut *context.references.borrow_mut());
         let modes = context.open.constraint_modes().borrow().clone();
-        check(pending, &|key| modes.is_deferred(key), context).await?;
+        check(pending, &modes, context).await?;
         trigger::fire_queued(context).await
     })
     .await
 }
 
-/// Performs the deferred checks of the transaction, except those for which `is_deferred` is still true.
+/// Performs the deferred checks of the transaction, except those that `modes` still defer.
 ///
 /// # Errors
 ///
 /// 23503 if a foreign key is violated.
 pub(crate) async fn settle_deferred(
     context: &Rc<ExecContext>,
-    is_deferred: &dyn Fn(&ForeignKeyDescriptor) -> bool,
+    modes: &ConstraintModes,
 ) -> Result<(), SqlError> {
-    let pending = std::mem::take(&mut *context.open.deferred().borrow_mut());
+    // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
+    let deferred = context.open.deferred();
+    let pending = if context.open.txn.savepoint_count() == 0 {
+        deferred.take()
+    } else {
+        deferred.borrow().clone()
+    };
     if pending.is_empty() {
         return Ok(());
     }
-    Box::pin(check(pending, is_deferred, context)).await
+    Box::pin(check(pending, modes, context)).await
 }
 
 async fn perform_actions(context: &Rc<ExecContext>) -> Result<(), SqlError> {
@@ -66,14 +74,23 @@ async fn perform_actions(context: &Rc<ExecContext>) -> Result<(), SqlError> {
 
 async fn check(
     pending: PendingReferences,
-    is_deferred: &dyn Fn(&ForeignKeyDescriptor) -> bool,
+    modes: &ConstraintModes,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let catalog = context.catalog()?;
-    let PendingReferences { added, removed, .. } = pending;
+    let PendingReferences { added, removed, entries, .. } = pending;
+    for (oid, keys) in entries {
+        let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else { continue };
+        if modes.defers(oid, table.indexes[*at].options.deferred) {
+            context.open.deferred().borrow_mut().entries.entry(oid).or_default().extend(keys);
+        } else {
+            check_new(&TableAccess::new(Rc::clone(table)), &table.indexes[*at], &keys, context)
+                .await?;
+        }
+    }
     for (id, values) in removed {
         let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
-        if is_deferred(&link.key) {
+        if modes.is_deferred(&link.key) {
             context.open.deferred().borrow_mut().removed.entry(id).or_default().extend(values);
         } else {
             check_removed(&link, values, context).await?;
@@ -81,7 +98,7 @@ async fn check(
     }
     for (id, values) in added {
         let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
-        if is_deferred(&link.key) {
+        if modes.is_deferred(&link.key) {
             context.open.deferred().borrow_mut().added.entry(id).or_default().extend(values);
         } else {
             check_added(&link, &values, context).await?;

@@ -2,15 +2,16 @@
 
 use super::step::CodeFlow;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
 use crate::row::bounds::check_array;
 use crate::row::datum::{Datum, Row};
-use crate::row::eval::cast;
-use crate::row::record::{Record, RowType};
+use crate::row::eval::{Expr, cast, eval};
+use crate::row::record::{Record, RowType, check_nesting};
 use crate::row::types::{CastContext, DataType, can_cast};
+use crate::sql::bind::restricted;
+use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::execute::planned::Planned;
-use crate::sql::execute::run::evaluated_once;
+use crate::sql::execute::run::{evaluated, evaluated_once};
 use crate::sql::parse::ast::RoutineOptions;
 use crate::sql::parse::plpgsql::program::{AssignTarget, RoutineCode, SiteId};
 use crate::sql::statement::context::ExecContext;
@@ -46,15 +47,20 @@ pub(super) struct VariableSlot {
     pub(super) ty: DataType,
     /// The variable is a `record`, which takes the type of each new value.
     is_open: bool,
+    /// The domain and the precision of the declared type.
+    pub(super) rules: TypeRules,
 }
 
 impl VariableSlot {
     pub(super) fn new((value, ty): TypedValue) -> Self {
         match &value {
-            Datum::Record(record) if ty == DataType::Record => {
-                Self { ty: DataType::Row(Arc::clone(&record.ty)), value, is_open: true }
-            }
-            _ => Self { is_open: ty == DataType::Record, value, ty },
+            Datum::Record(record) if ty == DataType::Record => Self {
+                ty: DataType::Row(Arc::clone(&record.ty)),
+                value,
+                is_open: true,
+                rules: TypeRules::default(),
+            },
+            _ => Self { is_open: ty == DataType::Record, value, ty, rules: TypeRules::default() },
         }
     }
 }
@@ -220,7 +226,15 @@ impl CallFrame {
     }
 
     /// Replaces a variable, and accounts for its memory.
-    pub(super) fn store(&mut self, variable: usize, slot: VariableSlot) -> Result<(), SqlError> {
+    pub(super) async fn store(
+        &mut self,
+        variable: usize,
+        mut slot: VariableSlot,
+    ) -> Result<(), SqlError> {
+        if slot.rules != TypeRules::default() {
+            let value = restricted(Expr::Const(slot.value, slot.ty.clone()), &slot.ty, slot.rules);
+            slot.value = evaluated(&self.context, |context| eval(&value, &[], context)).await?;
+        }
         let own = &self.compiled.code.variables[variable];
         if own.not_null && slot.value.is_null() {
             let message = format!(
@@ -229,10 +243,7 @@ impl CallFrame {
             );
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
         }
-        if slot.is_open && limit::NESTING_MAX < depth(&slot.value) {
-            let message = format!("record \"{}\" is nested too deeply", own.name);
-            return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
-        }
+        check_nesting(&slot.ty)?;
         self.context.charge(slot.value.size_bytes())?;
         self.context.release(std::mem::replace(&mut self.slots[variable], slot).value.size_bytes());
         Ok(())
@@ -274,7 +285,7 @@ impl CallFrame {
                 slot.value = Record::datum(ty, values);
             }
         }
-        self.store(target.variable, slot)
+        self.store(target.variable, slot).await
     }
 
     /// Returns a new value, or an array with a new element.
@@ -286,7 +297,9 @@ impl CallFrame {
         new: TypedValue,
     ) -> Result<Datum, SqlError> {
         let Some(index) = index else { return self.convert(new, ty) };
-        let (Some(element), Some(at @ 1..)) = (ty.element(), index.as_i64()) else {
+        let (Some(element), Some(at @ 1..), 0 | 1) =
+            (ty.element(), index.as_i64(), old.shape().len())
+        else {
             return Err(SqlError::unsupported("an assignment to this subscript"));
         };
         check_array(at as usize * size_of::<Datum>())?;
@@ -337,14 +350,4 @@ impl CallFrame {
         }
         Ok(())
     }
-}
-
-/// Returns how deep records and arrays are nested in a value.
-fn depth(value: &Datum) -> usize {
-    let parts = match value {
-        Datum::Record(record) => &record.values,
-        Datum::Array(array) => &array.items,
-        _ => return 0,
-    };
-    1 + parts.iter().map(depth).max().unwrap_or(0)
 }

@@ -13,10 +13,11 @@ use crate::sql::execute::planned::{PlanFacts, Planned};
 use crate::sql::execute::run::{Pending, bytes_of, evaluated_once};
 use crate::sql::execute::{ddl, planned};
 use crate::sql::parse;
-use crate::sql::parse::ast::{Name, Runner, Statement};
-use crate::sql::parse::plpgsql::program::{CodeQuery, CodeSite, SiteId};
+use crate::sql::parse::ast::{Name, Query, Runner, Statement};
+use crate::sql::parse::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId};
 use crate::sql::statement::context::ExecContext;
 use crate::txn::types::Isolation;
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -82,8 +83,9 @@ impl CallFrame {
         }
         for parsed in parse::parse(&text)? {
             work::charge(parsed.range.len() as u64);
-            let plan =
-                |facts: &PlanFacts| planned::plan(&parsed.statement, &types, facts).map(Rc::new);
+            let plan = |facts: &PlanFacts| {
+                planned::plan(&planned_part(&parsed.statement), &types, facts).map(Rc::new)
+            };
             result =
                 self.statement(&parsed.statement, values.as_slice().into(), &plan, keep).await?;
         }
@@ -118,7 +120,8 @@ impl CallFrame {
             Some((at, parts, code.precedence))
         };
         let types: Vec<_> = self.slots.iter().map(|slot| Some(slot.ty.clone())).collect();
-        let planned = Rc::new(planned::plan_with(statement, &types, facts, &variables)?);
+        let planned =
+            Rc::new(planned::plan_with(&planned_part(statement), &types, facts, &variables)?);
         plans.borrow_mut().insert(
             site,
             SitePlan {
@@ -146,7 +149,9 @@ impl CallFrame {
                 self.context.tick(4 + values.len() / 8).await;
                 let (context, writes) =
                     (Rc::new(self.context.child(Rc::clone(&values))), open.txn.write_count());
-                if statement.properties().runner != Runner::Plan {
+                if statement.properties().runner != Runner::Plan
+                    && !matches!(statement, Statement::CreateTableAs(_))
+                {
                     let result = Box::pin(utility(statement, &context)).await;
                     self.context.absorb(&context)?;
                     return result.map(|()| ResultRows::default());
@@ -160,6 +165,15 @@ impl CallFrame {
                     Box::pin(open.txn.await_table(table, context.facts.wait)).await?;
                     Box::pin(open.renew_catalog(&context.services)).await?;
                     continue;
+                }
+                if let Statement::CreateTableAs(create) = statement {
+                    check_writable(statement, &context)?;
+                    open.volatile.forbid_repeat();
+                    let count = Box::pin(ddl::create_from(create, &planned, &context)).await?;
+                    return self
+                        .context
+                        .absorb(&context)
+                        .map(|()| ResultRows { count, ..ResultRows::default() });
                 }
                 if planned.plan.root.target().is_some() || !planned.plan.changes.is_empty() {
                     check_writable(statement, &context)?;
@@ -234,5 +248,46 @@ async fn utility(statement: &Statement, context: &Rc<ExecContext>) -> Result<(),
             context.open.catalog().await.map(drop)
         }
         _ => Err(SqlError::unsupported(format!("{} in a routine", properties.tag))),
+    }
+}
+
+/// The statement itself, or the query of CREATE TABLE AS.
+
+fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
+    match statement {
+        Statement::CreateTableAs(create) => {
+            Cow::Owned(Statement::Query(Box::new(Query::clone(&create.query))))
+        }
+        other => Cow::Borrowed(other),
+    }
+}
+
+impl CallFrame {
+    /// Runs CALL, and assigns the output parameters to the variables that were passed.
+
+    pub(super) async fn call_procedure(&mut self, site: SiteId) -> Result<(), SqlError> {
+        let (compiled, result) = (Rc::clone(&self.compiled), self.site(site, 1).await?);
+        let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };
+        let planned = self.plan(site, &PlanFacts::held(&self.context)?)?;
+        for ((names, (name, ty)), value) in planned.outputs.iter().zip(&ty.fields).zip(row) {
+            let Some((variable, parts)) =
+                compiled.code.variable(compiled.code.sites[site].scope, names)
+            else {
+                let message = format!(
+                    "procedure parameter \"{name}\" is an output parameter but corresponding argument is not writable"
+                );
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+            };
+            self.assign(
+                &AssignTarget {
+                    variable,
+                    field: names.get(parts).map(|name| name.text.clone()),
+                    index: None,
+                },
+                (value.clone(), ty.clone()),
+            )
+            .await?;
+        }
+        Ok(())
     }
 }

@@ -59,7 +59,7 @@ impl CallFrame {
         }
         let (Err(error), Some((_, steps))) = (&result, handler) else { return result };
         for (at, text) in [(block.state, error.state.as_str()), (block.state + 1, &error.message)] {
-            self.store(at, VariableSlot::new((Datum::text(text), DataType::Text)))?;
+            self.store(at, VariableSlot::new((Datum::text(text), DataType::Text))).await?;
         }
         let outer = self.caught.replace(error.clone());
         let flow = self.steps(steps).await;

@@ -5,7 +5,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::{Array, Datum, Row};
 use crate::row::record::{Record, RowType};
 use crate::row::types::DataType;
-use crate::sql::bind::resolve_reference;
+use crate::sql::bind::{resolve_reference, rules_of};
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::run::{Pending, bytes_of, row_bytes};
 use crate::sql::parse::ast::{Statement, TypeReference};
@@ -128,6 +128,7 @@ impl CallFrame {
             }
             _ => None,
         };
+        let rules = rules_of(ty, &PlanFacts::held(&self.context)?);
         let ty = match other {
             Some((at, _)) => self.slots[at].ty.clone(),
             None => resolve_reference(ty, &PlanFacts::held(&self.context)?)?,
@@ -139,7 +140,9 @@ impl CallFrame {
             Some(site) => self.value_as(site, &ty).await?,
             None => Datum::Null,
         };
-        self.store(variable, VariableSlot::new((value, ty)))
+        let mut slot = VariableSlot::new((value, ty));
+        slot.rules = rules;
+        self.store(variable, slot).await
     }
 
     fn count(&mut self, count: Option<u64>) {
@@ -155,6 +158,11 @@ impl CallFrame {
         into: &[AssignTarget],
         strict: bool,
     ) -> Result<(), SqlError> {
+        if let CodeQuery::Static(site) = query
+            && matches!(self.compiled.code.sites[*site].statement, Statement::Call(_))
+        {
+            return self.call_procedure(*site).await;
+        }
         let mut result = self.query(query, if into.is_empty() { 0 } else { 2 }).await?;
         let count =
             if into.is_empty() { result.count } else { Some(result.rows.len().min(1) as u64) };

@@ -82,6 +82,7 @@ pub(in crate::sql::execute) fn fire<'a>(
             if !trigger.enabled
                 || trigger.kind.0 & (TriggerKind::BEFORE | TriggerKind::ROW | event) != kind
                 || !has_column
+                || context.is_replica()
             {
                 continue;
             }

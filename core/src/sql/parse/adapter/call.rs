@@ -272,7 +272,13 @@ impl Lower<'_> {
     }
 
     /// Returns a call of `name`. Its position is that of the keyword `written` before `position`.
-    fn named_call(self, name: &str, position: u32, written: &str, args: Vec<Expr>) -> Expr {
+    pub(super) fn named_call(
+        self,
+        name: &str,
+        position: u32,
+        written: &str,
+        args: Vec<Expr>,
+    ) -> Expr {
         let position = self.find_before(position, written);
         let name = ObjectName { parts: vec![Name::new(name, false, position)] };
         Expr { kind: ExprKind::Function(plain_call(name, args, false)), position }

@@ -120,7 +120,7 @@ impl Lower<'_> {
         let sp::ValueWithSpan { value, span } = value;
         let position = start(span);
         let literal = match value {
-            sp::Value::Number(digits, false) => Literal::Number(digits),
+            sp::Value::Number(digits, false) => Literal::Number(digits.replace('_', "")),
             sp::Value::SingleQuotedString(text)
             | sp::Value::EscapedStringLiteral(text)
             | sp::Value::UnicodeStringLiteral(text)
@@ -129,6 +129,13 @@ impl Lower<'_> {
             sp::Value::Boolean(value) => Literal::Bool(value),
             sp::Value::Null => Literal::Null,
             sp::Value::Placeholder(name) => return parameter(&name, position),
+            sp::Value::HexStringLiteral(digits) if self.raw_at(position, "").starts_with('0') => {
+                Literal::Number(
+                    u128::from_str_radix(&digits.replace('_', ""), 16)
+                        .map_err(|_| error_near(&digits, position))?
+                        .to_string(),
+                )
+            }
             sp::Value::HexStringLiteral(digits) => {
                 return Ok(typed(format!("x{digits}"), "bit", position));
             }
@@ -236,7 +243,12 @@ impl Lower<'_> {
     }
 
     fn array(self, array: sp::Array) -> Result<Expr, SqlError> {
-        let sp::Array { elem, named } = array;
+        let sp::Array { mut elem, named } = array;
+        for item in &mut elem {
+            if let sp::Expr::Array(inner) = item {
+                inner.named = true;
+            }
+        }
         let items = self.exprs(elem)?;
         let position = items.first().map_or(0, |item| item.position);
         let position = self.find_before(position, "[");
@@ -249,8 +261,12 @@ impl Lower<'_> {
     fn access(self, root: sp::Expr, chain: Vec<sp::AccessExpr>) -> Result<Expr, SqlError> {
         let mut is_name = !matches!(root, sp::Expr::Nested(_));
         let mut expr = self.expr(root)?;
+        // The binder distinguishes `(a[1:2])[1]` from `a[1:2][1]` by the positions.
+        let position = expr.position.saturating_sub(u32::from(matches!(
+            expr.kind,
+            ExprKind::Subscript { .. } | ExprKind::Slice { .. }
+        )));
         for access in chain {
-            let position = expr.position;
             match access {
                 sp::AccessExpr::Subscript(sp::Subscript::Index { index }) => {
                     let (operand, index) = (Box::new(expr), self.boxed(index)?);

@@ -8,8 +8,8 @@ use super::place::start_of_table;
 use super::rewrite::{NO_ALIAS, ROWS_FROM};
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
-    Expr, ExprKind, FunctionTable, Join, JoinConstraint, JoinKind, Name, ObjectName, TableAlias,
-    TableRef, TypeName,
+    Expr, ExprKind, FunctionTable, Join, JoinConstraint, JoinKind, Literal, Name, ObjectName,
+    Query, SelectItem, SetBody, TableAlias, TableRef, TypeName,
 };
 use crate::sql::parse::syntax::{error_near, unsupported};
 
@@ -156,7 +156,7 @@ impl Lower<'_> {
             version.is_some() => "AS OF",
             !partitions.is_empty() => "PARTITION",
             json_path.is_some() => "a JSON path",
-            sample.is_some() => "TABLESAMPLE",
+            sample.is_some() && args.is_some() => "TABLESAMPLE of a function",
             !index_hints.is_empty() => "an index hint",
             with_ordinality && args.is_none() => "WITH ORDINALITY of a table",
         );
@@ -167,7 +167,13 @@ impl Lower<'_> {
             }
             None => {
                 let alias = alias.map(|alias| self.alias(alias)).transpose()?;
-                Ok(TableRef::Table { name, alias })
+                match sample {
+                    Some(
+                        sp::TableSampleKind::AfterTableAlias(sample)
+                        | sp::TableSampleKind::BeforeTableAlias(sample),
+                    ) => self.sampled(name, alias, *sample),
+                    None => Ok(TableRef::Table { name, alias }),
+                }
             }
         }
     }
@@ -241,4 +247,52 @@ impl Lower<'_> {
 
 fn unnamed(expr: sp::Expr) -> sp::FunctionArg {
     sp::FunctionArg::Unnamed(sp::FunctionArgExpr::Expr(expr))
+}
+
+impl Lower<'_> {
+    /// Converts TABLESAMPLE to a subquery that keeps each row with the given probability.
+
+    fn sampled(
+        self,
+        name: ObjectName,
+        alias: Option<TableAlias>,
+        sample: sp::TableSample,
+    ) -> Result<TableRef, SqlError> {
+        let position = name.position();
+        let sp::TableSample {
+            name: Some(_),
+            quantity: Some(sp::TableSampleQuantity { value, unit: None, .. }),
+            seed: None,
+            bucket: None,
+            offset: None,
+            ..
+        } = sample
+        else {
+            return Err(unsupported("this kind of TABLESAMPLE", position));
+        };
+        let binary = |op: &str, left, right| Expr {
+            kind: ExprKind::Binary {
+                op: op.to_owned(),
+                left: Box::new(left),
+                right: Box::new(right),
+            },
+            position,
+        };
+        let hundred = Expr { kind: ExprKind::Literal(Literal::Number("100".to_owned())), position };
+        let filter = binary(
+            "<",
+            binary("*", self.named_call("random", position, "from", Vec::new()), hundred),
+            self.expr(value)?,
+        );
+        let alias =
+            alias.unwrap_or_else(|| TableAlias { name: name.name().clone(), columns: Vec::new() });
+        let mut query = Query::selecting(
+            SelectItem::Star { table: None, position },
+            vec![TableRef::Table { name, alias: None }],
+        );
+        if let SetBody::Select(select) = &mut query.body {
+            select.filter = Some(filter);
+        }
+        Ok(TableRef::Query { lateral: false, query: Box::new(query), alias: Some(alias), position })
+    }
 }

@@ -6,7 +6,7 @@ use super::lower::Lower;
 use super::place::start_of;
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{Expr, ExprKind};
-use crate::sql::parse::syntax::unsupported;
+use crate::sql::parse::syntax::{error_near, unsupported};
 
 /// Returns an operator's symbol. `OPERATOR(schema.op)` loses its schema, which can only be `pg_catalog`.
 fn spelling(op: &sp::BinaryOperator, position: u32) -> Result<String, SqlError> {
@@ -60,6 +60,12 @@ impl Lower<'_> {
         match op {
             sp::BinaryOperator::And => Ok(and(left, right)),
             sp::BinaryOperator::Or => Ok(or(left, right)),
+            sp::BinaryOperator::Overlaps => match (left.kind, right.kind) {
+                (ExprKind::Row(left), ExprKind::Row(right)) if left.len() == 2 => {
+                    Ok(self.named_call("overlaps", right_start, "overlaps", [left, right].concat()))
+                }
+                _ => Err(error_near("overlaps", right_start)),
+            },
             op => {
                 let text = spelling(&op, right_start)?;
                 let written = if matches!(op, sp::BinaryOperator::PGCustomBinaryOperator(_)) {

@@ -348,5 +348,6 @@ fn selects_fields(tokens: &[TokenWithSpan], at: usize) -> bool {
     };
     star.token == Token::Mul
         && dot.token == Token::Period
-        && (value.token == Token::RParen || tokens.get(at + 1).is_some_and(is_operator))
+        && (matches!(value.token, Token::RParen | Token::Placeholder(_))
+            || tokens.get(at + 1).is_some_and(is_operator))
 }

@@ -88,7 +88,7 @@ pub enum ColumnConstraintKind {
     /// `PRIMARY KEY`
     PrimaryKey,
     /// `UNIQUE`
-    Unique,
+    Unique(KeyOptions),
     /// `REFERENCES …`
     References(Box<References>),
 }
@@ -119,6 +119,8 @@ pub enum TableConstraintKind {
     ForeignKey(Box<References>),
     /// `CHECK (…)`
     Check(Box<CheckClause>),
+    /// EXCLUDE, as the index that it needs.
+    Exclude(Box<CreateIndex>),
 }
 
 /// `name [= value]` in `WITH (…)`
@@ -231,6 +233,8 @@ pub enum ColumnChange {
     Default(Expr),
     /// `DROP DEFAULT`
     DropDefault,
+    /// SET STATISTICS, STORAGE or COMPRESSION, which have no effect.
+    Storage,
     /// `SET NOT NULL`
     NotNull,
     /// `DROP NOT NULL`
@@ -428,4 +432,8 @@ pub struct KeyOptions {
     pub nulls_equal: bool,
     /// `USING INDEX`: the index that becomes the constraint.
     pub index: Option<Name>,
+    /// The operators of EXCLUDE.
+    pub operators: Vec<String>,
+    /// With DEFERRABLE, whether INITIALLY DEFERRED was given.
+    pub deferred: Option<bool>,
 }

@@ -76,6 +76,9 @@ fn unknown(cursor: &Cursor<'_>, verb: &str) -> SqlError {
 }
 
 fn action(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
+    if without_effect(cursor)? {
+        return Ok(AlterTableAction::Options(Vec::new()));
+    }
     if cursor.eat("add") {
         return add(cursor);
     }
@@ -140,6 +143,9 @@ fn add(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
 }
 
 fn column_change(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
+    if ["statistics", "storage", "compression"].iter().any(|word| cursor.eat_all(&["set", word])) {
+        return cursor.option_value().map(|_| ColumnChange::Storage);
+    }
     if cursor.eat("type") || cursor.eat_all(&["set", "data", "type"]) {
         let ty = cursor.type_name()?;
         cursor.collation()?;
@@ -199,4 +205,19 @@ fn set_identity(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
         }
     }
     Ok(ColumnChange::SetIdentity { always, options: Box::new(options) })
+}
+
+/// Skips an action that only concerns the storage or the replication of PostgreSQL.
+
+fn without_effect(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+    if cursor.eat("reset") {
+        return cursor.storage_options().map(|_| true);
+    }
+    if cursor.eat_all(&["cluster", "on"]) || cursor.eat_all(&["replica", "identity"]) {
+        cursor.eat_all(&["using", "index"]);
+        return cursor.option_value().map(|_| true);
+    }
+    Ok(cursor.eat_all(&["set", "logged"])
+        || cursor.eat_all(&["set", "unlogged"])
+        || cursor.eat_all(&["set", "without", "cluster"]))
 }

@@ -139,7 +139,7 @@ fn element(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlEr
         }
         // LIKE is a reserved word, so it is not the name of a column.
         Some("exclude") if cursor.peek_word_at(1).is_none_or(|word| word == "using") => {
-            return Err(cursor.unsupported("EXCLUDE"));
+            table.constraints.push(table_constraint(cursor)?);
         }
         Some("like") => table.likes.push(like::like(cursor, table.columns.len())?),
         _ => table.columns.push(column(cursor)?),
@@ -165,10 +165,8 @@ pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstrain
         let kind = TableConstraintKind::Check(Box::new(check(cursor)?));
         return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     } else {
-        return match cursor.peek_word().as_deref() {
-            Some("exclude") => Err(cursor.unsupported("EXCLUDE")),
-            _ => Err(cursor.unexpected()),
-        };
+        let kind = TableConstraintKind::Exclude(Box::new(super::index::exclude(cursor)?));
+        return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
     };
     if cursor.eat_all(&["using", "index"]) {
         key.index = Some(cursor.name()?);
@@ -178,12 +176,16 @@ pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstrain
     if cursor.eat("include") {
         key.include = cursor.parens(Cursor::name)?;
     }
-    index_parameters(cursor)?;
+    key.deferred = index_parameters(cursor, kind == TableConstraintKind::PrimaryKey)?;
     Ok(TableConstraint { name, kind, key, columns, position })
 }
 
 /// Skips `WITH (fillfactor = …) USING INDEX TABLESPACE name [NOT DEFERRABLE]` after a key.
-fn index_parameters(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
+/// Returns [`KeyOptions::deferred`].
+pub(super) fn index_parameters(
+    cursor: &mut Cursor<'_>,
+    is_primary: bool,
+) -> Result<Option<bool>, SqlError> {
     if cursor.at_word("with") && cursor.peek_word_at(1).is_none() {
         cursor.index += 1;
         // Storage parameters of an index have no effect.
@@ -192,12 +194,15 @@ fn index_parameters(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
     if cursor.eat_all(&["using", "index", "tablespace"]) {
         cursor.name()?;
     }
-    if cursor.at_word("deferrable") || cursor.at_word("initially") {
-        return Err(cursor.unsupported("a deferrable constraint"));
+    let is_deferrable = !cursor.eat_all(&["not", "deferrable"]) && cursor.eat("deferrable");
+    let is_deferred =
+        !cursor.eat_all(&["initially", "immediate"]) && cursor.eat_all(&["initially", "deferred"]);
+    match cursor.eat("deferrable") || is_deferrable || is_deferred {
+        true if is_primary => Err(cursor
+            .unsupported("a deferrable primary key")
+            .hint("Use NOT NULL and UNIQUE … DEFERRABLE.")),
+        is_deferrable => Ok(is_deferrable.then_some(is_deferred)),
     }
-    cursor.eat_all(&["not", "deferrable"]);
-    cursor.eat_all(&["initially", "immediate"]);
-    Ok(())
 }
 
 /// Parses `(condition) [NO INHERIT] [NOT VALID]` after CHECK.
@@ -237,10 +242,8 @@ fn generated(cursor: &mut Cursor<'_>) -> Result<ColumnConstraintKind, SqlError> 
     cursor.expect_token(&Token::LParen)?;
     let source = cursor.source_expr()?;
     cursor.expect_token(&Token::RParen)?;
-    if cursor.at_word("virtual") {
-        return Err(cursor.unsupported("a virtual generated column"));
-    }
-    cursor.expect("stored")?;
+    // A virtual column is stored too. Its expression is immutable, so the values are the same.
+    let _ = cursor.eat("stored") || cursor.eat("virtual");
     if !always {
         let message = "for a generated column, GENERATED ALWAYS must be specified";
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
@@ -285,12 +288,17 @@ fn column_constraint(cursor: &mut Cursor<'_>) -> Result<Option<ColumnConstraintK
         return Ok(Some(ColumnConstraintKind::Default(cursor.default_expr()?)));
     }
     if cursor.eat_all(&["primary", "key"]) {
-        index_parameters(cursor)?;
+        index_parameters(cursor, true)?;
         return Ok(Some(ColumnConstraintKind::PrimaryKey));
     }
     if cursor.eat("unique") {
-        index_parameters(cursor)?;
-        return Ok(Some(ColumnConstraintKind::Unique));
+        let (nulls_equal, deferred) =
+            (super::index::nulls_equal(cursor)?, index_parameters(cursor, false)?);
+        return Ok(Some(ColumnConstraintKind::Unique(KeyOptions {
+            nulls_equal,
+            deferred,
+            ..KeyOptions::default()
+        })));
     }
     if cursor.at_word("references") {
         let references = Box::new(references(cursor, false)?);
@@ -303,9 +311,6 @@ fn column_constraint(cursor: &mut Cursor<'_>) -> Result<Option<ColumnConstraintK
         return generated(cursor).map(Some);
     }
     match cursor.peek_word().as_deref() {
-        Some("nulls") => Err(cursor
-            .unsupported("NULLS NOT DISTINCT after a column")
-            .hint("Use a table constraint.")),
         Some("storage") => Err(cursor.unsupported("STORAGE")),
         Some("compression") => Err(cursor.unsupported("COMPRESSION")),
         Some("deferrable" | "initially") => Err(cursor.unsupported("a deferrable constraint")),

@@ -4,7 +4,9 @@ use sqlparser::tokenizer::Token;
 
 use crate::base::error::SqlError;
 use crate::row::functions::quote_ident;
-use crate::sql::parse::ast::{CreateIndex, Expr, IndexElement, KeyOptions, SourceExpr, Statement};
+use crate::sql::parse::ast::{
+    CreateIndex, Expr, IndexElement, KeyOptions, ObjectName, SourceExpr, Statement,
+};
 use crate::sql::parse::cursor::Cursor;
 
 /// Parses the rest of `CREATE [UNIQUE] INDEX`.
@@ -68,10 +70,53 @@ pub(in crate::sql::parse) fn element(cursor: &mut Cursor<'_>) -> Result<IndexEle
     };
     cursor.collation()?;
     let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
-        && !["asc", "desc", "nulls"].iter().any(|word| cursor.at_word(word));
+        && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
     let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
     let descending = !cursor.eat("asc") && cursor.eat("desc");
     let nulls_first =
         cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;
     Ok(IndexElement { value, class, descending, nulls_first })
+}
+
+/// Parses an exclusion constraint. The result names no table.
+
+pub(super) fn exclude(cursor: &mut Cursor<'_>) -> Result<CreateIndex, SqlError> {
+    cursor.expect("exclude")?;
+    let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
+    let (columns, operators) = cursor
+        .parens(|cursor| {
+            let key = element(cursor)?;
+            cursor.expect("with")?;
+            let mut operator = String::new();
+            while !matches!(cursor.peek(), None | Some(Token::Comma | Token::RParen)) {
+                operator.push_str(cursor.scan.raw(cursor.index));
+                cursor.index += 1;
+            }
+            Ok((key, operator))
+        })?
+        .into_iter()
+        .unzip();
+    let include = if cursor.eat("include") { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let predicate =
+        if cursor.eat("where") { cursor.parens(Cursor::source_expr)?.pop() } else { None };
+    let key = KeyOptions {
+        include,
+        operators,
+        deferred: super::create_table::index_parameters(cursor, false)?,
+        ..KeyOptions::default()
+    };
+    let (name, if_not_exists, unique, concurrently, options, tablespace) = Default::default();
+    Ok(CreateIndex {
+        name,
+        table: ObjectName { parts: Vec::new() },
+        if_not_exists,
+        unique,
+        concurrently,
+        columns,
+        method,
+        key,
+        predicate,
+        options,
+        tablespace,
+    })
 }

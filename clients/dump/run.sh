@@ -1,0 +1,52 @@
+# Moves a database from PostgreSQL to ShardForge and back, as text and with four jobs. All copies must answer alike.
+set -euo pipefail
+
+here=$(dirname "${BASH_SOURCE[0]}")
+bin=${POSTGRES_BIN:-$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -1)}
+export PGTZ=UTC
+
+# PostgreSQL listens only on a socket in its directory. It does not run as root.
+peer=$(mktemp -d)
+as=()
+[[ $EUID != 0 ]] || { chown postgres "$peer"; as=(runuser -u postgres --); }
+trap '(cd /; "${as[@]}" "$bin/pg_ctl" stop -s -D "$peer" -m immediate); rm -rf "$peer"' EXIT
+(
+    cd /
+    "${as[@]}" "$bin/initdb" -D "$peer" -U "$PGUSER" -A trust -E UTF8 --locale C --no-sync >/dev/null
+    "${as[@]}" "$bin/pg_ctl" start -s -w -D "$peer" -l "$peer/log" -o "-h '' -k $peer -F"
+)
+theirs() { PGHOST=$peer "$@"; }
+sql() { psql -X -q -At -v ON_ERROR_STOP=1 "$@"; }
+answers() { sql -f "$here/queries.sql" "$@"; }
+
+for name in original from_text from_jobs; do theirs createdb "$name"; done
+theirs sql -d original -f "$here/schema.sql"
+theirs answers -d original >expected
+
+# pg_dump cannot read a server that is newer than itself.
+if theirs pg_dump original >original.sql; then
+    sql -f original.sql >/dev/null
+    answers | diff expected -
+    dropdb "$PGDATABASE"
+    createdb "$PGDATABASE"
+    theirs pg_dump -Fd -j 4 -f original.dump original
+    pg_restore -e -j 4 -d "$PGDATABASE" original.dump
+else
+    [[ -n ${POSTGRES_BIN:-} ]]
+    sql -f "$here/schema.sql"
+fi
+answers | diff expected -
+
+pg_dump | theirs sql -d from_text >/dev/null
+theirs answers -d from_text | diff expected -
+pg_dump -Fd -j 4 -f ours.dump
+theirs pg_restore -e -j 4 -d from_jobs ours.dump
+theirs answers -d from_jobs | diff expected -
+
+for command in '\d+ orders' '\d+ order_totals' '\d address' '\df+' '\dp' '\sv order_totals' '\sf price_of' '\dT+' '\dD' \
+    '\dm' '\di+' '\dn+' '\dx' '\du' '\l' '\ds' '\drds'; do
+    sql -c "$command" >/dev/null
+done
+vacuumdb --quiet --analyze
+createuser "$PGDATABASE"
+dropuser "$PGDATABASE"

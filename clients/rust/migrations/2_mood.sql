@@ -1,0 +1,1 @@
+ALTER TABLE notes ADD mood mood NOT NULL DEFAULT 'calm';

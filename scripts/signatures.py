@@ -19,7 +19,7 @@ sys.dont_write_bytecode = True
 ROOT = pathlib.Path(__file__).parent.parent
 CALLS = 6
 INTEGERS, REALS = ["1", "2", "0", "-3", "7", "30"], ["0.5", "2", "-1.25", "0", "30", "1"]
-TEXTS = ["a", "Fat cats", "day", "b", "UTC", "a,b"]
+TEXTS = ["a", "Fat cats", "day", "i", "UTC", "a,b"]
 DOCUMENTS = ['{"a": {"b": 1}, "b": null}', '[1, "a", [2]]', '{"a": "x y"}']
 MOMENTS = ["2024-02-29 13:05:09.5", "1999-12-31 23:59:59", "2024-03-10"]
 SAMPLES = {
@@ -46,7 +46,7 @@ with signature(name, kind, types, variadic_type) as (
     and prorettype::regtype::text !~ 'handler' and oid not in (select amproc from pg_amproc)
     and proname not in (select typname from pg_type where typtype = 'b')
     and obj_description(oid) !~ '^(implementation of|I/O|aggregate |larger of|smaller of|hash|.internal)'
-    and proname !~ '^(pg_|binary_|lo_?[a-z]{4,}$|has_|txid|set_config|numeric_|d[elrt][xor]|int[248][a-z_]+c$)|_(subdiff|canonical)$'
+    and proname !~ '^(pg_|binary_|lo_|lo(read|write)|has_|txid|set_config|numeric_|d[elrt][xor]|int[248](in|de)c)|_(subdiff|canonical|transfn)$'
     and oid not in (select aggfnoid from pg_aggregate where aggkind <> 'n')
   union all select oprname, 'o', array_remove(array[oprleft, oprright], 0), 0 from pg_operator)
 select format('%s %s %s', name, kind, (select string_agg(typname, ' ' order by n) from unnest(types) with ordinality u(t, n)
@@ -82,9 +82,11 @@ def main():
             expected, found = theirs.answer(sql), ours.answer(sql)
             if expected == found:
                 records[sql] = expected
-            elif found[7:12] in ("42883", "0A000", "42601"):
+            elif found.startswith("ERROR") and found[:12] == expected[:12]:
+                continue
+            elif found[7:12] == "42883":
                 state = "Missing"
-            elif not (found.startswith("ERROR") and found[:12] == expected[:12]):
+            else:
                 state = "Different"
                 print(sql, repr(expected), repr(found), sep="\t")
         states[state][name].append(f"{name}({','.join(declared)})")

@@ -108,3 +108,11 @@ insert into "Settings" values ('Theme', '{"dark":  true}');
 insert into rates select date '2026-01-01' + g, 'usd', 1 + g / 7.0 from generate_series(0, 9) g;
 create materialized view sales as select product, sum(quantity) as sold from items group by product;
 create unique index on sales (product);
+
+create table readings (id serial, day date, grid int[][] check (grid <> '{}'), primary key (day, id)) partition by range (day);
+create table readings_2024 partition of readings for values from ('2024-01-01') to ('2025-01-01');
+create table readings_other partition of readings default;
+create index on readings (id);
+insert into readings (day, grid) values ('2024-05-01', '{{1,2},{3,4}}'), ('2020-01-01', null);
+create table shifts (place int unique deferrable initially deferred, hours int4range, exclude using gist (hours with &&));
+insert into shifts values (1, '[6,14)'), (2, '[14,22)');

@@ -30,7 +30,7 @@ async fn with_sqlx(url: &str) -> Outcome {
 
 fn with_diesel(url: &str) -> Outcome {
     use diesel::prelude::*;
-    use notes::dsl::{notes, tags, title};
+    use crate::notes::dsl::{notes, tags, title};
     let connection = &mut PgConnection::establish(url)?;
     connection.transaction(|connection| {
         let insert =

@@ -5,6 +5,7 @@
 //!
 //! PostgreSQL 15, manual, "Arrays".
 
+use super::bounds::check_array;
 use super::datum::{Array, Datum};
 use super::types::DataType;
 use crate::base::error::{SqlError, sqlstate};
@@ -56,6 +57,26 @@ impl Array {
     /// The element with these subscripts, if there is one for each dimension.
 
     pub(crate) fn element_at(&self, subscripts: &[Datum], base: i32) -> Option<&Datum> {
+        self.items.get(self.place(subscripts, base)?)
+    }
+
+    /// The array with one element replaced. With one dimension it grows at its end.
+    pub(crate) fn with_element(&self, subscripts: &[Datum], new: Datum) -> Result<Datum, SqlError> {
+        let at = match subscripts {
+            [Datum::Int4(at @ 1..)] if self.lengths.is_empty() => *at as usize - 1,
+            _ => self.place(subscripts, 1).ok_or_else(|| {
+                SqlError::new(sqlstate::ARRAY_SUBSCRIPT_ERROR, "array subscript out of range")
+            })?,
+        };
+        check_array(at * size_of::<Datum>())?;
+        let mut items = self.items.clone();
+        items.resize(items.len().max(at + 1), Datum::Null);
+        items[at] = new;
+        work::charge_bytes(size_of_val(items.as_slice()));
+        Ok(self.with_items(self.element.clone(), items))
+    }
+
+    fn place(&self, subscripts: &[Datum], base: i32) -> Option<usize> {
         let flat = [self.items.len()];
         let shape: &[usize] = if self.lengths.is_empty() { &flat } else { &self.lengths };
         let at = shape.iter().zip(subscripts).try_fold(0, |at, (len, subscript)| {
@@ -66,7 +87,7 @@ impl Array {
                         .filter(|own| own < len)?,
             )
         })?;
-        self.items.get(at).filter(|_| shape.len() == subscripts.len())
+        (shape.len() == subscripts.len()).then_some(at)
     }
 
     /// The part within inclusive bounds. Dimensions without bounds stay whole. `None` if a bound is null.

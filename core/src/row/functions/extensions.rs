@@ -1,8 +1,8 @@
-//! Functions of the extensions `hstore` and `pg_trgm`.
+//! Functions of the extensions `hstore`, `pg_trgm` and `unaccent`.
 
 use super::{Args, Outcome, SetRows, set};
 use crate::base::error::{SqlError, SqlState, sqlstate};
-use crate::row::bounds::{Allowance, check_array};
+use crate::row::bounds::{Allowance, ArrayBuilder, check_array};
 use crate::row::compound::hstore::{datum, get, pairs};
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
@@ -114,15 +114,19 @@ pub(super) fn to_json(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
 }
 
 fn trigrams(text: &str) -> Result<BTreeSet<[char; 3]>, SqlError> {
+    trigram_list(text).map(BTreeSet::from_iter)
+}
+
+fn trigram_list(text: &str) -> Result<Vec<[char; 3]>, SqlError> {
     Allowance::begin().spend(text.len() as u64)?;
-    let mut all = BTreeSet::new();
+    let mut all = Vec::new();
     for word in
         text.to_lowercase().split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty())
     {
         let mut last = [' '; 3];
         for c in word.chars().chain([' ']) {
             last = [last[1], last[2], c];
-            all.insert(last);
+            all.push(last);
         }
     }
     Ok(all)
@@ -153,4 +157,70 @@ pub(super) fn show_trgm(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
             .map(|chars| Datum::text(&String::from_iter(chars)))
             .collect(),
     ))
+}
+
+/// The greatest similarity between the first string and a continuous part of the trigrams of the second one.
+
+fn best_share(word: &str, within: &str) -> Result<f32, SqlError> {
+    let (wanted, all, allowance, mut best) =
+        (trigrams(word)?, trigram_list(within)?, Allowance::begin(), 0.0f32);
+    for first in (0..all.len()).filter(|at| wanted.contains(&all[*at])) {
+        let (mut seen, mut common) = (BTreeSet::new(), 0);
+        for trigram in &all[first..] {
+            allowance.spend(1)?;
+            common += usize::from(seen.insert(trigram) && wanted.contains(trigram));
+            let union = (wanted.len() + seen.len() - common) as f32;
+            best = best.max(common as f32 / union);
+            if wanted.len() as f32 / union <= best {
+                break;
+            }
+        }
+    }
+    Ok(best)
+}
+
+pub(super) fn word_similarity(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    best_share(args.str(0)?, args.str(1)?).map(Datum::Float4)
+}
+
+pub(super) fn word_similarity_op<const WORD: usize>(
+    args: Args<'_>,
+    _: &EvalContext<'_>,
+) -> Outcome {
+    const THRESHOLD: f32 = 0.6;
+    Ok(Datum::Bool(THRESHOLD <= best_share(args.str(WORD)?, args.str(1 - WORD)?)?))
+}
+
+pub(super) fn slice_array(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let map = args.compound(0)?;
+    let mut values = ArrayBuilder::default();
+    for key in args.datum(1).listed() {
+        values.push(get(map, key).cloned().unwrap_or(Datum::Null))?;
+    }
+    Ok(values.into_array(DataType::Text))
+}
+
+/// Removes the accents of Latin and Greek letters.
+
+pub(super) fn unaccent(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    const OTHERS: &str = "ßss ÆAE æae ŒOE œoe ØO øo ŁL łl ĐD đd ÐD ðd ÞTH þth ıi";
+    let (value, mut out) = (args.str(args.len() - 1)?, String::new());
+    Allowance::begin().spend(value.len() as u64)?;
+    let decomposer = icu_normalizer::DecomposingNormalizer::new_nfd();
+    for c in value.chars() {
+        match c {
+            '\u{c0}'..='\u{3ff}' | '\u{1e00}'..='\u{1fff}' => {
+                match OTHERS.split(' ').find_map(|rule| rule.strip_prefix(c)) {
+                    Some(plain) => out.push_str(plain),
+                    None => out.extend(
+                        decomposer
+                            .normalize_iter([c].into_iter())
+                            .filter(|part| !('\u{300}'..='\u{36f}').contains(part)),
+                    ),
+                }
+            }
+            _ => out.push(c),
+        }
+    }
+    Ok(Datum::text(&out))
 }

@@ -1,7 +1,7 @@
 //! `to_char` for timestamps, dates and intervals. It supports the most common patterns.
 
 use super::{Args, Outcome, text};
-use crate::base::error::SqlError;
+use crate::base::error::{SqlError, sqlstate};
 use crate::row::bounds::{Allowance, check_size};
 use crate::row::datetime::{civil_from_days, day_of_week, day_of_year, iso_week};
 use crate::row::datum::{DAY_MICROS, Datum};
@@ -80,7 +80,14 @@ pub(super) fn to_char(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
             Some(context.zone.offset_at(*micros)),
             context.zone.abbreviation_at(*micros),
         ),
-        _ => return Err(SqlError::unsupported("to_char of this type")),
+        Datum::Interval(span) if 0 <= span.micros => Clock {
+            micros: span.micros,
+            year: (span.months / 12).into(),
+            month: (span.months % 12).into(),
+            day: span.days.into(),
+            ..Clock::new(0, None, String::new())
+        },
+        _ => return Err(SqlError::unsupported("to_char of a negative interval")),
     };
     let allowance = Allowance::begin();
     let mut out = String::new();
@@ -111,6 +118,13 @@ pub(super) fn to_char(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
         // One letter can lead to a whole word.
         allowance.spend(1)?;
         check_size(out.len())?;
+        if matches!(args.datum(0), Datum::Interval(_))
+            && !pattern.starts_with(['H', 'S', 'U', 'Y'])
+            && !matches!(*pattern, "MI" | "MS" | "MM" | "DD")
+        {
+            let message = "invalid format specification for an interval value";
+            return Err(SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, message));
+        }
         let value = field(pattern, &clock);
         let shown = if unpadded { trim(&value) } else { &value };
         out.push_str(shown);
@@ -168,7 +182,7 @@ fn field(pattern: &str, clock: &Clock) -> String {
     let seconds = micros / 1_000_000;
     let (hour, minute) = (seconds / 3_600, seconds / 60 % 60);
     let hour12 = if hour % 12 == 0 { 12 } else { hour % 12 };
-    let month_name = MONTHS[(month - 1) as usize];
+    let month_name = MONTHS[(month - 1).rem_euclid(12) as usize];
     let day_name = DAYS[day_of_week(days) as usize];
     let offset = clock.offset.unwrap_or(0);
     match pattern {

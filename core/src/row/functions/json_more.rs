@@ -12,9 +12,7 @@ use crate::row::types::DataType;
 use std::collections::BTreeMap;
 
 use crate::row::eval::{EvalContext, cast};
-use crate::row::json::{
-    JsonKind, follow, kind, parts, scalar_text, without_nulls,
-};
+use crate::row::json::{JsonKind, follow, kind, parts, scalar_text, without_nulls};
 
 /// Converts a JSON value to a type. The fields of a row that the value lacks come from `base`.
 

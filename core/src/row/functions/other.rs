@@ -2,8 +2,12 @@
 
 use super::registry::{Args, Outcome, text};
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::limit;
+use crate::row::bounds::Allowance;
 use crate::row::datum::Datum;
+use crate::row::dimensions::too_many_dimensions;
 use crate::row::eval::EvalContext;
+use crate::row::json::{Change, canonical, follow, parts};
 use crate::row::types::DataType;
 
 /// `(start, end) OVERLAPS (start, end)`. A period includes its start, and excludes its end unless both are equal.
@@ -71,4 +75,58 @@ pub(super) fn oidvectortypes(args: Args<'_>, context: &EvalContext<'_>) -> Outco
 
 pub(super) fn sleep_for(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     context.call_catalog("pg_sleep", &[Datum::Float8(args.interval(0)?.span() as f64 / 1e6)])
+}
+
+/// The arguments are the old value, an empty array of the elements' type, and whether the value is `jsonb`. Each change follows
+/// as the number of its arguments, the new element and its subscripts.
+pub(super) fn assign(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let (mut value, mut at, allowance) = (args.datum(0).clone(), 3, Allowance::begin());
+    while let Some([new, subscripts @ ..]) =
+        args.datum(at).as_i64().and_then(|count| args.0.get(at + 1..=at + count as usize))
+    {
+        if subscripts.contains(&Datum::Null) {
+            let message = "array subscript in assignment must not be null";
+            return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        if limit::NESTING_MAX < subscripts.len() {
+            return Err(too_many_dimensions());
+        }
+        allowance.check(0)?;
+        value = match &value {
+            _ if args.bool(2)? => Datum::Json(
+                canonical(&with_member(
+                    value.as_str(),
+                    subscripts,
+                    new.as_str().unwrap_or("null"),
+                )?)?
+                .into(),
+            ),
+            Datum::Array(array) => array.with_element(subscripts, new.clone())?,
+            _ => args.array(1)?.with_element(subscripts, new.clone())?,
+        };
+        at += 2 + subscripts.len();
+    }
+    Ok(value)
+}
+
+/// Sets a member of a JSON value, and creates the objects and arrays on its path.
+
+fn with_member(old: Option<&str>, path: &[Datum], new: &str) -> Result<String, SqlError> {
+    let Some((step, rest)) = path.split_first() else { return Ok(new.to_owned()) };
+    let (old, key) = match step.as_i64() {
+        Some(at) => (old.unwrap_or("[]"), at.to_string()),
+        None => (old.unwrap_or("{}"), step.as_str().unwrap_or_default().to_owned()),
+    };
+    let Some(count) = parts(old).map(|parts| parts.count() as i64) else {
+        let message = "cannot replace existing key";
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+    };
+    let gap = key
+        .parse::<i32>()
+        .ok()
+        .filter(|_| old.starts_with('['))
+        .map_or(0, |at| (i64::from(at) - count).max(0) as usize);
+    crate::row::bounds::check_size(5 * gap)?;
+    let value = "null,".repeat(gap) + &with_member(follow(old, &[&key]), rest, new)?;
+    Change::Set { value: &value, create: true }.apply(old, &[Some(&key)])
 }

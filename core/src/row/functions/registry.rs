@@ -34,6 +34,8 @@ impl FunctionId {
     pub const FROM_JSON: Self = Self(3960);
     /// The sort key of a string in the collation that the second argument names.
     pub const SORT_KEY: Self = Self(9213);
+    /// Replaces elements of an array or of a `jsonb` value.
+    pub const ASSIGN: Self = Self(9214);
 
     /// Whether the executor computes the result while the evaluation waits.
     pub fn is_routine(self) -> bool {

@@ -72,6 +72,8 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(3842, "pg_relation_is_updatable", &[2205, 16], 23, S, STRICT, Above),
     def(3843, "pg_column_is_updatable", &[2205, 21, 16], 16, S, STRICT, Above),
     def(3943, "acldefault", &[18, 26], 1009, I, STRICT, Above),
+    def(3494, "to_regproc", &[25], 24, S, STRICT, Above),
+    def(4086, "to_regnamespace", &[25], 4089, S, STRICT, Above),
     def(4093, "to_regrole", &[25], 4096, S, STRICT, Above),
     def(6173, "pg_get_statisticsobjdef_expressions", &[26], 1009, S, STRICT, Above),
     def(6197, "pg_get_function_sqlbody", &[26], 25, S, STRICT, Above),

@@ -33,6 +33,7 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(9211, "array_upper", &[30, 23], 23, I, STRICT, Do(vector_bound::<true>)),
     columns(def(9212, "_pg_expandarray", &[2277], 2249, I, STRICT, Set(numbered)), &[("x", 2283), ("n", 23)]),
     def(9213, "\0collate", &[25, 25], 17, S, STRICT, Do(super::collation::sort_key)),
+    def(9214, "\0assign", &[2283, 2277, 16], 2283, I, LAX, Do(super::other::assign)),
 ];
 
 /// RFC 9562, with the fraction of the millisecond in the twelve bits after the version.

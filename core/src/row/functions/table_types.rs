@@ -127,10 +127,16 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     columns(def(14230, "each", &[14201], 2249, I, STRICT, Set(extensions::each)), &[("key", 25), ("value", 25)]),
     def(14231, "hstore_to_json", &[14201], 114, I, STRICT, Do(extensions::to_json)),
     def(14232, "hstore_to_jsonb", &[14201], 3802, I, STRICT, Do(extensions::to_json)),
+    def(14233, "slice_array", &[14201, 1009], 1009, I, STRICT, Do(extensions::slice_array)),
     def(14400, "similarity", &[25, 25], 700, I, STRICT, Do(extensions::similarity)),
     def(14401, "similarity_op", &[25, 25], 16, S, STRICT, Do(extensions::similarity_op)),
     def(14402, "similarity_dist", &[25, 25], 700, I, STRICT, Do(extensions::similarity_dist)),
     def(14403, "show_trgm", &[25], 1009, I, STRICT, Do(extensions::show_trgm)),
+    def(14410, "word_similarity", &[25, 25], 700, I, STRICT, Do(extensions::word_similarity)),
+    def(14411, "word_similarity_op", &[25, 25], 16, I, STRICT, Do(extensions::word_similarity_op::<0>)),
+    def(14412, "word_similarity_commutator_op", &[25, 25], 16, I, STRICT, Do(extensions::word_similarity_op::<1>)),
+    def(14500, "unaccent", &[25], 25, I, STRICT, Do(extensions::unaccent)),
+    def(14501, "unaccent", &[25, 25], 25, I, STRICT, Do(extensions::unaccent)),
 ];
 
 #[rustfmt::skip]
@@ -138,6 +144,8 @@ pub(super) const OPERATORS: &[OperatorDef] = &[
     op("!!", 0, 3615, 3615, 3671),
     op("#", 1560, 1560, 1560, 1675),
     op("%", 25, 25, 16, 14401),
+    op("%>", 25, 25, 16, 14412),
+    op("<%", 25, 25, 16, 14411),
     op("&", 1560, 1560, 1560, 1673),
     op("&&", 3615, 3615, 3615, 3669),
     op("&&", 3831, 3831, 16, 3857),
@@ -159,6 +167,7 @@ pub(super) const OPERATORS: &[OperatorDef] = &[
     op("-", 790, 790, 790, 895),
     op("-", 869, 20, 869, 2632),
     op("->", 14201, 25, 25, 14214),
+    op("->", 14201, 1009, 1009, 14233),
     op("-|-", 3831, 3831, 16, 3862),
     op("/", 790, 20, 790, 3345),
     op("/", 790, 23, 790, 865),

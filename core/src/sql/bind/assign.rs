@@ -5,7 +5,10 @@ use super::statement::bind_default;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
+use crate::row::functions::FunctionId;
+use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use crate::sql::parse::ast;
 use crate::sql::parse::ast::{Assignment, ExprKind};
 
 impl Binder<'_> {
@@ -18,7 +21,7 @@ impl Binder<'_> {
         let mut bound: Vec<(usize, Expr)> = Vec::with_capacity(assignments.len());
         for assignment in assignments {
             let name = &assignment.column;
-            let Some(ordinal) = table.ordinal(&name.text) else {
+            let Some(ordinal) = self.target.ordinal(table, &name.text) else {
                 let message =
                     format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
                 let state = sqlstate::UNDEFINED_COLUMN;
@@ -36,6 +39,10 @@ impl Binder<'_> {
                 (ExprKind::Default, Some(text)) if !column.is_computed() => {
                     bind_default(text, &column.ty, &column.name, self.names)?
                 }
+                (ExprKind::Function(call), _) if call.name.name().text == "\0assign" => self
+                    .within(Clause::Update, |binder| {
+                        binder.with_elements(table, ordinal, &call.args)
+                    })?,
                 (ExprKind::Default, _) => Expr::Const(Datum::Null, column.ty.clone()),
                 _ => {
                     let value =
@@ -61,4 +68,50 @@ fn check_generated(column: &ColumnDescriptor) -> Result<(), SqlError> {
     };
     let message = format!("column \"{name}\" can only be updated to DEFAULT");
     Err(SqlError::new(sqlstate::GENERATED_ALWAYS, message).detail(detail))
+}
+
+impl Binder<'_> {
+    /// A column of the target with some elements replaced. Each change is a row: the value, then its subscripts.
+
+    fn with_elements(
+        &mut self,
+        table: &TableDescriptor,
+        ordinal: usize,
+        changes: &[ast::Expr],
+    ) -> Result<Expr, SqlError> {
+        let (ColumnDescriptor { id, name, ty, .. }, is_json) =
+            (&table.columns[ordinal], table.columns[ordinal].ty == DataType::Jsonb);
+        let own = self
+            .level()
+            .scope
+            .columns
+            .iter()
+            .find(|own| own.table_oid == table.oid && own.attnum == *id as i16 + 1)
+            .map(|own| own.index);
+        let (Some(at), Some(element)) = (own, ty.element().or(is_json.then_some(DataType::Jsonb)))
+        else {
+            return Err(SqlError::unsupported(format!("a subscript of column \"{name}\" here")));
+        };
+        let mut args = vec![
+            Expr::Column(at),
+            Expr::constant(Datum::array(element.clone(), Vec::new())),
+            Expr::constant(Datum::Bool(is_json)),
+        ];
+        for change in changes {
+            let ExprKind::Row(parts) = &change.kind else { continue };
+            let mut items = Vec::new();
+            for part in parts {
+                let value = self.expr(part)?;
+                let to = match &value.ty {
+                    _ if items.is_empty() => &element,
+                    own if is_json && own.category() != b'N' => &DataType::Text,
+                    _ => &DataType::Int4,
+                };
+                items.push(self.assign(value, to, name)?);
+            }
+            args.push(Expr::constant(Datum::Int4(items.len() as i32)));
+            args.extend(items);
+        }
+        Ok(Expr::Call { function: FunctionId::ASSIGN, args, ty: ty.clone() })
+    }
 }

@@ -1,6 +1,7 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
 use super::statement::BoundRoot;
+use super::target::TargetPart;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::eval::Expr;
@@ -193,6 +194,7 @@ pub(super) struct Binder<'a> {
     pub(super) is_statement: bool,
     /// The next call is that of CALL.
     pub(super) calls_procedure: bool,
+    pub(super) target: TargetPart,
     /// The statements in WITH that change rows, with the numbers of their results.
     pub(super) changes: Vec<(usize, BoundRoot)>,
     /// The name of the innermost place in which a recursive query may not read itself.
@@ -219,6 +221,7 @@ impl<'a> Binder<'a> {
             is_side: false,
             is_statement: false,
             calls_procedure: false,
+            target: TargetPart::default(),
             changes: Vec::new(),
             recursion_barrier: None,
         }

@@ -7,7 +7,7 @@ use super::from::{check_duplicates, shift};
 use super::names::Relation;
 use super::scope::Scope;
 use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
-use super::table::relation_scope;
+use super::target::{TargetPart, both, filtered, moved};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
@@ -48,11 +48,13 @@ impl Binder<'_> {
     ) -> Result<BoundChange, SqlError> {
         let table = Rc::clone(table);
         if let Some((plan, first)) = joined {
-            let plan = self.filter(plan, filter)?;
+            let mut own = self.target.filter.take();
+            own.iter_mut().for_each(|own| moved(own, &|at| first + at));
+            let plan = self.filter(filtered(plan, own), filter)?;
             let plan = self.apply_subqueries(plan, exprs);
             return Ok(BoundChange::Join(BoundJoin { table, plan, first }));
         }
-        let mut filter = self.where_clause(filter)?;
+        let mut filter = both(self.target.filter.take(), self.where_clause(filter)?);
         let mut exprs: Vec<&mut Expr> =
             exprs.iter_mut().map(|expr| &mut **expr).chain(filter.as_mut()).collect();
         let subqueries = self.subqueries_over(table.columns.len(), &mut exprs);
@@ -81,7 +83,11 @@ impl Binder<'_> {
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("cannot change materialized view \"{}\"", table.name),
             )),
-            Relation::Table(table) => self.bind_indexes(&table).map(|()| table),
+            Relation::Table(table) => {
+                let table = self.storage(table)?;
+                self.target = TargetPart { view: None, filter: table.partition_filter() };
+                Ok(table)
+            }
             Relation::Sequence(_) => Err(SqlError::new(
                 sqlstate::WRONG_OBJECT_TYPE,
                 format!("cannot change sequence \"{}\"", name.name()),
@@ -91,13 +97,7 @@ impl Binder<'_> {
                 let state = sqlstate::INSUFFICIENT_PRIVILEGE;
                 Err(SqlError::new(state, message).at(name.position()))
             }
-            Relation::UserView(view) => {
-                let message = format!("cannot change rows of view \"{}\"", view.name);
-                let state = sqlstate::FEATURE_NOT_SUPPORTED;
-                Err(SqlError::new(state, message)
-                    .hint("Change the rows of the view's tables.")
-                    .at(name.position()))
-            }
+            Relation::UserView(view) => self.target_view(view),
             Relation::Other(what, _) => {
                 let message = format!("\"{}\" is {what}", name.name());
                 let state = sqlstate::WRONG_OBJECT_TYPE;
@@ -117,9 +117,7 @@ impl Binder<'_> {
         if let Some(column) = alias.and_then(|alias| alias.columns.first()) {
             return Err(SqlError::unsupported("column aliases here").at(column.position));
         }
-        let name = alias.map_or(&table.name, |alias| &alias.name.text);
-        let relation = Relation::Table(Rc::clone(table));
-        let mut scope = relation_scope(&relation, name, alias.is_none());
+        let mut scope = self.target_scope(table, alias.map(|alias| &alias.name));
         if others.is_empty() {
             self.level().scope = scope;
             return Ok(None);
@@ -152,9 +150,7 @@ impl Binder<'_> {
         alias: Option<&Name>,
         items: &[SelectItem],
     ) -> Result<(Option<Vec<Expr>>, Vec<Field>), SqlError> {
-        let name = alias.map_or(&table.name, |alias| &alias.text);
-        let relation = Relation::Table(Rc::clone(table));
-        self.level().scope = relation_scope(&relation, name, alias.is_none());
+        self.level().scope = self.target_scope(table, alias);
         self.returning_items(items)
     }
 

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::binder::{Binder, Clause, Typed};
 use super::statement::{BoundRoot, bind_default};
+use super::target::TargetPart;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -16,7 +17,7 @@ impl Binder<'_> {
     /// Binds an INSERT.
     pub(super) fn insert(&mut self, insert: &Insert) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&insert.table)?;
-        let targets = target_columns(&table, &insert.columns)?;
+        let targets = target_columns(&table, &self.target, &insert.columns)?;
         let source = match &insert.source {
             InsertSource::Defaults => {
                 let row = self.defaults_row(&table)?;
@@ -37,6 +38,9 @@ impl Binder<'_> {
         };
         let alias = insert.alias.as_ref();
         let conflict = match &insert.conflict {
+            Some(clause) if self.target.view.is_some() => {
+                return Err(SqlError::unsupported("ON CONFLICT for a view").at(clause.position));
+            }
             Some(clause) => Some(self.on_conflict(&table, alias, clause)?),
             None => None,
         };
@@ -142,14 +146,18 @@ fn takes_value(
 
 pub(super) fn target_columns(
     table: &TableDescriptor,
+    part: &TargetPart,
     names: &[Name],
 ) -> Result<Vec<usize>, SqlError> {
     if names.is_empty() {
-        return Ok((0..table.columns.len()).collect());
+        return Ok(part
+            .view
+            .as_ref()
+            .map_or_else(|| (0..table.columns.len()).collect(), |(_, ordinals)| ordinals.clone()));
     }
     let mut targets = Vec::with_capacity(names.len());
     for name in names {
-        let Some(ordinal) = table.ordinal(&name.text) else {
+        let Some(ordinal) = part.ordinal(table, &name.text) else {
             let message =
                 format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
             return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position));

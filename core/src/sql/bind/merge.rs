@@ -20,6 +20,10 @@ impl Binder<'_> {
         merge: &MergeStatement,
     ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&merge.table)?;
+        if self.target.view.is_some() || table.partition.is_some() {
+            return Err(SqlError::unsupported("MERGE into a view or a partition")
+                .at(merge.table.position()));
+        }
         let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
         let (first, source) = (left.width(), self.level().scope.clone());
         let name = merge.alias.as_ref().map_or(&table.name, |alias| &alias.text);
@@ -81,7 +85,7 @@ impl Binder<'_> {
                     InsertSource::Query(Query { body: SetBody::Values(rows), .. }) => self
                         .insert_values(
                             table,
-                            &target_columns(table, &insert.columns)?,
+                            &target_columns(table, &self.target, &insert.columns)?,
                             insert,
                             rows,
                         )?

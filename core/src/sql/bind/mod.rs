@@ -42,6 +42,7 @@ mod stored;
 mod subscript;
 mod table;
 mod table_function;
+mod target;
 mod types;
 mod view;
 mod window;

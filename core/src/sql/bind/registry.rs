@@ -31,7 +31,7 @@ pub(super) enum Choice {
 
 /// Chooses the overload of operator `op` for these operand types. A prefix operator has one operand.
 pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
-    let candidates = functions::operators(op)
+    let mut candidates: Vec<_> = functions::operators(op)
         .iter()
         .filter(|def| (def.left == 0) == (types.len() == 1))
         .filter_map(|def| {
@@ -60,6 +60,11 @@ pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
         }
         _ => types.to_vec(),
     };
+    let takes_arrays =
+        |candidate: &Candidate| candidate.args == [DataType::AnyArray, DataType::AnyArray];
+    if assumed.iter().all(|ty| ty.element().is_some()) && candidates.iter().any(takes_arrays) {
+        candidates.retain(takes_arrays);
+    }
     choose(candidates, types, &assumed)
 }
 

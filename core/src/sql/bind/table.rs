@@ -6,6 +6,7 @@ use super::binder::{Binder, rename};
 use super::from::derived;
 use super::names::Relation;
 use super::scope::{Scope, ScopeColumn};
+use super::target::filtered;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -64,6 +65,7 @@ impl Binder<'_> {
         mut scope: Scope,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
+        let mut filter = None;
         let source = match relation {
             Relation::Sequence(oid) => {
                 self.level().scope = scope;
@@ -77,7 +79,8 @@ impl Binder<'_> {
                     return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                         .hint("Use the REFRESH MATERIALIZED VIEW command."));
                 }
-                self.bind_indexes(&table)?;
+                let table = self.storage(table)?;
+                filter = table.partition_filter();
                 if let Some(lock) = lock {
                     let column = table.columns.len();
                     scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
@@ -99,7 +102,7 @@ impl Binder<'_> {
         };
         let row_ids = !scope.locked.is_empty();
         self.level().scope = scope;
-        Ok(LogicalPlan::Scan { source, row_ids })
+        Ok(filtered(LogicalPlan::Scan { source, row_ids }, filter))
     }
 
     /// Resolves the name of a relation.

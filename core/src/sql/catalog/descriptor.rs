@@ -18,6 +18,7 @@ use std::sync::Arc;
 use super::foreign_key::ForeignKeyDescriptor;
 use super::index::IndexOptions;
 use super::objects::{MaterializedView, TypeRules};
+use super::partition::Partitioning;
 use super::routine::TriggerDescriptor;
 use crate::base::id::{IndexId, TableId};
 use crate::row::record::RowType;
@@ -194,6 +195,12 @@ pub struct TableDescriptor {
     /// The definition, if the table holds the rows of a materialized view.
     #[serde(skip)]
     pub materialized: Option<MaterializedView>,
+    /// Set for a partitioned table.
+    #[serde(skip)]
+    pub partitioning: Option<Partitioning>,
+    /// The OIDs of a table and of its partition, if this descriptor stands for the partition. Never stored.
+    #[serde(skip)]
+    pub partition: Option<(u32, u32)>,
 }
 
 impl TableDescriptor {
@@ -217,6 +224,8 @@ impl TableDescriptor {
             foreign_keys: Vec::new(),
             triggers: Vec::new(),
             materialized: None,
+            partitioning: None,
+            partition: None,
         }
     }
 

@@ -13,6 +13,7 @@ pub mod index;
 pub mod lookup;
 pub mod numbers;
 pub mod objects;
+pub mod partition;
 pub mod publish;
 pub mod routine;
 pub mod snapshot;

@@ -400,7 +400,7 @@ impl Catalog {
     /// Returns the table whose rows are stored under this id.
     pub fn table_of_rows(&self, id: TableId) -> Option<&Rc<TableDescriptor>> {
         self.relations.values().find_map(|relation| match relation {
-            Relation::Table(table) if table.id == id => Some(table),
+            Relation::Table(table) if table.id == id && table.partition.is_none() => Some(table),
             _ => None, // another table, or without rows
         })
     }
@@ -495,6 +495,9 @@ impl Catalog {
     }
 
     fn add_table(&mut self, table: Rc<TableDescriptor>) {
+        for part in table.partitions() {
+            self.add_table(Rc::new(table.derived(part)));
+        }
         for at in 0..table.indexes.len() {
             self.add(Relation::Index(Rc::clone(&table), at));
         }
@@ -532,7 +535,9 @@ impl Catalog {
         gone.extend(old.map(|(_, oid)| *oid));
         if let Some(earlier) = earlier {
             let stays = |own: &Relation| match own {
-                Relation::Table(table) | Relation::Index(table, _) => !gone.contains(&table.oid),
+                Relation::Table(table) | Relation::Index(table, _) => {
+                    !gone.contains(&table.partition.map_or(table.oid, |(parent, _)| parent))
+                }
                 Relation::Sequence(sequence) => !gone.contains(&sequence.oid),
                 Relation::View(_) => false,
             };
@@ -577,5 +582,21 @@ impl Catalog {
         let oid = table.oid;
         self.add_table(Rc::new(table));
         Ok(oid)
+    }
+}
+
+impl Catalog {
+    /// The descriptor with which the rows of a table are read and written. For a partition it is that of its table.
+
+    pub(crate) fn storage_of(&self, table: Rc<TableDescriptor>) -> Rc<TableDescriptor> {
+        match table.partition.and_then(|(parent, _)| self.table_by_oid(parent)) {
+            Some(parent) => Rc::new(TableDescriptor {
+                name: table.name.clone(),
+                schema: table.schema.clone(),
+                partition: table.partition,
+                ..(**parent).clone()
+            }),
+            None => table,
+        }
     }
 }

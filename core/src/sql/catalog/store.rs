@@ -156,7 +156,7 @@ impl Described for TableDescriptor {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
             (_, parts) => {
-                let (mut table, rules, options, triggers, materialized): (
+                let (mut table, rules, options, triggers, (materialized, partitioning)): (
                     Self,
                     Vec<_>,
                     Vec<_>,
@@ -173,7 +173,7 @@ impl Described for TableDescriptor {
                     .iter_mut()
                     .zip(options)
                     .for_each(|(index, options)| index.options = options);
-                Ok(Self { triggers, materialized, ..table })
+                Ok(Self { triggers, partitioning, materialized, ..table })
             }
         }
     }
@@ -182,7 +182,10 @@ impl Described for TableDescriptor {
     fn encode(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
-        to_versioned(Self::FORMAT, &(self, rules, options, &self.triggers, &self.materialized))
+        to_versioned(
+            Self::FORMAT,
+            &(self, rules, options, &self.triggers, (&self.materialized, &self.partitioning)),
+        )
     }
 }
 

@@ -431,3 +431,10 @@ fn corrupted(error: CodecError) -> SqlError {
     }
     SqlError::new(sqlstate::DATA_CORRUPTED, format!("stored row: {error}"))
 }
+
+impl TableAccess {
+    /// Whether two rows can have the same key in an index. Other keys contain the key of their row.
+    pub(crate) fn is_unique(&self, id: IndexId) -> bool {
+        self.descriptor.indexes.iter().any(|index| index.id == id && index.unique)
+    }
+}

@@ -13,12 +13,19 @@ pub(crate) struct BulkBatch {
     ascending: Vec<BulkEntry>,
     /// The other rows.
     others: BTreeMap<Key, (u16, Bytes)>,
+    /// Rows whose keys cannot repeat, in any order.
+    unchecked: Vec<BulkEntry>,
 }
 
 /// A key, its routing hash and its row.
 pub(crate) type BulkEntry = (Key, u16, Bytes);
 
 impl BulkBatch {
+    /// Adds a row whose key cannot repeat.
+    pub(crate) fn push(&mut self, entry: BulkEntry) {
+        self.unchecked.push(entry);
+    }
+
     /// Adds a row. Returns the key as an error if it exists already.
     pub(crate) fn put(&mut self, key: Key, hash: u16, row: Bytes) -> Result<(), Key> {
         if self.others.is_empty() && self.ascending.last().is_none_or(|(last, ..)| *last < key) {
@@ -36,7 +43,8 @@ impl BulkBatch {
     /// Returns all rows in ascending order of their keys.
     pub(crate) fn into_sorted(self) -> Vec<BulkEntry> {
         let mut rows = self.ascending;
-        if !self.others.is_empty() {
+        if !self.others.is_empty() || !self.unchecked.is_empty() {
+            rows.extend(self.unchecked);
             rows.extend(self.others.into_iter().map(|(key, (hash, row))| (key, hash, row)));
             rows.sort_unstable_by(|(a, ..), (b, ..)| a.cmp(b));
         }

@@ -53,7 +53,12 @@ pub(super) fn access_of(
     table: &Rc<crate::sql::catalog::descriptor::TableDescriptor>,
 ) -> Rc<TableAccess> {
     match &planned.access {
-        Some(access) if access.descriptor.id == table.id => Rc::clone(access),
+        Some(access)
+            if access.descriptor.id == table.id
+                && access.descriptor.partition == table.partition =>
+        {
+            Rc::clone(access)
+        }
         _ => Rc::new(TableAccess::new(Rc::clone(table))),
     }
 }

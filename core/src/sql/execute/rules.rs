@@ -80,6 +80,9 @@ pub(super) async fn check(
             .detail(shown(access, row))
             .column(&table.name, &column.name));
     }
+    if let Some(at) = table.partition_key() {
+        check_partition(access, at, row)?;
+    }
     if table.checks.is_empty() {
         return Ok(());
     }
@@ -171,4 +174,31 @@ pub(super) async fn entry(
     }
     let values = Box::pin(keys(access, context, index, row)).await?;
     values.map(|values| access.entry_of(index, values.iter(), key)).transpose()
+}
+
+/// Checks that a row belongs to a partition, and to the one that the statement names. `at` is the ordinal of the key.
+
+fn check_partition(access: &TableAccess, at: usize, row: &[Datum]) -> Result<(), SqlError> {
+    let (table, key) = (&access.descriptor, &access.descriptor.columns[at]);
+    match (table.partition, table.partition_for(row)) {
+        (None, Some(_)) => Ok(()),
+        (Some((_, named)), Some(found)) if named == found => Ok(()),
+        (Some(_), _) => Err(SqlError::new(
+            sqlstate::CHECK_VIOLATION,
+            format!("new row for relation \"{}\" violates partition constraint", table.name),
+        )
+        .detail(shown(access, row))),
+        (None, None) => {
+            let value =
+                if row[at].is_null() { "null".to_owned() } else { cut(text_of(&row[at], &key.ty)) };
+            Err(SqlError::new(
+                sqlstate::CHECK_VIOLATION,
+                format!("no partition of relation \"{}\" found for row", table.name),
+            )
+            .detail(format!(
+                "Partition key of the failing row contains ({}) = ({value}).",
+                key.name
+            )))
+        }
+    }
 }

@@ -468,7 +468,12 @@ impl<'a> TableWriter<'a> {
         row: Bytes,
     ) -> Result<(), SqlError> {
         self.bytes += key.0.len() + row.len() + 64;
-        let put = self.bulk.entry(index).or_default().put(key, hash, row);
+        let batch = self.bulk.entry(index).or_default();
+        if !self.access.is_unique(index) {
+            batch.push((key, hash, row));
+            return Ok(());
+        }
+        let put = batch.put(key, hash, row);
         put.map_err(|key| duplicate_key(&self.access, at, &key))
     }
 
@@ -526,7 +531,7 @@ impl<'a> TableWriter<'a> {
             }));
         }
         // Rows of a table without an index are never looked up one by one.
-        let add_to_cache = !self.access.descriptor.indexes.is_empty();
+        let add_to_cache = !self.access.descriptor.indexes.is_empty() && !self.tags.is_empty(); // a new index has no tags
         Ok(self.context.open.txn.ingest(rows.into_iter(), add_to_cache).await?)
     }
 
@@ -536,7 +541,8 @@ impl<'a> TableWriter<'a> {
         let mut doubtful: BTreeMap<IndexId, Vec<Key>> = BTreeMap::new();
         {
             let mut keys = self.context.open.bulk_keys().borrow_mut();
-            for (index, batch) in batches {
+            for (index, batch) in batches.iter().filter(|(index, _)| self.access.is_unique(*index))
+            {
                 let (Some((first, ..)), Some((last, ..))) = (batch.first(), batch.last()) else {
                     continue;
                 };

@@ -17,6 +17,7 @@ pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
     ("pg_trgm", "1.6", "similarity of strings by trigrams"),
     ("pgcrypto", "1.3", "cryptographic functions"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    ("unaccent", "1.1", "removal of accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
 ];
 

@@ -29,8 +29,10 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
                 (Some(_), _) => ROUTINE,
                 (_, Some(_)) => TYPE,
                 (None, None)
-                    if class == RULE
-                        && catalog.relation_by_oid(used).and_then(Relation::index).is_some() =>
+                    if catalog
+                        .relation_by_oid(used)
+                        .and_then(Relation::index)
+                        .is_some_and(|index| index.constraint) =>
                 {
                     CONSTRAINT
                 }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::cluster::UTF8;
+use super::partitions::partition_key_text;
 use super::{advisory, comments, definition, names, paths, references, views};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
@@ -76,6 +77,15 @@ pub(crate) fn call(
         "to_regrole" => {
             context.catalog()?.principal(text(0)).map_or(Datum::Null, |role| Datum::Oid(role.oid))
         }
+        "to_regnamespace" => {
+            names::named(context, "regnamespacein", text(0)).unwrap_or(Datum::Null)
+        }
+        "to_regproc" => names::named(context, "regprocin", text(0)).unwrap_or(Datum::Null),
+        "pg_get_partkeydef" => context
+            .catalog()?
+            .table_by_oid(oid(0).unwrap_or(0))
+            .and_then(|table| partition_key_text(table))
+            .unwrap_or(Datum::Null),
         "to_regtype" => names::find_type(context, text(0))?.map_or(Datum::Null, Datum::Oid),
         "regclassin" => return names::regclass(context, text(0)),
         "regtypein" | "regnamespacein" | "regrolein" | "regprocin" => {
@@ -103,8 +113,7 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
             Datum::text(&context.settings().show("client_encoding").unwrap_or_default())
         }
         // Partitions, extended statistics and locations of tablespaces are not supported.
-        "pg_get_partkeydef"
-        | "pg_get_statisticsobjdef_columns"
+         "pg_get_statisticsobjdef_columns"
         | "pg_tablespace_location"
         | "pg_get_function_sqlbody"
         | "pg_get_function_arg_default"

@@ -14,6 +14,7 @@ mod functions;
 mod information;
 mod line;
 mod names;
+mod partitions;
 mod paths;
 mod references;
 mod relations;

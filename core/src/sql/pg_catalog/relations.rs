@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::fixed::{BTREE, operator_class};
 use super::line::Line;
+use super::partitions::bound_text;
 use super::rows::Source;
 use super::{ACCESS_METHODS, definition, system};
 use crate::row::datum::Datum;
@@ -34,7 +35,19 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             .bool("relispopulated", true);
         match relation {
             Relation::Table(table) => line
-                .text("relkind", if table.materialized.is_some() { "m" } else { "r" })
+                .text(
+                    "relkind",
+                    if table.materialized.is_some() {
+                        "m"
+                    } else if table.partitioning.is_some() {
+                        "p"
+                    } else {
+                        "r"
+                    },
+                )
+                .bool("relispartition", table.partition.is_some())
+                .bool("relhassubclass", !table.partitions().is_empty())
+                .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
                 .bool(
                     "relispopulated",
                     table.materialized.as_ref().is_none_or(|view| view.is_populated),
@@ -47,7 +60,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
                         && source.catalog.references_to(table.oid).is_empty()),
                 )
                 .oid("relowner", table.owner)
-                .oid("relam", HEAP)
+                .oid("relam", if table.partitioning.is_some() { 0 } else { HEAP })
                 .int2("relnatts", usize::from(table.next_column()))
                 .int2("relchecks", table.checks.len())
                 .bool("relhasindex", !table.indexes.is_empty()),

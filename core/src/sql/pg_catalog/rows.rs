@@ -93,6 +93,8 @@ pub(crate) async fn rows(
         (_, "pg_proc") => [fixed::functions(&source), super::routines::routines(&source)].concat(),
         (_, "pg_rewrite") => super::depend::rules(&source),
         (_, "pg_stat_user_indexes" | "pg_stat_all_indexes") => relations::index_statistics(&source),
+        (_, "pg_inherits") => super::partitions::inherits(&source),
+        (_, "pg_partitioned_table") => super::partitions::partitioned(&source),
         (_, "pg_trigger") => super::routines::triggers(&source),
         (_, "pg_range") => types::ranges(&source),
         (_, "pg_matviews") => relations::materialized_views(&source),

@@ -368,7 +368,7 @@ impl Session {
     pub(super) fn conclude(&mut self, context: &ExecContext) -> Result<(), SqlError> {
         self.send_notices(context);
         for change in context.take_setting_changes() {
-            self.set(&change)?;
+            self.apply_setting(&change)?;
         }
         Ok(())
     }

@@ -109,15 +109,23 @@ impl Session {
     }
 
     pub(super) fn set(&mut self, setting: &Setting) -> Result<String, SqlError> {
+        if setting.scope == SettingScope::Local && self.transactions.block != Block::Explicit {
+            self.warn(
+                sqlstate::NO_ACTIVE_SQL_TRANSACTION,
+                "SET LOCAL can only be used in transaction blocks",
+            );
+        }
+        self.apply_setting(setting)
+    }
+
+    /// Like SET, for a change that a function has made.
+    pub(super) fn apply_setting(&mut self, setting: &Setting) -> Result<String, SqlError> {
         let in_block = self.in_block();
         let scope = match setting.scope {
             SettingScope::Session => Scope::Session,
             SettingScope::Local => Scope::Local,
         };
-        if scope == Scope::Local && self.transactions.block != Block::Explicit {
-            let message = "SET LOCAL can only be used in transaction blocks";
-            self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
-        }
+
         match (setting.name.as_str(), &setting.value) {
             (name, Some(value)) if self.set_mode(name, value)? => {}
             ("role", Some(value)) if value != "none" && *value != self.user.name => {

@@ -305,6 +305,13 @@ impl<'a> TableChange<'a> {
 
     /// Checks and converts the rows, and writes the new descriptor.
     async fn write(mut self) -> Result<(), SqlError> {
+        let key_type =
+            |table: &TableDescriptor| table.partition_key().map(|at| table.columns[at].ty.clone());
+        if key_type(&self.new) != key_type(&self.old.value) {
+            let message =
+                format!("cannot change the partition key of relation \"{}\"", self.new.name);
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        }
         if self.new == *self.old.value {
             return Ok(());
         }

@@ -64,6 +64,10 @@ pub(super) async fn create_table(
     for like in likes {
         draft.like(like)?;
     }
+    if let Some((column, is_list)) = &create.partition_key {
+        draft.table.partitioning =
+            Some(super::partition::by_column(&draft.table, column, *is_list)?);
+    }
     for constraint in &create.constraints {
         draft.constraint(constraint)?;
     }

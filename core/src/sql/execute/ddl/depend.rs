@@ -123,6 +123,13 @@ impl Search<'_> {
             Object::Schema(oid) => self.in_schema(oid),
             Object::Relation(oid) => {
                 let mut found = self.users_of(oid);
+                found.extend(
+                    self.catalog
+                        .table_by_oid(oid)
+                        .into_iter()
+                        .flat_map(|table| table.partitions())
+                        .map(|part| (Object::Relation(part.oid), true)),
+                );
                 let others = self.catalog.references_to(oid).iter();
                 found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
                     (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
@@ -134,7 +141,7 @@ impl Search<'_> {
                         {
                             found.push((Object::Relation(sequence.oid), true));
                         }
-                        Relation::Table(table) if table.oid != oid => {
+                        Relation::Table(table) if table.oid != oid && table.partition.is_none() => {
                             let names = |text: &String| names_relation(text, oid);
                             for (at, column) in table.columns.iter().enumerate() {
                                 if column.default.as_ref().is_some_and(names) {
@@ -202,7 +209,10 @@ impl Search<'_> {
                 .filter(|own| own.descriptor.uses().contains(&oid))
                 .map(|own| Object::Type(own.descriptor.definition.oid)),
         );
-        for table in catalog.tables(database).filter(|_| catalog.relation_by_oid(oid).is_none()) {
+        for table in catalog
+            .tables(database)
+            .filter(|table| table.partition.is_none() && catalog.relation_by_oid(oid).is_none())
+        {
             // The parts and the default of a column of a dropped type are removed with the column.
             for (at, column) in table
                 .columns
@@ -230,7 +240,7 @@ impl Search<'_> {
 
     fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
         let mut found = Vec::new();
-        for table in self.catalog.tables(self.database) {
+        for table in self.catalog.tables(self.database).filter(|table| table.partition.is_none()) {
             let columns = table.columns.iter().enumerate().filter(|(_, column)| {
                 column.user_type() == Some(oid)
                     && is_array == (column.rules.domain.is_none() && column.ty.element().is_some())

@@ -6,6 +6,7 @@ use super::{
     alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
     lock_table, materialized, rename, routine, schema, sequence, table_as, trigger, truncate, view,
 };
+use super::{names, partition};
 use crate::base::error::SqlError;
 use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
@@ -34,6 +35,9 @@ pub(crate) async fn run(
             return Ok(tag.to_owned());
         }
         _ => context.open.check_writable(tag)?, // all others write
+    }
+    if partition::is_inherited(statement, context).await? {
+        return Ok(tag.to_owned());
     }
     match statement {
         Statement::CreateTable(create) => create_table::create_table(create, context).await?,
@@ -138,6 +142,17 @@ async fn object(
         ObjectStatement::SetDefault { database, role, setting } => {
             database::set_default(database.as_ref(), role.as_ref(), setting.as_ref(), context)
                 .await?
+        }
+        ObjectStatement::CreatePartition(table, name, bound, if_not_exists) => {
+            partition::create(table, name, bound, *if_not_exists, context).await?
+        }
+        ObjectStatement::Attach(table, name, bound) => {
+            partition::attach(table, name, bound, context).await?
+        }
+        ObjectStatement::Detach(table, name) => partition::detach(table, name, context).await?,
+        ObjectStatement::AttachIndex(name) => {
+            names::find(context, &*context.open.catalog().await?, name)?
+                .ok_or_else(|| names::undefined(name))?;
         }
         ObjectStatement::Do(code) => anonymous(code, context).await?,
     }

@@ -236,6 +236,8 @@ fn wrong_kind(kind: ObjectKind, relation: &Relation) -> SqlError {
 
 /// A locked object that is removed.
 enum Held {
+    /// The OIDs of a table and of its partition.
+    Partition((u32, u32)),
     Table(Locked<TableDescriptor>),
     View(Locked<ViewDescriptor>),
     Sequence(Locked<SequenceDescriptor>),
@@ -293,6 +295,14 @@ async fn lock_targets(
                 lock::bind(context, find).await?.map(Held::Type)
             }
             Object::Relation(oid) => match catalog.relation_by_oid(oid) {
+                Some(Relation::Table(table)) if table.partition.is_some() => {
+                    match table.partition.filter(|(parent, _)| !is_target(*parent)) {
+                        Some(oids) => {
+                            lock::table(context, oids.0).await?.map(|_| Held::Partition(oids))
+                        }
+                        None => continue,
+                    }
+                }
                 Some(Relation::Table(_)) => {
                     let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
                     lock::bind(context, find).await?.map(Held::Table)
@@ -317,6 +327,10 @@ async fn lock_targets(
 async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
     let txn = &context.open.txn;
     match held {
+        Held::Partition(oids) => {
+            super::partition::empty(*oids, context).await?;
+            super::partition::remove(*oids, context).await
+        }
         Held::Table(table) => remove_table(context, table).await,
         Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
         Held::View(view) => remove_locked_view(context, view).await,
@@ -337,6 +351,9 @@ pub(super) async fn remove_table(
     lock::fence(context, locked).await?;
     store::delete(&context.open.txn, locked).await?;
     names::release(context, table.database, &table.schema, &table.name).await?;
+    for part in table.partitions() {
+        names::release(context, table.database, &part.schema, &part.name).await?;
+    }
     for index in &table.indexes {
         names::release(context, table.database, &table.schema, &index.name).await?;
     }

@@ -40,11 +40,20 @@ pub(super) trait Lockable: Described {
     fn table(&self) -> Option<TableId> {
         None
     }
+
+    /// False for a partition, whose descriptor is derived from that of its table.
+    fn is_stored(&self) -> bool {
+        true
+    }
 }
 
 impl Lockable for TableDescriptor {
     fn table(&self) -> Option<TableId> {
         Some(self.id)
+    }
+
+    fn is_stored(&self) -> bool {
+        self.partition.is_none()
     }
 }
 impl Lockable for SequenceDescriptor {}
@@ -74,6 +83,10 @@ pub(super) async fn bind_against<D: Lockable>(
     let (open, wait) = (&context.open, context.facts.wait);
     for _ in 0..BINDS_MAX {
         let Some(found) = find(&*open.catalog().await?)? else { return Ok(None) };
+        if !found.is_stored() {
+            return Err(SqlError::unsupported("this change of a partition")
+                .hint("Change the partitioned table."));
+        }
         if found.table().is_some_and(|table| context.nesting.tables.borrow().contains(&table)) {
             let message =
                 "cannot change a table that is being used by active queries in this session";
@@ -111,7 +124,7 @@ pub(crate) async fn used_table(
     for _ in 0..BINDS_MAX {
         let table = names::table(context, &*open.catalog().await?, name)?;
         if open.txn.use_table(table.id, what) {
-            return Ok(table);
+            return Ok(open.catalog().await?.storage_of(table));
         }
         open.txn.await_table(table.id, wait).await?;
         open.renew_catalog(&context.services).await?;

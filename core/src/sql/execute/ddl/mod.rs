@@ -26,6 +26,7 @@ mod lock;
 mod lock_table;
 mod materialized;
 mod names;
+mod partition;
 mod rename;
 mod routine;
 mod schema;

@@ -22,6 +22,11 @@ pub(super) async fn truncate(
 ) -> Result<(), SqlError> {
     let mut all: Vec<u32> = Vec::with_capacity(tables.len());
     for name in tables {
+        if let Some(oids) = names::table(context, &*context.open.catalog().await?, name)?.partition
+        {
+            super::partition::empty(oids, context).await?;
+            continue;
+        }
         let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
         let Some(locked) = lock::bind(context, find).await? else { continue };
         if locked.value.materialized.is_some() {

@@ -2,8 +2,7 @@
 
 use super::step::CodeFlow;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::bounds::check_array;
-use crate::row::datum::{Datum, Row};
+use crate::row::datum::{Array, Datum, Row};
 use crate::row::eval::{Expr, cast, eval};
 use crate::row::record::{Record, RowType, check_nesting};
 use crate::row::types::{CastContext, DataType, can_cast};
@@ -297,19 +296,15 @@ impl CallFrame {
         new: TypedValue,
     ) -> Result<Datum, SqlError> {
         let Some(index) = index else { return self.convert(new, ty) };
-        let (Some(element), Some(at @ 1..), 0 | 1) =
-            (ty.element(), index.as_i64(), old.shape().len())
-        else {
+        let Some(element) = ty.element() else {
             return Err(SqlError::unsupported("an assignment to this subscript"));
         };
-        check_array(at as usize * size_of::<Datum>())?;
-        let mut items = match old {
-            Datum::Array(array) => array.items.clone(),
-            _ => Vec::new(),
-        };
-        items.resize(items.len().max(at as usize), Datum::Null);
-        items[at as usize - 1] = self.convert(new, &element)?;
-        Ok(Datum::array(element, items))
+        let new = self.convert(new, &element)?;
+        match old {
+            Datum::Array(array) => array.with_element(&[index], new),
+            _ => Array { element, items: Vec::new(), lengths: Box::default() }
+                .with_element(&[index], new),
+        }
     }
 
     /// Assigns a row to one composite variable or to a list of targets. Missing values are null.

@@ -1,6 +1,7 @@
 //! Converts ON CONFLICT and the assignments of SET.
 
 use sqlparser::ast as sp;
+use sqlparser::tokenizer::Token;
 
 use super::lower::Lower;
 use crate::base::error::{SqlError, sqlstate};
@@ -85,7 +86,9 @@ impl Lower<'_> {
             let value = self.expr(value)?;
             match target {
                 sp::AssignmentTarget::ColumnName(name) => {
-                    out.push(Assignment { column: self.single_name(&name)?, value });
+                    let column = self.single_name(&name)?;
+                    let value = self.with_subscripts(&column, value, &mut out)?;
+                    out.push(Assignment { column, value });
                 }
                 sp::AssignmentTarget::Tuple(names) => {
                     let columns = names.iter().map(|name| self.single_name(name));
@@ -159,4 +162,28 @@ fn column_of(query: &Query, width: usize, at: usize) -> Query {
     };
     let expr = Expr { kind: ExprKind::Column(vec![column(at)]), position: 0 };
     Query::selecting(SelectItem::Expr { expr, alias: None }, vec![from])
+}
+
+impl Lower<'_> {
+    /// If subscripts follow the column, converts the value of the element to one of the column. This replaces an earlier assignment.
+
+    fn with_subscripts(
+        self,
+        column: &Name,
+        value: Expr,
+        earlier: &mut Vec<Assignment>,
+    ) -> Result<Expr, SqlError> {
+        let start = self.scan.index_at(column.position).map_or(0, |at| at + 1);
+        let Some(count) = super::rewrite::assigned_subscripts(&self.scan.tokens, start) else {
+            return Ok(value);
+        };
+        let mut args = match earlier.iter().position(|own| own.column.text == column.text && matches!(&own.value.kind, ExprKind::Function(call) if call.name.name().text == "\0assign")).map(|at| earlier.remove(at).value.kind) { Some(ExprKind::Function(call)) => call.args, _ => Vec::new() };
+        let (mut cursor, mut items) = (Cursor::new(self.scan, start..start + count), vec![value]);
+        while cursor.eat_token(&Token::LBracket) {
+            items.push(cursor.expr()?);
+            cursor.expect_token(&Token::RBracket)?;
+        }
+        args.push(Expr { kind: ExprKind::Row(items), position: column.position });
+        Ok(self.named_call("\0assign", column.position, "set", args))
+    }
 }

@@ -19,11 +19,18 @@ struct Level {
     query: bool,
     /// Whether this is a list of tables, so that another table follows a comma.
     list: bool,
+    /// The level is within the assignments of SET.
+    assigns: bool,
     /// Whether a table name follows.
     next: bool,
 }
 
 impl TablePlaces {
+    /// Whether a comma here separates assignments.
+    pub(super) fn assigns(&self) -> bool {
+        self.levels.last().is_some_and(|level| level.assigns)
+    }
+
     /// Returns the state before the first token.
     pub(super) fn new() -> Self {
         Self { levels: vec![Level::default()] }
@@ -37,11 +44,18 @@ impl TablePlaces {
     /// Processes one token. `last` is the keyword before it.
     pub(super) fn pass(&mut self, token: &TokenWithSpan, last: Option<Keyword>) {
         match token.token {
-            Token::LParen => return self.levels.push(Level::default()),
-            Token::RParen if 1 < self.levels.len() => self.levels.truncate(self.levels.len() - 1),
+            Token::LParen | Token::LBracket => return self.levels.push(Level::default()),
+            Token::RParen | Token::RBracket if 1 < self.levels.len() => {
+                self.levels.truncate(self.levels.len() - 1)
+            }
             _ => {}
         }
         let Some(level) = self.levels.last_mut() else { return };
+        match keyword(token) {
+            Some(Keyword::SET) => level.assigns = true,
+            Some(Keyword::RETURNING) => level.assigns = false,
+            _ => {}
+        }
         let was_next = std::mem::take(&mut level.next);
         match keyword(token) {
             None => level.next = token.token == Token::Comma && level.list,
@@ -51,7 +65,7 @@ impl TablePlaces {
                 (level.list, level.next) = (true, true);
             }
             Some(Keyword::UPDATE) if last != Some(Keyword::FOR) && last != Some(Keyword::KEY) => {
-                *level = Level { query: true, list: false, next: true };
+                *level = Level { query: true, next: true, ..Level::default() };
             }
             Some(Keyword::JOIN) => level.next = true,
             Some(Keyword::LATERAL) => level.next = was_next,

@@ -92,8 +92,9 @@ impl Rewritten {
             } else if let Some((operator, count)) = like_all(&tokens[at..]) {
                 out.push(TokenWithSpan::new(operator, token.span), at + count);
                 at += count;
-            } else if let Some(count) =
-                exclusion(&tokens[at..]).or_else(|| conflict_keys(tokens, at))
+            } else if let Some(count) = exclusion(&tokens[at..])
+                .or_else(|| conflict_keys(tokens, at))
+                .or_else(|| assigned_subscripts(tokens, at).filter(|_| places.assigns()))
             {
                 at += count;
             } else if places.next() && begins_rows_from(&tokens[at..]) {
@@ -350,4 +351,24 @@ fn selects_fields(tokens: &[TokenWithSpan], at: usize) -> bool {
         && dot.token == Token::Period
         && (matches!(value.token, Token::RParen | Token::Placeholder(_))
             || tokens.get(at + 1).is_some_and(is_operator))
+}
+
+/// The number of tokens of the subscripts at `at` in `SET a[1] = …`. They are removed, and `assign` reads them from the text.
+
+pub(super) fn assigned_subscripts(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
+    let [before, _, open] = tokens.get(at.checked_sub(2)?..=at)? else { return None };
+    if open.token != Token::LBracket
+        || before.token != Token::Comma && keyword(before) != Some(Keyword::SET)
+    {
+        return None;
+    }
+    let mut depth = 0;
+    tokens[at..].iter().position(|token| {
+        match token.token {
+            Token::LBracket => depth += 1,
+            Token::RBracket => depth -= 1,
+            _ => return depth == 0,
+        }
+        false
+    })
 }

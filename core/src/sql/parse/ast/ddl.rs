@@ -21,6 +21,8 @@ pub struct CreateTable {
     pub tablespace: Option<Name>,
     /// Set for a temporary table.
     pub temporary: Option<OnCommit>,
+    /// The column of PARTITION BY, and whether the strategy is LIST.
+    pub partition_key: Option<(Name, bool)>,
 }
 
 /// A column of CREATE TABLE.

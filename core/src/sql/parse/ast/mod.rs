@@ -33,7 +33,7 @@ pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{Name, ObjectName, TypeName};
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
-    CreateView, LikePart, ObjectChange, OnCommit, TableLike,
+    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, TableLike,
 };
 pub(crate) use properties::{Repeats, Runner};
 pub use query::{

@@ -169,3 +169,14 @@ pub enum ObjectChange {
         to: String,
     },
 }
+
+/// FOR VALUES of a partition, with expressions or with their values.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub enum PartitionBound<T> {
+    /// The values that belong to no other partition.
+    Default,
+    /// IN.
+    List(Vec<T>),
+    /// FROM, included, and TO, excluded. `None` is MINVALUE or MAXVALUE.
+    Range(Option<T>, Option<T>),
+}

@@ -1,7 +1,8 @@
 //! Syntax trees of statements for routines, triggers, domains, composite types and materialized views.
 
 use super::{
-    ColumnDefinition, CreateView, Name, ObjectChange, ObjectName, Setting, SourceExpr, TypeName,
+    ColumnDefinition, CreateView, Expr, Name, ObjectChange, ObjectName, PartitionBound, Setting,
+    SourceExpr, TypeName,
 };
 
 /// One of these statements.
@@ -43,6 +44,14 @@ pub enum ObjectStatement {
     },
     /// `DO`, with its code.
     Do(String),
+    /// CREATE TABLE … PARTITION OF: the table, the partition, its bound, and IF NOT EXISTS.
+    CreatePartition(ObjectName, ObjectName, PartitionBound<Box<Expr>>, bool),
+    /// ATTACH PARTITION: the table, the partition and its bound.
+    Attach(ObjectName, ObjectName, PartitionBound<Box<Expr>>),
+    /// DETACH PARTITION: the table and the partition.
+    Detach(ObjectName, ObjectName),
+    /// ALTER INDEX … ATTACH PARTITION, with the index of the table. It covers all partitions already.
+    AttachIndex(ObjectName),
 }
 
 impl ObjectStatement {
@@ -65,6 +74,9 @@ impl ObjectStatement {
             Self::Refresh(..) => "REFRESH MATERIALIZED VIEW",
             Self::SetDefault { role: None, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",
+            Self::CreatePartition(..) => "CREATE TABLE",
+            Self::Attach(..) | Self::Detach(..) => "ALTER TABLE",
+            Self::AttachIndex(_) => "ALTER INDEX",
             Self::Do(_) => "DO",
         }
     }

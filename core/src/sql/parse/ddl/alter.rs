@@ -2,11 +2,12 @@
 
 use sqlparser::tokenizer::Token;
 
+use super::partition::partition_bound;
 use super::{create_table, object, sequence};
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
     AlterSequence, AlterTable, AlterTableAction, ColumnChange, ExprKind, Literal, ObjectKind,
-    Rename, RenamedPart, Statement,
+    ObjectStatement, Rename, RenamedPart, Statement,
 };
 use crate::sql::parse::cursor::Cursor;
 
@@ -29,6 +30,18 @@ pub(super) fn alter_table(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError
         let (kind, to) = (ObjectKind::Table, cursor.name()?);
         return Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }));
     }
+    if cursor.eat_all(&["attach", "partition"]) {
+        return Ok(Statement::Object(Box::new(ObjectStatement::Attach(
+            name,
+            cursor.object_name()?,
+            partition_bound(cursor)?,
+        ))));
+    }
+    if cursor.eat_all(&["detach", "partition"]) {
+        let detach = ObjectStatement::Detach(name, cursor.object_name()?);
+        cursor.eat("concurrently");
+        return Ok(Statement::Object(Box::new(detach)));
+    }
     let actions = cursor.list(action)?;
     Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions })))
 }
@@ -37,6 +50,11 @@ pub(super) fn alter_table(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError
 pub(super) fn alter_index(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     let name = cursor.object_name()?;
+    if cursor.eat_all(&["attach", "partition"]) {
+        return cursor
+            .object_name()
+            .map(|_| Statement::Object(Box::new(ObjectStatement::AttachIndex(name))));
+    }
     if !cursor.eat("rename") {
         return Err(unknown(cursor, "ALTER INDEX"));
     }

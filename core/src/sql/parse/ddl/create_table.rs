@@ -2,12 +2,13 @@
 
 use sqlparser::tokenizer::Token;
 
+use super::partition::{partition_bound, partition_key};
 use super::reference::references;
 use super::{like, sequence, table_as};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::parse::ast::{
     CheckClause, ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, KeyOptions,
-    Name, ObjectName, OnCommit, Statement, TableConstraint, TableConstraintKind,
+    Name, ObjectName, ObjectStatement, OnCommit, Statement, TableConstraint, TableConstraintKind,
 };
 use crate::sql::parse::cursor::Cursor;
 
@@ -31,6 +32,14 @@ pub(super) fn create_table(
 ) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
+    if !temporary && cursor.eat_all(&["partition", "of"]) {
+        return Ok(Statement::Object(Box::new(ObjectStatement::CreatePartition(
+            cursor.object_name()?,
+            name,
+            partition_bound(cursor)?,
+            if_not_exists,
+        ))));
+    }
     let temporary = temporary.then_some(OnCommit::PreserveRows);
     // Names without types are the columns of a query.
     let second = cursor.rest().get(2).map(|token| &token.token);
@@ -49,6 +58,7 @@ pub(super) fn create_table(
         constraints: Vec::new(),
         options: Vec::new(),
         tablespace: None,
+        partition_key: None,
         temporary,
     };
     if !cursor.eat_token(&Token::RParen) {
@@ -116,6 +126,8 @@ fn table_suffix(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), 
         table.options = cursor.storage_options()?;
     } else if cursor.eat("tablespace") {
         table.tablespace = Some(cursor.name()?);
+    } else if table.temporary.is_none() && cursor.eat_all(&["partition", "by"]) {
+        table.partition_key = Some(partition_key(cursor)?);
     } else if cursor.eat_all(&["without", "oids"]) {
         // Has no effect, because tables have no OIDs.
     } else if cursor.at_word("on") {

@@ -6,6 +6,7 @@ mod create_table;
 mod index;
 mod like;
 mod object;
+mod partition;
 mod reference;
 mod role;
 mod routine;

@@ -1,0 +1,169 @@
+//! Partitions. A partitioned table stores all rows itself, and a partition is a name for the rows within a bound.
+//!
+//! The descriptor of the table contains its partitions. The catalog derives a descriptor for each of them, which has the
+//! table's id and is never stored. See `docs/decisions/0230-partitions.md`.
+
+use super::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use crate::base::work;
+use crate::row::datum::Datum;
+use crate::row::eval::{CompareOp, Expr};
+use crate::row::types::DataType;
+use crate::sql::parse::ast::PartitionBound;
+
+/// The partition key of a table, and its partitions.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Partitioning {
+    /// The id of the key's column.
+    pub column: u16,
+    /// LIST, or else RANGE.
+    pub is_list: bool,
+    /// In the order of their creation.
+    pub parts: Vec<TablePartition>,
+}
+
+/// One partition.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct TablePartition {
+    /// Its OID in `pg_class`.
+    pub oid: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The values of the key that belong to it.
+    pub bound: PartitionBound<Datum>,
+}
+
+impl PartitionBound<Datum> {
+    fn names(&self, value: &Datum) -> bool {
+        match self {
+            Self::Default => false,
+            Self::List(values) => values.contains(value),
+            Self::Range(low, high) => {
+                !value.is_null()
+                    && low.iter().all(|low| low <= value)
+                    && high.iter().all(|high| value < high)
+            }
+        }
+    }
+
+    /// Whether a value would belong to both partitions.
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let is_before = |low: &Option<Datum>, high: &Option<Datum>| {
+            low.iter().zip(high).all(|(low, high)| low < high)
+        };
+        match (self, other) {
+            (Self::List(values), _) => values.iter().any(|value| other.names(value)),
+            (Self::Range(a, b), Self::Range(c, d)) => is_before(a, d) && is_before(c, b),
+            _ => self == other,
+        }
+    }
+
+    /// [`Self::names`] as a condition for the key in column `at`. It can be null instead of false.
+
+    fn condition(&self, at: usize, ty: &DataType) -> Expr {
+        let (key, constant) =
+            (|| Box::new(Expr::Column(at)), |value: &Datum| Expr::Const(value.clone(), ty.clone()));
+        match self {
+            Self::Default => Expr::constant(Datum::Bool(false)),
+            Self::List(values) => {
+                let listed = Expr::InList {
+                    expr: key(),
+                    list: values.iter().map(constant).collect(),
+                    negated: false,
+                };
+                if values.contains(&Datum::Null) {
+                    Expr::Or(vec![listed, Expr::IsNull { expr: key(), negated: false }])
+                } else {
+                    listed
+                }
+            }
+            Self::Range(low, high) => {
+                let side = |op, bound: &Option<Datum>| {
+                    bound.as_ref().map_or(Expr::IsNull { expr: key(), negated: true }, |bound| {
+                        Expr::compare(op, *key(), constant(bound))
+                    })
+                };
+                Expr::And(vec![side(CompareOp::Ge, low), side(CompareOp::Lt, high)])
+            }
+        }
+    }
+}
+
+impl TableDescriptor {
+    /// The partitions of a table.
+    pub(crate) fn partitions(&self) -> &[TablePartition] {
+        self.partitioning.as_ref().map_or(&[], |own| &own.parts)
+    }
+
+    /// The ordinal of the partition key.
+    pub(crate) fn partition_key(&self) -> Option<usize> {
+        let id = self.partitioning.as_ref()?.column;
+        self.columns.iter().position(|column| column.id == id)
+    }
+
+    /// The OID of the partition to which a row belongs.
+
+    pub(crate) fn partition_for(&self, row: &[Datum]) -> Option<u32> {
+        let (value, parts) = (&row[self.partition_key()?], self.partitions());
+        work::charge(parts.len() as u64 / 8);
+        parts
+            .iter()
+            .rfind(|part| part.bound.names(value))
+            .or_else(|| parts.iter().find(|part| part.bound == PartitionBound::Default))
+            .map(|part| part.oid)
+    }
+
+    /// For a result of `Catalog::storage_of`, the condition for the rows of the partition.
+
+    pub(crate) fn partition_filter(&self) -> Option<Expr> {
+        let (at, (_, oid)) = (self.partition_key()?, self.partition?);
+        let condition = |part: &TablePartition| part.bound.condition(at, &self.columns[at].ty);
+        let own = self.partitions().iter().find(|part| part.oid == oid)?;
+        Some(match own.bound {
+            PartitionBound::Default => Expr::IsBool {
+                expr: Box::new(Expr::Or(self.partitions().iter().map(condition).collect())),
+                value: Some(true),
+                negated: true,
+            },
+            _ => condition(own),
+        })
+    }
+
+    /// The descriptor that the system views show for a partition. pg_dump needs a copy of each key constraint.
+
+    pub(super) fn derived(&self, part: &TablePartition) -> Self {
+        const DERIVED_OIDS: u32 = 1 << 31;
+        const KEYS_MAX: u32 = 32;
+        let copy = |(index, at): (&IndexDescriptor, u32)| IndexDescriptor {
+            oid: DERIVED_OIDS | (part.oid.wrapping_mul(KEYS_MAX) + at),
+            name: if index.primary {
+                format!("{}_pkey", part.name)
+            } else {
+                format!("{}_key{at}", part.name)
+            },
+            ..index.clone()
+        };
+        let column = |own: &ColumnDescriptor| ColumnDescriptor {
+            generated: own.generated.filter(|_| own.is_computed()),
+            default: own.default.clone().filter(|_| own.generated.is_none() || own.is_computed()),
+            ..own.clone()
+        };
+        Self {
+            id: self.id,
+            columns: self.columns.iter().map(column).collect(),
+            dropped: self.dropped.clone(),
+            checks: self.checks.clone(),
+            partition: Some((self.oid, part.oid)),
+            indexes: self
+                .indexes
+                .iter()
+                .filter(|index| index.constraint)
+                .zip(0..KEYS_MAX)
+                .map(copy)
+                .collect(),
+            ..Self::new(part.oid, self.database, (&part.schema, &part.name), self.owner)
+        }
+    }
+}

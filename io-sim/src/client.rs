@@ -7,7 +7,7 @@ use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::{NodeId, SessionId};
 use shardforge_core::base::time::Mono;
 use shardforge_core::replica::sequencer::Notification;
-use shardforge_core::sql::protocol::{ClientReply, DataRows, TransactionStatus};
+use shardforge_core::sql::protocol::{ClientReply, ClientRequest, DataRows, TransactionStatus};
 
 /// Rows of text values.
 pub type Rows = Vec<Vec<Option<String>>>;
@@ -54,6 +54,10 @@ pub enum Next {
 pub trait ClientScript {
     /// Returns the next step. `outcome` is the result of the previous one.
     fn next(&mut self, now: Mono, outcome: Outcome) -> Next;
+    /// Sees each reply. Returns requests that reach the server at once, such as the input of a COPY.
+    fn received(&mut self, _reply: &ClientReply) -> Vec<ClientRequest> {
+        Vec::new()
+    }
     /// Receives a notification.
     fn notified(&mut self, _notification: &Notification) {}
     /// Returns after how long the client cancels the query that it has just sent. `None`: it does not cancel.
@@ -123,7 +127,7 @@ impl Client {
     /// Handles a reply of the server. Returns the query's outcome once the server is ready for the next query.
     pub(crate) fn reply(&mut self, reply: ClientReply) -> Option<Outcome> {
         match reply {
-            ClientReply::DataRows(rows) => self.rows.extend(decode(&rows)),
+            ClientReply::DataRows(rows) => self.rows.extend(decode_rows(&rows)),
             ClientReply::CommandComplete(tag) => self.tags.push(tag),
             ClientReply::Error(error) | ClientReply::Fatal(error) => self.error = Some(error),
             ClientReply::BackendKeyData { process, secret } => self.key = Some((process, secret)),
@@ -151,7 +155,8 @@ impl Client {
     }
 }
 
-fn decode(rows: &DataRows) -> Rows {
+/// Returns the values of rows in text format.
+pub fn decode_rows(rows: &DataRows) -> Rows {
     let mut start = 0;
     let mut decoded = Rows::new();
     for end in &rows.ends {

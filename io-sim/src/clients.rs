@@ -70,6 +70,12 @@ impl World {
             return; // the client notices it by its timeout
         }
         for reply in replies {
+            for request in self.clients[number].script.received(&reply) {
+                self.after(
+                    Duration::ZERO,
+                    Event::Request(id, self.hosts[&id].life, session, request),
+                );
+            }
             if let Some(outcome) = self.clients[number].reply(reply) {
                 self.advance(number, outcome);
             }

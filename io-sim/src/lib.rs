@@ -21,6 +21,6 @@ pub mod trace;
 mod turn;
 pub mod world;
 
-pub use client::{ClientScript, Next, Outcome, Rows};
+pub use client::{ClientScript, Next, Outcome, Rows, decode_rows};
 pub use fault::{Fault, FaultClass, FaultPlan};
 pub use world::{Cluster, World};

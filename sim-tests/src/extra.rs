@@ -15,7 +15,7 @@ use crate::checker::{
     upserts as upserts_check,
 };
 use crate::finding::{Judge, Oracle, Violation};
-use crate::history::{History, Look, Span};
+use crate::history::{Fate, History, Look, Span};
 use crate::insist::{ATTEMPT, insist};
 use crate::scenario::{CLIENTS, id};
 use crate::workload::bulk::{self, Sweeper};
@@ -26,6 +26,7 @@ use crate::workload::locks::{self, Counter};
 use crate::workload::notify::{self, Caller, Listener};
 use crate::workload::numbers::{self, Buyer, Importer};
 use crate::workload::references::{self, Relative};
+use crate::workload::routines::{self, Treasurer};
 use crate::workload::savepoints::{self, Reverter, SchemaReverter};
 use crate::workload::schema::{self, Builder, Writer};
 use crate::workload::two_phase::Janitor;
@@ -60,6 +61,8 @@ pub enum Extra {
     Spills,
     /// Some commits of the standard workloads and of `References` have two phases.
     TwoPhase,
+    /// Functions, triggers, MERGE, changes in WITH and partial indexes.
+    Routines,
 }
 
 /// The extra workloads and faults of a run.
@@ -145,7 +148,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -159,6 +162,7 @@ impl Extra {
         Self::References,
         Self::Spills,
         Self::TwoPhase,
+        Self::Routines,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -174,6 +178,7 @@ impl Extra {
             Self::References => Some("references"),
             Self::Spills => Some("spills"),
             Self::TwoPhase => Some("two phases"),
+            Self::Routines => Some("routines"),
         }
     }
 
@@ -182,7 +187,7 @@ impl Extra {
         match self {
             Self::Schema | Self::Shards => 0.5,
             Self::Numbers | Self::Heap | Self::Large | Self::Heavy => 0.25,
-            Self::Savepoints | Self::Locks | Self::Notify => 0.25,
+            Self::Savepoints | Self::Locks | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Spills | Self::TwoPhase => 0.25,
         }
     }
@@ -207,6 +212,7 @@ impl Extra {
             Self::Notify => notify::schema(),
             Self::Upserts => upserts::schema(),
             Self::References => references::schema(),
+            Self::Routines => routines::schema(),
         }
     }
 
@@ -274,6 +280,9 @@ impl Extra {
             Self::References => {
                 (first..first + 5).map(|n| setting.client(n, Relative::new(n), stop)).collect()
             }
+            Self::Routines => {
+                (first..first + 5).map(|n| setting.client(n, Treasurer::new(n), stop)).collect()
+            }
         }
     }
 
@@ -331,6 +340,7 @@ impl Extra {
                 }
                 judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))
             }
+            Self::Routines => check_routines(judge, world, history),
             Self::Shards | Self::TwoPhase => Ok(()),
         }
     }
@@ -377,6 +387,24 @@ fn check_tables(
         }
     }
     judge.hear(tables::check(&seen))
+}
+
+/// Checks that no audit has a row, and that each committed transfer has written its receipt once.
+fn check_routines(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
+    let mut wrong = history.wrong_answers.clone();
+    for audit in routines::audits() {
+        wrong.extend(insist(world, &[audit])?.iter().map(|row| format!("at the end {row:?}")));
+    }
+    judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))?;
+    let counts = numbers_by_id(&insist(world, &[routines::RECEIPTS.to_owned()])?);
+    for (id, fate) in &history.receipts {
+        let count = counts.get(id).copied().unwrap_or(0);
+        let what = || format!("receipt {id} is {fate:?} and has {count} rows");
+        let (min, max) = (i64::from(*fate == Fate::Committed), i64::from(*fate != Fate::Aborted));
+        judge.admit(min <= count, Oracle::AcknowledgedWrites, what)?;
+        judge.admit(count <= max, Oracle::OnlyCommittedWrites, what)?;
+    }
+    Ok(())
 }
 
 /// Checks that all acknowledged large rows are there and have the right length.

@@ -230,6 +230,8 @@ pub struct History {
     pub calls: CallHistory,
     /// Upserts.
     pub upserts: UpsertHistory,
+    /// The receipts of the transfers of the routine workload.
+    pub receipts: Vec<(u64, Fate)>,
     /// Rows that referred to a missing one when a client read them.
     pub orphans: Vec<String>,
     /// Statements with a constant result that returned another one.

@@ -12,6 +12,7 @@ use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::load::{self, LoadPacker};
 use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
+use crate::storage::provisional::OWN_VERSION;
 
 impl Transaction {
     /// Buffers writes. Inserts lock their keys and check that they are free. In an autocommit statement the commit
@@ -161,6 +162,13 @@ impl Transaction {
     /// Makes all later inserts check their keys at once, because a routine may handle the error or read the row.
     pub fn check_inserts_at_once(&self) {
         self.state.borrow_mut().checks_at_once = true;
+    }
+
+    /// Returns whether the transaction has written a key that it has just locked.
+    pub fn has_written_locked(&self, key: &Key) -> bool {
+        let state = self.state.borrow();
+        state.buffer.get(key).is_some()
+            || state.locked.get(key).is_some_and(|locked| locked.seen == Some(OWN_VERSION))
     }
 
     fn buffer_all(

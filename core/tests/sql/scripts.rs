@@ -1,13 +1,12 @@
 //! Runs the scripts under `slt/`: statements with the answers of PostgreSQL 15.
-//!
-//! A block consists of a statement, `----`, and the answer in the format of `psql -At`, without the lines that
-//! show a position in the statement. After `DATA` follows the input of a COPY.
 
-use shardforge_core::base::error::SqlError;
+#[path = "script_format.rs"]
+mod script_format;
+
 use shardforge_core::node::CoreConfig;
-use shardforge_core::sql::protocol::{ClientReply, ClientRequest, NoticeSeverity};
+use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
-use crate::harness::{Client, World, row_texts};
+use crate::harness::{World, row_texts};
 
 /// Runs a script twice: as usual, and with all writes spilled at once.
 pub fn run(script: &str) {
@@ -17,83 +16,18 @@ pub fn run(script: &str) {
 
 fn run_in(mut world: World, script: &str) {
     let client = world.client();
-    let mut failures = String::new();
-    for block in script.split("\n\n").filter(|block| block.contains("\n----")) {
-        let block: Vec<_> = block.lines().filter(|line| !line.starts_with("# ")).collect();
-        let block = block.join("\n");
-        let (asked, expected) = block.trim().split_once("\n----").unwrap();
-        let actual = answer(&mut world, &client, asked);
-        if actual.trim() != expected.trim() {
-            failures
-                .push_str(&format!("== {asked}\n-- expected\n{expected}\n-- actual\n{actual}\n"));
-        }
-    }
-    assert!(failures.is_empty(), "{failures}");
-}
-
-fn answer(world: &mut World, client: &Client, asked: &str) -> String {
-    let asked = &numbered(world, client, asked);
-    let (sql, data) = asked.split_once("\nDATA\n").unwrap_or((asked, ""));
-    client.send(ClientRequest::Query(sql.to_owned()));
-    world.run();
-    let mut replies = client.take();
-    if matches!(replies.last(), Some(ClientReply::CopyInResponse(..))) {
-        client.send(ClientRequest::CopyData(format!("{data}\n").into()));
-        client.send(ClientRequest::CopyDone);
+    let failures = script_format::differences(script, &mut |sql, input| {
+        client.send(ClientRequest::Query(sql.to_owned()));
         world.run();
-        replies.extend(client.take());
-    }
-    let mut out = String::new();
-    for reply in &replies {
-        match reply {
-            ClientReply::DataRows(rows) => out.push_str(&row_texts(rows)),
-            ClientReply::CopyData(rows) => {
-                rows.iter().for_each(|row| out.push_str(&String::from_utf8_lossy(row)));
-            }
-            ClientReply::CommandComplete(tag)
-                if ["SELECT", "SHOW", "EXPLAIN"].iter().any(|quiet| tag.starts_with(quiet)) => {}
-            ClientReply::CommandComplete(tag) if tag.starts_with("COPY") && out.contains('\n') => {}
-            ClientReply::CommandComplete(tag) => out.push_str(&format!("{tag}\n")),
-            ClientReply::Error(error) => out.push_str(&message("ERROR", error)),
-            ClientReply::Notice(NoticeSeverity::Warning, n) => out.push_str(&message("WARNING", n)),
-            ClientReply::Notice(_, notice) => out.push_str(&message("NOTICE", notice)),
-            _ => {} // not part of the format
+        let mut replies = client.take();
+        if matches!(replies.last(), Some(ClientReply::CopyInResponse(..))) {
+            input.into_iter().for_each(|request| client.send(request));
+            world.run();
+            replies.extend(client.take());
         }
-    }
-    out
-}
-
-/// Replaces `@t@` by the OID of relation t.
-fn numbered(world: &mut World, client: &Client, asked: &str) -> String {
-    let mut out = String::new();
-    let mut rest = asked;
-    while let Some((before, after)) = rest.split_once('@') {
-        out.push_str(before);
-        rest = after;
-        match after.split_once('@') {
-            Some((name, after))
-                if !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_') =>
-            {
-                let oid = world.query(client, &format!("select '{name}'::regclass::oid"));
-                out.push_str(oid.lines().next().unwrap_or_default());
-                rest = after;
-            }
-            _ => out.push('@'),
-        }
-    }
-    out + rest
-}
-
-fn message(severity: &str, error: &SqlError) -> String {
-    let mut out = format!("{severity}: {}: {}\n", error.state, error.message);
-    for (label, text) in [("DETAIL", &error.detail), ("HINT", &error.hint)] {
-        if let Some(text) = text
-            && !text.starts_with("COPY ")
-        {
-            out.push_str(&format!("{label}: {text}\n"));
-        }
-    }
-    out
+        replies
+    });
+    assert!(failures.is_empty(), "{failures}");
 }
 
 #[test]

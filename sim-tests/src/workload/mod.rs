@@ -10,6 +10,7 @@ pub mod locks;
 pub mod notify;
 pub mod numbers;
 pub mod references;
+pub mod routines;
 pub mod savepoints;
 pub mod schema;
 pub mod slots;

@@ -20,6 +20,7 @@ use crate::base::key::Key;
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::base::work;
+use crate::bug;
 use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
 use crate::shard::routing::{IndexRef, Route};
@@ -198,8 +199,13 @@ impl<'a> TableWriter<'a> {
                 .await?
                 .pop()
                 .flatten();
-            is_changed |= now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref()
+            let differs = now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref()
                 != Some(&old.values);
+            // The first lock may have been lost with its leader.
+            if differs && !context.open.txn.has_written_locked(&old.key) {
+                return Err(TxnError::Serialization("a row changed after its lock was lost").into());
+            }
+            is_changed |= differs;
         }
         if is_changed {
             let message = format!(
@@ -418,6 +424,8 @@ impl<'a> TableWriter<'a> {
             }
             let gone = rules::entry(&access, self.context, index, (&old.values, &old.key)).await?;
             let come = rules::entry(&access, self.context, index, (new, key)).await?;
+            // B79: a row that leaves a partial index keeps its entry.
+            let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
             if let Some(gone) = gone {
                 if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
                     continue;

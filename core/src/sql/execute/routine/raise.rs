@@ -3,6 +3,7 @@
 use super::frame::{CallFrame, TypedValue, VariableSlot};
 use super::step::CodeFlow;
 use crate::base::error::{SqlError, SqlState, sqlstate};
+use crate::bug;
 use crate::row::bounds::check_size;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
@@ -51,7 +52,8 @@ impl CallFrame {
                 .find(|(conditions, _)| conditions.iter().any(|own| catches(*own, error.state)))
         });
         if let Some(savepoint) = savepoint {
-            if handler.is_some() {
+            // B77: the block is not rolled back.
+            if bug!(self.context.services.config.faults, 77, false, handler.is_some()) {
                 open.roll_back_to(savepoint.0, &self.context.services).await?;
                 open.catalog().await?;
             }

@@ -3,6 +3,7 @@
 use super::call::{condition, find, parsed};
 use super::frame::{CallFrame, CompiledCode, TypedValue};
 use crate::base::error::SqlError;
+use crate::bug;
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::record::Record;
@@ -117,6 +118,10 @@ pub(in crate::sql::execute) fn fire<'a>(
 /// Runs the AFTER triggers of a statement.
 pub(in crate::sql::execute) async fn fire_queued(context: &ExecContext) -> Result<(), SqlError> {
     for due in context.nesting.events.take() {
+        // B78: the triggers of deleted rows do not fire.
+        if bug!(context.services.config.faults, 78, due.new.is_none(), false) {
+            continue;
+        }
         run(&due, context).await?;
     }
     Ok(())

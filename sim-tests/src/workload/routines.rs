@@ -1,0 +1,203 @@
+//! Routine workload: functions, triggers, MERGE, changes in WITH, partial indexes and a materialized view.
+//!
+//! `routines.sql` describes the tables. A statement returns rows only if something is wrong.
+
+use std::time::Duration;
+
+use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::rng::Rng;
+use shardforge_io_sim::Rows;
+
+use super::driver::Work;
+use crate::history::{Fate, History, Span};
+
+/// As in `routines.sql`.
+const PURSES: u64 = 12;
+const CLUBS: u64 = 4;
+const NAMES: u64 = 6;
+const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
+
+/// Pairs of queries that must return the same rows, with a name.
+const EQUAL: [(&str, &str, &str); 9] = [
+    ("sum", "SELECT count(*), sum(amount) FROM purses WHERE 0 <= amount", "SELECT 12, 120"),
+    ("view", "SELECT count(*), sum(amount) FROM old_purses", "SELECT 12, 120"),
+    ("ledger", "SELECT * FROM purses", "SELECT * FROM ledger"),
+    ("roster", "SELECT * FROM members", "SELECT * FROM roster"),
+    ("clubs", "SELECT id FROM members", "SELECT m.id FROM members m JOIN clubs c ON c.id = club"),
+    (
+        "sizes",
+        "SELECT club, count(*) FROM members GROUP BY club",
+        "SELECT * FROM club_sizes WHERE size <> 0",
+    ),
+    (
+        "unique names",
+        "SELECT lower(name) FROM members WHERE active::int = 1",
+        "SELECT DISTINCT lower(name) FROM members WHERE active::int = 1",
+    ),
+    (
+        "index of purses",
+        "SELECT * FROM purses WHERE 10 < amount AND amount * 2 BETWEEN 0 AND 999",
+        "SELECT * FROM purses WHERE 10 < amount + 0",
+    ),
+    (
+        "index of members",
+        "SELECT * FROM members WHERE active AND lower(name) BETWEEN 'a' AND 'z'",
+        "SELECT * FROM members WHERE active::int = 1",
+    ),
+];
+
+/// The query for the receipts that transfers have written.
+pub const RECEIPTS: &str = "SELECT id, count(*) FROM receipts GROUP BY id";
+
+/// Returns the statements that create the objects.
+pub fn schema() -> Vec<String> {
+    let objects = include_str!("routines.sql");
+    let once =
+        format!("DO $do$ BEGIN IF to_regclass('purses') IS NULL THEN {objects} END IF; END $do$");
+    vec![once, define_pay(1)]
+}
+
+/// Returns the queries that must return no rows.
+pub fn audits() -> Vec<String> {
+    EQUAL.iter().map(audit).collect()
+}
+
+fn audit((name, a, b): &(&str, &str, &str)) -> String {
+    format!("SELECT '{name}', * FROM (({a} EXCEPT ALL {b}) UNION ALL ({b} EXCEPT ALL {a})) d")
+}
+
+/// The credit comes first, so it must be undone if the debit fails. A call that mixes two definitions changes the sum.
+fn define_pay(factor: u64) -> String {
+    format!(
+        "CREATE OR REPLACE FUNCTION pay(receipt bigint, payer int, payee int, n int) RETURNS bool \
+         LANGUAGE plpgsql AS $$ BEGIN \
+           INSERT INTO receipts VALUES (receipt); \
+           BEGIN \
+             UPDATE purses SET amount = amount + n * {factor} WHERE id = payee; \
+             UPDATE purses SET amount = amount - n * {factor} WHERE id = payer; \
+             RETURN found; \
+           EXCEPTION WHEN check_violation THEN RETURN true; END; \
+         END $$"
+    )
+}
+
+/// A client of the routine workload.
+#[derive(Debug, Default)]
+pub struct Treasurer {
+    /// The last identifier of a receipt or a member.
+    id: u64,
+    statements: Vec<String>,
+    /// The position of the statement that runs.
+    step: usize,
+    receipts: Vec<u64>,
+    found: Rows,
+}
+
+impl Treasurer {
+    /// Creates the workload of one client.
+    pub fn new(client: usize) -> Self {
+        Self { id: client as u64 * 1_000_000, ..Self::default() }
+    }
+
+    fn transfer(&mut self, rng: &mut Rng) -> String {
+        let (id, from, n) = (self.id, rng.below(PURSES), rng.between(1, 8));
+        let to = (from + 1 + rng.below(PURSES - 1)) % PURSES;
+        let call = format!("pay({id}, {from}, {to}, {n})");
+        let statement = match rng.below(4) {
+            0 => format!("SELECT 'no payer' WHERE NOT {call}"),
+            1 => format!("DO $$ BEGIN ASSERT {call}; END $$"),
+            2 => format!(
+                "WITH receipt AS (INSERT INTO receipts VALUES ({id})), \
+                 debit AS (UPDATE purses SET amount = amount - {n} \
+                 WHERE id = {from} AND {n} <= amount RETURNING {n} AS n) \
+                 UPDATE purses SET amount = amount + n FROM debit WHERE id = {to}"
+            ),
+            _ => {
+                return format!(
+                    "MERGE INTO purses p USING (VALUES ({from}, -{n}), ({to}, {n})) v (id, n) \
+                     ON p.id = v.id WHEN MATCHED THEN UPDATE SET amount = amount + n"
+                );
+            }
+        };
+        self.receipts.push(id);
+        statement
+    }
+
+    fn membership(&self, rng: &mut Rng) -> String {
+        let (id, club, number) = (self.id, rng.below(CLUBS), rng.below(NAMES));
+        let name = format!("'{}{number}'", if rng.chance(0.5) { 'n' } else { 'N' });
+        let insert = format!("INSERT INTO members VALUES ({id}, {club}, {name}, true)");
+        let upsert = format!("{insert} ON CONFLICT (lower(name)) WHERE active DO");
+        let guarded = |change: &str| {
+            format!("DO $$ BEGIN {change}; EXCEPTION WHEN unique_violation THEN NULL; END $$")
+        };
+        match rng.below(11) {
+            0..=2 => format!("INSERT INTO clubs VALUES ({club}) ON CONFLICT DO NOTHING"),
+            3 => format!("DELETE FROM clubs WHERE id = {club}"),
+            4 => format!("{upsert} NOTHING"),
+            5 | 6 => format!("{upsert} UPDATE SET club = excluded.club, name = excluded.name"),
+            7 => guarded(&insert),
+            8 => guarded(&format!("UPDATE members SET active = true WHERE name = {name}")),
+            9 => format!(
+                "UPDATE members SET active = false WHERE active AND lower(name) = 'n{number}'"
+            ),
+            _ => format!(
+                "MERGE INTO members USING (VALUES ({name})) v (wanted) ON name = wanted \
+                 WHEN MATCHED AND active THEN UPDATE SET active = false WHEN MATCHED THEN DELETE \
+                 WHEN NOT MATCHED THEN INSERT VALUES ({id}, {club}, wanted, false)"
+            ),
+        }
+    }
+
+    fn draw(&mut self, rng: &mut Rng) -> String {
+        self.id += 1;
+        match rng.below(100) {
+            0 => define_pay(rng.between(1, 3)),
+            1 => "REFRESH MATERIALIZED VIEW old_purses".to_owned(),
+            2..20 => audit(&EQUAL[rng.below(EQUAL.len() as u64) as usize]),
+            20..55 => self.transfer(rng),
+            _ => self.membership(rng),
+        }
+    }
+}
+
+impl Work for Treasurer {
+    fn begin(&mut self, rng: &mut Rng) -> bool {
+        let level = format!("TRANSACTION ISOLATION LEVEL {}", LEVELS[rng.below(3) as usize]);
+        self.statements = match rng.below(20) {
+            // The level of later statements outside of blocks.
+            0 => vec![format!("SET SESSION CHARACTERISTICS AS {level}")],
+            1..=10 => vec![self.draw(rng)],
+            _ => {
+                let drawn = (0..=rng.below(3)).map(|_| self.draw(rng));
+                [format!("SET {level}")].into_iter().chain(drawn).collect()
+            }
+        };
+        self.statements.len() == 1
+    }
+
+    fn statement(&mut self, step: usize, rows: &Rows, _: &str) -> Option<String> {
+        self.step = step;
+        self.found.extend_from_slice(rows);
+        self.statements.get(step).cloned()
+    }
+
+    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+        history.receipts.extend(self.receipts.drain(..).map(|id| (id, fate)));
+        let found = std::mem::take(&mut self.found);
+        if fate == Fate::Committed && !found.is_empty() {
+            history.wrong_answers.push(format!("{found:?} from {:?}, {span:?}", self.statements));
+        }
+    }
+
+    /// A club may be missing, and MERGE may overdraw a purse. All other violations have a handler.
+    fn allows(&self, error: &SqlError) -> bool {
+        let runs = |text| self.statements.get(self.step).is_some_and(|own| own.contains(text));
+        (error.state == sqlstate::FOREIGN_KEY_VIOLATION && runs("INTO members"))
+            || (error.state == sqlstate::CHECK_VIOLATION && runs("MERGE INTO purses"))
+    }
+
+    fn pause_max(&self) -> Option<Duration> {
+        Some(Duration::from_millis(80))
+    }
+}

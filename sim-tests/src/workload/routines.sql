@@ -1,0 +1,47 @@
+-- The objects of the routine workload. This is the body of a DO block.
+
+-- The amounts of the purses sum to 120. Triggers count the changes and repeat them in the ledger.
+CREATE DOMAIN coins AS int CHECK (0 <= VALUE);
+CREATE TABLE purses (id int PRIMARY KEY, amount coins, changes int);
+CREATE INDEX purses_rich ON purses ((amount * 2)) WHERE 10 < amount;
+CREATE TABLE ledger (id int PRIMARY KEY, amount int, changes int);
+CREATE TABLE receipts (id bigint);
+INSERT INTO purses SELECT g, 10, 0 FROM generate_series(0, 11) g;
+INSERT INTO ledger SELECT * FROM purses;
+CREATE MATERIALIZED VIEW old_purses AS SELECT id, amount FROM purses;
+
+CREATE FUNCTION count_change() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    new.changes := old.changes + 1;
+    RETURN new;
+END $$;
+CREATE TRIGGER count_change BEFORE UPDATE ON purses FOR EACH ROW EXECUTE FUNCTION count_change();
+
+CREATE FUNCTION book() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    UPDATE ledger SET amount = amount + new.amount - old.amount, changes = changes + 1 WHERE id = new.id;
+    RETURN NULL;
+END $$;
+CREATE TRIGGER book AFTER UPDATE ON purses FOR EACH ROW EXECUTE FUNCTION book();
+
+-- Active members have different names. Triggers count the members of each club and copy them to the roster.
+CREATE TABLE clubs (id int PRIMARY KEY);
+CREATE TABLE members (id bigint PRIMARY KEY, club int REFERENCES clubs ON DELETE CASCADE, name text, active bool);
+CREATE UNIQUE INDEX members_name ON members (lower(name)) WHERE active;
+CREATE TABLE roster (id bigint PRIMARY KEY, club int, name text, active bool);
+CREATE TABLE club_sizes (club int PRIMARY KEY, size int);
+
+CREATE FUNCTION leave_club() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    UPDATE club_sizes SET size = size - 1 WHERE club = old.club;
+    IF tg_op = 'DELETE' THEN RETURN old; END IF;
+    RETURN new;
+END $$;
+CREATE TRIGGER leave_club BEFORE UPDATE OR DELETE ON members FOR EACH ROW EXECUTE FUNCTION leave_club();
+
+CREATE FUNCTION enrol() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    IF tg_op <> 'INSERT' THEN DELETE FROM roster WHERE id = old.id; END IF;
+    IF tg_op <> 'DELETE' THEN
+        INSERT INTO roster VALUES (new.id, new.club, new.name, new.active);
+        INSERT INTO club_sizes VALUES (new.club, 1) ON CONFLICT (club) DO UPDATE SET size = club_sizes.size + 1;
+    END IF;
+    RETURN NULL;
+END $$;
+CREATE TRIGGER enrol AFTER INSERT OR UPDATE OR DELETE ON members FOR EACH ROW EXECUTE FUNCTION enrol();

@@ -37,11 +37,15 @@ suite() {
         pg | knex | sequelize | typeorm | drizzle | prisma) with_node node suites.mjs "$1" ;;
         jdbc) java -ea -cp "${JDBC_JAR:-/usr/share/java/postgresql.jar}" "$here/jdbc/Suite.java" ;;
         rust) CARGO_TARGET_DIR=$cache/rust cargo run --quiet --locked --manifest-path "$here/rust/Cargo.toml" ;;
+        atuin)
+            cargo install --quiet --debug --locked --root "$cache/atuin" atuin-server@18.24.4
+            PATH=$cache/atuin/bin:$PATH bash "$here/rust/atuin.sh"
+            ;;
         *) echo "unknown suite"; return 2 ;;
     esac
 }
 
-[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust
+[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin
 failed=0
 for name in "$@"; do
     export PGDATABASE=client_${name}_$$

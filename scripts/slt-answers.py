@@ -89,7 +89,8 @@ def message(body):
     fields = {part[:1]: part[1:].decode() for part in body.split(b"\0") if part}
     out = f"{fields[b'V']}: {fields[b'C']}: {fields[b'M']}\n"
     for label, field in (("DETAIL", b"D"), ("HINT", b"H")):
-        if field in fields:
+        # ShardForge names the line of a COPY in the detail, PostgreSQL in the context.
+        if field in fields and not fields[field].startswith("COPY "):
             out += f"{label}: {fields[field]}\n"
     return out
 
@@ -122,10 +123,10 @@ def main():
         connection = Connection(database)
         old = path.read_text()
         new = rewritten(old, connection)
-        connection.socket.close()
+        connection.send(b"X")
         control.answer(f"drop database {database} with (force)")
         if "--check" in sys.argv:
-            changes = list(difflib.unified_diff(old.splitlines(), new.splitlines(), name, "server", lineterm=""))
+            changes = list(difflib.unified_diff(old.rstrip("\n").splitlines(), new.splitlines(), name, "server", lineterm=""))
             differs |= bool(changes)
             print("\n".join(changes), end="\n" if changes else "")
         else:

@@ -44,7 +44,7 @@ theirs pg_restore -e -j 4 -d from_jobs ours.dump
 theirs answers -d from_jobs | diff expected -
 
 for command in '\d+ orders' '\d+ order_totals' '\d address' '\df+' '\dp' '\sv order_totals' '\sf price_of' '\dT+' '\dD' \
-    '\dm' '\di+' '\dn+' '\dx' '\du' '\l' '\ds' '\drds'; do
+    '\dm' '\di+' '\dn+' '\dx' '\du' '\l' '\ds' '\drds' '\d+ readings' '\d readings_2024'; do
     sql -c "$command" >/dev/null
 done
 vacuumdb --quiet --analyze

@@ -7,6 +7,8 @@
 
 #![allow(unreachable_pub, reason = "the module is this binary's own")]
 
+#[path = "formats/objects.rs"]
+mod objects;
 #[path = "formats/spills.rs"]
 mod spills;
 #[path = "formats/values.rs"]

@@ -100,7 +100,7 @@ impl World {
                         nullable = false;
                         keys.push((true, vec![column.name.text.clone()]));
                     }
-                    ColumnConstraintKind::Unique => {
+                    ColumnConstraintKind::Unique(_) => {
                         keys.push((false, vec![column.name.text.clone()]));
                     }
                     ColumnConstraintKind::Null
@@ -146,7 +146,7 @@ impl World {
         let columns = create
             .columns
             .iter()
-            .map(|item| match &item.expr.kind {
+            .map(|item| match &item.value.expr.kind {
                 shardforge_core::sql::parse::ast::ExprKind::Column(names) => names[0].text.clone(),
                 other => panic!("not a column: {other:?}"),
             })
@@ -222,7 +222,16 @@ fn add_index(
     table.next_index += u32::from(!primary);
     let (oid, name) = (table.oid + 1 + id.0, name.to_owned());
     let constraint = primary;
-    table.indexes.push(IndexDescriptor { id, oid, name, unique, primary, constraint, columns });
+    table.indexes.push(IndexDescriptor {
+        options: Default::default(),
+        id,
+        oid,
+        name,
+        unique,
+        primary,
+        constraint,
+        columns,
+    });
 }
 
 fn golden_files() -> Vec<PathBuf> {

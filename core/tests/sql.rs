@@ -4,6 +4,8 @@
 
 #[path = "sql/advisory.rs"]
 mod advisory;
+#[path = "sql/applications.rs"]
+mod applications;
 #[path = "sql/harness.rs"]
 mod harness;
 #[path = "sql/indexed.rs"]

@@ -71,6 +71,7 @@ pub const BUGS: &[Bug] = &[
     may(77, "a block with an exception handler is not rolled back"),
     may(78, "the AFTER triggers of deleted rows do not fire"),
     may(79, "a row that leaves a partial index keeps its entry"),
+    may(80, "the check of an exclusion constraint takes no lock"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -36,14 +36,17 @@ impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
+
     /// Returns the bytes that are not read yet.
     pub fn rest(&self) -> &'a [u8] {
         self.bytes
     }
+
     /// Whether all bytes are read.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
+
     /// Reads `len` bytes.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], CodecError> {
         match self.bytes.split_at_checked(len) {
@@ -54,27 +57,33 @@ impl<'a> Reader<'a> {
             None => Err(CodecError::Short { wanted: len, left: self.bytes.len() }),
         }
     }
+
     fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
         let mut out = [0; N];
         out.copy_from_slice(self.take(N)?);
         Ok(out)
     }
+
     /// Reads a byte.
     pub fn u8(&mut self) -> Result<u8, CodecError> {
         Ok(self.array::<1>()?[0])
     }
+
     /// Reads two bytes, big-endian.
     pub fn u16(&mut self) -> Result<u16, CodecError> {
         Ok(u16::from_be_bytes(self.array()?))
     }
+
     /// Reads four bytes, big-endian.
     pub fn u32(&mut self) -> Result<u32, CodecError> {
         Ok(u32::from_be_bytes(self.array()?))
     }
+
     /// Reads eight bytes, big-endian.
     pub fn u64(&mut self) -> Result<u64, CodecError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
+
     /// Reads a LEB128 number of at most 64 bits.
     pub fn varint(&mut self) -> Result<u64, CodecError> {
         let mut value = 0u64;
@@ -91,6 +100,7 @@ impl<'a> Reader<'a> {
         }
         Err(CodecError::Malformed("varint over ten bytes"))
     }
+
     /// Reads a varint length and that many bytes. Returns an error if the length is above `len_max`.
     pub fn blob(&mut self, len_max: usize) -> Result<&'a [u8], CodecError> {
         let len = usize::try_from(self.varint()?).unwrap_or(usize::MAX);

@@ -44,6 +44,7 @@ impl Hasher for FixedHasher {
         // differ.
         folded(self.0, FINISH)
     }
+
     fn write(&mut self, bytes: &[u8]) {
         let mut chunks = bytes.chunks_exact(8);
         for chunk in &mut chunks {
@@ -58,15 +59,19 @@ impl Hasher for FixedHasher {
             self.mix(u64::from_le_bytes(word) ^ ((rest.len() as u64) << 56));
         }
     }
+
     fn write_u8(&mut self, n: u8) {
         self.mix(u64::from(n));
     }
+
     fn write_u32(&mut self, n: u32) {
         self.mix(u64::from(n));
     }
+
     fn write_u64(&mut self, n: u64) {
         self.mix(n);
     }
+
     fn write_usize(&mut self, n: usize) {
         self.mix(n as u64);
     }

@@ -69,9 +69,11 @@ impl TryRng for StepRng {
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
         Ok((self.0.random_u64() >> 32) as u32)
     }
+
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
         Ok(self.0.random_u64())
     }
+
     fn try_fill_bytes(&mut self, dst: &mut [u8]) -> Result<(), Infallible> {
         for chunk in dst.chunks_mut(8) {
             let word = self.0.random_u64().to_le_bytes();

@@ -168,6 +168,7 @@ impl StoreHandle for SimStore {
             reply
         })
     }
+
     fn write(&self, batch: WriteBatch) {
         self.store.borrow_mut().write(&batch, &Faults::default());
     }
@@ -329,18 +330,23 @@ impl Consensus for SimGroup {
     fn lease_valid(&self, _: Mono) -> bool {
         self.serving.get() && self.lease.get()
     }
+
     fn term(&self) -> u64 {
         self.term.get()
     }
+
     fn leads(&self) -> bool {
         true
     }
+
     fn is_serving_leader(&self) -> bool {
         self.serving.get()
     }
+
     fn leader(&self) -> Option<NodeId> {
         Some(NODE)
     }
+
     fn members(&self) -> Vec<NodeId> {
         vec![NODE]
     }

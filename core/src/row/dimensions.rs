@@ -17,7 +17,6 @@ pub(crate) const DIMENSIONS_MAX: usize = 6;
 
 impl Array {
     /// The length of each dimension. An empty array has no dimension.
-
     pub(crate) fn shape(&self) -> Vec<usize> {
         match self.items.len() {
             len @ 1.. if self.lengths.is_empty() => vec![len],
@@ -26,13 +25,11 @@ impl Array {
     }
 
     /// The length of a dimension, counted from 1.
-
     pub(crate) fn length(&self, dimension: i64) -> Option<usize> {
         self.shape().get(usize::try_from(dimension - 1).ok()?).copied()
     }
 
     /// An array of this shape. `None` if the number of elements does not fit.
-
     pub(crate) fn shaped(element: DataType, items: Vec<Datum>, shape: &[usize]) -> Option<Self> {
         let shape = if shape.len() < 2 || items.is_empty() { &[] } else { shape };
         let fits = shape.is_empty()
@@ -41,13 +38,11 @@ impl Array {
     }
 
     /// An array of the same shape with other elements.
-
     pub(crate) fn with_items(&self, element: DataType, items: Vec<Datum>) -> Datum {
         Datum::Array(Arc::new(Self { element, items, lengths: self.lengths.clone() }))
     }
 
     /// The number of inner arrays that begin at an element. As many end before it.
-
     pub(crate) fn boundaries(&self, at: usize) -> usize {
         (1..self.lengths.len())
             .filter(|first| at.is_multiple_of(element_count(&self.lengths[*first..])))
@@ -55,7 +50,6 @@ impl Array {
     }
 
     /// The element with these subscripts, if there is one for each dimension.
-
     pub(crate) fn element_at(&self, subscripts: &[Datum], base: i32) -> Option<&Datum> {
         self.items.get(self.place(subscripts, base)?)
     }
@@ -91,7 +85,6 @@ impl Array {
     }
 
     /// The part within inclusive bounds. Dimensions without bounds stay whole. `None` if a bound is null.
-
     pub(crate) fn slice(&self, lows: &[Datum], highs: &[Datum]) -> Option<Self> {
         let (shape, mut lengths) = (self.shape(), Vec::new());
         let mut places = vec![0; usize::from(lows.len() <= shape.len())];
@@ -120,7 +113,6 @@ pub(crate) fn element_count(shape: &[usize]) -> usize {
 }
 
 /// Like [`Array::shaped`] for a shape that fits the elements. Fails with 54000 if it has too many dimensions.
-
 pub(crate) fn shaped_array(
     element: DataType,
     items: Vec<Datum>,
@@ -147,7 +139,6 @@ pub(crate) fn stacked_type(ty: &DataType) -> DataType {
 }
 
 /// An array of values of a type. If they are arrays, it has one more dimension, and their shapes must be equal (2202E).
-
 pub(crate) fn stacked(ty: &DataType, values: Vec<Datum>) -> Result<Datum, SqlError> {
     let Some(element) = ty.element() else { return Ok(Datum::array(ty.clone(), values)) };
     let inner = values.first().map(Datum::shape).unwrap_or_default();

@@ -197,7 +197,6 @@ pub(super) fn take_quoted(
 }
 
 /// The bytes that the fields of a record count for. Each level of nesting can double the quotes in the text of a value.
-
 pub(super) fn fields_bytes(values: &[Datum]) -> usize {
     let factor = |value: &Datum| match value {
         Datum::Record(_) => 2,
@@ -208,7 +207,6 @@ pub(super) fn fields_bytes(values: &[Datum]) -> usize {
 }
 
 /// Fails with 54001 if a type has too many nested fields. A field counts twice as much as the record around it.
-
 pub(crate) fn check_nesting(ty: &DataType) -> Result<(), SqlError> {
     const WEIGHT_MAX: usize = 50_000;
     fn left_after(ty: &DataType, weight: usize, left: usize) -> Option<usize> {

@@ -41,9 +41,11 @@ impl ReadyQueue {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Woken>> {
         self.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
     fn push(&self, id: TaskId, urgent: bool) {
         self.lock().push_back(Woken { id, urgent });
     }
+
     pub(super) fn pop(&self) -> Option<Woken> {
         self.lock().pop_front()
     }
@@ -54,12 +56,15 @@ impl ReadyQueue {
         let len = woken.len();
         if len == 0 { None } else { woken.swap_remove_back(pick(len)) }
     }
+
     pub(super) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
+
     pub(super) fn clear(&self) {
         self.lock().clear();
     }
+
     /// Sets whether wakes are urgent from now on.
     pub(super) fn set_urgent(&self, urgent: bool) {
         self.urgent.store(urgent, Ordering::Relaxed);
@@ -76,6 +81,7 @@ impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
+
     fn wake_by_ref(self: &Arc<Self>) {
         // An urgent wake queues the task again, even if it already waits for a background turn.
         let urgent = self.ready.urgent.load(Ordering::Relaxed);

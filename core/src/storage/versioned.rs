@@ -49,6 +49,7 @@ pub trait Cursor {
     fn copy_value(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.value());
     }
+
     /// Reports an error that has stopped the cursor. Call it when there is no current key.
     ///
     /// # Errors
@@ -70,6 +71,7 @@ pub trait Readable {
     fn point_cursor(&self, family: Family) -> Self::Cursor<'_> {
         self.cursor(family)
     }
+
     /// Returns the value of a key, or `None` if it does not exist.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! The value that the samples of each format contain.
 
+use shardforge_core::sql::catalog::index::IndexOptions;
+use shardforge_core::sql::catalog::objects::TypeShape;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -57,6 +59,7 @@ use shardforge_core::storage::log::{
 use shardforge_core::storage::port::Family;
 
 use crate::Case;
+use crate::objects;
 
 type Decoded<T> = Result<T, CodecError>;
 
@@ -390,6 +393,7 @@ fn table(version: u8) -> TableDescriptor {
         unique: true,
         primary: true,
         constraint: true,
+        options: IndexOptions::default(),
         columns: vec![IndexColumn { column: 0, descending: false, nulls_first: false }],
     };
     TableDescriptor {
@@ -473,7 +477,7 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
         ],
     };
     let schema = SchemaDescriptor { oid: 16_409, database, name: schema, owner, exists: true };
-    (schema, TypeDescriptor { database, owner, definition }, view)
+    (schema, TypeDescriptor { database, owner, definition, shape: TypeShape::Enum }, view)
 }
 
 fn comment() -> CommentDescriptor {
@@ -485,7 +489,7 @@ fn extension() -> ExtensionDescriptor {
     ExtensionDescriptor { oid: 16_430, database: 5, name, schema }
 }
 
-fn catalog() -> [Case; 10] {
+fn catalog() -> [Case; 12] {
     let (schema, ty, view) = objects();
     let database = DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10 };
     let verifier = Verifier {
@@ -508,9 +512,20 @@ fn catalog() -> [Case; 10] {
             other => Err(format!("{other:?}")),
         }
     });
-    let mut tables = described(table(format::TABLE.version));
+    let mut tables = described(objects::table(table(format::TABLE.version)));
     tables.check = Box::new(|version, bytes| match TableDescriptor::decode(bytes) {
-        Ok(found) if found == table(version) => Ok(()),
+        Ok(found)
+            if found
+                == if version < 3 { table(version) } else { objects::table(table(version)) } =>
+        {
+            Ok(())
+        }
+        other => Err(format!("{other:?}")),
+    });
+    let domain = objects::domain(&ty);
+    let mut types = described(domain.clone());
+    types.check = Box::new(move |version, bytes| match TypeDescriptor::decode(bytes) {
+        Ok(found) if found == *if version == 1 { &ty } else { &domain } => Ok(()),
         other => Err(format!("{other:?}")),
     });
     [
@@ -519,7 +534,9 @@ fn catalog() -> [Case; 10] {
         tables,
         sequences,
         described(schema),
-        described(ty),
+        types,
+        described(objects::routine()),
+        described(objects::setting()),
         described(view),
         described(comment()),
         described(extension()),

@@ -254,3 +254,28 @@ fn domains() {
 fn compound() {
     run(include_str!("../slt/compound.slt"));
 }
+
+#[test]
+fn dimensions() {
+    run(include_str!("../slt/dimensions.slt"));
+}
+
+#[test]
+fn exclusion() {
+    run(include_str!("../slt/exclusion.slt"));
+}
+
+#[test]
+fn nesting() {
+    run(include_str!("../slt/nesting.slt"));
+}
+
+#[test]
+fn partitions() {
+    run(include_str!("../slt/partitions.slt"));
+}
+
+#[test]
+fn signatures() {
+    run(include_str!("../slt/signatures.slt"));
+}

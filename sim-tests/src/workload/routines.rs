@@ -18,7 +18,18 @@ const NAMES: u64 = 6;
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
 /// Pairs of queries that must return the same rows, with a name.
-const EQUAL: [(&str, &str, &str); 9] = [
+const EQUAL: [(&str, &str, &str); 11] = [
+    (
+        "bookings",
+        "SELECT id FROM bookings",
+        "SELECT a.id FROM bookings a, bookings b \
+         WHERE a.ticket = b.ticket OR a.court = b.court AND a.hours && b.hours",
+    ),
+    (
+        "visits",
+        "SELECT generate_series(0, 7)",
+        "SELECT id FROM (TABLE early_visits UNION ALL TABLE late_visits) v",
+    ),
     ("sum", "SELECT count(*), sum(amount) FROM purses WHERE 0 <= amount", "SELECT 12, 120"),
     ("view", "SELECT count(*), sum(amount) FROM old_purses", "SELECT 12, 120"),
     ("ledger", "SELECT * FROM purses", "SELECT * FROM ledger"),
@@ -149,13 +160,22 @@ impl Treasurer {
         }
     }
 
+    fn booking(&self, rng: &mut Rng) -> String {
+        let (id, court, hour, ticket) = (self.id, rng.below(2), rng.below(3), rng.below(8));
+        match rng.below(25) { 0 => "DO $$ BEGIN ALTER TABLE visits DETACH PARTITION early_visits; \
+                  ALTER TABLE visits ATTACH PARTITION early_visits FOR VALUES FROM (0) TO (5); END $$".to_owned(),
+1..5 => format!("UPDATE visits SET day = 9 - day WHERE id = {ticket}"), 5..12 => format!("DELETE FROM bookings WHERE court = {court}"), 12 => "UPDATE bookings SET ticket = 7 - ticket".to_owned(),
+_ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket})", hour + 2) }
+    }
+
     fn draw(&mut self, rng: &mut Rng) -> String {
         self.id += 1;
         match rng.below(100) {
             0 => define_pay(rng.between(1, 3)),
             1 => "REFRESH MATERIALIZED VIEW old_purses".to_owned(),
             2..20 => audit(&EQUAL[rng.below(EQUAL.len() as u64) as usize]),
-            20..55 => self.transfer(rng),
+            20..45 => self.transfer(rng),
+            45..70 => self.booking(rng),
             _ => self.membership(rng),
         }
     }
@@ -190,10 +210,14 @@ impl Work for Treasurer {
         }
     }
 
-    /// A club may be missing, and MERGE may overdraw a purse. All other violations have a handler.
+    /// A club may be missing, bookings may conflict, and MERGE may overdraw a purse. All other violations have a handler.
     fn allows(&self, error: &SqlError) -> bool {
         let runs = |text| self.statements.get(self.step).is_some_and(|own| own.contains(text));
         (error.state == sqlstate::FOREIGN_KEY_VIOLATION && runs("INTO members"))
+            || error
+                .constraint
+                .as_ref()
+                .is_some_and(|name| name.starts_with("bookings_") && name != "bookings_pkey")
             || (error.state == sqlstate::CHECK_VIOLATION && runs("MERGE INTO purses"))
     }
 

@@ -45,3 +45,14 @@ CREATE FUNCTION enrol() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     RETURN NULL;
 END $$;
 CREATE TRIGGER enrol AFTER INSERT OR UPDATE OR DELETE ON members FOR EACH ROW EXECUTE FUNCTION enrol();
+
+-- Bookings of a court do not overlap, and their tickets differ at the commit.
+CREATE TABLE bookings (
+    id bigint PRIMARY KEY, court int, hours int4range, ticket int UNIQUE DEFERRABLE INITIALLY DEFERRED,
+    EXCLUDE USING gist (court WITH =, hours WITH &&));
+
+-- Eight rows move between the partitions. One partition is detached and attached again.
+CREATE TABLE visits (id int PRIMARY KEY, day int) PARTITION BY RANGE (day);
+CREATE TABLE early_visits PARTITION OF visits FOR VALUES FROM (0) TO (5);
+CREATE TABLE late_visits PARTITION OF visits DEFAULT;
+INSERT INTO visits SELECT g, g FROM generate_series(0, 7) g;

@@ -174,6 +174,7 @@ pub(super) fn is_integer(ty: &DataType) -> bool {
 fn plain(ty: &DataType) -> DataType {
     match ty {
         DataType::Varchar(_) | DataType::Unknown | DataType::Name => DataType::Text,
+        DataType::Char(_) => ty.clone(), // the length restores the blanks
         _ => ty.without_modifier(),
     }
 }

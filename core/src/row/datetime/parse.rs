@@ -131,12 +131,14 @@ impl<'a> Scanner<'a> {
     fn peek(&self) -> Option<u8> {
         self.rest.as_bytes().first().copied()
     }
+
     fn take_while(&mut self, keep: impl Fn(u8) -> bool) -> &'a str {
         let len = self.rest.bytes().take_while(|byte| keep(*byte)).count();
         let (head, tail) = self.rest.split_at(len);
         self.rest = tail;
         head
     }
+
     fn eat(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
         if found {
@@ -144,6 +146,7 @@ impl<'a> Scanner<'a> {
         }
         found
     }
+
     fn digits(&mut self) -> &'a str {
         self.take_while(|byte| byte.is_ascii_digit())
     }

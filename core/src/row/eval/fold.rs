@@ -199,7 +199,6 @@ fn result_type(expr: &Expr) -> Option<DataType> {
 
 impl Expr {
     /// Whether the value for a row is the same in all sessions and at all times. Literals of dates and times must be in
-
     /// the ISO format, and have an offset if their type needs one.
     pub(crate) fn is_indexable(&self) -> bool {
         match self {

@@ -11,7 +11,6 @@ use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
 
 /// Accepts names such as `de-x-icu`, `de_DE.utf8` and `unicode`.
-
 pub(super) fn sort_key(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (value, name) = (args.str(0)?, args.str(1)?);
     let tag = match name {

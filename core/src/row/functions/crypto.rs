@@ -33,7 +33,8 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
 /// An algorithm: its name, the size of its blocks in bytes, and its function.
 type Algorithm = (&'static str, usize, fn(&[u8]) -> Vec<u8>);
 
-const ALGORITHMS: [Algorithm; 5] = [
+const ALGORITHMS: [Algorithm; 6] = [
+    ("sha1", 64, |bytes| sha1::Sha1::digest(bytes).to_vec()),
     ("md5", 64, |bytes| md5_digest(bytes).to_vec()),
     ("sha224", 64, |bytes| Sha224::digest(bytes).to_vec()),
     ("sha256", 64, |bytes| Sha256::digest(bytes).to_vec()),

@@ -160,7 +160,6 @@ pub(super) fn show_trgm(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 }
 
 /// The greatest similarity between the first string and a continuous part of the trigrams of the second one.
-
 fn best_share(word: &str, within: &str) -> Result<f32, SqlError> {
     let (wanted, all, allowance, mut best) =
         (trigrams(word)?, trigram_list(within)?, Allowance::begin(), 0.0f32);
@@ -201,7 +200,6 @@ pub(super) fn slice_array(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 }
 
 /// Removes the accents of Latin and Greek letters.
-
 pub(super) fn unaccent(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     const OTHERS: &str = "ßss ÆAE æae ŒOE œoe ØO øo ŁL łl ĐD đd ÐD ðd ÞTH þth ıi";
     let (value, mut out) = (args.str(args.len() - 1)?, String::new());

@@ -15,7 +15,6 @@ use crate::row::eval::{EvalContext, cast};
 use crate::row::json::{JsonKind, follow, kind, parts, scalar_text, without_nulls};
 
 /// Converts a JSON value to a type. The fields of a row that the value lacks come from `base`.
-
 fn typed(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) -> Outcome {
     work::charge(work::ROW);
     match (kind(value), ty) {
@@ -75,7 +74,6 @@ fn typed_array(
 }
 
 /// The binder adds a third argument: an empty array whose elements have the type of the result.
-
 pub(super) fn populate(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     args.datum(1).as_str().map_or_else(
         || Ok(args.datum(0).clone()),
@@ -99,7 +97,6 @@ pub(super) fn populate_rows(
 }
 
 /// `json_object` and `jsonb_object`.
-
 pub(super) fn object<const BINARY: bool>(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     let keys = &args.array(0)?.items;
     let pairs: Vec<_> = match args.datum(1) {
@@ -127,7 +124,6 @@ pub(super) fn object<const BINARY: bool>(args: Args<'_>, context: &EvalContext<'
 }
 
 /// `json_strip_nulls`, whose result has no blanks.
-
 pub(super) fn strip_nulls(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (mut value, mut is_quoted, mut is_escaped) = (without_nulls(args.str(0)?)?, false, false);
     value.retain(|c| {

@@ -181,7 +181,6 @@ pub(super) fn min_scale_n(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 }
 
 /// The result is exact if it is 0, 0.5 or 1.
-
 fn sine_of_degrees(x: f64) -> f64 {
     let (turn, half) = (x.rem_euclid(360.0), x.rem_euclid(180.0));
     let acute = half.min(180.0 - half);

@@ -11,7 +11,6 @@ use crate::row::json::{Change, canonical, follow, parts};
 use crate::row::types::DataType;
 
 /// `(start, end) OVERLAPS (start, end)`. A period includes its start, and excludes its end unless both are equal.
-
 pub(super) fn overlaps(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let mut periods = [0, 2]
         .map(|at| (args.datum(at).min(args.datum(at + 1)), args.datum(at).max(args.datum(at + 1))));
@@ -110,7 +109,6 @@ pub(super) fn assign(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 }
 
 /// Sets a member of a JSON value, and creates the objects and arrays on its path.
-
 fn with_member(old: Option<&str>, path: &[Datum], new: &str) -> Result<String, SqlError> {
     let Some((step, rest)) = path.split_first() else { return Ok(new.to_owned()) };
     let (old, key) = match step.as_i64() {

@@ -237,7 +237,6 @@ fn normalized(rank: f32, vector: &Compound, flags: i64) -> f32 {
 }
 
 /// `ts_rank_cd`: sums the shortest parts of the document that match.
-
 pub(super) fn cover_density(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let (weights, args) = weighted(args)?;
     let (vector, allowance) = (args.compound(0)?, Allowance::begin());
@@ -286,7 +285,6 @@ pub(super) fn cover_density(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
 }
 
 /// Marks the words of a query. A long text is cut to `MaxWords` words around the first of them.
-
 pub(super) fn headline(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     let at = if matches!(args.datum(0), Datum::Text(_)) { 1 } else { 2 };
     let ((configuration, document), query, allowance) =

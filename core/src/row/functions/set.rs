@@ -218,3 +218,7 @@ pub(super) fn json_keys<const BINARY: bool>(args: Args<'_>, _: &EvalContext<'_>)
         Ok(vec![key.map_or(Datum::Null, |key| Datum::text(&key))])
     })))
 }
+
+pub(super) fn ancestors(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
+    elements(&context.call_catalog("pg_partition_ancestors", args.0)?)
+}

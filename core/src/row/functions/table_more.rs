@@ -27,6 +27,7 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(1607, "cot", &[701], 701, I, STRICT, Do(math::cot)),
     def(1714, "convert_from", &[17, 19], 25, S, STRICT, Do(digest::convert_from)),
     def(1717, "convert_to", &[25, 19], 17, S, STRICT, Do(digest::convert_to)),
+    def(1768, "to_char", &[1186, 25], 25, S, STRICT, Do(super::format::to_char)),
     def(1772, "to_char", &[1700, 25], 25, S, STRICT, Do(number_format::to_char)),
     def(1773, "to_char", &[23, 25], 25, S, STRICT, Do(number_format::to_char)),
     def(1774, "to_char", &[20, 25], 25, S, STRICT, Do(number_format::to_char)),

@@ -37,7 +37,7 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     columns(def(3219, "jsonb_array_elements", &[3802], 3802, I, STRICT, Set(set::json_elements::<true, false>)), &[("value", 3802)]),
     def(3259, "generate_series", &[1700, 1700, 1700], 1700, I, STRICT, Set(set::numerics)),
     def(3260, "generate_series", &[1700, 1700], 1700, I, STRICT, Set(set::numerics)),
-    def(3425, "pg_partition_ancestors", &[2205], 2205, I, STRICT, Set(set::nothing)),
+    columns(def(3425, "pg_partition_ancestors", &[2205], 2205, S, STRICT, Set(set::ancestors)), &[("relid", 2205)]),
     columns(def(3465, "jsonb_array_elements_text", &[3802], 25, I, STRICT, Set(set::json_elements::<true, true>)), &[("value", 25)]),
     def(3490, "jsonb_to_record", &[3802], 2249, S, STRICT, Set(set::json_record)),
     def(3491, "jsonb_to_recordset", &[3802], 2249, S, STRICT, Set(set::json_elements::<true, false>)),

@@ -180,7 +180,6 @@ fn read_quoted(chars: &mut impl Iterator<Item = char>, out: &mut String) -> Opti
 }
 
 /// Reads an array after its opening brace, and returns its shape.
-
 fn nested(
     chars: &mut Peekable<Chars<'_>>,
     items: &mut Vec<Element>,

@@ -1,6 +1,7 @@
 //! Tests of the data types.
 
 use super::*;
+use crate::base::error::sqlstate;
 
 #[test]
 fn types_are_found_by_their_oid() {

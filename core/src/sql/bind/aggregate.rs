@@ -155,7 +155,9 @@ impl Binder<'_> {
     ) -> Result<LogicalPlan, SqlError> {
         let level = self.level();
         let mut aggregates = std::mem::take(&mut level.aggregates);
-        let args = aggregates.iter_mut().flat_map(Aggregate::exprs_mut);
+        // The other clauses are compared with the keys as they were before their subqueries became columns.
+        let mut computed = grouping.keys.clone();
+        let args = aggregates.iter_mut().flat_map(Aggregate::exprs_mut).chain(&mut computed);
         let input = apply(input, &mut level.subqueries, &mut args.collect::<Vec<_>>());
         let (scope, named) = (std::mem::take(&mut level.scope), std::mem::take(&mut level.named));
         let mut used: Vec<usize> = exprs.iter().flat_map(|expr| expr.columns()).collect();
@@ -176,7 +178,8 @@ impl Binder<'_> {
             regroup.convert(expr)?;
         }
         (level.scope, level.named) = (scope, named);
-        let GroupKeys { keys, sets } = grouping;
+        let GroupKeys { mut keys, sets } = grouping;
+        keys.splice(..computed.len(), computed);
         Ok(LogicalPlan::Aggregate { input: Box::new(input), keys, aggregates, sets })
     }
 }

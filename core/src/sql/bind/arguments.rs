@@ -55,6 +55,7 @@ fn parameters(name: &str) -> Option<Parameters> {
         "make_time" => TIME,
         "make_interval" => INTERVAL,
         "jsonb_set" => SET,
+        "pg_terminate_backend" => &[("pid", Default::Missing), ("timeout", Default::Zero)],
         "jsonb_insert" => &[
             ("jsonb_in", Default::Missing),
             ("path", Default::Missing),

@@ -72,7 +72,6 @@ fn check_generated(column: &ColumnDescriptor) -> Result<(), SqlError> {
 
 impl Binder<'_> {
     /// A column of the target with some elements replaced. Each change is a row: the value, then its subscripts.
-
     fn with_elements(
         &mut self,
         table: &TableDescriptor,

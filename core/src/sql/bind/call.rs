@@ -78,15 +78,7 @@ impl Binder<'_> {
             Choice::Ambiguous => Err(ambiguous(name, &types, position)),
             Choice::Nothing => {
                 // `int4(x)` is a cast.
-                if let [ty] = types.as_slice()
-                    && let Ok(to) = DataType::from_sql_name(name, &[])
-                    && can_cast(ty, &to, CastContext::Explicit)
-                    && let Some(arg) = args.into_iter().next()
-                {
-                    let to = to.without_modifier();
-                    return super::coerce::cast_to(arg, &to, CastContext::Explicit);
-                }
-                Err(no_function(name, &types, position))
+                cast_call(name, args, &types, position)
             }
         }
     }
@@ -217,4 +209,22 @@ pub(super) fn no_function(name: &str, types: &[DataType], position: u32) -> SqlE
     SqlError::new(sqlstate::UNDEFINED_FUNCTION, message).at(position).hint(
         "No function matches the given name and argument types. You might need to add explicit type casts.",
     )
+}
+
+/// Binds a call such as `int4(x)`, which is a cast.
+fn cast_call(
+    name: &str,
+    args: Vec<Typed>,
+    types: &[DataType],
+    position: u32,
+) -> Result<Typed, SqlError> {
+    if let [ty] = types
+        && let Ok(to) = DataType::from_sql_name(name, &[])
+        && can_cast(ty, &to, CastContext::Explicit)
+        && let Some(arg) = args.into_iter().next()
+    {
+        let to = to.without_modifier();
+        return super::coerce::cast_to(arg, &to, CastContext::Explicit);
+    }
+    Err(no_function(name, types, position))
 }

@@ -10,7 +10,6 @@ use crate::sql::parse::ast;
 use crate::sql::parse::ast::ExprKind;
 
 /// The operand and the name of the collation, if an expression is such a COLLATE.
-
 pub(super) fn collated(expr: &ast::Expr) -> Option<(&ast::Expr, &str)> {
     let ExprKind::Collate { operand, collation } = &expr.kind else { return None };
     let name = collation.name().text.as_str();
@@ -20,7 +19,6 @@ pub(super) fn collated(expr: &ast::Expr) -> Option<(&ast::Expr, &str)> {
 
 impl Binder<'_> {
     /// Binds a string and converts it to its sort key.
-
     pub(super) fn collation_key(&mut self, expr: &ast::Expr, name: &str) -> Result<Expr, SqlError> {
         let value = self.expr(
             collated(expr).filter(|(_, own)| *own == name).map_or(expr, |(operand, _)| operand),

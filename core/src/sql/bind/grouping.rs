@@ -146,9 +146,7 @@ impl Binder<'_> {
             let message = "window functions are not allowed in GROUP BY";
             return Err(SqlError::new(sqlstate::WINDOWING_ERROR, message).at(expr.position));
         }
-        if let Expr::Subquery(_) = key {
-            return Err(SqlError::unsupported("a subquery in GROUP BY").at(expr.position));
-        }
+
         Ok(keys.iter().position(|known| *known == key).unwrap_or_else(|| {
             keys.push(key);
             keys.len() - 1

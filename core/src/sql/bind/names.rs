@@ -53,6 +53,7 @@ pub trait Names {
     fn relation_by_oid(&self, _oid: u32) -> Option<Relation> {
         None
     }
+
     /// Returns a user-defined type by its name. Searches as [`Names::relation`].
     fn user_type(&self, _schema: Option<&str>, _name: &str) -> Option<DataType> {
         None
@@ -66,13 +67,13 @@ pub trait Names {
     fn scope(&self) -> Option<CatalogScope<'_>> {
         None
     }
+
     /// Records that the statement calls a routine.
     fn note_routine(&self, _routine: &RoutineDescriptor) {}
 
     /// Reports the name that CALL passes for its next output parameter.
     fn note_output(&self, _argument: &[crate::sql::parse::ast::Name]) {}
     /// Finds the variable of a routine with which a name begins: its parameter, the number of parts that it takes, and
-
     /// its precedence.
     fn variable(&self, _names: &[Name]) -> Option<(usize, usize, NamePrecedence)> {
         None

@@ -60,10 +60,16 @@ pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
         }
         _ => types.to_vec(),
     };
-    let takes_arrays =
-        |candidate: &Candidate| candidate.args == [DataType::AnyArray, DataType::AnyArray];
-    if assumed.iter().all(|ty| ty.element().is_some()) && candidates.iter().any(takes_arrays) {
-        candidates.retain(takes_arrays);
+    // A literal beside an array or a range is assumed to be one too.
+    let general = if assumed[0].element().is_some() {
+        Some(DataType::AnyArray)
+    } else {
+        range::subtype(assumed[0].oid()).map(|_| DataType::compound(oid::ANYRANGE))
+    };
+    let is_general =
+        |candidate: &Candidate| candidate.args.iter().all(|arg| Some(arg) == general.as_ref());
+    if types.contains(&DataType::Unknown) && candidates.iter().any(is_general) {
+        candidates.retain(is_general);
     }
     choose(candidates, types, &assumed)
 }

@@ -143,22 +143,7 @@ impl Binder<'_> {
             &places(&routine, &call.args).unwrap_or_default(),
             args,
         )?;
-        let ty = if routine.options.returns_set {
-            DataType::array_of(chosen.returns)
-        } else {
-            chosen.returns
-        };
-        let value = Typed {
-            expr: Expr::call(chosen.function, exprs, ty.clone()),
-            ty: ty.clone(),
-            position,
-        };
-        match registry::choose_function("unnest", &[ty]) {
-            Choice::One(unnest) if routine.options.returns_set => {
-                self.set_call(&unnest, vec![value], position).map(Some)
-            }
-            _ => Ok(Some(value)),
-        }
+        self.routine_result(&routine, chosen, exprs, position)
     }
 
     /// Returns the OID of a routine and a value for each input parameter.
@@ -271,4 +256,31 @@ impl Binder<'_> {
 
 fn unnamed(arg: &ast::Expr) -> &ast::Expr {
     if let ExprKind::Named { value, .. } = &arg.kind { value } else { arg }
+}
+
+impl Binder<'_> {
+    fn routine_result(
+        &mut self,
+        routine: &RoutineDescriptor,
+        chosen: Candidate,
+        exprs: Vec<Expr>,
+        position: u32,
+    ) -> Result<Option<Typed>, SqlError> {
+        let ty = if routine.options.returns_set {
+            DataType::array_of(chosen.returns)
+        } else {
+            chosen.returns
+        };
+        let value = Typed {
+            expr: Expr::call(chosen.function, exprs, ty.clone()),
+            ty: ty.clone(),
+            position,
+        };
+        match registry::choose_function("unnest", &[ty]) {
+            Choice::One(unnest) if routine.options.returns_set => {
+                self.set_call(&unnest, vec![value], position).map(Some)
+            }
+            _ => Ok(Some(value)),
+        }
+    }
 }

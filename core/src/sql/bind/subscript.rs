@@ -17,7 +17,6 @@ enum Bracket<'a> {
 
 impl Binder<'_> {
     /// Binds a value with all brackets that follow it.
-
     pub(super) fn subscripts(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
         let (mut inner, mut brackets, position) = (expr, Vec::new(), expr.position);
         // The brackets of one chain have the same position. Parentheses end a chain.
@@ -61,7 +60,6 @@ impl Binder<'_> {
     }
 
     /// `brackets` are in reverse order.
-
     fn part_of_array(
         &mut self,
         value: Typed,

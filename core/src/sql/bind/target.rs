@@ -34,7 +34,6 @@ pub(super) fn both(one: Option<Expr>, other: Option<Expr>) -> Option<Expr> {
 }
 
 /// Gives the columns of an expression other numbers.
-
 pub(super) fn moved(expr: &mut Expr, place: &dyn Fn(usize) -> usize) {
     match expr {
         Expr::Column(at) => *at = place(*at),
@@ -43,7 +42,6 @@ pub(super) fn moved(expr: &mut Expr, place: &dyn Fn(usize) -> usize) {
 }
 
 /// The table, the ordinals and the condition of a plan, if it only selects columns and rows.
-
 fn selection(plan: LogicalPlan) -> Option<(Rc<TableDescriptor>, Vec<usize>, Option<Expr>)> {
     match plan {
         LogicalPlan::Scan { source: ScanSource::Table(table), .. } => {
@@ -74,7 +72,6 @@ fn selection(plan: LogicalPlan) -> Option<(Rc<TableDescriptor>, Vec<usize>, Opti
 
 impl Binder<'_> {
     /// The descriptor with which a plan accesses the rows of a table.
-
     pub(super) fn storage(
         &self,
         table: Rc<TableDescriptor>,
@@ -87,7 +84,6 @@ impl Binder<'_> {
     }
 
     /// Makes a view the target, and returns its table.
-
     pub(super) fn target_view(
         &mut self,
         view: Rc<ViewDescriptor>,
@@ -104,7 +100,6 @@ impl Binder<'_> {
     }
 
     /// The columns of the target.
-
     pub(super) fn target_scope(&self, table: &Rc<TableDescriptor>, alias: Option<&Name>) -> Scope {
         let scope = |relation, own: &str| {
             relation_scope(&relation, alias.map_or(own, |alias| &alias.text), alias.is_none())
@@ -120,7 +115,6 @@ impl Binder<'_> {
 
 impl TargetPart {
     /// The table's ordinal for a column of the target.
-
     pub(super) fn ordinal(&self, table: &TableDescriptor, name: &str) -> Option<usize> {
         match &self.view {
             Some((view, ordinals)) => {

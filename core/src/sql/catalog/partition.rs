@@ -48,7 +48,6 @@ impl PartitionBound<Datum> {
     }
 
     /// Whether a value would belong to both partitions.
-
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let is_before = |low: &Option<Datum>, high: &Option<Datum>| {
             low.iter().zip(high).all(|(low, high)| low < high)
@@ -61,7 +60,6 @@ impl PartitionBound<Datum> {
     }
 
     /// [`Self::names`] as a condition for the key in column `at`. It can be null instead of false.
-
     fn condition(&self, at: usize, ty: &DataType) -> Expr {
         let (key, constant) =
             (|| Box::new(Expr::Column(at)), |value: &Datum| Expr::Const(value.clone(), ty.clone()));
@@ -104,7 +102,6 @@ impl TableDescriptor {
     }
 
     /// The OID of the partition to which a row belongs.
-
     pub(crate) fn partition_for(&self, row: &[Datum]) -> Option<u32> {
         let (value, parts) = (&row[self.partition_key()?], self.partitions());
         work::charge(parts.len() as u64 / 8);
@@ -116,7 +113,6 @@ impl TableDescriptor {
     }
 
     /// For a result of `Catalog::storage_of`, the condition for the rows of the partition.
-
     pub(crate) fn partition_filter(&self) -> Option<Expr> {
         let (at, (_, oid)) = (self.partition_key()?, self.partition?);
         let condition = |part: &TablePartition| part.bound.condition(at, &self.columns[at].ty);
@@ -132,7 +128,6 @@ impl TableDescriptor {
     }
 
     /// The descriptor that the system views show for a partition. pg_dump needs a copy of each key constraint.
-
     pub(super) fn derived(&self, part: &TablePartition) -> Self {
         const DERIVED_OIDS: u32 = 1 << 31;
         const KEYS_MAX: u32 = 32;

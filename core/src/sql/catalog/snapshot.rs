@@ -513,7 +513,6 @@ impl Catalog {
 
 impl Catalog {
     /// Adds the relations of `rows`: first so many `tables`, then sequences.
-
     fn add_stored(
         &mut self,
         rows: Vec<Found>,
@@ -562,7 +561,6 @@ impl Catalog {
     }
 
     /// Decodes and adds a table or a sequence. Returns its OID.
-
     fn add_row(&mut self, row: &[u8], is_table: bool) -> Result<u32, CodecError> {
         if !is_table {
             let sequence = Rc::new(SequenceDescriptor::decode(row)?);
@@ -587,7 +585,6 @@ impl Catalog {
 
 impl Catalog {
     /// The descriptor with which the rows of a table are read and written. For a partition it is that of its table.
-
     pub(crate) fn storage_of(&self, table: Rc<TableDescriptor>) -> Rc<TableDescriptor> {
         match table.partition.and_then(|(parent, _)| self.table_by_oid(parent)) {
             Some(parent) => Rc::new(TableDescriptor {

@@ -151,6 +151,7 @@ impl Described for TableDescriptor {
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
+
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
@@ -195,9 +196,11 @@ impl Described for SequenceDescriptor {
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
+
     fn encode(&self) -> Bytes {
         to_versioned(Self::FORMAT, &(self, self.sets))
     }
+
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, sequence) => from_postcard(sequence),

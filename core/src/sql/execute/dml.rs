@@ -10,7 +10,7 @@ use super::operators::{build, collect};
 use super::planned::Planned;
 use super::routine::trigger;
 use super::run::{Run, row_bytes};
-use super::write::{TableWriter, submit_held};
+use super::write::{FLUSH_WRITES, TableWriter, submit};
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
 use crate::base::limit;
@@ -21,6 +21,7 @@ use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::plan::{ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan};
+use crate::sql::statement::context::ExecContext;
 
 /// The result of a statement that writes.
 #[derive(Debug, Default)]
@@ -298,4 +299,15 @@ pub(super) async fn change_all(
     }
     let done = change(&planned.plan.root, planned, run).await?;
     submit_held(&run.context).await.map(|()| done)
+}
+
+/// Passes the writes that a statement has held back to the transaction.
+async fn submit_held(context: &ExecContext) -> Result<(), SqlError> {
+    context.nesting.replaced.get().map(|keys| keys.take());
+    let mut writes = context.nesting.held.take().unwrap_or_default().into_iter();
+    while 0 < writes.len() {
+        submit(writes.by_ref().take(FLUSH_WRITES).collect(), context).await?;
+        context.tick(FLUSH_WRITES).await;
+    }
+    Ok(())
 }

@@ -9,6 +9,7 @@ use super::run::row_bytes;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::bug;
 use crate::replica::request::LockMode;
 use crate::row::codec::hash16;
 use crate::row::compound::range::RangeValue;
@@ -21,7 +22,6 @@ use crate::txn::types::ScanRequest;
 use std::collections::BTreeSet;
 
 /// Schedules the check of a new index entry, if it needs one.
-
 pub(super) fn note_entry(
     context: &ExecContext,
     index: &IndexDescriptor,
@@ -35,7 +35,6 @@ pub(super) fn note_entry(
 }
 
 /// The number of keys that define a group.
-
 fn group_width(index: &IndexDescriptor) -> usize {
     index
         .options
@@ -46,7 +45,6 @@ fn group_width(index: &IndexDescriptor) -> usize {
 }
 
 /// The keys of an entry. `None` if a null prevents all conflicts.
-
 fn values(
     access: &TableAccess,
     index: &IndexDescriptor,
@@ -59,7 +57,6 @@ fn values(
 }
 
 /// Checks the entries that the transaction has added. Fails with 23P01 or 23505.
-
 pub(super) async fn check_new(
     access: &TableAccess,
     index: &IndexDescriptor,
@@ -75,7 +72,13 @@ pub(super) async fn check_new(
         );
     }
     for groups in Vec::from_iter(groups).chunks(limit::KEYS_READ_MAX) {
-        if !context.open.is_new(access.descriptor.id) {
+        // B80: the group is not locked.
+        if bug!(
+            context.services.config.faults,
+            80,
+            false,
+            !context.open.is_new(access.descriptor.id)
+        ) {
             let locks: Vec<_> = groups
                 .iter()
                 .map(|group| {
@@ -93,7 +96,6 @@ pub(super) async fn check_new(
 }
 
 /// Checks the entries whose keys begin with `prefix`. With `new`, two other entries are not compared.
-
 pub(super) async fn check_entries(
     access: &TableAccess,
     index: &IndexDescriptor,
@@ -149,7 +151,6 @@ pub(super) async fn check_entries(
 }
 
 /// Whether all operators hold for two entries of a group.
-
 fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> bool {
     index.options.operators.iter().zip(one.iter().zip(other)).all(|(operator, pair)| {
         match (operator.as_str(), pair) {

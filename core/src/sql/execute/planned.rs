@@ -449,7 +449,6 @@ pub(crate) fn default_values(
 }
 
 /// `mentions` contains a table once for each place where the statement names it.
-
 fn is_sequential(plan: &Plan, mentions: &[TableId]) -> bool {
     let roots = || plan.changes.iter().map(|(_, root)| root);
     roots().filter_map(PlanRoot::target).all(|table| {

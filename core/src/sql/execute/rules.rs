@@ -177,7 +177,6 @@ pub(super) async fn entry(
 }
 
 /// Checks that a row belongs to a partition, and to the one that the statement names. `at` is the ordinal of the key.
-
 fn check_partition(access: &TableAccess, at: usize, row: &[Datum]) -> Result<(), SqlError> {
     let (table, key) = (&access.descriptor, &access.descriptor.columns[at]);
     match (table.partition, table.partition_for(row)) {

@@ -35,7 +35,7 @@ use crate::txn::types::{BulkRow, GetRequest, RowWrite, WriteKind};
 /// Number of bytes at which the collected writes are passed to the transaction.
 const FLUSH_BYTES: usize = 512 << 10;
 /// Number of writes at which they are passed to the transaction.
-const FLUSH_WRITES: usize = 1_024;
+pub(super) const FLUSH_WRITES: usize = 1_024;
 
 /// A row as it was read.
 #[derive(Clone, Debug)]
@@ -583,22 +583,11 @@ impl<'a> TableWriter<'a> {
     }
 }
 
-async fn submit(writes: Vec<RowWrite>, context: &ExecContext) -> Result<(), SqlError> {
+pub(super) async fn submit(writes: Vec<RowWrite>, context: &ExecContext) -> Result<(), SqlError> {
     match context.open.txn.write(writes).await {
         Err(TxnError::Duplicate { tag, key }) => {
             Err(context.open.bulk_keys().borrow().duplicate(tag, &key))
         }
         other => Ok(other?),
     }
-}
-
-/// Passes the writes that a statement has held back to the transaction.
-pub(super) async fn submit_held(context: &ExecContext) -> Result<(), SqlError> {
-    context.nesting.replaced.get().map(|keys| keys.take());
-    let mut writes = context.nesting.held.take().unwrap_or_default().into_iter();
-    while 0 < writes.len() {
-        submit(writes.by_ref().take(FLUSH_WRITES).collect(), context).await?;
-        context.tick(FLUSH_WRITES).await;
-    }
-    Ok(())
 }

@@ -19,9 +19,11 @@ impl Names for OneTable {
     fn relation(&self, _schema: Option<&str>, name: &str) -> Option<Relation> {
         (name == self.0.name).then(|| Relation::Table(Rc::clone(&self.0)))
     }
+
     fn has_schema(&self, schema: &str) -> bool {
         schema == "public"
     }
+
     fn database(&self) -> &str {
         "postgres"
     }
@@ -34,6 +36,7 @@ fn world() -> OneTable {
     };
     let key = IndexColumn { column: 0, descending: false, nulls_first: false };
     let primary = IndexDescriptor {
+        options: Default::default(),
         id: IndexId(0),
         oid: 101,
         name: "t_pkey".to_owned(),

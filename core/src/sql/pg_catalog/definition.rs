@@ -7,7 +7,7 @@ use super::fixed::operator_class;
 use super::names::{expression, relation_name, scope};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::identifier;
-use crate::sql::bind::{Names, bind_computed, bind_key, print};
+use crate::sql::bind::{bind_computed, bind_key, print};
 use crate::sql::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };

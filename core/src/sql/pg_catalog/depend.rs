@@ -4,7 +4,7 @@ use super::relations::default_oid;
 use super::rows::Source;
 use crate::row::datum::Row;
 use crate::row::type_table::TYPES;
-use crate::sql::catalog::descriptor::ColumnDescriptor;
+use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::lookup::{extension_of, numbers_in};
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::Relation;
@@ -45,7 +45,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
                     .oid("objid", oid)
                     .oid("refclassid", other)
                     .oid("refobjid", used)
-                    .text("deptype", "n")
+                    .text("deptype", if (class, oid) == (RELATION, used) { "i" } else { "n" })
                     .done(),
             );
         }
@@ -67,36 +67,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
         add((ROUTINE, routine.oid), routine.uses().into_iter().collect());
     }
     for table in catalog.tables(database) {
-        add(
-            (RELATION, table.oid),
-            table.columns.iter().filter_map(ColumnDescriptor::user_type).collect(),
-        );
-        for index in &table.indexes {
-            add(
-                (if index.constraint { CONSTRAINT } else { RELATION }, index.oid),
-                [table.oid].into(),
-            );
-        }
-        table
-            .checks
-            .iter()
-            .for_each(|check| add((CONSTRAINT, check.oid), numbers_in(&check.expr).collect()));
-        table
-            .foreign_keys
-            .iter()
-            .for_each(|key| add((CONSTRAINT, key.oid), [table.oid, key.table, key.index].into()));
-        for column in
-            table.columns.iter().filter(|column| column.generated.is_none() || column.is_computed())
-        {
-            let Some(text) = &column.default else { continue };
-            let relations = text
-                .split("'::regclass")
-                .filter_map(|before| before.rsplit_once('\'')?.1.parse().ok());
-            add(
-                (DEFAULT, default_oid(table, column.id)),
-                numbers_in(text).chain(relations).collect(),
-            );
-        }
+        of_table(table, &mut add);
     }
     for extension in catalog.extensions(database) {
         for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
@@ -129,4 +100,34 @@ pub(super) fn rules(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     source.catalog.queries(source.database).map(line).collect()
+}
+
+/// Reports what a table and its parts use.
+fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u32>)) {
+    add(
+        (RELATION, table.oid),
+        table.columns.iter().filter_map(ColumnDescriptor::user_type).collect(),
+    );
+    for index in &table.indexes {
+        if index.constraint {
+            add((RELATION, index.oid), [index.oid].into());
+        }
+        add((if index.constraint { CONSTRAINT } else { RELATION }, index.oid), [table.oid].into());
+    }
+    table
+        .checks
+        .iter()
+        .for_each(|check| add((CONSTRAINT, check.oid), numbers_in(&check.expr).collect()));
+    table
+        .foreign_keys
+        .iter()
+        .for_each(|key| add((CONSTRAINT, key.oid), [table.oid, key.table, key.index].into()));
+    for column in
+        table.columns.iter().filter(|column| column.generated.is_none() || column.is_computed())
+    {
+        let Some(text) = &column.default else { continue };
+        let relations =
+            text.split("'::regclass").filter_map(|before| before.rsplit_once('\'')?.1.parse().ok());
+        add((DEFAULT, default_oid(table, column.id)), numbers_in(text).chain(relations).collect());
+    }
 }

@@ -11,7 +11,7 @@ use crate::row::eval::EvalContext;
 use crate::row::text::OidNames;
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::identifier;
-use crate::sql::catalog::descriptor::SequenceDescriptor;
+use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::{DATABASE_OWNER, PG_CATALOG, Relation};
 use crate::sql::statement::SERVER_VERSION;
@@ -73,23 +73,12 @@ pub(crate) fn call(
         "pg_table_is_visible" => is_visible(context, oid(0))?,
         "pg_type_is_visible" => names::type_is_visible(context, oid(0))?,
         "pg_sleep" => return sleep(context, args),
-        "to_regclass" => names::resolve_class(context, text(0))?.map_or(Datum::Null, Datum::Oid),
-        "to_regrole" => {
-            context.catalog()?.principal(text(0)).map_or(Datum::Null, |role| Datum::Oid(role.oid))
-        }
-        "to_regnamespace" => {
-            names::named(context, "regnamespacein", text(0)).unwrap_or(Datum::Null)
-        }
-        "to_regproc" => names::named(context, "regprocin", text(0)).unwrap_or(Datum::Null),
-        "pg_get_partkeydef" => context
-            .catalog()?
-            .table_by_oid(oid(0).unwrap_or(0))
-            .and_then(|table| partition_key_text(table))
-            .unwrap_or(Datum::Null),
-        "to_regtype" => names::find_type(context, text(0))?.map_or(Datum::Null, Datum::Oid),
-        "regclassin" => return names::regclass(context, text(0)),
-        "regtypein" | "regnamespacein" | "regrolein" | "regprocin" => {
-            return names::named(context, name, text(0));
+        "pg_get_partkeydef" => of_table(context, oid(0), partition_key_text)?,
+        "pg_partition_ancestors" => of_table(context, oid(0), super::partitions::ancestors)?,
+        "pg_cancel_backend" => Datum::Bool(context.interrupt(|id, _| Some(id) == oid(0), false)?),
+        "pg_terminate_backend" => Datum::Bool(context.interrupt(|id, _| Some(id) == oid(0), true)?),
+        _ if name.starts_with("to_reg") || name.starts_with("reg") => {
+            by_name(context, name, text(0))?
         }
         "pg_encoding_to_char" if oid(0) == u32::try_from(UTF8).ok() => Datum::text("UTF8"),
         "pg_encoding_to_char" => Datum::text(""),
@@ -272,6 +261,9 @@ fn is_visible(context: &ExecContext, oid: Option<u32>) -> Outcome {
     let catalog = context.catalog()?;
     match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
         Some(relation) => Ok(Datum::Bool(names::is_visible(context, &catalog, relation))),
+        None if oid.and_then(|oid| catalog.type_by_oid(oid)).is_some() => {
+            names::type_is_visible(context, oid)
+        }
         None => {
             let view = oid.and_then(views::by_oid);
             Ok(view.map_or(Datum::Null, |view| Datum::Bool(view.schema == PG_CATALOG)))
@@ -420,4 +412,33 @@ fn sequence_state(context: &ExecContext, name: &str, sequence: Rc<SequenceDescri
         }
         state => state,
     })
+}
+
+/// The functions that find an object by its name.
+fn by_name(context: &ExecContext, name: &str, text: &str) -> Outcome {
+    Ok(match name {
+        "to_regclass" => names::resolve_class(context, text)?.map_or(Datum::Null, Datum::Oid),
+        "to_regrole" => {
+            context.catalog()?.principal(text).map_or(Datum::Null, |role| Datum::Oid(role.oid))
+        }
+        "to_regnamespace" => names::named(context, "regnamespacein", text).unwrap_or(Datum::Null),
+        "to_regproc" => names::named(context, "regprocin", text).unwrap_or(Datum::Null),
+
+        "to_regtype" => names::find_type(context, text)?.map_or(Datum::Null, Datum::Oid),
+        "regclassin" => return names::regclass(context, text),
+        _ => {
+            return names::named(context, name, text);
+        }
+    })
+}
+fn of_table(
+    context: &ExecContext,
+    oid: Option<u32>,
+    value: fn(&TableDescriptor) -> Option<Datum>,
+) -> Outcome {
+    Ok(context
+        .catalog()?
+        .table_by_oid(oid.unwrap_or(0))
+        .and_then(|table| value(table))
+        .unwrap_or(Datum::Null))
 }

@@ -10,7 +10,6 @@ use crate::sql::parse::ast::PartitionBound;
 use crate::sql::statement::wire::text_of;
 
 /// `pg_inherits`: each partition with its table, and each of its keys with that of the table.
-
 pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
     let mut pairs = Vec::new();
     for table in source.catalog.tables(source.database) {
@@ -35,7 +34,6 @@ pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
 }
 
 /// `pg_partitioned_table`.
-
 pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
     source
         .catalog
@@ -59,7 +57,6 @@ pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
 }
 
 /// `pg_get_partkeydef`.
-
 pub(super) fn partition_key_text(table: &TableDescriptor) -> Option<Datum> {
     let strategy = if table.partitioning.as_ref()?.is_list { "LIST" } else { "RANGE" };
     Some(Datum::text(&format!(
@@ -69,7 +66,6 @@ pub(super) fn partition_key_text(table: &TableDescriptor) -> Option<Datum> {
 }
 
 /// `pg_class.relpartbound`.
-
 pub(super) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
     let table = catalog.table_by_oid(part.partition?.0)?;
     let ty = &table.columns[table.partition_key()?].ty;
@@ -89,4 +85,13 @@ pub(super) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Da
             high.as_ref().map_or("MAXVALUE".to_owned(), shown)
         ),
     }))
+}
+
+/// `pg_partition_ancestors`, as an array.
+pub(super) fn ancestors(table: &TableDescriptor) -> Option<Datum> {
+    let oids = match table.partition {
+        Some((parent, own)) => vec![own, parent],
+        None => vec![table.partitioning.as_ref().and(Some(table.oid))?],
+    };
+    Some(Datum::array(DataType::Regclass, oids.into_iter().map(Datum::Oid).collect()))
 }

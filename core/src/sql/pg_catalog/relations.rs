@@ -34,36 +34,7 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             .set("reltuples", Datum::Float4(-1.0))
             .bool("relispopulated", true);
         match relation {
-            Relation::Table(table) => line
-                .text(
-                    "relkind",
-                    if table.materialized.is_some() {
-                        "m"
-                    } else if table.partitioning.is_some() {
-                        "p"
-                    } else {
-                        "r"
-                    },
-                )
-                .bool("relispartition", table.partition.is_some())
-                .bool("relhassubclass", !table.partitions().is_empty())
-                .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
-                .bool(
-                    "relispopulated",
-                    table.materialized.as_ref().is_none_or(|view| view.is_populated),
-                )
-                .oid("reltype", table.oid)
-                .bool(
-                    "relhastriggers",
-                    !(table.triggers.is_empty()
-                        && table.foreign_keys.is_empty()
-                        && source.catalog.references_to(table.oid).is_empty()),
-                )
-                .oid("relowner", table.owner)
-                .oid("relam", if table.partitioning.is_some() { 0 } else { HEAP })
-                .int2("relnatts", usize::from(table.next_column()))
-                .int2("relchecks", table.checks.len())
-                .bool("relhasindex", !table.indexes.is_empty()),
+            Relation::Table(table) => table_class(source, line, table),
             Relation::Index(table, at) => line
                 .text("relkind", "i")
                 .text("relreplident", "n")
@@ -560,4 +531,33 @@ pub(super) fn index_statistics(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     each_index(source).map(line).collect()
+}
+
+fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line {
+    line.text(
+        "relkind",
+        if table.materialized.is_some() {
+            "m"
+        } else if table.partitioning.is_some() {
+            "p"
+        } else {
+            "r"
+        },
+    )
+    .bool("relispartition", table.partition.is_some())
+    .bool("relhassubclass", !table.partitions().is_empty())
+    .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
+    .bool("relispopulated", table.materialized.as_ref().is_none_or(|view| view.is_populated))
+    .oid("reltype", table.oid)
+    .bool(
+        "relhastriggers",
+        !(table.triggers.is_empty()
+            && table.foreign_keys.is_empty()
+            && source.catalog.references_to(table.oid).is_empty()),
+    )
+    .oid("relowner", table.owner)
+    .oid("relam", if table.partitioning.is_some() { 0 } else { HEAP })
+    .int2("relnatts", usize::from(table.next_column()))
+    .int2("relchecks", table.checks.len())
+    .bool("relhasindex", !table.indexes.is_empty())
 }

@@ -13,6 +13,7 @@ use std::task::{Poll, Waker};
 
 use crate::base::limit;
 use crate::sql::protocol::ClientRequest;
+use crate::sql::statement::services::SessionSignal;
 
 /// Maximum number of queued messages. A client that exceeds it is disconnected.
 const MESSAGES_MAX: usize = 1 << 20;
@@ -41,6 +42,8 @@ pub(super) struct Inbox {
     cancelled: Cell<bool>,
     disconnected: Cell<bool>,
     stopped: Cell<bool>,
+    /// Another session has ended this one. Further messages are dropped.
+    terminated: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -81,6 +84,9 @@ impl SessionHandle {
 
 impl Inbox {
     fn push(&self, request: ClientRequest) {
+        if self.terminated.get() {
+            return;
+        }
         let mut queue = self.queue.borrow_mut();
         if MESSAGES_MAX <= queue.len() || BYTES_MAX <= self.bytes.get() {
             self.overflown.set(true);
@@ -191,4 +197,15 @@ fn size_bytes(request: &ClientRequest) -> usize {
         _ => 0, // all others are small
     };
     64 + held
+}
+
+impl SessionSignal for SessionHandle {
+    fn interrupt(&self, terminate: bool) {
+        self.cancel();
+        if terminate {
+            while self.0.try_next().is_some() {}
+            self.0.terminated.set(true);
+            self.stop();
+        }
+    }
 }

@@ -135,7 +135,13 @@ impl Instance {
         let secret = (self.services.random() >> 32) as u32;
         connected.insert(process, Connected { secret, handle: handle.clone() });
         let (user, database) = (user.to_owned(), database.to_owned());
-        let client = ClientInfo { user, database, application: String::new(), activity };
+        let client = ClientInfo {
+            user,
+            database,
+            application: String::new(),
+            activity,
+            signal: Rc::new(handle.clone()),
+        };
         self.services.clients.borrow_mut().insert(process, client);
         Ok((process, secret))
     }

@@ -8,7 +8,7 @@ use super::advisory::{self, AdvisoryCall};
 use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
-use super::services::Services;
+use super::services::{ClientInfo, Services};
 use super::settings::{SettingsView, search_path_of};
 use super::temporary::{TemporaryObjects, is_temporary};
 use super::transaction::OpenTransaction;
@@ -381,5 +381,32 @@ impl ExecContext {
     /// Whether `session_replication_role` disables triggers and foreign keys.
     pub(crate) fn is_replica(&self) -> bool {
         self.settings.borrow().show("session_replication_role").is_ok_and(|role| role == "replica")
+    }
+}
+
+impl ExecContext {
+    /// Interrupts the chosen sessions of this node, and returns whether there are any. Only a superuser may choose other roles.
+    pub(crate) fn interrupt(
+        &self,
+        is_chosen: impl Fn(u32, &ClientInfo) -> bool,
+        terminate: bool,
+    ) -> Result<bool, SqlError> {
+        let (user, mut found) = (&self.facts.user, false);
+        for (_, client) in self
+            .services
+            .clients
+            .borrow()
+            .iter()
+            .filter(|(process, client)| is_chosen(**process, client))
+        {
+            if !user.superuser && client.user != user.name {
+                let message = "must be a superuser to interrupt the session of another role";
+                return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+            }
+            client.signal.interrupt(terminate);
+            found = true;
+        }
+        self.open.volatile.forbid_repeat();
+        Ok(found)
     }
 }

@@ -36,6 +36,7 @@ pub(crate) struct ClientInfo {
     pub(crate) database: String,
     pub(crate) application: String,
     pub(crate) activity: Rc<Activity>,
+    pub(crate) signal: Rc<dyn SessionSignal>,
 }
 
 /// The services of a node.
@@ -82,4 +83,10 @@ impl Services {
         let high = (u64::from(self.config.node.0) << 32 | incarnation) as i64;
         (high, counter as i64)
     }
+}
+
+/// Lets one session interrupt another one.
+pub(crate) trait SessionSignal: std::fmt::Debug {
+    /// Cancels the running statement. With `terminate`, the session then ends with 57P01.
+    fn interrupt(&self, terminate: bool);
 }

@@ -24,11 +24,13 @@ impl<T> State<T> {
             waker.wake();
         }
     }
+
     fn wake_sender(&mut self) {
         if let Some((_, waker)) = self.waiting.pop_front() {
             waker.wake();
         }
     }
+
     fn pop(&mut self) -> Option<T> {
         let value = self.queue.pop_front();
         if value.is_some() {

@@ -22,12 +22,14 @@ impl<T> Shared<T> {
         self.version.set(self.version.get() + 1);
         self.wake_all();
     }
+
     fn wake_all(&self) {
         let mut waiting = self.waiting.borrow_mut();
         for (_, waker) in waiting.drain(..) {
             waker.wake();
         }
     }
+
     fn receiver(self: &Rc<Self>, seen: u64) -> Receiver<T> {
         self.receivers.set(self.receivers.get() + 1);
         self.created.set(self.created.get() + 1);

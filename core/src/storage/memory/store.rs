@@ -218,6 +218,7 @@ impl Readable for MemoryStore {
     fn cursor(&self, family: Family) -> MapCursor<'_> {
         MapCursor { map: &self.families[family as usize], at: None, rest: None }
     }
+
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.families[family as usize].get(key).cloned())
     }
@@ -228,6 +229,7 @@ impl Readable for Pinned {
     fn cursor(&self, family: Family) -> MapCursor<'_> {
         MapCursor { map: &self.families[family as usize], at: None, rest: None }
     }
+
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.families[family as usize].get(key).cloned())
     }
@@ -239,32 +241,39 @@ impl Cursor for MapCursor<'_> {
         self.at = rest.next();
         self.rest = Some(rest);
     }
+
     fn seek_for_prev(&mut self, key: &[u8]) {
         self.rest = None;
         self.at = self.map.range::<[u8], _>((Unbounded, Included(key))).next_back();
     }
+
     fn seek_to_last(&mut self) {
         self.rest = None;
         self.at = self.map.last_key_value();
     }
+
     fn next(&mut self) {
         if let Some((key, _)) = self.at {
             let after = || self.map.range::<Bytes, _>((Excluded(key), Unbounded));
             self.at = self.rest.get_or_insert_with(after).next();
         }
     }
+
     fn prev(&mut self) {
         if let Some((key, _)) = self.at {
             self.rest = None;
             self.at = self.map.range::<Bytes, _>((Unbounded, Excluded(key))).next_back();
         }
     }
+
     fn key(&self) -> Option<&[u8]> {
         self.at.map(|(key, _)| key.as_ref())
     }
+
     fn value(&self) -> Bytes {
         self.at.map(|(_, value)| value.clone()).unwrap_or_default()
     }
+
     fn status(&self) -> Result<(), StorageError> {
         Ok(())
     }

@@ -138,27 +138,34 @@ impl<C: Cursor> Cursor for Counting<C> {
         self.1.set(self.1.get() + 1);
         self.0.seek(key);
     }
+
     fn seek_for_prev(&mut self, key: &[u8]) {
         self.1.set(self.1.get() + 1);
         self.0.seek_for_prev(key);
     }
+
     fn seek_to_last(&mut self) {
         self.0.seek_to_last();
     }
+
     fn next(&mut self) {
         self.1.set(self.1.get() + 1);
         self.0.next();
     }
+
     fn prev(&mut self) {
         self.1.set(self.1.get() + 1);
         self.0.prev();
     }
+
     fn key(&self) -> Option<&[u8]> {
         self.0.key()
     }
+
     fn value(&self) -> Bytes {
         self.0.value()
     }
+
     fn status(&self) -> Result<(), StorageError> {
         self.0.status()
     }

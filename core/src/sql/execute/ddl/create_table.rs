@@ -533,8 +533,17 @@ pub(super) fn storage_options(
                 let what = format!("storage parameter \"{name}\" other than its default");
                 return Err(SqlError::unsupported(what).at(option.name.position));
             }
-            "fillfactor" | "oids" | "parallel_workers" | "user_catalog_table"
-            | "toast_tuple_target" | "deduplicate_items" => {
+            "fillfactor"
+            | "oids"
+            | "parallel_workers"
+            | "user_catalog_table"
+            | "toast_tuple_target"
+            | "deduplicate_items"
+            | "fastupdate"
+            | "gin_pending_list_limit"
+            | "buffering"
+            | "pages_per_range"
+            | "autosummarize" => {
                 let message = format!("storage parameter \"{name}\" has no effect");
                 context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
             }

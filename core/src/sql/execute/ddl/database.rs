@@ -302,3 +302,23 @@ async fn remove_defaults(
     }
     Ok(())
 }
+
+/// Waits up to a second for the sessions of a database, whose clients may just have left. With `force` it ends them.
+pub(super) async fn await_sessions(
+    name: &str,
+    force: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (services, is_own) = (&context.services, name == context.facts.database.name);
+    context.interrupt(|_, client| force && !is_own && client.database == name, true)?;
+    for _ in 0..100 {
+        if is_own || services.clients.borrow().values().all(|client| client.database != name) {
+            break;
+        }
+        services
+            .clock
+            .sleep_until(services.clock.now().mono + std::time::Duration::from_millis(10))
+            .await;
+    }
+    Ok(())
+}

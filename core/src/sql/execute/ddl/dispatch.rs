@@ -68,7 +68,7 @@ pub(crate) async fn run(
         }
         other => return Err(SqlError::unsupported(other.properties().tag)),
     }
-    Ok(tag.to_owned())
+    Ok(tag.trim_end_matches(" CONCURRENTLY").to_owned())
 }
 
 /// Evaluates an expression without columns and converts the value to `ty`.

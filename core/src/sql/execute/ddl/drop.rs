@@ -28,6 +28,8 @@ pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
             for name in &dropped.names {
                 match dropped.kind {
                     ObjectKind::Database => {
+                        database::await_sessions(&name.name().text, dropped.cascade, context)
+                            .await?;
                         database::drop(name, dropped.if_exists, context).await?;
                     }
                     ObjectKind::Role => {

@@ -13,7 +13,6 @@ use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Locked};
 use crate::sql::error::INVALID_NAME;
 use crate::sql::parse::ast::{CreateEnum, ObjectChange, ObjectName};
-use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::error::TxnError;
 
@@ -130,13 +129,7 @@ pub(super) async fn alter(
         ObjectChange::AddLabel { label, if_not_exists, neighbour } => {
             check_label(label)?;
             if position(label).is_ok() {
-                let exists = exists(label);
-                if !if_not_exists {
-                    return Err(exists);
-                }
-                let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
-                context.notice(NoticeSeverity::Notice, notice);
-                return Ok(());
+                return names::skip_or_fail(context, exists(label), *if_not_exists);
             }
             let at = match neighbour {
                 Some((before, neighbour)) => position(neighbour)? + usize::from(!before),

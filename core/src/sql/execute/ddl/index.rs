@@ -172,7 +172,6 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
 }
 
 /// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
-
 pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
     for (at, key) in index.columns.iter().enumerate() {
         let (_, ty) = index.key(table, key.column);

@@ -56,6 +56,7 @@ impl Lockable for TableDescriptor {
         self.partition.is_none()
     }
 }
+
 impl Lockable for SequenceDescriptor {}
 impl Lockable for TypeDescriptor {}
 impl Lockable for ViewDescriptor {}

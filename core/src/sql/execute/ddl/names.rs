@@ -368,7 +368,6 @@ pub(super) fn skip_or_fail(
 }
 
 /// Prevents that another transaction drops a user-defined type. Fails with 42704 if one has done so.
-
 pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {

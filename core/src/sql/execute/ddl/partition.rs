@@ -31,7 +31,6 @@ use std::rc::Rc;
 const PARTITIONS_MAX: usize = 4_096;
 
 /// Describes PARTITION BY.
-
 pub(super) fn by_column(
     table: &TableDescriptor,
     name: &Name,
@@ -52,7 +51,6 @@ pub(super) fn by_column(
 }
 
 /// Computes the values of a bound, and checks it against the other partitions.
-
 async fn new_bound(
     table: &TableDescriptor,
     name: &str,
@@ -115,7 +113,6 @@ async fn new_bound(
 }
 
 /// Passes all rows of a table to `visit`.
-
 async fn each_row(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
@@ -137,7 +134,6 @@ async fn each_row(
 }
 
 /// A writer for rows that only move: no trigger fires.
-
 fn quiet_writer<'a>(table: &TableDescriptor, context: &'a ExecContext) -> TableWriter<'a> {
     TableWriter::for_changes(
         context,
@@ -149,7 +145,6 @@ fn quiet_writer<'a>(table: &TableDescriptor, context: &'a ExecContext) -> TableW
 }
 
 /// Stores a table with other partitions. Returns the new descriptor.
-
 async fn change_parts(
     locked: &Locked<TableDescriptor>,
     context: &ExecContext,
@@ -166,7 +161,6 @@ async fn change_parts(
 }
 
 /// Adds a partition without rows. Returns the descriptor with which its rows are written.
-
 async fn add(
     table: &ObjectName,
     (schema, name): (&str, &str),
@@ -190,7 +184,6 @@ async fn add(
 }
 
 /// CREATE TABLE … PARTITION OF.
-
 pub(super) async fn create(
     table: &ObjectName,
     name: &ObjectName,
@@ -208,7 +201,6 @@ pub(super) async fn create(
 }
 
 /// ATTACH PARTITION: drops the attached table, and copies its rows.
-
 pub(super) async fn attach(
     table: &ObjectName,
     name: &ObjectName,
@@ -264,7 +256,6 @@ pub(super) async fn attach(
 }
 
 /// DETACH PARTITION: moves the rows to a new table.
-
 pub(super) async fn detach(
     table: &ObjectName,
     name: &ObjectName,
@@ -311,7 +302,6 @@ pub(super) async fn detach(
 }
 
 /// Deletes some rows of a locked table, and inserts them with `target`.
-
 async fn take_rows(
     table: &Rc<TableDescriptor>,
     is_taken: &dyn Fn(&[Datum]) -> bool,
@@ -342,7 +332,6 @@ async fn take_rows(
 }
 
 /// Deletes the rows of a partition. The new version of the table makes the shards refuse rows that others are inserting.
-
 pub(super) async fn empty((table, oid): (u32, u32), context: &ExecContext) -> Result<(), SqlError> {
     let Some(locked) = lock::table(context, table).await? else { return Ok(()) };
     let table = change_parts(&locked, context, |_| {}).await?;
@@ -350,7 +339,6 @@ pub(super) async fn empty((table, oid): (u32, u32), context: &ExecContext) -> Re
 }
 
 /// Removes the name and the bound of a partition.
-
 pub(super) async fn remove(
     (table, oid): (u32, u32),
     context: &ExecContext,
@@ -363,7 +351,6 @@ pub(super) async fn remove(
 }
 
 /// Whether a statement gives a partition an index, key, default or owner that it has from its table. pg_dump writes these.
-
 pub(super) async fn is_inherited(
     statement: &Statement,
     context: &ExecContext,

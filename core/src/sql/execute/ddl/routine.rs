@@ -271,7 +271,6 @@ pub(super) async fn drop(
 }
 
 /// Stored calls rely on the names, domains and defaults of the parameters.
-
 fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<(), SqlError> {
     let [old, new] =
         [old, new].map(|routine| routine.parameters.iter().filter(|own| own.mode.is_input()));
@@ -292,7 +291,6 @@ fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<
 }
 
 /// Tables store calls of built-in functions by name. A routine with such a name could change the keys of an index.
-
 fn check_hidden(new: &RoutineDescriptor, catalog: &Catalog) -> Result<(), SqlError> {
     if crate::row::functions::candidates(&new.name).iter().all(|def| def.args.is_empty()) {
         return Ok(());

@@ -252,7 +252,6 @@ async fn utility(statement: &Statement, context: &Rc<ExecContext>) -> Result<(),
 }
 
 /// The statement itself, or the query of CREATE TABLE AS.
-
 fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
     match statement {
         Statement::CreateTableAs(create) => {
@@ -264,7 +263,6 @@ fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
 
 impl CallFrame {
     /// Runs CALL, and assigns the output parameters to the variables that were passed.
-
     pub(super) async fn call_procedure(&mut self, site: SiteId) -> Result<(), SqlError> {
         let (compiled, result) = (Rc::clone(&self.compiled), self.site(site, 1).await?);
         let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };

@@ -65,7 +65,6 @@ pub(in crate::sql::execute) async fn fire_statement(
 }
 
 /// Runs or queues the triggers of a timing, level and event, given with the assigned columns. Returns false if a
-
 /// trigger has rejected the row.
 pub(in crate::sql::execute) fn fire<'a>(
     table: &'a Rc<TableDescriptor>,

@@ -166,7 +166,6 @@ fn column_of(query: &Query, width: usize, at: usize) -> Query {
 
 impl Lower<'_> {
     /// If subscripts follow the column, converts the value of the element to one of the column. This replaces an earlier assignment.
-
     fn with_subscripts(
         self,
         column: &Name,

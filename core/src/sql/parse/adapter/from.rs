@@ -251,7 +251,6 @@ fn unnamed(expr: sp::Expr) -> sp::FunctionArg {
 
 impl Lower<'_> {
     /// Converts TABLESAMPLE to a subquery that keeps each row with the given probability.
-
     fn sampled(
         self,
         name: ObjectName,

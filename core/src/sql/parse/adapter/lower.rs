@@ -23,6 +23,7 @@ macro_rules! refuse {
         })*
     };
 }
+
 pub(super) use refuse;
 
 /// Returns the position at which a span begins, or 0 if it is empty.

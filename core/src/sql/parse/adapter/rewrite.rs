@@ -63,17 +63,18 @@ impl Rewritten {
         let room = tokens.len();
         let mut out = Self { tokens: Vec::with_capacity(room), ends: Vec::with_capacity(room) };
         let mut places = TablePlaces::new();
-        let (mut at, mut last) = (0, None);
+        let (mut at, mut last, mut operands) = (0, None, Vec::new());
         while let Some(token) = tokens.get(at) {
             let word = keyword(token);
+            if let Some(end) = first_operand(tokens, at) {
+                operands.push(end);
+                out.push_select(token, at);
+            } else if operands.pop_if(|end| *end == at).is_some() {
+                out.push(named("operand", token), at);
+            }
             if word == Some(Keyword::TABLE) && begins_a_query(&tokens[..at]) {
                 check_query(&tokens[at + 1..]).map_err(|wrong| at + 1 + wrong)?;
-                for long in [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")]
-                {
-                    let long = TokenWithSpan::new(long, token.span);
-                    places.pass(&long, None);
-                    out.push(long, at + 1);
-                }
+                out.push_select(token, at + 1).iter().for_each(|long| places.pass(long, None));
                 at += 1;
             } else if selects_fields(tokens, at) {
                 out.push(named(ALL_FIELDS, token), at + 1);
@@ -89,7 +90,9 @@ impl Rewritten {
             } else if let Some((name, text)) = typed_string(tokens, at) {
                 out.push_cast(name, text, at + 2);
                 at += 2;
-            } else if let Some((operator, count)) = like_all(&tokens[at..]) {
+            } else if let Some((operator, count)) =
+                like_all(&tokens[at..]).or_else(|| quantified_operator(&tokens[at..]))
+            {
                 out.push(TokenWithSpan::new(operator, token.span), at + count);
                 at += count;
             } else if let Some(count) = exclusion(&tokens[at..])
@@ -128,6 +131,14 @@ impl Rewritten {
     fn push(&mut self, token: TokenWithSpan, end: usize) {
         self.tokens.push(token);
         self.ends.push(end);
+    }
+
+    /// Appends and returns `SELECT * FROM`.
+    fn push_select(&mut self, at: &TokenWithSpan, end: usize) -> [TokenWithSpan; 3] {
+        let all = [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")]
+            .map(|token| TokenWithSpan::new(token, at.span));
+        all.iter().for_each(|token| self.push(token.clone(), end));
+        all
     }
 
     fn push_cast(&mut self, name: &TokenWithSpan, text: &TokenWithSpan, end: usize) {
@@ -354,7 +365,6 @@ fn selects_fields(tokens: &[TokenWithSpan], at: usize) -> bool {
 }
 
 /// The number of tokens of the subscripts at `at` in `SET a[1] = …`. They are removed, and `assign` reads them from the text.
-
 pub(super) fn assigned_subscripts(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
     let [before, _, open] = tokens.get(at.checked_sub(2)?..=at)? else { return None };
     if open.token != Token::LBracket
@@ -371,4 +381,42 @@ pub(super) fn assigned_subscripts(tokens: &[TokenWithSpan], at: usize) -> Option
         }
         false
     })
+}
+
+/// For the second parenthesis of `((SELECT …) UNION …)` in an expression, the end of this operand. sqlparser accepts it only as
+/// `(SELECT * FROM (SELECT …) name UNION …)`.
+fn first_operand(tokens: &[TokenWithSpan], at: usize) -> Option<usize> {
+    use Keyword::{AS, EXCEPT, INTERSECT, MATERIALIZED, UNION};
+    let [before, outer, inner] = tokens.get(at.checked_sub(2)?..=at)? else { return None };
+    if inner.token != Token::LParen
+        || outer.token != Token::LParen
+        || matches!(
+            keyword(before),
+            Some(AS | MATERIALIZED | Keyword::FROM | Keyword::JOIN | UNION)
+        )
+    {
+        return None;
+    }
+    tokens[at..]
+        .iter()
+        .find(|token| token.token != Token::LParen)
+        .filter(|first| keyword(first) == Some(Keyword::SELECT))?;
+    let mut depth = 0;
+    let end = at
+        + 1
+        + tokens[at..].iter().position(|token| {
+            depth +=
+                i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+            depth == 0
+        })?;
+    matches!(keyword(tokens.get(end)?)?, UNION | INTERSECT | EXCEPT).then_some(end)
+}
+
+/// The plain operator of `OPERATOR(pg_catalog.=) ANY`, and the number of tokens that it replaces.
+fn quantified_operator(tokens: &[TokenWithSpan]) -> Option<(Token, usize)> {
+    let [word, _, schema, _, operator, _, next, ..] = tokens else { return None };
+    (keyword(word) == Some(Keyword::OPERATOR)
+        && schema.token.to_string() == "pg_catalog"
+        && matches!(keyword(next), Some(Keyword::ANY | Keyword::ALL)))
+    .then(|| (operator.token.clone(), 6))
 }

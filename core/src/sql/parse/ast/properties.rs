@@ -64,8 +64,8 @@ impl Statement {
         use Runner::{Block, Plan, Schema, Session, Utility};
         match self {
             Self::Query(_) => Properties::new("SELECT", Plan),
-            Self::Insert(_) => Properties::new("INSERT", Plan).repeating(Repeats::Transaction),
-            Self::Merge(_) => Properties::new("MERGE", Plan).repeating(Repeats::Transaction),
+            Self::Insert(_) => inserting("INSERT", Plan),
+            Self::Merge(_) => inserting("MERGE", Plan),
             Self::Call(_) => Properties::new("CALL", Plan),
             Self::Object(statement) => Properties::new(statement.tag(), Schema),
             Self::Update(_) => Properties::new("UPDATE", Plan),
@@ -86,10 +86,7 @@ impl Statement {
             Self::CreateSchema(_) => Properties::new("CREATE SCHEMA", Schema),
             Self::CreateEnum(_) => Properties::new("CREATE TYPE", Schema),
             Self::CreateView(_) => Properties::new("CREATE VIEW", Schema),
-            // It writes rows, as INSERT does.
-            Self::CreateTableAs(_) => {
-                Properties::new("CREATE TABLE AS", Schema).repeating(Repeats::Transaction)
-            }
+            Self::CreateTableAs(_) => inserting("CREATE TABLE AS", Schema),
             Self::CreateExtension(_) => Properties::new("CREATE EXTENSION", Schema),
             Self::Comment(_) => Properties::new("COMMENT", Schema),
             Self::AlterObject(alter) => altering(alter.kind),
@@ -170,4 +167,8 @@ fn dropping(kind: ObjectKind) -> Properties {
         ObjectKind::Extension => "DROP EXTENSION",
     };
     Properties::new(tag, Runner::Schema)
+}
+
+fn inserting(tag: &'static str, runner: Runner) -> Properties {
+    Properties::new(tag, runner).repeating(Repeats::Transaction)
 }

@@ -226,7 +226,6 @@ fn set_identity(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
 }
 
 /// Skips an action that only concerns the storage or the replication of PostgreSQL.
-
 fn without_effect(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
     if cursor.eat("reset") {
         return cursor.storage_options().map(|_| true);

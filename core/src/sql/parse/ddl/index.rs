@@ -79,7 +79,6 @@ pub(in crate::sql::parse) fn element(cursor: &mut Cursor<'_>) -> Result<IndexEle
 }
 
 /// Parses an exclusion constraint. The result names no table.
-
 pub(super) fn exclude(cursor: &mut Cursor<'_>) -> Result<CreateIndex, SqlError> {
     cursor.expect("exclude")?;
     let method = cursor.eat("using").then(|| cursor.name()).transpose()?;

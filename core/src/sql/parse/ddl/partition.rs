@@ -6,7 +6,6 @@ use crate::sql::parse::cursor::Cursor;
 use sqlparser::tokenizer::Token;
 
 /// Parses what follows PARTITION BY.
-
 pub(super) fn partition_key(cursor: &mut Cursor<'_>) -> Result<(Name, bool), SqlError> {
     if cursor.at_word("hash") {
         return Err(cursor
@@ -26,7 +25,6 @@ pub(super) fn partition_key(cursor: &mut Cursor<'_>) -> Result<(Name, bool), Sql
 }
 
 /// Parses DEFAULT or FOR VALUES at the end of a statement.
-
 pub(super) fn partition_bound(
     cursor: &mut Cursor<'_>,
 ) -> Result<PartitionBound<Box<Expr>>, SqlError> {

@@ -158,10 +158,11 @@ fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     let (names, cascade) = match kind {
         ObjectKind::Database => {
             let names = vec![ObjectName { parts: vec![cursor.name()?] }];
-            if cursor.at_word("with") || cursor.peek_is_open() {
-                return Err(cursor.unsupported("DROP DATABASE WITH"));
+            let force = cursor.eat("with") || cursor.peek_is_open();
+            if force {
+                cursor.parens(|cursor| cursor.expect("force"))?;
             }
-            (names, false)
+            (names, force)
         }
         ObjectKind::Role => (cursor.list(|c| Ok(ObjectName { parts: vec![c.name()?] }))?, false),
         ObjectKind::Schema | ObjectKind::Extension => {

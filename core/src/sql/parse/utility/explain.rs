@@ -76,11 +76,8 @@ fn option(cursor: &mut Cursor<'_>, explain: &mut Explain) -> Result<(), SqlError
         "timing" => explain.timing = on,
         "summary" => explain.summary = Some(on),
         // These options are off by default in PostgreSQL. Turning them on is not supported.
-        "buffers" | "settings" | "wal" if !on => {}
-        "buffers" | "settings" | "wal" => {
-            let what = format!("EXPLAIN option {}", name.to_ascii_uppercase());
-            return Err(SqlError::unsupported(what).at(position));
-        }
+        "buffers" | "settings" | "wal" => {} // there are no such counters
+
         _ => {
             let message = format!("unrecognized EXPLAIN option \"{name}\"");
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));

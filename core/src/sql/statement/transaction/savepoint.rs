@@ -52,7 +52,6 @@ impl OpenTransaction {
     }
 
     /// Sets a savepoint within a statement, which may have one that only covers writes. Returns its number, and the
-
     /// argument for [`Self::release_inner_savepoint`].
     pub(crate) fn set_inner_savepoint(&self) -> (usize, usize) {
         let (number, before) = (self.txn.savepoint_count(), self.savepoints.borrow().len());

@@ -1,0 +1,73 @@
+//! What the scripts cannot test: several sessions, and answers that PostgreSQL 15 does not give.
+
+use crate::harness::{World, new_replies, send_waiting};
+
+#[test]
+fn the_second_of_two_conflicting_rows_waits_and_fails() {
+    for (key, state) in
+        [("exclude using gist (r with &&)", "23P01"), ("unique (r) deferrable", "23505")]
+    {
+        let mut world = World::new();
+        let (first, second) = (world.client(), world.client());
+        world.query(&first, &format!("create table t (r int4range, {key})"));
+        let insert = "begin isolation level repeatable read; insert into t values ('[1,5)')";
+        world.query(&first, insert);
+        world.query(&second, "begin isolation level repeatable read");
+        send_waiting(&mut world, &second, "insert into t values ('[1,5)')");
+        world.query(&first, "commit");
+        let answer = new_replies(&mut world, &second);
+        assert!(answer.contains(state), "{answer}");
+    }
+}
+
+#[test]
+fn a_terminated_session_rolls_back() {
+    let mut world = World::new();
+    let (victim, other) = (world.client(), world.client());
+    world.query(&victim, "create table t (a int)");
+    world.query(&victim, "begin; insert into t values (1); lock t");
+    let terminate =
+        "select pg_terminate_backend(pid) from pg_stat_activity where pid <> pg_backend_pid()";
+    assert_eq!(world.query(&other, terminate), "t\nSELECT 1\n");
+    assert!(new_replies(&mut world, &victim).contains("57P01"));
+    assert_eq!(world.query(&other, "table t"), "SELECT 0\n");
+}
+
+#[test]
+fn defaults_of_a_database_apply_to_new_sessions() {
+    let mut world = World::new();
+    let first = world.client();
+    world.query(&first, "alter database postgres set timezone = 'Asia/Tokyo'");
+    let second = world.client();
+    assert!(world.query(&second, "show timezone").starts_with("Asia/Tokyo"));
+}
+
+#[test]
+fn newer_syntax_is_accepted() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (a int, b int generated always as (a + 1_000) virtual)");
+    let merge = "merge into t using (select) s on true when not matched then insert values (0x1F) returning b";
+    assert_eq!(world.query(&client, merge), "1031\nMERGE 1\n");
+    assert_eq!(world.query(&client, "select any_value(a) from t"), "31\nSELECT 1\n");
+}
+
+#[test]
+fn statements_that_would_damage_data_or_block_the_node_are_refused() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(
+        &client,
+        "create function f(int) returns bool return true; create domain d as int check (f(value))",
+    );
+    world.query(&client, "create table t (a d, b varchar); create unique index on t (lower(b))");
+    let nested = format!("select {}1{}", "row(".repeat(16), ")".repeat(16));
+    for (sql, state) in [
+        ("drop function f cascade", "0A000"),
+        ("create function lower(varchar) returns text return 'q'", "0A000"),
+        (&nested, "54001"),
+    ] {
+        let answer = world.query(&client, sql);
+        assert!(answer.starts_with(&format!("ERROR {state}")), "{sql}: {answer}");
+    }
+}

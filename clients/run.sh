@@ -37,6 +37,11 @@ suite() {
         pg | knex | sequelize | typeorm | drizzle | prisma) with_node node suites.mjs "$1" ;;
         jdbc) java -ea -cp "${JDBC_JAR:-/usr/share/java/postgresql.jar}" "$here/jdbc/Suite.java" ;;
         rust) CARGO_TARGET_DIR=$cache/rust cargo run --quiet --locked --manifest-path "$here/rust/Cargo.toml" ;;
+        directus)
+            mkdir -p "$cache/directus" && cd "$cache/directus"
+            [[ -d node_modules/directus ]] || npm install --silent --prefix . directus@11.17.4
+            bash "$here/node/directus.sh"
+            ;;
         atuin)
             cargo install --quiet --debug --locked --root "$cache/atuin" atuin-server@18.24.4
             PATH=$cache/atuin/bin:$PATH bash "$here/rust/atuin.sh"
@@ -45,7 +50,7 @@ suite() {
     esac
 }
 
-[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin
+[[ $# -gt 0 ]] || set -- dump psycopg asyncpg sqlalchemy django wagtail pg knex sequelize typeorm drizzle prisma jdbc rust atuin directus
 failed=0
 for name in "$@"; do
     export PGDATABASE=client_${name}_$$

@@ -1,6 +1,9 @@
 //! Expensive arguments for SQL functions: long strings, many digits, deep and wide documents, large arrays and
 //! extreme numbers.
 
+use shardforge_core::row::datetime::Zone;
+use shardforge_core::row::eval::EvalContext;
+use shardforge_core::row::text::parse_text;
 use std::collections::BTreeMap;
 
 use shardforge_core::row::datum::Datum;
@@ -77,6 +80,16 @@ fn values(oid: u32, size: usize) -> Vec<Datum> {
         2276 | 2283 | 2776 => [texts(size), numbers(size), arrays(size), documents(size)].concat(),
         2277 => arrays(size),
         2950 => vec![Datum::Uuid(u128::MAX)],
+        1007 => vec![
+            arrays(size).remove(0),
+            Datum::array(DataType::Int4, vec![Datum::Int4(i32::MAX); 3]),
+        ],
+        1021 => vec![Datum::array(DataType::Float4, vec![Datum::Float4(0.0); 4])],
+        22 | 30 => vec![Datum::array(DataType::Oid, vec![Datum::Oid(23)])],
+        3831 => compounds(3926, size),
+        _ if matches!(DataType::from_oid(oid, -1), Some(DataType::Compound(_))) => {
+            compounds(oid, size)
+        }
         _ => texts(size), // types for strings
     }
 }
@@ -121,4 +134,24 @@ fn documents(size: usize) -> Vec<Datum> {
         "5".to_owned(),
     ];
     texts.iter().map(|text| Datum::Json(canonical(text).unwrap().into())).collect()
+}
+
+/// Returns the values of those texts that a type accepts.
+fn compounds(oid: u32, size: usize) -> Vec<Datum> {
+    let list = |suffix: &str, separator| {
+        (0..size / 12).map(|at| format!("a{at}{suffix}")).collect::<Vec<_>>().join(separator)
+    };
+    let long = [
+        list(":1,2A", " "),
+        list("=>b", ","),
+        repeated("10", size),
+        repeated("a:* & ", 300) + "!b",
+    ];
+    let short = "::/0|255.255.255.255|ffffffffffff|-92233720368547758|23:59+15|english|empty|(,)|[0,9223372036854775807)|a|$.**";
+    let (ty, zone) = (DataType::from_oid(oid, -1).unwrap(), Zone::utc());
+    long.iter()
+        .map(String::as_str)
+        .chain(short.split('|'))
+        .filter_map(|text| parse_text(&ty, text, &EvalContext::new(&zone).moment()).ok())
+        .collect()
 }

@@ -30,7 +30,7 @@ fn a_session_holds_a_lock_as_often_as_it_has_taken_it() {
     assert!(!is_free(&mut world, &other), "taken twice");
     assert_eq!(
         world.query(&holder, "select pg_advisory_unlock(7), pg_advisory_unlock(7)"),
-        "t|f\nWarning 01000: you don't own a lock of type ExclusiveLock\nSELECT 1\n"
+        "Warning 01000: you don't own a lock of type ExclusiveLock\nt|f\nSELECT 1\n"
     );
     assert!(is_free(&mut world, &other));
     assert_eq!(

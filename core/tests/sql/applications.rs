@@ -47,7 +47,7 @@ fn newer_syntax_is_accepted() {
     let mut world = World::new();
     let client = world.client();
     world.query(&client, "create table t (a int, b int generated always as (a + 1_000) virtual)");
-    let merge = "merge into t using (select) s on true when not matched then insert values (0x1F) returning b";
+    let merge = "merge into t using (select 1) s on true when not matched then insert values (0x1F) returning b";
     assert_eq!(world.query(&client, merge), "1031\nMERGE 1\n");
     assert_eq!(world.query(&client, "select any_value(a) from t"), "31\nSELECT 1\n");
 }
@@ -61,11 +61,20 @@ fn statements_that_would_damage_data_or_block_the_node_are_refused() {
         "create function f(int) returns bool return true; create domain d as int check (f(value))",
     );
     world.query(&client, "create table t (a d, b varchar); create unique index on t (lower(b))");
+    world.query(
+        &client,
+        "create table p (k int) partition by list (k); create temp table own (k int)",
+    );
     let nested = format!("select {}1{}", "row(".repeat(16), ")".repeat(16));
     for (sql, state) in [
         ("drop function f cascade", "0A000"),
         ("create function lower(varchar) returns text return 'q'", "0A000"),
         (&nested, "54001"),
+        ("delete from only p", "0A000"),
+        ("truncate only p", "0A000"),
+        ("select 1 from only p", "0A000"),
+        ("alter table p alter k type int using k + 1", "42P16"),
+        ("alter table p attach partition own default", "42809"),
     ] {
         let answer = world.query(&client, sql);
         assert!(answer.starts_with(&format!("ERROR {state}")), "{sql}: {answer}");

@@ -69,17 +69,13 @@ fn unsupported_statements_fail_with_0a000() {
     let client = world.client();
     world.query(&client, "create table d (a int primary key, b int)");
     for sql in [
-        "alter table d cluster on d_pkey",
-        "create function f() returns int as 'select 1' language sql",
+        "alter table d inherit e",
         "grant select on d to public",
-        "merge into d using d e on true when matched then do nothing",
-        "create table part (a int) partition by range (a)",
+        "create table part (a int) partition by hash (a)",
         "create temp sequence ts",
-        "create extension citext",
-        "create index on d ((a + b))",
-        "create index on d (a) where b > 0",
+        "create extension postgis",
         "select 1 between symmetric 3 and 0",
-        "select inet '10.0.0.1'",
+        "select point '(1,2)'",
         "set role other",
         "set client_encoding = 'latin1'",
         "create table e (a int) with (shard_key = b)",

@@ -59,6 +59,7 @@ const fn is_sized(args: &[u32]) -> bool {
                 | 1560
                 | 1562
                 | 3614
+                | 3615
                 | 14201
         ) {
             return true;

@@ -21,6 +21,7 @@ impl Binder<'_> {
     /// Binds an UPDATE.
     pub(super) fn update(&mut self, update: &Update) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&update.table)?;
+        table.check_only(update.only)?;
         let joined = self.modify_scope(&table, update.alias.as_ref(), &update.from)?;
         let mut assignments = self.assignments(&table, &update.assignments)?;
         let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
@@ -32,6 +33,7 @@ impl Binder<'_> {
     /// Binds a DELETE.
     pub(super) fn delete(&mut self, delete: &Delete) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&delete.table)?;
+        table.check_only(delete.only)?;
         let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
         let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
         let (returning, fields) = self.returning_items(&delete.returning)?;

@@ -76,7 +76,10 @@ impl Binder<'_> {
         left: &Scope,
     ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
         match item {
-            TableRef::Table { name, alias } => {
+            TableRef::Table { name, alias, only } => {
+                if *only && let Ok(super::names::Relation::Table(table)) = self.relation(name) {
+                    table.check_only(true)?;
+                }
                 let alias_name = alias.as_ref().map_or(&name.name().text, |a| &a.name.text);
                 let lock = lock(alias_name);
                 Ok((self.table(name, alias.as_ref(), lock)?, Vec::new()))
@@ -368,7 +371,7 @@ pub(super) fn check_duplicates(
         Some(table) => {
             let position = match item {
                 TableRef::Table { alias: Some(alias), .. } => alias.name.position,
-                TableRef::Table { name, alias: None } => name.position(),
+                TableRef::Table { name, alias: None, .. } => name.position(),
                 TableRef::Query { position, .. } => *position,
                 TableRef::Function(function) => function.position(),
                 TableRef::Join(_) => 0,

@@ -20,6 +20,7 @@ impl Binder<'_> {
         merge: &MergeStatement,
     ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&merge.table)?;
+        table.check_only(merge.only)?;
         if self.target.view.is_some() || table.partition.is_some() {
             return Err(SqlError::unsupported("MERGE into a view or a partition")
                 .at(merge.table.position()));

@@ -4,6 +4,7 @@
 //! table's id and is never stored. See `docs/decisions/0230-partitions.md`.
 
 use super::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use crate::base::error::SqlError;
 use crate::base::work;
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
@@ -90,6 +91,14 @@ impl PartitionBound<Datum> {
 }
 
 impl TableDescriptor {
+    /// Refuses ONLY for a partitioned table, which in PostgreSQL has no rows of its own.
+    pub(crate) fn check_only(&self, only: bool) -> Result<(), SqlError> {
+        if only && self.partitioning.is_some() && self.partition.is_none() {
+            return Err(SqlError::unsupported("ONLY for a partitioned table"));
+        }
+        Ok(())
+    }
+
     /// The partitions of a table.
     pub(crate) fn partitions(&self) -> &[TablePartition] {
         self.partitioning.as_ref().map_or(&[], |own| &own.parts)

@@ -11,7 +11,7 @@ use crate::base::error::{SqlError, sqlstate};
 pub(super) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     cursor.expect("merge")?;
     cursor.expect("into")?;
-    cursor.eat("only");
+    let only = cursor.eat("only");
     let table = cursor.object_name()?;
     let alias =
         (cursor.eat("as") || !cursor.at_word("using")).then(|| cursor.name()).transpose()?;
@@ -33,7 +33,15 @@ pub(super) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     }
     let returning =
         if cursor.eat("returning") { adapter::select_items(cursor)? } else { Vec::new() };
-    Ok(Statement::Merge(Box::new(MergeStatement { table, alias, source, on, clauses, returning })))
+    Ok(Statement::Merge(Box::new(MergeStatement {
+        only,
+        table,
+        alias,
+        source,
+        on,
+        clauses,
+        returning,
+    })))
 }
 
 fn clause(cursor: &mut Cursor<'_>, table: &ObjectName) -> Result<MergeClause, SqlError> {

@@ -168,12 +168,10 @@ fn syntax_errors_have_postgresqls_text_and_position() {
 fn unsupported_features_are_errors_with_a_position() {
     for (text, position) in [
         ("load 'x'", Some(1)),
-        ("create trigger v", Some(8)),
-        ("alter table t cluster on i", Some(15)),
+        ("create rule v", Some(8)),
+        ("alter table t inherit p", Some(15)),
         ("alter index i set (fillfactor = 10)", Some(15)),
         ("copy t from '/etc/passwd'", Some(13)),
-        ("create index on t (lower(a))", Some(20)),
-        ("create index on t using gin (a)", Some(25)),
         ("grant all on t to u", Some(1)),
     ] {
         let error = error(text);

@@ -70,7 +70,13 @@ pub(super) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Da
     let table = catalog.table_by_oid(part.partition?.0)?;
     let ty = &table.columns[table.partition_key()?].ty;
     let shown = |value: &Datum| match value {
-        Datum::Null => "NULL".to_owned(),
+        Datum::Null => "NULL".to_owned(), // The label may have been renamed.
+        Datum::Enum(own)
+            if let DataType::Enum(ty) = ty
+                && let Ok(now) = ty.at(own.place) =>
+        {
+            format!("'{}'", now.label.replace('\'', "''"))
+        }
         Datum::Int4(number @ 0..) => number.to_string(),
         _ => format!("'{}'", text_of(value, ty).replace('\'', "''")),
     };

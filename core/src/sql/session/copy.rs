@@ -133,7 +133,7 @@ fn select_columns<'a>(table: &ObjectName, names: impl Iterator<Item = &'a str>) 
     let select = Select {
         distinct: Distinct::No,
         items: names.map(item).collect(),
-        from: vec![TableRef::Table { name: table.clone(), alias: None }],
+        from: vec![TableRef::Table { only: false, name: table.clone(), alias: None }],
         filter: None,
         group_by: Vec::new(),
         having: None,

@@ -216,7 +216,14 @@ impl<'a> TableChange<'a> {
     ) -> Result<Vec<Rc<ViewDescriptor>>, SqlError> {
         let column = ViewUse { oid: self.new.oid, column: Some(self.new.columns[ordinal].id) };
         let catalog = self.context.open.catalog().await?;
-        let views = catalog.queries(self.new.database).filter(|view| view.uses.contains(&column));
+        let views = catalog.queries(self.new.database).filter(|view| {
+            view.uses.contains(&column)
+                || self
+                    .new
+                    .partitions()
+                    .iter()
+                    .any(|part| view.uses.contains(&ViewUse { oid: part.oid, ..column }))
+        });
         Ok(views.cloned().map(Rc::new).collect())
     }
 
@@ -305,14 +312,14 @@ impl<'a> TableChange<'a> {
 
     /// Checks and converts the rows, and writes the new descriptor.
     async fn write(mut self) -> Result<(), SqlError> {
-        let key_type =
-            |table: &TableDescriptor| table.partition_key().map(|at| table.columns[at].ty.clone());
-        if key_type(&self.new) != key_type(&self.old.value) {
+        let (old, new) = (&self.old.value, &self.new);
+        let key = old.partition_key().map(|at| (&old.columns[at].ty, Expr::Column(at)));
+        if key != new.partition_key().map(|at| (&new.columns[at].ty, self.values[at].clone())) {
             let message =
                 format!("cannot change the partition key of relation \"{}\"", self.new.name);
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
-        if self.new == *self.old.value {
+        if self.new == *self.old.value && !self.converts {
             return Ok(());
         }
         let context = self.context;

@@ -71,8 +71,11 @@ pub(super) async fn refresh(
 }
 
 async fn fill(table: &Rc<TableDescriptor>, context: &Rc<ExecContext>) -> Result<u64, SqlError> {
-    let from =
-        TableRef::Table { name: names::single(&format!("{NUMBERED}{}", table.oid)), alias: None };
+    let from = TableRef::Table {
+        only: false,
+        name: names::single(&format!("{NUMBERED}{}", table.oid)),
+        alias: None,
+    };
     let query = Query::selecting(SelectItem::Star { table: None, position: 0 }, vec![from]);
     table_as::fill(table, &table_as::plan(&query, context).await?, context).await
 }

@@ -10,7 +10,7 @@ use crate::row::eval::eval;
 use crate::row::types::DataType;
 use crate::sql::bind::bind_default;
 use crate::sql::bind::deparse::default_text;
-use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::partition::{Partitioning, TablePartition};
 use crate::sql::catalog::store::Locked;
 use crate::sql::catalog::table_access::TableAccess;
@@ -24,6 +24,7 @@ use crate::sql::parse::ast::{
     TableConstraint, TableConstraintKind, TableLike,
 };
 use crate::sql::statement::context::ExecContext;
+use crate::sql::statement::temporary::is_temporary;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -169,6 +170,10 @@ async fn add(
 ) -> Result<TableDescriptor, SqlError> {
     let (locked, oid) = (lock::named_table(context, table).await?, context.new_number().await?);
     let bound = new_bound(&locked.value, name, bound, context).await?;
+    if is_temporary(schema) {
+        let message = "a partition cannot be temporary";
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    }
     names::hold_schema(context, schema).await?;
     names::claim(context, schema, name, oid).await?;
     let new = change_parts(&locked, context, |parts| {
@@ -211,14 +216,15 @@ pub(super) async fn attach(
         lock::named_table(context, table).await?.value,
         lock::named_table(context, name).await?.value,
     );
-    let places: Vec<_> = parent
-        .columns
-        .iter()
-        .filter_map(|column| {
-            old.ordinal(&column.name).filter(|at| old.columns[*at].ty == column.ty)
-        })
-        .collect();
-    if places.len() != parent.columns.len().max(old.columns.len()) {
+    let fits = |(own, wanted): (&ColumnDescriptor, &ColumnDescriptor)| {
+        (&own.name, &own.ty, own.nullable, own.is_computed())
+            == (&wanted.name, &wanted.ty, wanted.nullable, wanted.is_computed())
+            // pg_dump sets a default of the table after ATTACH.
+&& (own.default.is_none() || wanted.default.is_none() || own.default == wanted.default)
+    };
+    if old.columns.len() != parent.columns.len()
+        || !old.columns.iter().zip(&parent.columns).all(fits)
+    {
         let message = format!("table \"{name}\" does not have the columns of table \"{table}\"");
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
     }
@@ -227,7 +233,13 @@ pub(super) async fn attach(
             .iter()
             .filter(|index| index.unique || index.constraint)
             .map(|index| {
-                index.columns.iter().map(|key| index.key(own, key.column).0.to_owned()).collect()
+                index
+                    .columns
+                    .iter()
+                    .map(|key| index.key(own, key.column).0.to_owned())
+                    .chain(index.options.predicate.clone())
+                    .chain(index.options.operators.clone())
+                    .collect()
             })
             .collect::<BTreeSet<Vec<_>>>()
     };
@@ -247,10 +259,7 @@ pub(super) async fn attach(
     .await?;
     let mut writer =
         quiet_writer(&add(table, (&old.schema, &old.name), bound, context).await?, context);
-    each_row(&old, context, async |row| {
-        writer.insert(&places.iter().map(|at| row.values[*at].clone()).collect::<Vec<_>>()).await
-    })
-    .await?;
+    each_row(&old, context, async |row| writer.insert(&row.values).await).await?;
     writer.finish().await?;
     reference::settle(context).await
 }
@@ -298,7 +307,8 @@ pub(super) async fn detach(
         context,
     )
     .await?;
-    writer.finish().await
+    writer.finish().await?;
+    reference::settle(context).await
 }
 
 /// Deletes some rows of a locked table, and inserts them with `target`.

@@ -61,7 +61,7 @@ pub(crate) async fn end_transaction(
             OnCommit::PreserveRows => {}
             OnCommit::DeleteRows => {
                 let name = names::qualified(&table.schema, &table.name);
-                truncate::truncate(&[name], false, false, context).await?;
+                truncate::truncate(&[(name, false)], false, false, context).await?;
             }
             OnCommit::Drop => drop::remove_all(context, &[Object::Relation(*oid)]).await?,
         }

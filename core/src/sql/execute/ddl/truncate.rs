@@ -15,13 +15,13 @@ use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 
 pub(super) async fn truncate(
-    tables: &[ObjectName],
+    tables: &[(ObjectName, bool)],
     restart_identity: bool,
     cascade: bool,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let mut all: Vec<u32> = Vec::with_capacity(tables.len());
-    for name in tables {
+    for (name, only) in tables {
         if let Some(oids) = names::table(context, &*context.open.catalog().await?, name)?.partition
         {
             super::partition::empty(oids, context).await?;
@@ -29,6 +29,7 @@ pub(super) async fn truncate(
         }
         let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
         let Some(locked) = lock::bind(context, find).await? else { continue };
+        locked.value.check_only(*only)?;
         if locked.value.materialized.is_some() {
             let message = format!("\"{name}\" is not a table");
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));

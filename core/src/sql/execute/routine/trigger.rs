@@ -48,6 +48,9 @@ pub(in crate::sql::execute) async fn fire_statement(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     prepare(table, context);
+    if table.partition.is_some() {
+        return Ok(()); // a partition has only the row triggers of its table
+    }
     let mut order =
         [TriggerKind::INSERT, TriggerKind::UPDATE, TriggerKind::DELETE, TriggerKind::TRUNCATE];
     if timing == 0 {

@@ -114,6 +114,7 @@ impl Lower<'_> {
         let filter = selection.map(|filter| self.expr(filter)).transpose()?;
         let returning = self.returning(returning)?;
         Ok(Statement::Update(Box::new(Update {
+            only: self.has_only(&table),
             table,
             alias,
             assignments,
@@ -153,7 +154,14 @@ impl Lower<'_> {
         let using = self.from(using.unwrap_or_default())?;
         let filter = selection.map(|filter| self.expr(filter)).transpose()?;
         let returning = self.returning(returning)?;
-        Ok(Statement::Delete(Box::new(Delete { table, alias, using, filter, returning })))
+        Ok(Statement::Delete(Box::new(Delete {
+            only: self.has_only(&table),
+            table,
+            alias,
+            using,
+            filter,
+            returning,
+        })))
     }
 
     /// Returns the table that a statement changes.
@@ -163,7 +171,7 @@ impl Lower<'_> {
         position: u32,
     ) -> Result<(ObjectName, Option<TableAlias>), SqlError> {
         match self.table_with_joins(table)? {
-            TableRef::Table { name, alias } => Ok((name, alias)),
+            TableRef::Table { name, alias, .. } => Ok((name, alias)),
             TableRef::Query { .. } | TableRef::Function(_) | TableRef::Join(_) => {
                 Err(unsupported("changing something other than a table", position))
             }

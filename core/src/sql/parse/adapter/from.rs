@@ -172,7 +172,7 @@ impl Lower<'_> {
                         sp::TableSampleKind::AfterTableAlias(sample)
                         | sp::TableSampleKind::BeforeTableAlias(sample),
                     ) => self.sampled(name, alias, *sample),
-                    None => Ok(TableRef::Table { name, alias }),
+                    None => Ok(TableRef::Table { only: self.has_only(&name), name, alias }),
                 }
             }
         }
@@ -269,6 +269,8 @@ impl Lower<'_> {
         else {
             return Err(unsupported("this kind of TABLESAMPLE", position));
         };
+        let percent = self.expr(value)?;
+        refuse!(position; !percent.column_references().is_empty() => "a column in TABLESAMPLE");
         let binary = |op: &str, left, right| Expr {
             kind: ExprKind::Binary {
                 op: op.to_owned(),
@@ -281,17 +283,29 @@ impl Lower<'_> {
         let filter = binary(
             "<",
             binary("*", self.named_call("random", position, "from", Vec::new()), hundred),
-            self.expr(value)?,
+            percent,
         );
         let alias =
             alias.unwrap_or_else(|| TableAlias { name: name.name().clone(), columns: Vec::new() });
         let mut query = Query::selecting(
             SelectItem::Star { table: None, position },
-            vec![TableRef::Table { name, alias: None }],
+            vec![TableRef::Table { only: self.has_only(&name), name, alias: None }],
         );
         if let SetBody::Select(select) = &mut query.body {
             select.filter = Some(filter);
         }
         Ok(TableRef::Query { lateral: false, query: Box::new(query), alias: Some(alias), position })
+    }
+}
+
+impl Lower<'_> {
+    /// Whether the text has ONLY before a table's name.
+    pub(super) fn has_only(self, name: &ObjectName) -> bool {
+        let at = self.scan.index_at(name.position()).unwrap_or(0);
+        (0..at)
+            .rev()
+            .map(|at| self.scan.raw(at))
+            .find(|word| *word != "(")
+            .is_some_and(|word| word.eq_ignore_ascii_case("only"))
     }
 }

@@ -1,4 +1,4 @@
-//! Removes the word ONLY before table names. Tables have no child tables, so it has no effect; sqlparser
+//! Removes the word ONLY before table names. `from` finds it in the text; sqlparser
 //! would parse it as a name.
 
 use std::ops::Range;

@@ -5,6 +5,8 @@ use super::{Assignment, Expr, Insert, Name, ObjectName, SelectItem, TableRef};
 /// `MERGE`
 #[derive(Clone, Debug, PartialEq)]
 pub struct MergeStatement {
+    /// ONLY precedes the name.
+    pub only: bool,
     /// The target.
     pub table: ObjectName,
     /// Its alias.

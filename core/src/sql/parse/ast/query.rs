@@ -147,6 +147,8 @@ pub struct TableAlias {
 pub enum TableRef {
     /// A table, view or common table expression.
     Table {
+        /// ONLY precedes the name.
+        only: bool,
         /// Its name.
         name: ObjectName,
         /// Its alias.

@@ -61,7 +61,8 @@ pub enum Statement {
     /// `TRUNCATE`
     Truncate {
         /// The tables.
-        tables: Vec<ObjectName>,
+        tables: Vec<(ObjectName, bool)>, // each with whether ONLY precedes it
+
         /// `RESTART IDENTITY`
         restart_identity: bool,
         /// `CASCADE`
@@ -207,6 +208,8 @@ pub enum InsertSource {
 /// `UPDATE table SET … FROM … WHERE … RETURNING …`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Update {
+    /// ONLY precedes the name.
+    pub only: bool,
     /// The table.
     pub table: ObjectName,
     /// Its alias.
@@ -233,6 +236,8 @@ pub struct Assignment {
 /// `DELETE FROM table USING … WHERE … RETURNING …`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delete {
+    /// ONLY precedes the name.
+    pub only: bool,
     /// The table.
     pub table: ObjectName,
     /// Its alias.

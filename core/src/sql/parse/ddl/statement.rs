@@ -209,10 +209,10 @@ fn alter(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 fn truncate(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     cursor.eat("table");
     let tables = cursor.list(|cursor| {
-        cursor.eat("only");
+        let only = cursor.eat("only");
         let name = cursor.object_name()?;
         cursor.eat_token(&Token::Mul);
-        Ok(name)
+        Ok((name, only))
     })?;
     let restart_identity = cursor.eat_all(&["restart", "identity"]);
     if !restart_identity {

@@ -35,7 +35,7 @@ fn a_session_holds_a_lock_as_often_as_it_has_taken_it() {
     assert!(is_free(&mut world, &other));
     assert_eq!(
         world.query(&holder, "select pg_advisory_unlock_shared(7)"),
-        "f\nWarning 01000: you don't own a lock of type ShareLock\nSELECT 1\n"
+        "Warning 01000: you don't own a lock of type ShareLock\nf\nSELECT 1\n"
     );
 }
 

@@ -256,7 +256,7 @@ fn value_bytes(datum: &Datum) -> usize {
     match datum {
         Datum::Text(text) | Datum::Json(text) => text.len(),
         Datum::Bytea(bytes) => bytes.len(),
-        Datum::Compound(_) => datum.size_bytes(),
+        Datum::Compound(_) | Datum::Record(_) => datum.size_bytes(),
         Datum::Numeric(number) => number.digits().len() * 2,
         Datum::Array(array) => size_of_val(array.items.as_slice()),
         _ => 0, // fixed size

@@ -38,12 +38,12 @@ fn statements_of_psql_pgbench_and_sysbench_parse() {
     assert!(100 < count, "only {count} statements were read");
 }
 
-/// Checks that both texts parse completely and, except for positions, to the same tree.
+/// Checks that both texts parse completely and, except for positions and ONLY, to the same tree.
 fn same(one: &str, other: &str) {
     let tree = |text| {
         let Ok(Some(parsed)) = parse_one(text) else { panic!("{text}") };
         assert_eq!(parsed.range, 0..text.len(), "{text}");
-        let places = regex::Regex::new("position: [0-9]+").unwrap();
+        let places = regex::Regex::new("position: [0-9]+|only: [a-z]+").unwrap();
         places.replace_all(&format!("{:?}", parsed.statement), "").into_owned()
     };
     assert_eq!(tree(one), tree(other));
@@ -66,7 +66,9 @@ fn table_command_is_select_star() {
 }
 
 #[test]
-fn only_is_ignored() {
+fn only_sets_a_flag() {
+    let tree = format!("{:?}", parse("update only t set a = 1 from u, only (s.v)").unwrap());
+    assert_eq!(tree.matches("only: true").count(), 2);
     same("select * from only t", "select * from t");
     same("select * from only (s.t) x", "select * from s.t x");
     same(

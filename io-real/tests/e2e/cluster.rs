@@ -1,6 +1,7 @@
 //! Tests with three nodes: `init`, replication, the loss of a node, a damaged log.
 
-use std::net::TcpListener;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::server::{Directory, Server, Starting, run};
@@ -17,10 +18,15 @@ impl Member {
     }
 }
 
-/// Three addresses that were free a moment ago. Each node needs all of them for `--join`.
+/// Three unused addresses. Each node needs all of them for `--join`.
+///
+/// The ports are below those that the system assigns, so no other test gets one before its node has started. They are
+/// tested with a connection: a listener would stay open in a child process that another test is just starting.
 fn free_addresses() -> Vec<String> {
-    let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect()
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let port = || 20_000 + std::process::id() % 100 * 100 + TAKEN.fetch_add(1, Ordering::Relaxed);
+    let addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", port()));
+    addresses.filter(|address| TcpStream::connect(address).is_err()).take(3).collect()
 }
 
 fn members(peers: &[String]) -> Vec<Member> {
@@ -72,8 +78,9 @@ fn cluster() -> (Vec<Member>, Vec<String>, Vec<Server>) {
     let peers = free_addresses();
     let members = members(&peers);
     let starting: Vec<Starting> = members.iter().map(Member::start).collect();
-    let init = run(&members[0].directory, &["init", "--peer-addr", &peers[0]]);
-    assert_eq!(init.status.code(), Some(0), "{init:?}");
+    let init = run(&members[0].directory, &["init", "--peer-addr", &peers[0], "--timeout", "25s"]);
+    let logs: Vec<String> = starting.iter().map(Starting::log).collect();
+    assert_eq!(init.status.code(), Some(0), "{init:?}\n{logs:#?}");
     let servers = starting.into_iter().map(Starting::ready).collect();
     (members, peers, servers)
 }

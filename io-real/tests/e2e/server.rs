@@ -222,6 +222,11 @@ impl Starting {
         Self { child, log, lines }
     }
 
+    /// The lines printed to stderr so far.
+    pub(crate) fn log(&self) -> String {
+        self.log.lock().unwrap().clone()
+    }
+
     /// Waits until the node accepts SQL.
     pub(crate) fn ready(mut self) -> Server {
         let Ok(line) = self.lines.recv_timeout(TIME_LIMIT) else {

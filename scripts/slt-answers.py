@@ -24,8 +24,8 @@ QUIET = ("SELECT", "SHOW", "EXPLAIN")
 class Connection:
     """A connection that only sends simple queries."""
 
-    def __init__(self, database):
-        host, port = os.environ.get("PGHOST", "127.0.0.1"), int(os.environ.get("PGPORT", "5432"))
+    def __init__(self, database, port=None):
+        host, port = os.environ.get("PGHOST", "127.0.0.1"), port or int(os.environ.get("PGPORT", "5432"))
         self.socket = socket.create_connection((host, port))
         self.stream = self.socket.makefile("rb")
         options = {"user": os.environ.get("PGUSER", "postgres"), "database": database, "client_encoding": "UTF8"}

@@ -113,6 +113,7 @@ pub mod base;
 pub mod mvcc;
 pub mod node;
 pub mod raft;
+pub mod recovery;
 pub mod replica;
 pub mod row;
 pub mod shard;

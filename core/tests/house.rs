@@ -31,6 +31,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("mvcc", 2),
     ("shard", 2),
     ("auth", 2),
+    ("recovery", 2),
     ("row", 2),
     ("replica", 3),
     ("txn", 4),

@@ -10,6 +10,9 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "rocksdb")]
+pub mod backup;
+#[cfg(feature = "rocksdb")]
 pub mod cli;
 pub mod clock;
 pub mod config;

@@ -1,7 +1,10 @@
 //! Writes log lines to stderr, as JSON or as text.
 
+use std::sync::OnceLock;
+
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::format::FmtSpan;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{Registry, reload};
 
 /// Log levels of libraries. openraft warns about each message that an unreachable node does not answer: forty lines a
 /// second.
@@ -11,21 +14,33 @@ const QUIET: &str = "openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=war
 ///
 /// `level` is a level such as `info`, or a filter such as `info,openraft=debug`. An invalid value means `info`.
 pub fn start(level: &str, structured: bool) {
-    // Add the defaults for libraries to a plain level. A filter is used as it is.
-    let wanted = match level.contains([',', '=']) {
-        true => level.to_owned(),
-        false => format!("{level},{QUIET}"),
-    };
-    let filter =
-        EnvFilter::try_new(wanted).unwrap_or_else(|_| EnvFilter::new(format!("info,{QUIET}")));
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_span_events(FmtSpan::NONE);
-    // In tests several nodes start in one process. The first call's settings stay.
+    let (filter, handle) = reload::Layer::new(filter(level).unwrap_or_default());
+    let _ = FILTER.set(handle);
+    let (registry, lines) = (
+        Registry::default().with(filter),
+        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false),
+    );
     let _ = if structured {
-        builder.json().flatten_event(true).try_init()
+        registry.with(lines.json().flatten_event(true)).try_init()
     } else {
-        builder.with_ansi(false).try_init()
+        registry.with(lines.with_ansi(false)).try_init()
     };
+}
+
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
+/// Parses a level, or a filter such as `info,openraft=debug`.
+pub fn filter(level: &str) -> Result<EnvFilter, String> {
+    if level.contains([',', '=']) {
+        return EnvFilter::try_new(level).map_err(|error| error.to_string());
+    }
+    level.parse::<tracing::level_filters::LevelFilter>().map_err(|error| error.to_string())?;
+    Ok(EnvFilter::new(format!("{level},{QUIET}")))
+}
+
+/// Changes the level. An invalid one is ignored.
+pub fn set_level(level: &str) {
+    if let (Some(handle), Ok(filter)) = (FILTER.get(), filter(level)) {
+        let _ = handle.reload(filter);
+    }
 }

@@ -2,6 +2,8 @@
 //!
 //! Each node has its own registry, there is no global one. Counters are atomics that are shared between threads.
 
+use prometheus_client::metrics::family::Family;
+use shardforge_core::node::effect::Counted;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode;
@@ -46,6 +48,14 @@ pub struct Metrics {
     pub log: LogMetrics,
     /// 1 while SQL is accepted, else 0.
     pub serving: Gauge,
+    /// Errors sent to clients, by family.
+    pub client_errors: Family<Label, Counter>,
+    /// Open alarms, by family.
+    pub alarms: Family<Label, Gauge>,
+    /// Recovery actions, by name.
+    pub recovery_actions: Family<Label, Counter>,
+    /// Free bytes of the data directory, without the reserve.
+    pub disk_available: Gauge,
 }
 
 /// Metrics of the log thread.
@@ -91,8 +101,27 @@ impl Metrics {
         bytes(r, "log_written", "Bytes written to the log", &self.log.bytes);
         counter(r, "log_sync_ns", "Nanoseconds in fdatasync", &self.log.sync_ns);
         r.register("log_sync_ns_max", "Longest fdatasync", self.log.sync_ns_max.clone());
+        r.register("client_errors", "Errors sent to clients", self.client_errors.clone());
+        r.register("alarms", "Open alarms", self.alarms.clone());
+        r.register("recovery_actions", "Recovery actions", self.recovery_actions.clone());
+        r.register("disk_available_bytes", "Free disk space", self.disk_available.clone());
         r.register("serving", "1 while SQL is accepted", self.serving.clone());
         registry
+    }
+
+    /// Counts an event of the core.
+    pub fn count(&self, event: Counted) {
+        match event {
+            Counted::ClientError(family) => {
+                _ = self.client_errors.get_or_create(&[("family", family.name())]).inc()
+            }
+            Counted::Alarms(family, change) => {
+                _ = self.alarms.get_or_create(&[("family", family.name())]).inc_by(change)
+            }
+            Counted::Action(name) => {
+                _ = self.recovery_actions.get_or_create(&[("action", name)]).inc()
+            }
+        }
     }
 }
 
@@ -111,6 +140,8 @@ pub fn text(registry: &Registry) -> String {
     let _ = encode(&mut out, registry);
     out
 }
+
+type Label = [(&'static str, &'static str); 1];
 
 #[cfg(test)]
 mod tests {

@@ -29,6 +29,15 @@ pub fn psql_line(file: &str, sql_addr: &str) -> String {
     format!("PGPASSWORD=\"$(cat '{quoted}')\" psql -h {host} -p {port} -U postgres postgres")
 }
 
+/// The SHA-256 of some bytes, in hexadecimal.
+pub fn sha256(bytes: &[u8]) -> String {
+    ring::digest::digest(&ring::digest::SHA256, bytes)
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::clock::Clock;
 use crate::driver::{Cell, Door, Driver, call};
+use crate::front::pgwire::Admission;
 use crate::front::{http, pgwire};
 use crate::metrics::Metrics;
 use crate::peer::{Frames, Identity, Links, Server, admin, serve};
@@ -49,14 +50,14 @@ pub struct Ports<L> {
 
 /// Further settings of a running node.
 pub struct Setting {
-    /// The most client connections at the same time.
-    pub connections_max: usize,
     /// Where secrets are stored.
     pub security: Security,
     /// How long a drain may take before the node is stopped anyway.
     pub drain_timeout: Duration,
     /// Becomes true when the node must drain and stop.
     pub stop: watch::Receiver<bool>,
+    /// Limits for SQL clients.
+    pub admission: Admission,
 }
 
 /// How often the node's thread is checked, and the delay after which a stalled thread is logged.
@@ -107,7 +108,7 @@ where
         tokio::spawn(http::serve(listener, metrics.registry(), serving, until(end.clone())));
     }
     let clients =
-        pgwire::serve(ports.sql, Rc::clone(&door), setting.connections_max, setting.stop.clone());
+        pgwire::serve(ports.sql, Rc::clone(&door), setting.admission, setting.stop.clone());
     tokio::task::spawn_local(clients);
     tokio::task::spawn_local(announce(door.serving(), on_serving));
     let watch = tokio::task::spawn_local(watch_thread());

@@ -1,6 +1,8 @@
 //! [`Network`] over TCP.
 
+use rustix::net::sockopt;
 use std::io;
+use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 
@@ -48,4 +50,14 @@ impl ByteStream for TcpStream {
     fn is_reset(&self) -> bool {
         self.take_error().map_or(true, |error| error.is_some())
     }
+}
+
+/// Lets the connections of a listener probe their peers after this idle time. Zero leaves the probes off.
+pub fn keep_alive(listener: &TcpListener, idle: Duration) -> io::Result<()> {
+    if !idle.is_zero() {
+        sockopt::set_socket_keepalive(listener, true)?;
+        sockopt::set_tcp_keepidle(listener, idle)?;
+        sockopt::set_tcp_keepintvl(listener, idle)?;
+    }
+    Ok(())
 }

@@ -1,10 +1,12 @@
 //! Faults and fault plans. A plan is drawn from the seed or written by a test.
 
+use std::fmt;
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 
+use crate::ailment::Ailment;
 use crate::aimed::AimedStrike;
 use crate::net::Weather;
 
@@ -78,6 +80,8 @@ pub enum Fault {
     LoneHolder(LoneHolder),
     /// The leader of a shard is cut off. Its last replies arrive with this delay, and then its wall clock jumps back.
     LateReplies(ShardId, Duration),
+    /// The machine keeps running in a new state.
+    Ail(NodeId, Ailment),
 }
 
 /// Stages of [`Fault::LoneHolder`].
@@ -169,6 +173,14 @@ pub enum FaultClass {
     SlowFlush,
     /// Installing a snapshot takes seconds.
     SlowInstall,
+    /// Disks fill up.
+    DiskFull,
+    /// Stores of one node are damaged.
+    DamagedStore,
+    /// A disk or a processor is very slow for some seconds.
+    Gray,
+    /// The configuration changes, sometimes to an invalid one.
+    Reload,
 }
 
 impl FaultClass {
@@ -196,7 +208,11 @@ impl FaultClass {
     /// Classes of faults that last for the whole safety phase.
     pub const WEATHER: [Self; 4] = [Self::Loss, Self::Duplication, Self::Tail, Self::Drift];
     /// Classes that [`FaultPlan::add_extra`] draws.
-    pub const EXTRA: [Self; 7] = [
+    pub const EXTRA: [Self; 11] = [
+        Self::DiskFull,
+        Self::DamagedStore,
+        Self::Gray,
+        Self::Reload,
         Self::AimedStrike,
         Self::Outage,
         Self::LoneHolder,
@@ -358,6 +374,54 @@ fn draw_one(rng: &mut Rng, nodes: &[NodeId], victim: NodeId, class: FaultClass) 
         | FaultClass::LateReplies
         | FaultClass::LateFrames
         | FaultClass::SlowFlush
+        | FaultClass::DiskFull
+        | FaultClass::DamagedStore
+        | FaultClass::Gray
+        | FaultClass::Reload
         | FaultClass::SlowInstall => Fault::Heal, // drawn elsewhere
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list =
+            |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        match self {
+            Self::Crash(id, time) => write!(f, "{id} loses power for {time:?}"),
+            Self::CrashAll(time) => write!(f, "all nodes lose power for {time:?}"),
+            Self::Outage(nodes, time) => write!(f, "{} lose power for {time:?}", list(nodes)),
+            Self::Kill(id, time) => write!(f, "{id} is killed for {time:?}"),
+            Self::Pause(id, time) => write!(f, "{id} is paused for {time:?}"),
+            Self::Partition(side) => write!(f, "the network cuts off {}", list(side)),
+            Self::OneWay(from, to) => write!(f, "frames from {from} to {to} are lost"),
+            Self::CutClients(id) => write!(f, "clients cannot reach {id}"),
+            Self::Heal => write!(f, "the network heals"),
+            Self::SlowDisk(id, time) => write!(f, "a sync takes {time:?} on {id}"),
+            Self::FailSync(id) => write!(f, "a sync fails on {id}"),
+            Self::Compact(id) => write!(f, "{id} purges its log"),
+            Self::Flip(id, _) => write!(f, "a bit flips in the log of {id}"),
+            Self::StepWall(id, us) => write!(f, "the clock of {id} jumps by {} s", us / 1_000_000),
+            Self::CrashLeader(shard, time) => {
+                write!(f, "the leader of {shard} loses power for {time:?}")
+            }
+            Self::PauseLeader(shard, time) => {
+                write!(f, "the leader of {shard} is paused for {time:?}")
+            }
+            Self::IsolateLeader(shard) => write!(f, "the leader of {shard} is cut off"),
+            Self::KillFollowers(shard, _) => write!(f, "the followers of {shard} restart"),
+            Self::Ail(id, Ailment::Space(percent)) => {
+                write!(f, "the disk of {id} is used to {percent} %")
+            }
+            Self::Ail(id, Ailment::Store(shard, damage)) => {
+                write!(f, "{shard} is damaged on {id} ({damage:?})")
+            }
+            Self::Ail(id, Ailment::SlowNode(time)) => {
+                write!(f, "an input takes {time:?} longer on {id}")
+            }
+            Self::Ail(id, Ailment::Reload(low, full)) => {
+                write!(f, "{id} gets the watermarks {low} % and {full} %")
+            }
+            other => write!(f, "{other:?}"), // faults with several steps
+        }
     }
 }

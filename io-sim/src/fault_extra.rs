@@ -48,6 +48,7 @@ impl FaultPlan {
         }
         self.add_late_replies(seed, length);
         self.add_stranded_commit(seed, length);
+        self.add_ailments(seed, nodes, length);
         self.events.sort_by_key(|(at, _)| *at);
         if rng.chance(CLASS_ON) {
             self.add_outage(&mut rng, nodes, length);

@@ -15,6 +15,7 @@ use shardforge_core::raft::Ballot;
 use shardforge_core::raft::message::{RaftMessage, RaftReply};
 use shardforge_core::storage::memory::MemoryStores;
 
+use crate::ailment::Ailments;
 use crate::clock::SkewedClock;
 use crate::disk::Disk;
 
@@ -75,6 +76,8 @@ pub struct Host {
     pub(crate) sync_time: Duration,
     pub(crate) sync_fails: bool,
     pub(crate) sessions: BTreeMap<SessionId, usize>,
+    /// Lasting faults.
+    pub ailments: Ailments,
 }
 
 impl Host {
@@ -102,7 +105,8 @@ impl Host {
             backlog: VecDeque::new(),
             wake_at: None,
             turn_planned: false,
-            sync_time: Duration::from_micros(500),
+            sync_time: SYNC_TIME,
+            ailments: Ailments::default(),
             sync_fails: false,
             sessions: BTreeMap::new(),
         }
@@ -126,6 +130,9 @@ impl Host {
         self.node.is_some()
     }
 }
+
+/// The duration of a sync on a sound disk.
+pub const SYNC_TIME: Duration = Duration::from_micros(500);
 
 #[cfg(test)]
 mod tests {

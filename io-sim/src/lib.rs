@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod ailment;
 pub mod aimed;
 pub mod client;
 mod clients;
@@ -12,6 +13,7 @@ pub mod clock;
 pub mod disk;
 pub mod fault;
 mod fault_extra;
+pub mod film;
 pub mod host;
 pub mod net;
 mod perform;

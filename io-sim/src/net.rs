@@ -122,4 +122,9 @@ impl Net {
         self.slow_receiver = None;
         self.clients_cut.clear();
     }
+
+    /// Whether a node cannot exchange frames with half of the others.
+    pub(crate) fn is_cut_off(&self, node: NodeId, others: usize) -> bool {
+        others < self.cut.iter().filter(|(from, to)| node == *from || node == *to).count()
+    }
 }

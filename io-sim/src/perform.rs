@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
-use shardforge_core::node::effect::Effect;
+use shardforge_core::node::effect::{Effect, LogLevel};
 use shardforge_core::node::frame::is_within_bounds;
 use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::storage::port::StorageEffect;
 
+use crate::ailment::Damage;
 use crate::world::{Event, World};
 
 /// Probability that a read misses the cache and is answered later.
@@ -30,6 +31,7 @@ impl World {
                     self.send_frame(id, to, frame);
                 }
             }
+            Effect::Count(_) => {}
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
                 if self.aimed_strike.is_some() {
@@ -51,6 +53,9 @@ impl World {
                 let latency = self.net.latency(&mut self.net_rng);
                 let latency = self.in_order(id, session, latency);
                 self.crash_after_ack(id, &replies, latency);
+                if let Some(film) = &mut self.film {
+                    film.replies(self.now, &replies);
+                }
                 self.after(latency, Event::Replies(id, session, replies));
                 ready.push_back(Input::ClientDrained { session, unsent_bytes: 0 });
             }
@@ -72,7 +77,7 @@ impl World {
                     host.serving = serving;
                 }
             }
-            Effect::Log { level, message } => self.note(format_args!("{id} {level:?} {message}")),
+            Effect::Log { level, message } => self.log_line(id, level, &message),
             Effect::Halt(reason) => {
                 self.note(format_args!("{id} halts: {reason:?}"));
                 if let Some(host) = self.hosts.get_mut(&id) {
@@ -88,12 +93,23 @@ impl World {
             host.frames_sent += 1;
         }
         let late = self.net.lateness(&mut self.late_rng);
-        for latency in self.net.send(&mut self.net_rng, from, to) {
-            self.after(latency + late, Event::Frame(to, frame.clone()));
+        let arrivals = self.net.send(&mut self.net_rng, from, to);
+        if let Some(film) = &mut self.film {
+            film.frame(self.now, (from, to), arrivals.first().map(|latency| *latency + late));
+        }
+        for (frame, latency) in std::iter::repeat_n(frame, arrivals.len()).zip(arrivals) {
+            self.after(latency + late, Event::Frame(to, frame));
         }
     }
 
     fn perform_storage(&mut self, id: NodeId, effect: StorageEffect, ready: &mut VecDeque<Input>) {
+        if let Some(event) = self
+            .hosts
+            .get_mut(&id)
+            .and_then(|host| host.ailing_storage(&effect, &mut self.disk_rng))
+        {
+            return ready.push_back(Input::StorageCompleted(event));
+        }
         let installs = matches!(effect, StorageEffect::Install { .. });
         let slow = match &effect {
             StorageEffect::Flush(..) => Duration::from_millis(self.disk_rng.between(1, 50)),
@@ -122,6 +138,17 @@ impl World {
             ready.push_back(Input::StorageCompleted(event));
         } else {
             self.after(slow, Event::Storage(id, life, event));
+        }
+    }
+
+    fn log_line(&mut self, id: NodeId, level: LogLevel, message: &str) {
+        self.note(format_args!("{id} {level:?} {message}"));
+        if let Some(host) = self.hosts.get_mut(&id)
+            && level == LogLevel::Warn
+            && message.contains(" differ")
+        {
+            host.ailments.has_diverged |=
+                !host.ailments.damage.values().any(|damage| *damage == Damage::ExtraRow);
         }
     }
 }

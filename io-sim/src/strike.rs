@@ -91,6 +91,7 @@ impl World {
                 }
             }
             Fault::LateReplies(shard, delay) => self.late_replies(shard, delay),
+            Fault::Ail(id, ailment) => self.ail(id, ailment),
             Fault::LoneHolder(stage) => self.lone_holder(stage),
             other => unreachable!("{other:?} is handled in World::strike"),
         }

@@ -21,11 +21,13 @@ use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
+use crate::ailment::Ailment;
 use crate::aimed::AimedStrike;
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
 use crate::fault::{Fault, FaultPlan};
-use crate::host::Host;
+use crate::film::Film;
+use crate::host::{Host, SYNC_TIME};
 use crate::net::Net;
 use crate::strike::AckCrash;
 use crate::trace::Trace;
@@ -151,6 +153,8 @@ pub struct World {
     pub handled: u64,
     /// The number of faults that were injected.
     pub fault_count: u64,
+    /// Set it to record the run for a page.
+    pub film: Option<Film>,
 }
 
 impl World {
@@ -203,6 +207,7 @@ impl World {
             real_times: cluster.real_times,
             panics_are_crashes: false,
             handled: 0,
+            film: None,
             fault_count: 0,
         };
         for id in world.ids() {
@@ -321,13 +326,15 @@ impl World {
         self.net.weather = crate::net::Weather::default();
         for id in self.ids() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
-            host.sync_time = Duration::from_micros(500);
+            host.sync_time = SYNC_TIME;
+            host.ailments.input_time = Duration::ZERO;
             host.sync_fails = false;
             host.down_until = Mono::ZERO;
             if host.paused_until.is_some() {
                 let life = host.life;
                 self.after(Duration::ZERO, Event::Resume(id, life));
             }
+            self.ail(id, Ailment::Space(0));
             if !self.hosts[&id].is_up() {
                 self.restart(id);
             }
@@ -364,6 +371,9 @@ impl World {
 
     pub(crate) fn note(&mut self, event: std::fmt::Arguments<'_>) {
         self.trace.note(self.now, event);
+        if let Some(film) = &mut self.film {
+            film.notes.push((self.now.0 / 1_000, event.to_string()));
+        }
     }
 
     pub(crate) fn node_at(&self, address: &str) -> Option<NodeId> {
@@ -374,6 +384,9 @@ impl World {
     fn step(&mut self) {
         let Some(Reverse(Planned { at, event, .. })) = self.queue.pop() else { return };
         self.now = self.now.max(at);
+        if let Some(film) = &mut self.film {
+            film.sample(self.now, &self.hosts, &self.net);
+        }
         match *event {
             Event::Frame(to, frame) => {
                 let (from, count) = (frame.from, frame.messages.len());
@@ -436,6 +449,9 @@ impl World {
             return;
         }
         let Some(host) = self.hosts.get_mut(&id) else { return };
+        if 100 <= host.ailments.used_percent {
+            return self.after(Duration::from_millis(100), Event::Synced(id, life));
+        }
         if std::mem::take(&mut host.sync_fails) {
             let reason = "input/output error".to_owned();
             // The kernel drops pages that it could not write.
@@ -469,6 +485,7 @@ impl World {
         let life = host.life;
         self.note(format_args!("{id} starts, incarnation {life}"));
         self.input(id, Input::Booted(image));
+        self.ail(id, Ailment::Space(self.hosts[&id].ailments.used_percent));
     }
 
     /// Cleans up after a node's process has ended and schedules the end of its client connections.
@@ -513,7 +530,7 @@ impl World {
 
     pub(crate) fn strike(&mut self, fault: Fault) {
         self.fault_count += u64::from(!matches!(fault, Fault::Heal));
-        self.note(format_args!("fault {fault:?}"));
+        self.note(format_args!("fault: {fault}"));
         match fault {
             Fault::Crash(id, down) => {
                 self.crash(id);

@@ -76,7 +76,13 @@ fn seeds_are_frames_of_this_version() {
         ("hello", frame(&[PeerMessage::Hello(hello)])),
         ("append", frame(&[raft(append)])),
         ("snapshot", frame(&[raft(chunk), PeerMessage::Raft(ShardId(1), reply)])),
-        ("calls", frame(&[PeerMessage::Beat, PeerMessage::Response { id: 4, result: refused }])),
+        (
+            "calls",
+            frame(&[
+                PeerMessage::Beat(Default::default()),
+                PeerMessage::Response { id: 4, result: refused },
+            ]),
+        ),
         ("status", frame(&[PeerMessage::StatusWanted { id: 5 }, PeerMessage::Forget { id: 6 }])),
         ("votes", frame(&[asked.as_slice(), &[PeerMessage::Raft(ShardId(1), end)]].concat())),
         ("empty_frame", frame(&[])),

@@ -18,6 +18,7 @@ use crate::finding::{Judge, Oracle, Violation};
 use crate::history::{Fate, History, Look, Span};
 use crate::insist::{ATTEMPT, insist};
 use crate::scenario::{CLIENTS, id};
+use crate::workload::backups::Archivist;
 use crate::workload::bulk::{self, Sweeper};
 use crate::workload::driver::{Driver, Work};
 use crate::workload::heavy::{self, Auditor, Cruncher};
@@ -63,6 +64,8 @@ pub enum Extra {
     TwoPhase,
     /// Functions, triggers, MERGE, changes in WITH and partial indexes.
     Routines,
+    /// Backups, and a restore. It is not drawn together with large rows.
+    Backups,
 }
 
 /// The extra workloads and faults of a run.
@@ -101,7 +104,11 @@ impl Extras {
                     Some(name) => Rng::stream(seed, name).chance(extra.probability()),
                     None => rng.chance(extra.probability()),
                 };
-                Extra::ALL.into_iter().filter(is_drawn).collect()
+                let mut drawn: BTreeSet<Extra> = Extra::ALL.into_iter().filter(is_drawn).collect();
+                if drawn.contains(&Extra::Large) {
+                    drawn.remove(&Extra::Backups);
+                }
+                drawn
             }
         }
     }
@@ -148,7 +155,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -163,6 +170,7 @@ impl Extra {
         Self::Spills,
         Self::TwoPhase,
         Self::Routines,
+        Self::Backups,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -179,6 +187,7 @@ impl Extra {
             Self::Spills => Some("spills"),
             Self::TwoPhase => Some("two phases"),
             Self::Routines => Some("routines"),
+            Self::Backups => Some("backups"),
         }
     }
 
@@ -186,7 +195,7 @@ impl Extra {
     fn probability(self) -> f64 {
         match self {
             Self::Schema | Self::Shards => 0.5,
-            Self::Numbers | Self::Heap | Self::Large | Self::Heavy => 0.25,
+            Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Spills | Self::TwoPhase => 0.25,
         }
@@ -206,7 +215,7 @@ impl Extra {
             Self::Large => vec![large::schema()],
             Self::Heavy => heavy::schema(),
             Self::Spills => bulk::schema(),
-            Self::TwoPhase | Self::Shards => Vec::new(),
+            Self::Backups | Self::TwoPhase | Self::Shards => Vec::new(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
             Self::Notify => notify::schema(),
@@ -254,6 +263,7 @@ impl Extra {
                 let (history, stop) = (Rc::clone(&setting.history), Rc::clone(stop));
                 vec![Box::new(Janitor { history, stop, rounds_left: 40 })]
             }
+            Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
             Self::Shards => Vec::new(),
             Self::Savepoints => {
                 let writer = |n| Writer::new(n, savepoints::TABLES);
@@ -340,6 +350,7 @@ impl Extra {
                 }
                 judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))
             }
+            Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
             Self::Routines => check_routines(judge, world, history),
             Self::Shards | Self::TwoPhase => Ok(()),
         }

@@ -71,11 +71,14 @@ pub enum Oracle {
     NoPanic,
     /// The run was large enough to be meaningful.
     SeedSize,
+    /// A named scenario has recovered as its file demands.
+    Contract,
 }
 
 impl Oracle {
     /// All checkers, in the order of the tables.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
+        Self::Contract,
         Self::ElectionSafety,
         Self::LeaderCompleteness,
         Self::LogMatching,

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shardforge_core::base::time::Mono;
 
+use crate::workload::backups::Archivist;
+
 /// One operation of a list-append transaction.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Op {
@@ -242,6 +244,8 @@ pub struct History {
     pub errors: BTreeMap<String, u64>,
     /// Errors that neither an operation nor a fault can cause: SQLSTATE and message.
     pub odd_errors: BTreeSet<(String, String)>,
+    /// The last complete backup.
+    pub backup: Option<Archivist>,
 }
 
 impl History {

@@ -2,11 +2,14 @@
 
 #![forbid(unsafe_code)]
 
+pub mod application;
 pub mod checker;
 pub mod extra;
 pub mod finding;
 pub mod history;
 mod insist;
+pub mod named;
+pub mod page;
 pub mod planted;
 pub mod scenario;
 pub mod speed;

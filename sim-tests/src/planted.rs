@@ -61,6 +61,12 @@ pub const BUGS: &[Bug] = &[
     may(14, "the lease is measured from the answer"),
     may(17, "the lease is measured with the wall clock"),
     may(18, "the locks of a failed coordinator remain"),
+    may(26, "a new index lacks the rows that were written while it waited"),
+    may(28, "a repaired store lacks the entries after its copy"),
+    may(32, "a failed write of a store is ignored"),
+    may(35, "a snapshot is sent without its damaged block"),
+    may(36, "a replica that has lost entries votes"),
+    may(41, "the lease is kept after a transfer"),
     may(29, "a transaction that may be committed is repeated"),
     may(30, "a snapshot does not restore the prepared transactions"),
     may(33, "no deadlock is found"),
@@ -384,6 +390,7 @@ mod tests {
     fn hunt(tried: u64, found: bool) -> Hunt {
         let violation = crate::finding::Violation::new(Oracle::Bank, "");
         let finding = Finding {
+            film: None,
             violation,
             classes: Vec::new(),
             heard: BTreeSet::new(),

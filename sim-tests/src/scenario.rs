@@ -12,21 +12,24 @@ use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
+use shardforge_io_sim::film::Film;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, FaultClass, FaultPlan, Rows, World};
 
+use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
 use crate::checker::{bank, converged, predicate, serial, unlocked};
 use crate::extra::{Extra, Extras, Setting};
 use crate::finding::{Judge, Oracle, Violation};
 use crate::history::History;
 use crate::insist::{insist, wait};
+use crate::named::Named;
 use crate::workload::bank::Teller;
 use crate::workload::driver::{Driver, Work};
 use crate::workload::list_append::Appender;
 use crate::workload::slots::Booker;
 use crate::workload::two_phase::Manager;
-use crate::workload::{bank as bank_work, list_append, slots};
+use crate::workload::{backups, bank as bank_work, list_append, slots};
 
 /// The number of clients of the standard workloads.
 pub const CLIENTS: usize = 8;
@@ -52,13 +55,35 @@ pub struct Run {
     pub muted: BTreeSet<Oracle>,
     /// Workloads and faults in addition to the standard ones.
     pub extras: Extras,
+    /// Record the run for a page.
+    pub film: bool,
+    /// Faults and a contract instead of drawn faults.
+    pub named: Option<Named>,
+    /// Clients instead of the standard workloads.
+    pub application: Option<Application>,
+    /// A number of nodes instead of the drawn one.
+    pub nodes: Option<u32>,
+    /// Positions of the faults that are left out.
+    pub skipped: BTreeSet<usize>,
 }
 
 impl Run {
     /// Returns a run without a planted bug.
     pub fn of(seed: u64, depth: Depth) -> Self {
         let (muted, extras) = (BTreeSet::new(), Extras::Drawn);
-        Self { seed, bug: None, record: false, depth, muted, extras }
+        Self {
+            seed,
+            bug: None,
+            record: false,
+            depth,
+            muted,
+            extras,
+            film: false,
+            named: None,
+            application: None,
+            nodes: None,
+            skipped: BTreeSet::new(),
+        }
     }
 
     /// Returns a run without extra workloads and faults.
@@ -88,6 +113,10 @@ pub struct Report {
     pub heard: BTreeSet<Oracle>,
     /// The lines of the trace, if they were kept.
     pub lines: Vec<String>,
+    /// What the clients of a scenario or an application have seen.
+    pub summary: Vec<String>,
+    /// The recording, if one was made.
+    pub film: Option<Film>,
 }
 
 /// The set of checkers that run.
@@ -112,6 +141,8 @@ pub struct Finding {
     pub at: Mono,
     /// The lines of the trace, if they were kept.
     pub lines: Vec<String>,
+    /// The recording, if one was made.
+    pub film: Option<Film>,
 }
 
 /// Runs one seed and all checkers of the run's depth.
@@ -121,18 +152,31 @@ pub struct Finding {
 /// The first violation of a checker that is not muted.
 pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
     let judge = Judge::muting(run.muted.clone());
-    let (world, plan) = make(run);
-    let mut world = world;
+    let (cluster, plan) = make(run);
+    let mut world = World::new(
+        run.seed,
+        &cluster,
+        &plan,
+        if run.record { Trace::recording() } else { Trace::default() },
+    );
+    world.film = (run.film || run.named.is_some()).then(Film::default);
     let attacked = AssertUnwindSafe(|| attack(run, &judge, &mut world, &plan));
     let verdict = catch_unwind(attacked).unwrap_or_else(|thrown| Err(violation(thrown.as_ref())));
     let lines = world.trace().lines().to_vec();
     match verdict {
-        Ok(report) => Ok(Report { lines, heard: judge.heard(), classes: plan.classes, ..report }),
+        Ok(report) => Ok(Report {
+            lines,
+            film: world.film.take(),
+            heard: judge.heard(),
+            classes: plan.classes,
+            ..report
+        }),
         Err(violation) => Err(Box::new(Finding {
             violation,
             classes: plan.classes,
             heard: judge.heard(),
             at: world.now(),
+            film: world.film.take(),
             lines,
         })),
     }
@@ -148,10 +192,10 @@ fn violation(thrown: &(dyn Any + Send)) -> Violation {
     Violation::new(Oracle::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
 }
 
-fn make(run: &Run) -> (World, FaultPlan) {
+pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     let mut rng = Rng::stream(run.seed, "scenario");
-    let nodes = 3 + 2 * u32::from(rng.chance(0.15));
-    let faults = Faults { bug: run.bug };
+    let nodes = run.nodes.unwrap_or(3 + 2 * u32::from(rng.chance(0.15)));
+    let faults = Faults::with_bug(run.bug);
     let mut cluster = Cluster { faults, ..Cluster::of(nodes) };
     cluster.config.lease_reads = rng.chance(0.8);
     // The row cache would hide most planted bugs: they need reads that wait for the store.
@@ -161,7 +205,7 @@ fn make(run: &Run) -> (World, FaultPlan) {
     // With a short log, a node that was down for a while needs a snapshot.
     let mut log = Rng::stream(run.seed, "log");
     cluster.config.log_keep_entries = [5, 50, 1_000][log.below(3) as usize];
-    cluster.config.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
+    cluster.config.tuning.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
     // In some runs, old row versions are removed soon.
     let mut versions = Rng::stream(run.seed, "old versions");
     if versions.chance(0.4) {
@@ -193,13 +237,37 @@ fn make(run: &Run) -> (World, FaultPlan) {
             // Even a follower that was down for a moment needs a snapshot.
             let config = &mut cluster.config;
             config.log_keep_entries = config.log_keep_entries.min(50);
-            config.log_flush_entries = config.log_flush_entries.min(500);
+            config.tuning.log_flush_entries = config.tuning.log_flush_entries.min(500);
             // Snapshots of large rows consist of many chunks.
             plan.store_times.install /= 40;
         }
     }
-    let trace = if run.record { Trace::recording() } else { Trace::default() };
-    (World::new(run.seed, &cluster, &plan, trace), plan)
+    adapt(run, &ids, &mut cluster, &mut plan);
+    (cluster, plan)
+}
+
+/// Applies the parts of a run that are not drawn.
+fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
+    if let Some(named) = &run.named {
+        (*cluster, *plan) = (
+            Cluster {
+                faults: cluster.faults.clone(),
+                real_times: true,
+                ..Cluster::of(run.nodes.unwrap_or(3))
+            },
+            named.plan(run.nodes.unwrap_or(3) as usize),
+        );
+        cluster.config.initial_shard_count = 2;
+    } else if run.application.is_some() {
+        cluster.real_times = true;
+        plan.add_ailments(run.seed, ids, SAFETY_PHASE);
+    }
+    if plan.classes.contains(&FaultClass::DamagedStore) {
+        cluster.config.tuning.scrub_every = Duration::from_secs(2);
+    }
+    plan.events.sort_by_key(|(at, _)| *at);
+    let mut positions = 0..;
+    plan.events.retain(|_| positions.next().is_some_and(|at| !run.skipped.contains(&at)));
 }
 
 fn attack(
@@ -214,7 +282,10 @@ fn attack(
     let mut watch = Watch::new(judge.clone(), row_bytes);
     world.observe(Box::new(move |hosts, id| watch.look(hosts, id)));
     world.init();
-    insist(world, &[list_append::schema(), bank_work::schema(), slots::schema()])?;
+    let is_standard = run.application.is_none();
+    if is_standard {
+        insist(world, &[list_append::schema(), bank_work::schema(), slots::schema()])?;
+    }
     for extra in &extras {
         insist(world, &extra.schema())?;
     }
@@ -226,7 +297,7 @@ fn attack(
             false => script,
         }
     };
-    for client in 0..CLIENTS {
+    for client in (0..CLIENTS).filter(|_| is_standard) {
         world.add_client(managed(client, script(run.seed, client, history, stop)));
     }
     for extra in &extras {
@@ -238,14 +309,15 @@ fn attack(
             });
         }
     }
+    let observers = Observers::start(run, world, &setting)?;
     world.schedule(plan);
-    world.run_for(SAFETY_PHASE + plan.extra_length);
+    world.run_for(run.named.as_ref().map_or(SAFETY_PHASE + plan.extra_length, Named::length));
     world.heal();
     *setting.healed.borrow_mut() = true;
     world.run_for(AFTER_HEAL);
     *stop.borrow_mut() = true;
     let answered = wait(world, World::clients_done);
-    if run.depth == Depth::Everything {
+    if run.depth == Depth::Everything && is_standard {
         judge.admit(answered, Oracle::Liveness, || "a client got no answer".to_owned())?;
         check_clients(judge, world, &history.borrow())?;
         extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
@@ -254,8 +326,9 @@ fn attack(
     let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
     wait(world, |world| !converged::check(world).is_err_and(|violation| slow(&violation)));
     judge.hear(converged::check(world))?;
+    let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow());
-    Ok(report)
+    Ok(Report { summary, ..report })
 }
 
 fn script(
@@ -352,4 +425,52 @@ fn lists(rows: &Rows) -> Result<BTreeMap<u32, Vec<u64>>, Violation> {
         lists.insert(key, list.map_err(|_| bad())?);
     }
     Ok(lists)
+}
+
+/// The additional clients of a named scenario or an application.
+struct Observers {
+    probe: Rc<RefCell<Experience>>,
+    seen: Rc<RefCell<Experience>>,
+}
+
+impl Observers {
+    fn start(run: &Run, world: &mut World, setting: &Setting) -> Result<Option<Self>, Violation> {
+        if run.named.is_none() && run.application.is_none() {
+            return Ok(None);
+        }
+        let application = run.application.clone().or_else(|| run.named.as_ref()?.application());
+        let seen = application.map(|application| application.start(world, setting)).transpose()?;
+        let probe = Application::probe(world.ids().len()).start(world, setting)?;
+        Ok(Some(Self { seen: seen.unwrap_or_else(|| Rc::clone(&probe)), probe }))
+    }
+
+    fn check(&self, run: &Run, world: &mut World) -> Result<Vec<String>, Violation> {
+        let stored = id(&insist(world, &["SELECT count(*) FROM shardforge_probe".to_owned()])?[0]);
+        backups::check_indexes(world)?;
+        let (probe, seen) = (self.probe.borrow(), self.seen.borrow());
+        if stored < probe.completed.len() as u64 {
+            return Err(Violation::new(
+                Oracle::AcknowledgedWrites,
+                "rows of the probe are missing",
+            ));
+        }
+        Application::check(&seen)?;
+        let unavailable: Duration =
+            probe.gaps().filter(|gap| Duration::from_millis(250) < *gap).sum();
+        let longest = probe.gaps().max().unwrap_or_default().as_millis();
+        let mut lines = vec![
+            format!("{} runs of the script without an error", seen.completed.len()),
+            format!(
+                "unavailable for {:.1} s, longest time without a write {longest} ms",
+                unavailable.as_secs_f64()
+            ),
+        ];
+        lines.extend(seen.errors.iter().map(|(state, (count, longest, message))| {
+            format!("{count} times {state} ({message}), after at most {} ms", longest.as_millis())
+        }));
+        if let (Some(named), Some(film), None) = (&run.named, &world.film, &run.application) {
+            lines.extend(named.check(&film.notes, &probe, &seen)?);
+        }
+        Ok(lines)
+    }
 }

@@ -16,6 +16,14 @@ pub struct Faults {
 pub const PLANTED_MARKER: &str = "shardforge-planted-bug";
 
 impl Faults {
+    /// Enables a bug. It has no effect without the feature `planted`.
+    pub fn with_bug(_bug: Option<u16>) -> Self {
+        Self {
+            #[cfg(feature = "planted")]
+            bug: _bug,
+        }
+    }
+
     /// Whether the planted bug `number` is active on this node.
     #[cfg(feature = "planted")]
     pub fn planted(&self, number: u16) -> bool {

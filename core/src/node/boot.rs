@@ -18,6 +18,7 @@ use super::host::{self, ShardHost};
 use super::identity::{self, ClusterRecord, Identity};
 use super::input::DiskImage;
 use super::membership::Membership;
+use super::monitor::Recovery;
 use super::outbox::Outbox;
 use super::shared::Shared;
 use super::wiring::calls::{NodeCalls, PendingCalls};
@@ -58,6 +59,8 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         serving: Cell::new(false),
         draining: Cell::new(false),
         halted: Cell::new(false),
+        tuning: RefCell::new(config.tuning.clone()),
+        recovery: Recovery::new(),
         config,
     })
 }

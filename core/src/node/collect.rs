@@ -37,7 +37,7 @@ impl Collector {
             });
         }
         for host in shared.all_hosts() {
-            if host.collecting.get() {
+            if host.collecting.get() || host.store.condition.is_damaged() {
                 continue;
             }
             if let Some(task) = next_task(&host) {
@@ -50,7 +50,8 @@ impl Collector {
 
 async fn report(shared: &Shared, missing: &MissingPlaces) -> Result<(), TxnError> {
     let Some(source) = shared.txns.borrow().clone() else { return Ok(()) };
-    let Horizon { expired, .. } = source.report_horizon().await?;
+    let Horizon { expired, unused, .. } = source.report_horizon().await?;
+    let expired = if shared.recovery.needs_space.get() { unused } else { expired };
     for host in shared.all_hosts() {
         host.replica.expire(expired).await;
     }
@@ -72,6 +73,7 @@ async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
         }
         next = next_task(&host);
     }
+    host.store.condition.has_garbage.set(true);
     host.collecting.set(false);
 }
 
@@ -80,7 +82,10 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
     let (store, mut kept) = (host.shard, 0);
     loop {
         // A snapshot that is being installed may contain a tombstone and not yet the versions that it hides.
-        if host.group.is_installing() {
+        if host.group.is_installing()
+            || host.store.condition.is_damaged()
+            || host.machine.machine.threshold() < task.threshold
+        {
             return None;
         }
         let step = task.clone();

@@ -7,6 +7,7 @@ use crate::base::limit;
 use crate::replica::dead::DEAD_MIN;
 use crate::replica::horizon::VERSIONS_TTL;
 use crate::sql::protocol::ScramVerifier;
+use crate::sql::statement::server::ServerSettings;
 
 /// Configuration of a node.
 #[derive(Clone, Debug)]
@@ -37,8 +38,6 @@ pub struct CoreConfig {
     pub row_cache_bytes: usize,
     /// A shard's store is flushed and its log purged when the log has more bytes of applied entries than this.
     pub log_flush_bytes: usize,
-    /// The same limit as a number of entries.
-    pub log_flush_entries: u64,
     /// Number of flushed entries to keep for slow followers. A follower that needs older ones receives a snapshot.
     pub log_keep_entries: u64,
     /// Upper bound for the bytes of these entries.
@@ -53,16 +52,14 @@ pub struct CoreConfig {
     pub versions_min: u64,
     /// Size of a transaction's write buffer from which on its rows are sent to the shards before the commit, in bytes.
     pub spill_bytes: usize,
-    /// Maximum duration of a statement. 0 means no limit.
-    pub statement_timeout: Duration,
     /// `status` shows a node as not live if no message from it has arrived for this long.
     pub liveness_timeout: Duration,
-    /// Maximum number of client sessions.
-    pub sessions_max: usize,
     /// Size of a log segment.
     pub segment_bytes: u64,
     /// Bugs that simulations plant. Empty in production.
     pub faults: Faults,
+    /// The first values of the settings that can change.
+    pub tuning: Tuning,
 }
 
 impl Default for CoreConfig {
@@ -81,7 +78,6 @@ impl Default for CoreConfig {
             lease_reads: true,
             row_cache_bytes: 256 << 20,
             log_flush_bytes: 32 << 20,
-            log_flush_entries: 100_000,
             log_keep_entries: 1_000,
             log_keep_bytes: limit::LOG_KEEP_BYTES_MAX,
             log_memory_bytes: limit::LOG_MEMORY_BYTES_MAX,
@@ -89,11 +85,10 @@ impl Default for CoreConfig {
             versions_ttl: VERSIONS_TTL,
             versions_min: DEAD_MIN,
             spill_bytes: limit::SPILL_BYTES,
-            statement_timeout: Duration::ZERO,
             liveness_timeout: Duration::from_secs(1),
-            sessions_max: limit::SESSIONS_MAX,
             segment_bytes: limit::SEGMENT_BYTES,
             faults: Faults::default(),
+            tuning: Tuning::default(),
         }
     }
 }
@@ -101,3 +96,46 @@ impl Default for CoreConfig {
 /// The seed of a node's random numbers. The server draws it, a simulation derives it from its own seed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Seed(pub u64);
+
+/// The settings that can change while a node runs.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Tuning {
+    /// Most clients at the same time.
+    pub sessions_max: usize,
+    /// A store is flushed when so many entries were applied since its last flush.
+    pub log_flush_entries: u64,
+    /// Longest time between two flushes of a store that has changed.
+    pub flush_every: Duration,
+    /// Time between two scrubs of a shard. Zero turns them off.
+    pub scrub_every: Duration,
+    /// Used percent of the disk for a warning, and for the refusal of new rows.
+    pub watermarks: (u8, u8),
+    /// What sessions use and show.
+    pub sql: ServerSettings,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            sessions_max: limit::SESSIONS_MAX,
+            log_flush_entries: 100_000,
+            flush_every: Duration::from_secs(60),
+            scrub_every: Duration::from_hours(24),
+            watermarks: (85, 92),
+            sql: ServerSettings::default(),
+        }
+    }
+}
+
+impl Tuning {
+    /// Checks the values that depend on each other. The error is a sentence for the operator.
+    pub fn validate(&self) -> Result<(), String> {
+        let (low, full) = self.watermarks;
+        if full < low {
+            return Err(format!(
+                "the disk would be full at {full} %, before the warning at {low} %"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use super::collect::Collector;
 use super::effect::{Effect, LogLevel};
-use super::fences;
 use super::message::PeerMessage;
 use super::shared::Shared;
+use super::{fences, monitor};
 use crate::base::id::NodeId;
+use crate::recovery::health::HEALTH_EVERY;
 
 const HELLO_EVERY: Duration = Duration::from_millis(200);
-const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);
 const FLUSH_CHECK_EVERY: Duration = Duration::from_millis(200);
-/// A store with new entries is flushed at least this often, so that a restart replays few entries.
-const FLUSH_EVERY: Duration = Duration::from_secs(60);
 
 /// Starts the tasks. They run until the node halts.
 pub(super) fn start(shared: &Rc<Shared>) {
@@ -52,15 +50,16 @@ async fn send_heartbeats(shared: Rc<Shared>) {
         let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
         let formed = shared.membership.borrow().cluster.is_some();
         if formed {
+            let heartbeat = PeerMessage::Beat(monitor::tick(&shared));
             for node in peers {
-                shared.send(node, &PeerMessage::Beat);
+                shared.send(node, &heartbeat);
             }
             shared.calls.beat(&shared);
             publisher.check(&shared);
             log_notifications(&shared);
             collector.check(&shared);
         }
-        shared.step.sleep(HEARTBEAT_EVERY).await;
+        shared.step.sleep(HEALTH_EVERY).await;
     }
 }
 
@@ -77,7 +76,7 @@ async fn flush(shared: Rc<Shared>) {
     let mut last = shared.step.now().mono;
     loop {
         shared.step.sleep(FLUSH_CHECK_EVERY).await;
-        let due = FLUSH_EVERY <= shared.step.now().mono.since(last);
+        let due = shared.tuning.borrow().flush_every <= shared.step.now().mono.since(last);
         if due {
             last = shared.step.now().mono;
         }
@@ -87,7 +86,7 @@ async fn flush(shared: Rc<Shared>) {
             host.group.set_transfer_bytes(shared.config.log_transfer_bytes / sending.max(1));
             let behind = host.unflushed_entries();
             let grown = shared.config.log_flush_bytes < host.unflushed_bytes()
-                || shared.config.log_flush_entries < behind;
+                || shared.tuning.borrow().log_flush_entries < behind;
             if 0 < behind && (grown || due || host.flush_wanted.get()) && !host.flushing.get() {
                 let step = shared.step.clone();
                 step.spawn_detached(async move { host.flush().await });

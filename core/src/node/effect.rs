@@ -3,6 +3,7 @@
 use super::admin::OperatorEvent;
 use super::input::PeerFrame;
 use crate::base::id::{NodeId, SessionId, Token};
+use crate::recovery::error::ErrorFamily;
 use crate::sql::protocol::ClientReply;
 use crate::storage::log::LogWrite;
 use crate::storage::port::StorageEffect;
@@ -82,6 +83,8 @@ pub enum Effect {
     },
     /// Stops the node. Later effects are not performed.
     Halt(HaltReason),
+    /// Update a metric.
+    Count(Counted),
 }
 
 /// Severity of a log message.
@@ -95,4 +98,15 @@ pub enum LogLevel {
     Info,
     /// Details for developers.
     Debug,
+}
+
+/// An event that a metric counts.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Counted {
+    /// A client has received an error.
+    ClientError(ErrorFamily),
+    /// The number of open alarms has changed by this much.
+    Alarms(ErrorFamily, i64),
+    /// A recovery action of this name has begun.
+    Action(&'static str),
 }

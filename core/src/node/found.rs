@@ -12,8 +12,8 @@ use super::effect::{Effect, LogLevel};
 use super::identity::{self, ClusterRecord};
 use super::message::PeerMessage;
 use super::shared::Shared;
+use super::wiring::calls::NodeCalls;
 use crate::base::id::{ClusterId, NodeId};
-use crate::raft::MemberInfo;
 use crate::sql::catalog::bootstrap::bootstrap;
 use crate::sql::session::instance::Instance;
 use crate::sql::statement::services::InstanceConfig;
@@ -124,14 +124,7 @@ pub(super) async fn finish(shared: &Rc<Shared>) {
         }
         shared.step.sleep(RETRY).await;
     }
-    let members: BTreeMap<NodeId, MemberInfo> = record
-        .voters
-        .iter()
-        .map(|id| {
-            let address = record.members.get(id).map(|m| m.peer_addr.clone()).unwrap_or_default();
-            (*id, MemberInfo { address })
-        })
-        .collect();
+    let members = record.raft_members();
     for host in fresh {
         if let Err(error) = host.group.initialize(members.clone()).await {
             let shard = host.shard;
@@ -153,6 +146,8 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         insecure: shared.config.insecure,
         seed,
         faults: shared.config.faults.clone(),
+        server: shared.tuning.borrow().sql.clone(),
+        node_services: Rc::new(NodeCalls(Rc::downgrade(shared))),
     };
     let instance = Instance::new(config, Rc::clone(&source), shared.step.clone());
     *shared.instance.borrow_mut() = Some(Rc::clone(&instance));

@@ -3,16 +3,25 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::effect::{HaltReason, LogLevel};
+use super::identity::ClusterRecord;
+use super::scrub::Scrubber;
 use super::shared::Shared;
+use super::wiring::condition::GuardedGroup;
 use super::wiring::machine::ShardMachine;
 use super::wiring::store::OutboxStore;
 use crate::base::id::{Incarnation, SYSTEM_SHARD, ShardId};
-use crate::raft::{GroupConfig, Ports, RaftGroup, RecoveredLog, StateMachine};
+use crate::raft::message::StoredMembership;
+use crate::raft::{AppliedState, GroupConfig, Ports, RaftGroup, RecoveredLog, StateMachine};
+use crate::recovery::health::ReplicaHealth;
 use crate::replica::machine::Machine;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
 use crate::shard::map::ShardDescriptor;
-use crate::storage::log::LogRecord;
+use crate::step::Mutex;
+use crate::storage::log::LogPosition;
+use crate::storage::port::StorageError;
 
 /// One shard's replica on this node.
 pub(super) struct ShardHost {
@@ -27,6 +36,8 @@ pub(super) struct ShardHost {
     pub(super) collecting: Cell<bool>,
     /// Whether the store must be flushed soon, so that its log entries can be purged.
     pub(super) flush_wanted: Cell<bool>,
+    /// A copy of the store is being fetched. The log is not purged meanwhile.
+    pub(super) repairing: Cell<bool>,
 }
 
 /// Opens a shard's replica from its store and its recovered log. An incomplete store is cleared and rebuilt from
@@ -42,30 +53,36 @@ pub(super) async fn open(
 ) -> Result<Rc<ShardHost>, HaltReason> {
     let shard = descriptor.id;
     let damaged = |reason: String| HaltReason::DataDirectory(format!("{shard}: {reason}"));
-    let outbox = shared.outbox.clone();
-    let store = OutboxStore { outbox: outbox.clone(), shard };
-    let held = store.open().await.map_err(|error| damaged(error.to_string()))?;
-    let mut pairs = store.meta().await.map_err(|error| damaged(error.to_string()))?;
-    let applied = Machine::applied_of(&pairs).map_err(|error| damaged(error.to_string()))?.position;
-    let complete = recovered.goes_on_after(applied.map(|last| last.index));
-    if !complete && descriptor.replicas.len() == 1 {
-        return Err(damaged(
-            "the store lacks entries purged from the log, and there is no other replica".into(),
-        ));
-    }
-    // A store without an applied index contains an incomplete snapshot.
-    if !complete || held && applied.is_none() {
-        shared.log(LogLevel::Warn, format!("{shard}: store incomplete, rebuilding it"));
-        store.replace(None, &Cell::default()).await.map_err(|error| damaged(error.to_string()))?;
-        pairs.clear();
-    }
-    let recovered = if complete { recovered } else { discard_log(shared, shard, recovered) };
+    let store = OutboxStore { outbox: shared.outbox.clone(), shard, condition: Rc::default() };
+    store.condition.has_garbage.set(true);
+    store.condition.has_intact_peer.set(1 < descriptor.replicas.len());
+    let pairs = match load(shared, &store, &recovered).await {
+        Ok(pairs) => pairs,
+        Err(StorageError::Damaged { what, .. }) if 1 < descriptor.replicas.len() => {
+            store.condition.detach(what);
+            Vec::new()
+        }
+        Err(StorageError::Damaged { what, .. }) => {
+            return Err(damaged(format!(
+                "{what}, and there is no other replica: restore a backup"
+            )));
+        }
+        Err(error) => {
+            return Err(HaltReason::Fenced(format!("cannot open the store of {shard}: {error}")));
+        }
+    };
     let faults = shared.config.faults.clone();
     let machine = Machine::load(shard, descriptor.epoch, &pairs, faults.clone())
         .map_err(|error| damaged(error.to_string()))?;
     machine.dead_versions().clean_after(shared.config.versions_min);
-    let flushed = Rc::new(RefCell::new(machine.applied()));
-    let machine = ShardMachine { shard, machine, outbox: outbox.clone(), flushed, faults };
+    let flushed = Rc::new(RefCell::new(if store.condition.is_detached.get() {
+        start_of_log(shared, &recovered)
+    } else {
+        machine.applied()
+    }));
+    let (scrubber, replacing) = (Scrubber::new(shared), Rc::new(Mutex::new(())));
+    let machine =
+        ShardMachine { shard, machine, store: store.clone(), scrubber, replacing, flushed, faults };
     let machine = Rc::new(machine);
     let group = open_group(shared, &machine, recovered).map_err(damaged)?;
     let Some(txns) = shared.txns.borrow().clone() else {
@@ -75,7 +92,7 @@ pub(super) async fn open(
     let replica = Replica::new(
         ReplicaPorts {
             machine: machine.machine.clone(),
-            consensus: Rc::new(group.clone()),
+            consensus: Rc::new(GuardedGroup(group.clone(), Rc::clone(&store.condition))),
             store: Rc::new(store.clone()),
             clock: shared.step.clone(),
             cluster,
@@ -92,6 +109,7 @@ pub(super) async fn open(
         machine,
         flushing: Cell::new(false),
         collecting: Cell::new(false),
+        repairing: Cell::new(false),
         flush_wanted: Cell::new(false),
     });
     watch_backlog(shared, &host);
@@ -117,17 +135,50 @@ fn replica_config(shared: &Shared) -> ReplicaConfig {
     }
 }
 
-/// Discards the log of a store that was cleared. The leader will send a snapshot. The replica does not vote until it
-/// has all entries of the discarded log again.
-fn discard_log(shared: &Shared, shard: ShardId, old: RecoveredLog) -> RecoveredLog {
-    let last = old.entries.last().map(|entry| entry.position).or(old.purged);
-    let lost_to = last.map(|last| last.index);
-    let records = [LogRecord::GroupRemoved]
-        .into_iter()
-        .chain(old.vote.map(|vote| LogRecord::Vote(vote.to_bytes())))
-        .chain([LogRecord::Suspect { damaged: false, vote_lost: false, lost_to }]);
-    shared.outbox.append(shard, records, None);
-    RecoveredLog { vote: old.vote, suspect: true, ..RecoveredLog::default() }
+/// Opens a store and returns its meta family. An unusable store is emptied if the log has all entries.
+async fn load(
+    shared: &Shared,
+    store: &OutboxStore,
+    log: &RecoveredLog,
+) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
+    let damaged = |what: String| StorageError::Damaged { store: store.shard, what };
+    let loaded = async {
+        let (held, pairs) = (store.open().await?, store.meta().await?);
+        let applied =
+            Machine::applied_of(&pairs).map_err(|error| damaged(error.to_string()))?.position;
+        if !log.goes_on_after(applied.map(|last| last.index)) || held && applied.is_none() {
+            return Err(damaged("the store lacks entries purged from the log".to_owned()));
+        }
+        Ok(pairs)
+    };
+    match loaded.await {
+        Err(error @ StorageError::Damaged { .. }) if log.purged.is_none() => {
+            shared.log(LogLevel::Warn, format!("{error}; rebuilding it from the log"));
+            store.recreate().await.map(|()| Vec::new())
+        }
+        other => other,
+    }
+}
+
+/// The state from which the Raft group of a detached store starts. Its voters are those of the first log entry,
+/// because no command changes them.
+fn start_of_log(shared: &Shared, log: &RecoveredLog) -> AppliedState {
+    let members = shared
+        .membership
+        .borrow()
+        .cluster
+        .as_ref()
+        .map(ClusterRecord::raft_members)
+        .unwrap_or_default();
+    let membership =
+        crate::raft::Membership { voters: vec![members.keys().copied().collect()], members };
+    AppliedState {
+        position: log.purged,
+        membership: StoredMembership {
+            position: log.purged.map(|_| LogPosition { term: 0, index: 0 }),
+            membership,
+        },
+    }
 }
 
 fn open_group(
@@ -214,13 +265,18 @@ impl ShardHost {
     /// log, a crash would leave a gap between them. The wait may be long on a leader with a slow disk, because the
     /// disks of the followers suffice to commit and apply an entry.
     pub(super) async fn flush(&self) {
-        if self.flushing.replace(true) {
+        if self.repairing.get() || self.flushing.replace(true) {
             return;
         }
         let state = self.machine.applied();
         self.group.until_persisted(state.position).await;
         // The installation of a snapshot ends with its own flush.
-        if !self.group.is_installing() && self.store.flush().await.is_ok() {
+        let is_current = || !self.store.condition.is_detached.get();
+        if !self.group.is_installing()
+            && is_current()
+            && self.store.flush().await.is_ok()
+            && is_current()
+        {
             let mut flushed = self.machine.flushed.borrow_mut();
             // A snapshot with a later position may have been installed during the flush.
             if flushed.position < state.position {
@@ -247,5 +303,16 @@ impl ShardHost {
     /// Returns the index of the last applied entry. 0 if there is none.
     pub(super) fn applied_index(&self) -> u64 {
         self.group.applied().map_or(0, |at| at.index)
+    }
+
+    /// What the other nodes receive about this replica.
+    pub(super) fn health(&self) -> ReplicaHealth {
+        let scrubber = &self.machine.scrubber;
+        ReplicaHealth {
+            is_damaged: self.store.condition.is_damaged(),
+            is_trusted: self.group.is_trusted(),
+            is_scrubbing: scrubber.is_running(),
+            checksum: scrubber.result.get(),
+        }
     }
 }

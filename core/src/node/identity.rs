@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::codec::{CodecError, from_versioned};
 use crate::base::format::{self, Format};
 use crate::base::id::{ClusterId, Incarnation, NodeId};
+use crate::raft::MemberInfo;
 use crate::shard::map::{DATA_SHARDS_MAX, ShardMap};
 use crate::sql::protocol::ScramVerifier;
 
@@ -55,6 +56,12 @@ impl ClusterRecord {
     /// Returns the shards that `init` has created.
     pub fn shard_map(&self) -> ShardMap {
         ShardMap::initial(self.data_shards.clamp(1, DATA_SHARDS_MAX), &self.voters)
+    }
+
+    /// The first members of each Raft group.
+    pub(super) fn raft_members(&self) -> BTreeMap<NodeId, MemberInfo> {
+        let voters = self.members.iter().filter(|(id, _)| self.voters.contains(id));
+        voters.map(|(id, member)| (*id, MemberInfo { address: member.peer_addr.clone() })).collect()
     }
 }
 

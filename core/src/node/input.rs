@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::admin::OperatorRequest;
+use super::config::Tuning;
 use crate::base::id::{ClusterId, Incarnation, NodeId, SessionId, ShardId, Token};
+use crate::recovery::health::DiskSpace;
 use crate::sql::protocol::ClientRequest;
 use crate::storage::port::StorageEvent;
 
@@ -106,4 +108,8 @@ pub enum Input {
         /// The request.
         request: OperatorRequest,
     },
+    /// The free space of the data directory, several times a second while it changes.
+    SpaceMeasured(DiskSpace),
+    /// The configuration has changed, or the reason why the new one is invalid.
+    Reconfigured(Box<Result<Tuning, String>>),
 }

@@ -18,6 +18,7 @@ use super::window::ReplayWindow;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{ClusterId, NodeId};
 use crate::base::time::Mono;
+use crate::recovery::breaker::CircuitBreaker;
 use crate::sql::protocol::ScramVerifier;
 
 /// The state of another node. Except for `member` it is lost in a restart.
@@ -32,6 +33,7 @@ pub(super) struct Peer {
     pub(super) window: ReplayWindow,
     /// Number of frames sent to it.
     pub(super) sent: u64,
+    pub(super) breaker: CircuitBreaker,
 }
 
 /// This node's view of the cluster and its members.

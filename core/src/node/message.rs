@@ -5,10 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::ClusterStatus;
 use super::identity::{ClusterRecord, Member};
+use super::repair::{CopyChunk, CopyPosition};
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format;
 use crate::base::id::{ClusterId, ShardId};
 use crate::raft::message::RaftMessage;
+use crate::recovery::health::HealthReport;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{ShardRequest, ShardResponse};
 
@@ -35,7 +37,7 @@ pub enum PeerMessage {
     /// The answer to `Found`: the sender has stored the record durably.
     Founded(ClusterId),
     /// The sender's incarnation is running. Sent to every node at a fixed interval.
-    Beat,
+    Beat(HealthReport),
     /// A message of a shard's Raft group.
     Raft(ShardId, RaftMessage),
     /// A request to a shard. The sender assumes that the receiver leads it.
@@ -69,6 +71,10 @@ pub enum PeerMessage {
         /// The state.
         status: ClusterStatus,
     },
+    /// A replica with a damaged store asks for a chunk of a copy.
+    CopyWanted(CopyPosition),
+    /// The answer to `CopyWanted`.
+    CopyChunk(CopyPosition, Box<CopyChunk>),
 }
 
 impl PeerMessage {

@@ -7,6 +7,7 @@
 //! - `found`, `membership`, `identity`: creation of a cluster, its members, their durable records
 //! - `host`: one shard's replica with its store, Raft group and state machine
 //! - `duties`, `fences`, `collect`, `places`: periodic tasks
+//! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
 //! - `peers`, `message`, `frame`, `window`: messages between nodes
 //! - `sessions`: SQL clients
 //! - [`admin`]: calls from operators
@@ -27,11 +28,14 @@ pub mod identity;
 pub mod input;
 mod membership;
 pub mod message;
+mod monitor;
 #[expect(clippy::module_inception, reason = "the file contains the type `Node`")]
 pub mod node;
 mod outbox;
 mod peers;
 mod places;
+pub mod repair;
+mod scrub;
 mod sessions;
 mod shared;
 mod window;

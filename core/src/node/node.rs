@@ -11,13 +11,13 @@
 use std::rc::Rc;
 
 use super::admin::{self, ClusterStatus};
-use super::boot;
 use super::config::{CoreConfig, Seed};
 use super::effect::{Effect, HaltReason};
 use super::input::Input;
 use super::outbox::OnDurable;
 use super::sessions::Sessions;
 use super::shared::Shared;
+use super::{boot, monitor};
 use super::{frame, peers};
 use crate::base::id::{NodeId, SessionId, ShardId};
 use crate::base::limit;
@@ -26,6 +26,7 @@ use crate::base::time::{Deadline, Mono, Now};
 use crate::raft::RaftStatus;
 use crate::step::Stepper;
 use crate::storage::log::{AppendPlan, LogRecord, LogWriter};
+use crate::storage::port::StorageEvent;
 
 /// One node of a cluster.
 pub struct Node {
@@ -142,6 +143,11 @@ impl Node {
         self.shared.me
     }
 
+    /// Whether the store of a shard waits for a repair.
+    pub fn is_damaged(&self, shard: ShardId) -> bool {
+        self.shared.host(shard).is_some_and(|host| host.store.condition.is_damaged())
+    }
+
     /// Returns the Raft state of each replica, for the simulator's checks.
     pub fn raft_status(&self) -> Vec<(ShardId, RaftStatus)> {
         let hosts = self.shared.all_hosts();
@@ -215,31 +221,25 @@ impl Node {
                 let what = if disk_full { "the log's disk is full" } else { "log write failed" };
                 shared.halt(HaltReason::Fenced(format!("{what}: {reason}")));
             }
+            Input::SpaceMeasured(space) => shared.recovery.health.borrow_mut().space = space,
+            Input::Reconfigured(tuning) => monitor::reconfigure(&shared, *tuning),
             Input::OperatorRequested { token, request } => admin::handle(&shared, token, request),
         }
     }
 
-    fn storage_completed(&self, event: crate::storage::port::StorageEvent) {
-        use crate::storage::port::StorageEvent as Event;
-        let token = match &event {
-            Event::Opened(token, _)
-            | Event::Read(token, _)
-            | Event::Flushed(token, _)
-            | Event::SnapshotOpened(token, _)
-            | Event::SnapshotChunk(token, _)
-            | Event::Staged(token, _)
-            | Event::Installed(token, _)
-            | Event::Collected(token, _) => *token,
-            Event::WriteFailed(shard, error) => {
-                let reason = format!("cannot write the store of {shard}: {error}");
-                return self.shared.halt(HaltReason::Fenced(reason));
-            }
-        };
-        self.shared.outbox.answer(token, event);
+    fn storage_completed(&self, event: StorageEvent) {
+        let (token, error) = event.outcome();
+        if let Some(error) = error {
+            self.stepper.enter(|| monitor::storage_failed(&self.shared, &event, error));
+        }
+        if let Some(token) = token {
+            self.shared.outbox.answer(token, event);
+        }
     }
 
     fn log_persisted(&mut self, now: Now, ticket: u64) {
         let Some(log) = &mut self.log else { return };
+        self.shared.recovery.health.borrow_mut().persisted(now.mono, ticket);
         let retired = log.persisted(now.mono, ticket);
         if !retired.is_empty() {
             self.shared.outbox.push(Effect::RetireSegments(retired));
@@ -285,6 +285,7 @@ impl Node {
 
     fn append(shared: &Shared, plan: AppendPlan) {
         let AppendPlan { ticket, writes, seal: _ } = plan;
+        shared.recovery.health.borrow_mut().appended(shared.step.now().mono, ticket);
         shared.outbox.push(Effect::AppendLog { ticket, writes });
     }
 }

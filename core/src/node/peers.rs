@@ -6,9 +6,9 @@ use super::effect::LogLevel;
 use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
-use super::{admin, found};
+use super::{admin, found, repair};
 use crate::base::format::PEER_MESSAGE;
-use crate::base::id::{ClusterId, Incarnation, NodeId};
+use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD};
 
 /// Processes a frame. Ignores it if it is a duplicate, for another node or from another cluster.
 pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
@@ -36,6 +36,7 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
             return;
         }
         peer.heard = Some(now);
+        peer.breaker.succeeded();
     }
     for bytes in messages {
         match PeerMessage::decode(&bytes) {
@@ -70,7 +71,14 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
     }
     match message {
         PeerMessage::Hello(_) | PeerMessage::Found(_) => {}
-        PeerMessage::Beat => {
+        PeerMessage::CopyWanted(at) => repair::wanted(shared, from, at),
+        PeerMessage::CopyChunk(at, chunk) => repair::received(shared, at, *chunk),
+        PeerMessage::Raft(shard, message)
+            if shared.recovery.drops_entries.get()
+                && shard != SYSTEM_SHARD
+                && message.has_data() => {}
+        PeerMessage::Beat(report) => {
+            shared.recovery.health.borrow_mut().reported(shared.step.now().mono, from, report);
             for host in shared.all_hosts() {
                 host.replica.life_heard(from, incarnation);
             }

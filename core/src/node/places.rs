@@ -49,7 +49,11 @@ impl MissingPlaces {
     /// Those of the reads. The next call continues.
     pub(super) async fn check(&self, shared: &Shared, expired: Timestamp) -> Result<(), TxnError> {
         let now = shared.step.now().mono;
-        let every = shared.config.versions_ttl.clamp(EVERY_MIN, EVERY_MAX);
+        let every = if shared.recovery.needs_space.get() {
+            EVERY_MIN
+        } else {
+            shared.config.versions_ttl.clamp(EVERY_MIN, EVERY_MAX)
+        };
         if now.since(self.last.get()) < every || !shared.serving.get() {
             return Ok(());
         }

@@ -7,10 +7,12 @@ use std::task::Waker;
 
 use futures_util::future::LocalBoxFuture;
 
+use super::effect::{Counted, Effect};
 use super::outbox::Outbox;
 use super::shared::Shared;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::SessionId;
+use crate::recovery::error::ErrorFamily;
 use crate::sql::protocol::{ClientReply, ClientRequest};
 use crate::sql::session::SessionHandle;
 use crate::sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
@@ -35,6 +37,11 @@ impl ReplySink for Sink {
     fn send(&self, replies: Vec<ClientReply>) {
         let bytes: usize = replies.iter().map(reply_bytes).sum();
         self.flow.unsent.set(self.flow.unsent.get() + bytes);
+        for reply in &replies {
+            if let ClientReply::Error(error) | ClientReply::Fatal(error) = reply {
+                self.outbox.push(Effect::Count(Counted::ClientError(ErrorFamily::of(error.state))));
+            }
+        }
         self.outbox.reply(self.session, replies);
     }
 
@@ -84,7 +91,7 @@ impl Sessions {
     /// Creates a session for a new client. Refuses the client if there are too many, or if the node does not run SQL
     /// yet.
     pub(super) fn connect(&mut self, session: SessionId) {
-        let refusal = if self.shared.config.sessions_max <= self.clients.len() {
+        let refusal = if self.shared.tuning.borrow().sessions_max <= self.clients.len() {
             Some((sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
         } else if self.shared.instance.borrow().is_none() {
             Some((sqlstate::CANNOT_CONNECT_NOW, "the database system is starting up"))

@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::admin::StatusRequests;
-use super::config::CoreConfig;
+use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
 use super::input::PeerFrame;
 use super::membership::Membership;
 use super::message::PeerMessage;
+use super::monitor::Recovery;
 use super::outbox::Outbox;
 use super::wiring::calls::PendingCalls;
 use crate::base::format::PEER_MESSAGE;
@@ -45,6 +46,9 @@ pub(super) struct Shared {
     pub(super) serving: Cell<bool>,
     pub(super) draining: Cell<bool>,
     pub(super) halted: Cell<bool>,
+    /// The current value of `config.tuning`.
+    pub(super) tuning: RefCell<Tuning>,
+    pub(super) recovery: Recovery,
 }
 
 impl Shared {

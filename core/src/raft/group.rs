@@ -198,7 +198,7 @@ impl RaftGroup {
         let faults = config.faults.clone();
         // Without a recovered vote, this node has neither voted nor acknowledged a leader before.
         let may_have_promised = recovered.vote.is_some();
-        let suspect = recovered.suspect;
+        let suspect = bug!(faults, 36, false, recovered.suspect);
         let log = LogHandle::new(config.group, faults.clone(), ports.log.clone(), recovered)?;
         let members = log
             .borrow()
@@ -224,6 +224,7 @@ impl RaftGroup {
             waiting: RefCell::default(),
             transfers: RefCell::default(),
             appends: RefCell::default(),
+            silent_since: RefCell::default(),
             heard: RefCell::default(),
             stood: watch::channel(0).0,
         });

@@ -297,6 +297,22 @@ pub enum RaftReply {
     },
 }
 
+impl RaftMessage {
+    /// Whether the message brings entries or a snapshot, which need disk space.
+    pub fn has_data(&self) -> bool {
+        match self {
+            Self::Request { request: RaftRequest::Append { entries, .. }, .. } => {
+                !entries.is_empty()
+            }
+            Self::Request { request, .. } => matches!(
+                request,
+                RaftRequest::SnapshotBegin { .. } | RaftRequest::SnapshotChunk { .. }
+            ),
+            Self::Reply { .. } => false,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -35,6 +35,7 @@ use super::transfer::Transfers;
 use super::types::{CommittedLeader, TypeConfig, Vote};
 use crate::base::buggify::Faults;
 use crate::base::id::{NodeId, ShardId};
+use crate::base::time::Mono;
 use crate::bug;
 use crate::step::StepHandle;
 use crate::step::channel::{oneshot, watch};
@@ -61,6 +62,8 @@ pub(super) struct Peers {
     pub(super) heard: RefCell<BTreeMap<NodeId, u64>>,
     /// Number of vote and pre-vote requests that this replica has sent.
     pub(super) stood: watch::Sender<u64>,
+    /// When the first append has failed, for each peer that has sent no reply since.
+    pub(super) silent_since: RefCell<BTreeMap<NodeId, Mono>>,
 }
 
 pub(super) struct Asked {
@@ -135,6 +138,7 @@ impl Peers {
 
     /// Passes a reply to the pending request, if there is one.
     pub(super) fn answered(&self, from: NodeId, id: RequestId, reply: RaftReply) {
+        self.silent_since.borrow_mut().remove(&from);
         let asked = {
             let mut waiting = self.waiting.borrow_mut();
             match waiting.get(&id) {
@@ -241,7 +245,25 @@ impl Client {
     ) -> Result<RaftReply, RPCError<TypeConfig>> {
         let id = self.peers.next_id();
         let asked = self.peers.ask(self.target, id, request, wait).await;
+        if asked.is_err() && action == RPCTypes::AppendEntries {
+            self.peers
+                .silent_since
+                .borrow_mut()
+                .entry(self.target)
+                .or_insert(self.peers.step.now().mono);
+        }
         asked.map_err(|silence| self.rpc_error(silence, action))
+    }
+
+    /// A follower whose replies do not arrive gets no appends, because each of them delays its election. It gets a
+    /// request without that effect until it answers.
+    async fn await_contact(&self) -> Result<(), RPCError<TypeConfig>> {
+        let (since, wait) =
+            (self.peers.silent_since.borrow().get(&self.target).copied(), self.peers.reply_timeout);
+        if since.is_some_and(|since| wait <= self.peers.step.now().mono.since(since)) {
+            Box::pin(self.ask(RaftRequest::LogEnd, RPCTypes::AppendEntries, wait)).await?;
+        }
+        Ok(())
     }
 }
 
@@ -258,6 +280,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             let reason = "follower needs entries that are about to be purged";
             return Err(RPCError::Unreachable(Unreachable::from_string(reason)));
         }
+        self.await_contact().await?;
         let mut request = convert::append_request(&rpc);
         // B07: the request claims that all its entries are committed.
         if bug!(self.peers.faults, 7, true, false)

@@ -10,6 +10,7 @@ use super::convert;
 use super::error::{ChangeError, RaftError};
 use super::group::RaftGroup;
 use super::message::{MemberInfo, StoredMembership};
+use super::ports::ApplyEntry;
 use super::status::{Changes, RaftStatus, Role};
 use super::types::{RaftStoredMembership, TypeConfig};
 use crate::base::id::NodeId;
@@ -66,7 +67,7 @@ impl RaftGroup {
     /// Starts a transfer of leadership to `to`. The lease of this node is void for the rest of the term.
     /// [`Self::watch_leader`] shows whether the transfer succeeded. If it fails, an election follows.
     pub fn transfer_leader(&self, to: NodeId) {
-        self.inner().void_term.set(self.leads());
+        self.inner().void_term.set(crate::bug!(self.config().faults, 41, None, self.leads()));
         let raft = self.raft().clone();
         self.start(async move {
             // It fails only if the group has stopped.
@@ -214,5 +215,19 @@ impl RaftGroup {
             status.snapshot,
             status.applied
         );
+    }
+
+    /// Applied entries after a position, for a store that was restored from a copy. Empty if the first is purged.
+    pub fn applied_after(&self, after: Option<LogPosition>, bytes_max: usize) -> Vec<ApplyEntry> {
+        let next = |at: Option<LogPosition>| at.map_or(0, |at| at.index + 1);
+        if next(after) < self.inner().log.borrow().start() {
+            return Vec::new();
+        }
+        let read = self.inner().log.read(next(after), next(self.applied()), bytes_max).into_iter();
+        read.map(|entry| ApplyEntry {
+            position: convert::position(&entry.log_id),
+            payload: convert::apply_payload(entry.payload),
+        })
+        .collect()
     }
 }

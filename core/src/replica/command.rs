@@ -14,6 +14,7 @@ use crate::base::format;
 use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, TableId, TxnId};
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
+use crate::raft::{ApplyEntry, ApplyPayload};
 use crate::storage::packed::PackedPairs;
 
 /// One log entry of a shard.
@@ -127,6 +128,8 @@ pub enum Part {
         /// The change.
         change: SpillChange,
     },
+    /// Each replica verifies its store and computes a checksum of its rows after this entry.
+    Scrub(ScrubOrder),
 }
 
 /// One version to write.
@@ -159,6 +162,7 @@ impl Part {
             | Self::LiftFence { .. }
             | Self::NodeDead { .. }
             | Self::Settle { .. }
+            | Self::Scrub(_)
             | Self::RaiseThreshold { .. }
             | Self::RemovePlace { .. } => 64,
         }
@@ -178,6 +182,30 @@ impl Command {
     /// [`CodecError`] if the bytes are not a command of this version.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         from_versioned(format::COMMAND, bytes)
+    }
+}
+
+/// A request to all replicas of a shard to verify their stores.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ScrubOrder {
+    /// Checksums with the same id are compared.
+    pub id: u64,
+    /// An operator waits for the result.
+    pub is_urgent: bool,
+}
+
+impl ScrubOrder {
+    /// The order in a log entry. An order has an entry of its own, so only short entries are decoded.
+    pub fn in_entry(entry: &ApplyEntry) -> Option<Self> {
+        const BYTES_MAX: usize = 36;
+        let ApplyPayload::Command(bytes) = &entry.payload else { return None };
+        if BYTES_MAX < bytes.len() {
+            return None;
+        }
+        match Command::decode(bytes).ok()?.parts[..] {
+            [Part::Scrub(order)] => Some(order),
+            _ => None,
+        }
     }
 }
 

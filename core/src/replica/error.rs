@@ -56,6 +56,9 @@ pub enum ReplicaError {
     /// The timestamp is so old that the row versions it needs may have been removed.
     #[error("snapshot too old")]
     TooOld,
+    /// The store waits for free space.
+    #[error("disk full")]
+    DiskFull,
 }
 
 /// What a caller should do about a [`ReplicaError`].
@@ -86,6 +89,7 @@ impl ReplicaError {
             | Self::Limit(_)
             | Self::Refused(_)
             | Self::Storage(_)
+            | Self::DiskFull
             | Self::Corrupted(_)
             | Self::TooOld => Disposition::Report,
             Self::Unknown => Disposition::Resolve,
@@ -99,7 +103,8 @@ impl From<StorageError> for ReplicaError {
             StorageError::Damaged { .. } => Self::Corrupted(error.to_string()),
             // Both are temporary. A missing store is being replaced.
             StorageError::Stalled | StorageError::Missing => Self::NotReady,
-            StorageError::DiskFull | StorageError::Io(_) => Self::Storage(error.to_string()),
+            StorageError::DiskFull => Self::DiskFull,
+            StorageError::Io(_) => Self::Storage(error.to_string()),
         }
     }
 }

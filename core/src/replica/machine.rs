@@ -326,6 +326,7 @@ impl Machine {
                 }
             }
             Part::RaiseThreshold { up_to, all } => self.raise_threshold(up_to, all, batch),
+            Part::Scrub(_) => {} // the node reads the store
             Part::RemovePlace { table, index } => self.remove_place(table, index, batch),
             Part::Spill { txn, at, change } => self.spill(txn, at, change, batch),
         }

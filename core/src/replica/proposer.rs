@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::command::{Command, Part};
+use super::command::{Command, Part, ScrubOrder};
 use super::error::ReplicaError;
 use super::latch::LatchGuard;
 use super::replica::Replica;
@@ -159,5 +159,14 @@ impl Replica {
             }
         }
         self.propose_batches();
+    }
+
+    /// Proposes a scrub, in a log entry of its own.
+    pub async fn order_scrub(&self, order: ScrubOrder) -> Result<(), ReplicaError> {
+        let term = self.enter().await?;
+        let command =
+            Command { term, epoch: self.ports.machine.epoch(), parts: vec![Part::Scrub(order)] };
+        self.ports.consensus.propose(term, command.encode()).await?;
+        Ok(())
     }
 }

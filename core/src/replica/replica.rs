@@ -245,6 +245,9 @@ impl Replica {
             }
             RequestBody::PublishNotifications(batch) => self.publish_notifications(batch).await,
             RequestBody::FollowNotifications { after } => self.follow_notifications(*after).await,
+            RequestBody::Scrub(order) => {
+                self.order_scrub(*order).await.map(|()| ShardResponse::Done)
+            }
             RequestBody::Horizon(body) => self.horizon(body).await,
             RequestBody::RaiseThreshold { up_to, all } => {
                 self.raise_threshold(*up_to, *all).await.map(|()| ShardResponse::Done)

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::advisory::{AdvisoryAnswer, AdvisoryBody};
+use super::command::ScrubOrder;
 use super::sequencer::{NotificationBatch, NotificationNews};
 use crate::base::id::{Epoch, Incarnation, NodeId, ShardId, TableId, TxnId};
 use crate::base::key::{Key, Span};
@@ -285,6 +286,8 @@ pub enum RequestBody {
         /// The keys are read only if the catalog has this version.
         catalog_version: u64,
     },
+    /// Lets all replicas verify their stores.
+    Scrub(ScrubOrder),
 }
 
 impl RequestBody {
@@ -318,6 +321,7 @@ impl RequestBody {
             | Self::Beat(_)
             | Self::Settle(_)
             | Self::OldestPrepared
+            | Self::Scrub(_)
             | Self::ReserveNotifications { .. }
             | Self::FollowNotifications { .. }
             | Self::CoordinatorDead { .. }

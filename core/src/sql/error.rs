@@ -48,6 +48,8 @@ pub fn from_failure(failure: &TxnError) -> SqlError {
         TxnError::Limit(what) => {
             SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, format!("limit reached: {what}"))
         }
+        TxnError::DiskFull(_) => SqlError::new(sqlstate::DISK_FULL, failure.to_string())
+            .hint("Free disk space, or remove data with DELETE, TRUNCATE or DROP."),
         TxnError::TooOld => SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, "snapshot too old"),
         TxnError::Ended => SqlError::new(sqlstate::INTERNAL_ERROR, "the transaction has ended"),
         TxnError::Corrupted(what) => {

@@ -14,11 +14,14 @@
 //! RocksDB's compaction filters are the usual way, for example in TiKV. They cannot remove tombstones, because the
 //! versions of a key may be in different files. `docs/decisions/0170-old-versions.md` compares both.
 
-use super::port::{Collected, Collection, StorageError, WriteBatch, WriteOp};
-use super::versioned::{Cursor, Readable, current_version, physical_key};
+use super::port::{
+    Collected, Collection, Family, SnapshotPairs, StorageError, WriteBatch, WriteOp,
+};
+use super::versioned::{Cursor, Readable, current_version, physical_key, split_physical};
 use crate::base::buggify::Faults;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::map::stable_hash;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
 use bytes::Bytes;
@@ -105,6 +108,42 @@ pub fn collect(
         cursor.next();
     }
     Ok((batch, collected))
+}
+
+/// A checksum of the versions that [`collect`] keeps. Replicas agree on it, however far each has cleaned its store.
+#[derive(Default)]
+pub struct RowChecksum {
+    sum: u64,
+    key: Vec<u8>,
+    rule: KeyRule,
+}
+
+impl RowChecksum {
+    /// Adds the next pairs of a snapshot.
+    pub fn add(&mut self, pairs: &SnapshotPairs, threshold: Timestamp) {
+        for (_, physical, value) in
+            pairs.iter().filter(|(family, ..)| matches!(family, Family::Data | Family::Index))
+        {
+            let (key, at) = split_physical(physical).unwrap_or((physical, Timestamp::MAX));
+            if key != self.key {
+                key.clone_into(&mut self.key);
+                self.rule = KeyRule::default();
+            }
+            if threshold < at
+                || self.rule.keeps(value.first().is_some_and(|flags| flags & TOMBSTONE != 0))
+            {
+                self.sum = self.sum.wrapping_add(xxhash_rust::xxh3::xxh3_64_with_seed(
+                    value,
+                    stable_hash(physical),
+                ));
+            }
+        }
+    }
+
+    /// The checksum so far.
+    pub fn sum(&self) -> u64 {
+        self.sum
+    }
 }
 
 #[cfg(test)]

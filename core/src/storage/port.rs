@@ -243,7 +243,8 @@ pub enum StorageEffect {
     /// Opens the store of a shard, and creates it if it does not exist. Reply: `Opened`.
     Open(Token, ShardId),
     /// Removes a store and its files.
-    Drop(ShardId),
+    /// Staged snapshots remain. Answered by [`StorageEvent::Done`].
+    Drop(Token, ShardId),
     /// Applies a batch without syncing it. Replies only if this fails, with `WriteFailed`.
     Write(ShardId, WriteBatch),
     /// Reads from a store. Reply: `Read`.
@@ -304,6 +305,17 @@ pub enum StorageEffect {
         /// The snapshot: the token of its first chunk.
         arrival: Token,
     },
+    /// Reads all files of a store past the caches and checks their checksums. Answered by [`StorageEvent::Done`].
+    Verify {
+        /// Identifies the answer.
+        token: Token,
+        /// The store.
+        store: ShardId,
+        /// Whether to read at full speed.
+        is_urgent: bool,
+    },
+    /// Returns the space of deleted rows to the file system. Answered by [`StorageEvent::Done`].
+    Compact(Token, ShardId),
 }
 
 /// Pairs of a snapshot. Over all chunks they are in the order of (family, key).
@@ -331,4 +343,24 @@ pub enum StorageEvent {
     Collected(Token, Result<Collected, StorageError>),
     /// A batch could not be written. The node stops.
     WriteFailed(ShardId, StorageError),
+    /// The end of a removal, a verification or a compaction.
+    Done(Token, Result<(), StorageError>),
+}
+
+impl StorageEvent {
+    /// The token of the effect that this event answers, if any, and its error.
+    pub fn outcome(&self) -> (Option<Token>, Option<&StorageError>) {
+        match self {
+            Self::Opened(token, result) => (Some(*token), result.as_ref().err()),
+            Self::Read(token, result) => (Some(*token), result.as_ref().err()),
+            Self::SnapshotChunk(token, result) => (Some(*token), result.as_ref().err()),
+            Self::Installed(token, result) => (Some(*token), result.as_ref().err()),
+            Self::Collected(token, result) => (Some(*token), result.as_ref().err()),
+            Self::Flushed(token, result)
+            | Self::SnapshotOpened(token, result)
+            | Self::Staged(token, result)
+            | Self::Done(token, result) => (Some(*token), result.as_ref().err()),
+            Self::WriteFailed(_, error) => (None, Some(error)),
+        }
+    }
 }

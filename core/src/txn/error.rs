@@ -50,6 +50,9 @@ pub enum TxnError {
     /// The transaction has already ended.
     #[error("transaction has ended")]
     Ended,
+    /// Too little disk space is free.
+    #[error("disk full: {0}")]
+    DiskFull(String),
 }
 
 impl TxnError {
@@ -62,6 +65,7 @@ impl TxnError {
             ReplicaError::Limit(what) => Self::Limit(what),
             ReplicaError::Corrupted(what) => Self::Corrupted(what),
             ReplicaError::Unknown => Self::Unknown,
+            ReplicaError::DiskFull => Self::DiskFull("a store waits for free space".to_owned()),
             ReplicaError::TooOld => Self::TooOld,
             ReplicaError::NotLeader { .. }
             | ReplicaError::NotReady

@@ -42,6 +42,7 @@ mod coordinator;
 pub mod detached;
 mod distributed;
 pub mod error;
+pub mod export;
 mod horizon;
 pub mod keys;
 pub mod notify;

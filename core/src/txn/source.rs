@@ -60,6 +60,8 @@ pub struct TxnSource {
     pub(super) router: Rc<Router>,
     pub(super) oracle: Rc<OracleClient>,
     pub(super) config: TxnConfig,
+    /// While this reason is set, rows of user tables can only be read and deleted.
+    pub lack_of_space: RefCell<Option<String>>,
 }
 
 impl TxnSource {
@@ -79,6 +81,7 @@ impl TxnSource {
             me: me.clone(),
             live: RefCell::default(),
             keeping: Cell::new(false),
+            lack_of_space: RefCell::default(),
             uses: TableUses::default(),
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
@@ -192,7 +195,7 @@ impl TxnSource {
     }
 
     /// Sends a request that may be executed twice.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &self,
         shard: ShardId,
         body: RequestBody,

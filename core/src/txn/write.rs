@@ -22,6 +22,9 @@ impl Transaction {
     ///
     /// [`TxnError::Duplicate`], [`TxnError::TooLarge`], and the errors of [`Self::get`] for the locks.
     pub async fn write(&self, writes: Vec<RowWrite>) -> Result<(), TxnError> {
+        self.check_space(|| {
+            writes.iter().any(|write| write.kind != WriteKind::Delete && !write.place.is_system())
+        })?;
         if self.needs_no_check(&writes) {
             self.buffer_all(writes, BTreeMap::new())?;
             return self.spill_if_full().await;
@@ -140,6 +143,7 @@ impl Transaction {
     }
 
     async fn ingest_batch(&self, shard: ShardId, body: IngestBody) -> Result<(), TxnError> {
+        self.check_space(|| true)?;
         self.source.ask(shard, RequestBody::Ingest(body)).await.map(|_| ())
     }
 
@@ -191,5 +195,12 @@ impl Transaction {
             self.state.borrow_mut().buffer.put(write, shard, expect)?;
         }
         Ok(())
+    }
+
+    fn check_space(&self, adds_rows: impl FnOnce() -> bool) -> Result<(), TxnError> {
+        match &*self.source.lack_of_space.borrow() {
+            Some(reason) if adds_rows() => Err(TxnError::DiskFull(reason.clone())),
+            _ => Ok(()),
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The values in the samples of spilled and prepared transactions.
 
+use bytes::Bytes;
 use shardforge_core::base::format;
 use shardforge_core::base::id::{ShardId, TableId};
 use shardforge_core::base::key::{Key, Span};
@@ -9,6 +10,7 @@ use shardforge_core::replica::request::LockMode;
 use shardforge_core::replica::spill::{SpillChange, SpillPhase, SpillRecord};
 use shardforge_core::sql::catalog::two_phase::PreparedTransaction;
 use shardforge_core::txn::detached::DetachedTxn;
+use shardforge_core::txn::export::{BlockWriter, block_rows};
 
 use crate::Case;
 use crate::values::{txn, versioned};
@@ -34,7 +36,7 @@ pub fn changes() -> [SpillChange; 5] {
     ]
 }
 
-pub fn cases() -> [Case; 4] {
+pub fn cases() -> [Case; 5] {
     let record = SpillRecord {
         txn: txn(),
         phase: SpillPhase::Committed(AT.next()),
@@ -51,9 +53,25 @@ pub fn cases() -> [Case; 4] {
         txn: DetachedTxn { id: txn(), shards: [ShardId(1), ShardId(3)].into() },
     };
     [
+        backup_block(),
         versioned(format::SPILL, record),
         versioned(format::SPILL_BATCH, (txn(), true)),
         versioned(format::SPILL_KEYS, vec![key(), Key::MIN]),
         versioned(format::PREPARED_TRANSACTION, prepared),
     ]
+}
+
+fn backup_block() -> Case {
+    let rows = vec![(
+        Bytes::from_static(b"\0\0\0\x01\0\0\x40\0\0\0\0\0key"),
+        Bytes::from_static(b"\0\x01\0\x07row"),
+    )];
+    let encode = |rows: &Vec<(Bytes, Bytes)>| {
+        let mut block = BlockWriter::default();
+        block.push([&rows[0].0, &[]], &rows[0].1);
+        block.0
+    };
+    crate::values::case(format::BACKUP_BLOCK, rows, encode, |bytes: &[u8]| {
+        block_rows(&Bytes::copy_from_slice(bytes))
+    })
 }

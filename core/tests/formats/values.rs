@@ -64,7 +64,7 @@ use crate::objects;
 type Decoded<T> = Result<T, CodecError>;
 
 /// A format whose versions all contain `value`.
-fn case<T: Debug + PartialEq + 'static>(
+pub fn case<T: Debug + PartialEq + 'static>(
     format: Format,
     value: T,
     encode: impl Fn(&T) -> Vec<u8> + 'static,

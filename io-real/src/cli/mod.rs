@@ -1,8 +1,9 @@
-//! The command line: `start`, `init`, `status`. See `docs/OPERATIONS.md`.
+//! The command line: one file for each group of commands. See `docs/OPERATIONS.md`.
 
+mod data;
 mod exit;
 mod operator;
-#[cfg(feature = "rocksdb")]
+mod sim;
 mod start;
 
 use std::path::PathBuf;
@@ -28,6 +29,16 @@ enum Command {
     Init(Init),
     /// Show the state of the cluster as one node sees it
     Status(Status),
+    /// Copies all databases to a folder or an S3 bucket, while clients work.
+    Backup(data::Backup),
+    /// Loads a backup into a new cluster.
+    Restore(data::Restore),
+    /// Reads a backup and checks its checksums.
+    Verify(data::Verify),
+    /// Verifies and compares all replicas, and compares each index with its table.
+    Check(data::Check),
+    /// Runs a cluster in the simulator, with failing nodes, disks and networks.
+    Sim(sim::Sim),
 }
 
 /// Flags of `start`.
@@ -107,23 +118,18 @@ fn duration(text: &str) -> Result<Duration, String> {
 pub fn run() -> Exit {
     // clap prints usage errors and exits with code 2.
     match Cli::parse().command {
-        Command::Start(flags) => start(flags),
+        Command::Start(flags) => start::run(flags),
+        Command::Backup(flags) => flags.run(),
+        Command::Restore(flags) => flags.run(),
+        Command::Verify(flags) => flags.run(),
+        Command::Check(flags) => flags.run(),
+        Command::Sim(flags) => flags.run(),
         Command::Init(flags) => operator::init(&flags.peer_addr, flags.timeout),
         Command::Status(flags) => match flags.format {
             Format::Table => operator::status(&flags.peer_addr, operator::table),
             Format::Json => operator::status(&flags.peer_addr, operator::json),
         },
     }
-}
-
-#[cfg(feature = "rocksdb")]
-fn start(flags: Start) -> Exit {
-    start::run(flags)
-}
-
-#[cfg(not(feature = "rocksdb"))]
-fn start(_: Start) -> Exit {
-    exit::fail(Exit::Error, "this build has no storage (feature `rocksdb`) and cannot run a node")
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the node's answer after its own timeout for `init`.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
-fn block_on<T>(future: impl Future<Output = T>) -> Result<T, Exit> {
+pub(super) fn block_on<T>(future: impl Future<Output = T>) -> Result<T, Exit> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -120,6 +120,7 @@ pub(super) fn table(status: &ClusterStatus) -> String {
         }
     }
     rows(&mut out, &shards);
+    settings_and_alarms(&mut out, status);
     out
 }
 
@@ -149,6 +150,29 @@ fn rows<const N: usize>(out: &mut String, rows: &[[String; N]]) {
     }
 }
 
+fn settings_and_alarms(out: &mut String, status: &ClusterStatus) {
+    let mut keys = vec![["key", "value", "source", "a change applies"].map(String::from)];
+    for key in status.settings.iter().filter(|key| key.source != "default" || key.pending.is_some())
+    {
+        let change = match &key.pending {
+            Some(value) => format!("RESTART NEEDED for {value}"),
+            None if key.needs_restart => "after a restart".into(),
+            None => "at once".into(),
+        };
+        keys.push([key.name.clone(), key.value.clone(), key.source.clone(), change]);
+    }
+    if 1 < keys.len() {
+        out.push('\n');
+        rows(out, &keys);
+    }
+    if !status.alarms.is_empty() {
+        out.push('\n');
+    }
+    for (node, alarm) in &status.alarms {
+        let _ = writeln!(out, "ALARM {node} {alarm}");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use shardforge_core::base::id::{ClusterId, NodeId, ShardId};
@@ -158,6 +182,8 @@ mod tests {
 
     fn example() -> ClusterStatus {
         ClusterStatus {
+            alarms: Vec::new(),
+            settings: Vec::new(),
             cluster_id: ClusterId(0xabc),
             version: "1.2.3".into(),
             nodes: vec![NodeStatus {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
+use shardforge_core::base::limit;
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::{DiskImage, Input};
 use shardforge_core::node::{CoreConfig, Node, Seed};
@@ -17,7 +18,8 @@ use super::Start;
 use super::exit::{Exit, fail};
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Complaint, Layer, Places, Settings};
-use crate::disk::{DataDirectory, DirectoryError, LogFiles, LogSync};
+use crate::disk::{DataDirectory, DirectoryError, LogFiles, LogSync, watch_space};
+use crate::front::pgwire::Admission;
 use crate::front::scram;
 use crate::logs;
 use crate::metrics::Metrics;
@@ -31,7 +33,7 @@ use crate::shell::{self, Parts, Ports, Setting};
 use crate::tcp::Tcp;
 
 /// Stack of the node's thread. The parser and the executor are recursive, with bounded depth.
-const STACK_BYTES: usize = 64 << 20;
+pub(super) const STACK_BYTES: usize = 64 << 20;
 /// Time limit for draining. Statements that still run then are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections accepted beyond the limit for sessions, so that the core can refuse them with an error message.
@@ -45,9 +47,7 @@ pub(super) fn run(flags: Start) -> Exit {
         Err(Refused::Configuration(complaint)) => return fail(Exit::Configuration, complaint),
     };
     logs::start(&settings.log_level, settings.structured_logging);
-    for place in &settings.inactive {
-        tracing::warn!(key = place, "configuration key has no effect in this version");
-    }
+
     if flags.insecure {
         tracing::warn!("INSECURE: clients connect without a password (--insecure)");
     }
@@ -190,6 +190,8 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
 
     let metrics = Metrics::default();
     let (completions, completed) = Completions::channel();
+    watch_surroundings(flags, settings, &completions, &metrics)
+        .map_err(|error| Failure(Exit::Error, format!("cannot start: {error}")))?;
     let reports = completions.clone();
     let report = move |report| reports.send(log_input(report));
     let log = LogSync::start(files, metrics.log.clone(), report)
@@ -208,7 +210,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     };
     let (stop, stopped) = watch::channel(false);
     let setting = Setting {
-        connections_max: settings.connections_max + CONNECTIONS_SPARE,
+        admission: admission(settings),
         security: Security {
             directory: (!flags.insecure).then(|| directory.security()),
             sql_addr: addresses.sql.clone(),
@@ -240,6 +242,10 @@ fn open_stores(
     let config = RocksConfig {
         block_cache_bytes: settings.block_cache_bytes,
         write_buffer_bytes: settings.write_buffer_bytes,
+        write_buffers_max: settings.write_buffers_max,
+        compression: settings.compression,
+        universal_compaction: settings.universal_compaction,
+        statistics_every_s: settings.statistics_every_s,
         ..RocksConfig::default()
     };
     let completions = completions.clone();
@@ -284,10 +290,9 @@ fn core_config(
         replication_factor: settings.replication_factor,
         initial_shard_count: settings.shard_count,
         row_cache_bytes: settings.row_cache_bytes,
-        log_flush_entries: settings.log_entries_max,
+
         versions_ttl: Duration::from_secs(settings.gc_ttl_sec),
-        statement_timeout: Duration::from_secs(settings.query_timeout_sec),
-        sessions_max: settings.connections_max,
+        tuning: settings.tuning.clone(),
         ..CoreConfig::default()
     }
 }
@@ -348,6 +353,8 @@ async fn bind(settings: &Settings) -> Result<Ports<TcpListener>, Failure> {
         .listen(&settings.sql_addr)
         .await
         .map_err(|error| refused("SQL", &settings.sql_addr, error))?;
+    crate::tcp::keep_alive(&sql, settings.keep_alive)
+        .map_err(|error| refused("SQL", &settings.sql_addr, error))?;
     let peer = match &settings.peer_addr {
         Some(address) => {
             Some(Tcp.listen(address).await.map_err(|error| refused("peers", address, error))?)
@@ -391,4 +398,34 @@ async fn signals(stop: watch::Sender<bool>) {
     next().await;
     eprintln!("shardforge: stopped by a second signal; acknowledged writes are durable");
     std::process::exit(i32::from(Exit::Error as u8));
+}
+
+fn admission(settings: &Settings) -> Admission {
+    Admission {
+        login_timeout: settings.tuning.sql.login_timeout,
+        message_bytes_max: settings.message_bytes_max,
+        ..Admission::of(limit::SESSIONS_MAX + CONNECTIONS_SPARE)
+    }
+}
+
+/// Reports changes of the free space and of the configuration to the node.
+fn watch_surroundings(
+    flags: &Start,
+    settings: &Settings,
+    node: &Completions,
+    metrics: &Metrics,
+) -> std::io::Result<()> {
+    let (to, gauge) = (node.clone(), metrics.disk_available.clone());
+    watch_space(settings.data.clone(), move |space| {
+        gauge.set(space.available.cast_signed());
+        to.send(Input::SpaceMeasured(space));
+    })?;
+    let (places, flags) = (Places::of_process(flags.config.clone()), flags.clone());
+    let load = move || {
+        configure(&flags).map_err(|refused| match refused {
+            Refused::Usage(sentence) => sentence.to_owned(),
+            Refused::Configuration(complaint) => complaint.to_string(),
+        })
+    };
+    config::reload::watch(&places, settings.tuning.clone(), load, node.clone())
 }

@@ -9,7 +9,7 @@ use config::{ConfigError, Map, Source, Value, ValueKind};
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
-use super::schema::{KEYS, Key, Kind, find, nearest};
+use super::schema::{Change, KEYS, Key, Kind, find, nearest};
 
 /// Largest size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -35,8 +35,8 @@ impl Complaint {
 #[derive(Clone, Debug, Default)]
 pub struct Layer {
     values: BTreeMap<&'static str, Value>,
-    /// Keys that have no effect in this version, with their places.
-    pub inactive: Vec<String>,
+    /// Valid values that this program does not support.
+    pub refused: Vec<Complaint>,
 }
 
 impl Layer {
@@ -122,10 +122,21 @@ impl Layer {
             let problem = format!("{} is set twice, under both of its names", key.path);
             return Err(Complaint::new(place, problem));
         }
-        if !key.active {
-            self.inactive.push(place.to_owned());
+        if let Change::Refused(reason) = key.change
+            && raw.to_string().trim_matches('"') != key.default
+        {
+            self.refused.push(Complaint::new(place, format!("{raw} is refused: {reason}")));
         }
         Ok(())
+    }
+
+    /// The default values.
+    pub fn defaults() -> Result<Self, Complaint> {
+        let mut layer = Self::default();
+        for key in KEYS.iter().filter(|key| !key.default.is_empty()) {
+            layer.set_flag(DEFAULT, key.path, key.default)?;
+        }
+        Ok(layer)
     }
 }
 
@@ -377,3 +388,6 @@ pub fn expand_home(path: &str, home: Option<&str>) -> PathBuf {
         _ => PathBuf::from(path),
     }
 }
+
+/// The place of a value that no source sets.
+pub(super) const DEFAULT: &str = "default";

@@ -6,12 +6,17 @@
 //! `docs/OPERATIONS.md` lists the keys.
 
 mod layer;
+#[cfg(feature = "rocksdb")]
+pub mod reload;
 pub mod schema;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ::config::{Config, ConfigError};
+use shardforge_core::node::config::Tuning;
+use shardforge_core::sql::statement::server::{ConfiguredKey, ServerSettings};
 
 pub use layer::{Complaint, Layer, expand_home};
 
@@ -36,14 +41,10 @@ pub struct Settings {
     pub http_addr_explicit: bool,
     /// Peer addresses of all initial nodes.
     pub join: Vec<String>,
-    /// The most client connections at the same time.
-    pub connections_max: usize,
     /// The shortest election timeout.
     pub election_timeout_ms: u64,
     /// Interval between a leader's heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// Entries in the log of one group before its store is flushed and the log is purged.
-    pub log_entries_max: u64,
     /// Size of RocksDB's block cache, shared by all shards.
     pub block_cache_bytes: usize,
     /// Size of the cache for frequently read rows, shared by all shards.
@@ -58,14 +59,22 @@ pub struct Settings {
     pub replication_factor: usize,
     /// Number of data shards that `init` creates.
     pub shard_count: u32,
-    /// Longest run time of a statement. Zero means no limit.
-    pub query_timeout_sec: u64,
     /// A log level or a filter.
     pub log_level: String,
     /// Whether log lines are JSON instead of text.
     pub structured_logging: bool,
-    /// Configured keys that have no effect in this version.
-    pub inactive: Vec<String>,
+    /// What the core applies without a restart, and the list of all keys.
+    pub tuning: Tuning,
+    /// Largest message of a client.
+    pub message_bytes_max: usize,
+    /// Idle time before TCP probes a client. Zero turns the probes off.
+    pub keep_alive: Duration,
+    /// Memtables of one column family.
+    pub write_buffers_max: i32,
+    /// Use universal compaction.
+    pub universal_compaction: bool,
+    /// Seconds between two dumps of RocksDB's statistics.
+    pub statistics_every_s: Option<u32>,
 }
 
 /// Where to look for the sources of the configuration.
@@ -123,7 +132,7 @@ impl Places {
 ///
 /// The first error found, with its place.
 pub fn load(places: &Places, flags: Layer) -> Result<Settings, Complaint> {
-    let mut layers = Vec::new();
+    let mut layers = vec![Layer::defaults()?];
     for (path, wanted) in places.files() {
         match Layer::from_file(&path)? {
             Some(layer) => layers.push(layer),
@@ -135,16 +144,21 @@ pub fn load(places: &Places, flags: Layer) -> Result<Settings, Complaint> {
     }
     layers.push(Layer::from_environment(places.variables.iter().cloned())?);
     layers.push(flags);
-    let (mut inactive, mut origins) = (Vec::new(), BTreeMap::new());
+    let refused = layers.iter().flat_map(|layer| layer.refused.clone());
+    if let Some(all) =
+        refused.reduce(|all, next| Complaint::new(all.place, format!("{}\n{next}", all.problem)))
+    {
+        return Err(all);
+    }
+    let mut origins = BTreeMap::new();
     let mut builder = Config::builder();
     for layer in layers {
-        inactive.extend(layer.inactive.iter().cloned());
         origins.extend(layer.places());
         builder = builder.add_source(layer);
     }
     let config = builder.build().map_err(unforeseen)?;
     let home = places.home.as_deref();
-    Reading { config: &config, home, places: origins }.settings(inactive)
+    Reading { config: &config, home, places: origins }.settings()
 }
 
 fn unforeseen(error: ConfigError) -> Complaint {
@@ -171,69 +185,71 @@ impl Reading<'_> {
         self.optional(self.config.get_string(key))
     }
 
-    fn flag(&self, key: &str, default: bool) -> Result<bool, Complaint> {
-        Ok(self.optional(self.config.get_bool(key))?.unwrap_or(default))
-    }
-
     fn number(&self, key: &str) -> Result<Option<u64>, Complaint> {
         // No number in the schema is negative.
         Ok(self.optional(self.config.get_int(key))?.and_then(|number| u64::try_from(number).ok()))
     }
 
-    fn size(&self, key: &str, default: usize) -> Result<usize, Complaint> {
-        let size = self.number(key)?.and_then(|size| usize::try_from(size).ok());
-        Ok(size.unwrap_or(default))
+    /// The value of a key that has a default.
+    fn value<T: serde::de::DeserializeOwned>(&self, key: &str) -> Result<T, Complaint> {
+        self.config.get(key).map_err(unforeseen)
     }
 
-    fn settings(&self, inactive: Vec<String>) -> Result<Settings, Complaint> {
-        let data = self.text("cluster.data_directory")?;
-        let data = expand_home(data.as_deref().unwrap_or("./shardforge-data"), self.home);
+    fn seconds(&self, key: &str) -> Result<Duration, Complaint> {
+        self.value(key).map(Duration::from_secs)
+    }
+
+    fn settings(&self) -> Result<Settings, Complaint> {
+        let data = expand_home(&self.value::<String>("cluster.data_directory")?, self.home);
         let join = self.optional(self.config.get_array("cluster.cluster_members"))?;
         let join = join.unwrap_or_default().into_iter();
         let join: Result<Vec<String>, ConfigError> = join.map(|item| item.into_string()).collect();
         let peer_addr = self.text("network.peer_address")?;
         let (http_addr, http_addr_explicit) = self.http()?;
         let (election_timeout_ms, heartbeat_interval_ms) = self.timings()?;
-        self.refuse_asynchronous()?;
+
         let shard_count = match self.text("sharding.initial_shard_count")?.as_deref() {
             None | Some("auto") => 1,
             Some(number) => number.parse().unwrap_or(1),
         };
-        let connections = self.number("sql.max_connections")?;
-        let connections = match connections {
-            Some(number) => Some(number),
-            None => self.number("network.max_connections")?,
-        };
+
         Ok(Settings {
             node: self.number("cluster.node_id")?.and_then(|node| u32::try_from(node).ok()),
             data,
-            sql_addr: self.text("cluster.bind_address")?.unwrap_or("127.0.0.1:5432".into()),
+            sql_addr: self.value("cluster.bind_address")?,
             advertise_addr: self.text("cluster.advertise_address")?,
             peer_addr_explicit: peer_addr.is_some(),
             peer_addr: peer_addr.filter(|address| address != "off"),
             http_addr,
             http_addr_explicit,
             join: join.map_err(unforeseen)?,
-            connections_max: connections.and_then(|n| usize::try_from(n).ok()).unwrap_or(1_000),
+
             election_timeout_ms,
             heartbeat_interval_ms,
-            log_entries_max: self.number("raft.max_log_entries")?.unwrap_or(100_000),
-            block_cache_bytes: self.size("storage.block_cache_size", 128 << 20)?,
-            row_cache_bytes: self.size("storage.row_cache_size", 256 << 20)?,
-            write_buffer_bytes: self.size("storage.write_buffer_size", 64 << 20)?,
-            gc_ttl_sec: self.number("storage.gc_ttl_sec")?.unwrap_or(600),
+
+            block_cache_bytes: self.value("storage.block_cache_size")?,
+            row_cache_bytes: self.value("storage.row_cache_size")?,
+            write_buffer_bytes: self.value("storage.write_buffer_size")?,
+            gc_ttl_sec: self.value("storage.gc_ttl_sec")?,
             compression: self.text("storage.compression")?.as_deref() != Some("none"),
-            replication_factor: self.size("replication.factor", 3)?,
+            replication_factor: self.value("replication.factor")?,
             shard_count,
-            query_timeout_sec: self.number("sql.query_timeout_sec")?.unwrap_or(0),
-            log_level: self.text("monitoring.log_level")?.unwrap_or("info".into()),
-            structured_logging: self.flag("monitoring.structured_logging", false)?,
-            inactive,
+
+            log_level: self.log_level()?,
+            structured_logging: self.value("monitoring.structured_logging")?,
+            tuning: self.tuning()?,
+            message_bytes_max: self.value("network.max_message_size")?,
+            keep_alive: self.seconds("network.keep_alive_interval_sec")?,
+            write_buffers_max: self.value("storage.max_write_buffer_number")?,
+            universal_compaction: self.value::<String>("storage.compaction_style")? == "universal",
+            statistics_every_s: self
+                .value::<bool>("storage.enable_statistics")?
+                .then_some(self.value("storage.stats_dump_period_sec")?),
         })
     }
 
     fn http(&self) -> Result<(Option<String>, bool), Complaint> {
-        if !self.flag("monitoring.metrics_enabled", true)? {
+        if !self.value::<bool>("monitoring.metrics_enabled")? {
             return Ok((None, true));
         }
         let address = self.text("monitoring.http_address")?;
@@ -246,9 +262,8 @@ impl Reading<'_> {
     }
 
     fn timings(&self) -> Result<(u64, u64), Complaint> {
-        let election = self.number("raft.election_timeout_ms")?;
-        let heartbeat = self.number("raft.heartbeat_interval_ms")?.unwrap_or(50);
-        let timeout = election.unwrap_or(200);
+        let timeout: u64 = self.value("raft.election_timeout_ms")?;
+        let heartbeat: u64 = self.value("raft.heartbeat_interval_ms")?;
         if timeout < 3 * heartbeat {
             let problem = format!(
                 "{timeout} ms is less than three heartbeats of {heartbeat} ms: \
@@ -260,21 +275,70 @@ impl Reading<'_> {
         Ok((timeout, heartbeat))
     }
 
-    fn refuse_asynchronous(&self) -> Result<(), Complaint> {
-        if !self.flag("replication.async_replication", false)? {
-            return Ok(());
-        }
-        let key = "replication.async_replication";
-        Err(Complaint::new(
-            self.origin(key, key),
-            "asynchronous replication could lose acknowledged writes; this database never does \
-             that. For cheaper reads set replication.consistency_level to bounded_staleness",
-        ))
+    /// A level or a filter.
+    fn log_level(&self) -> Result<String, Complaint> {
+        let key = "monitoring.log_level";
+        let level: String = self.value(key)?;
+        crate::logs::filter(&level)
+            .map(|_| level)
+            .map_err(|problem| Complaint::new(self.origin(key, key), problem))
+    }
+
+    fn tuning(&self) -> Result<Tuning, Complaint> {
+        let connections = if self.places.contains_key("sql.max_connections") {
+            "sql.max_connections"
+        } else {
+            "network.max_connections"
+        };
+        let describe = |key: &schema::Key| {
+            let path = if key.path == "sql.max_connections" { connections } else { key.path };
+            let value = self
+                .value(path)
+                .or_else(|_| self.value::<Vec<String>>(path).map(|items| items.join(",")));
+            ConfiguredKey {
+                name: key.path.to_owned(),
+                value: value.unwrap_or_default(),
+                source: self
+                    .places
+                    .get(path)
+                    .map_or(layer::DEFAULT, |place| {
+                        place.trim_end_matches(path).trim_end_matches(':')
+                    })
+                    .to_owned(),
+                needs_restart: key.change != schema::Change::AtOnce,
+                pending: None,
+            }
+        };
+        let (low, full) = ("storage.disk_warn_percent", "storage.disk_full_percent");
+        let tuning = Tuning {
+            sessions_max: self.value(connections)?,
+            log_flush_entries: self
+                .number("raft.snapshot_interval_entries")?
+                .unwrap_or(u64::MAX)
+                .min(self.value("raft.max_log_entries")?),
+            flush_every: self.seconds("raft.max_snapshot_interval_sec")?,
+            scrub_every: self.seconds("storage.scrub_interval_sec")?,
+            watermarks: (self.value(low)?, self.value(full)?),
+            sql: ServerSettings {
+                statement_timeout: self.seconds("sql.query_timeout_sec")?,
+                plans_max: self.value("sql.statement_cache_size")?,
+                login_timeout: self.seconds("network.connection_timeout_sec")?,
+                keys: schema::KEYS.iter().map(describe).collect(),
+            },
+        };
+        tuning
+            .validate()
+            .map(|()| tuning)
+            .map_err(|problem| Complaint::new(self.origin(full, low), problem))
     }
 
     /// Returns the place where `key` was set, or else the place of `otherwise`.
     fn origin(&self, key: &str, otherwise: &str) -> String {
-        let place = self.places.get(key).or_else(|| self.places.get(otherwise));
+        let place = self
+            .places
+            .get(key)
+            .filter(|place| *place != layer::DEFAULT)
+            .or_else(|| self.places.get(otherwise));
         place.cloned().unwrap_or_else(|| key.to_owned())
     }
 }

@@ -1,4 +1,4 @@
-//! The table of all configuration keys: type, bounds, and whether the key has an effect yet.
+//! The table of all configuration keys: type, bounds, default, and when a change applies.
 //!
 //! Environment variables, the check for unknown keys and suggestions for misspelled keys are derived from this table.
 //! Change the list in `docs/OPERATIONS.md` with it.
@@ -31,17 +31,36 @@ pub struct Key {
     pub path: &'static str,
     /// The type of its value.
     pub kind: Kind,
-    /// Whether the key has an effect in this version.
-    pub active: bool,
+    /// The default, written as in a variable. Empty if there is none.
+    pub default: &'static str,
+    /// What another value does.
+    pub change: Change,
 }
 
-const fn active(path: &'static str, kind: Kind) -> Key {
-    Key { path, kind, active: true }
+/// When a new value of a key applies.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Change {
+    /// When the file is saved.
+    AtOnce,
+    /// At the next start of the node.
+    AtRestart,
+    /// Never: only the default is accepted, for this reason.
+    Refused(&'static str),
 }
 
-const fn later(path: &'static str, kind: Kind) -> Key {
-    Key { path, kind, active: false }
+const fn key(path: &'static str, kind: Kind, default: &'static str, change: Change) -> Key {
+    Key { path, kind, default, change }
 }
+
+const NO_COMPRESSION: Change = Change::Refused("messages are not compressed in this version");
+const LEASES: Change = Change::Refused("the read leases of leaders depend on it");
+const NO_STALE_READS: Change =
+    Change::Refused("followers serve no reads; use AS OF SYSTEM TIME for earlier states");
+const DURABILITY: Change =
+    Change::Refused("asynchronous replication could lose acknowledged writes");
+const NO_SPLITS: Change = Change::Refused("shards are not split or moved in this version");
+const NO_TRACES: Change = Change::Refused("this version exports metrics and logs, but no traces");
+const NO_TLS: Change = Change::Refused("this version has no TLS");
 
 const ANY: Kind = Kind::Text(&[]);
 const MIB: i64 = 1 << 20;
@@ -50,61 +69,65 @@ const TIB: i64 = 1 << 40;
 const MANY: i64 = 1 << 40;
 
 /// All keys.
+#[rustfmt::skip]
 pub const KEYS: &[Key] = &[
-    later("cluster.name", ANY),
-    active("cluster.node_id", Kind::Node),
-    active("cluster.data_directory", ANY),
-    active("cluster.bind_address", ANY),
-    active("cluster.advertise_address", ANY),
-    active("cluster.cluster_members", Kind::List),
-    active("network.peer_address", ANY),
-    active("network.max_connections", Kind::Integer(1, 1_000)),
-    later("network.connection_timeout_sec", Kind::Integer(1, MANY)),
-    later("network.keep_alive_interval_sec", Kind::Integer(0, MANY)),
-    later("network.max_message_size", Kind::Bytes(MIB, 64 * MIB)),
-    later("network.enable_compression", Kind::Flag),
-    later("network.compression_level", Kind::Integer(0, 22)),
-    active("raft.election_timeout_ms", Kind::Integer(50, 600_000)),
-    active("raft.heartbeat_interval_ms", Kind::Integer(5, 200_000)),
-    active("raft.max_log_entries", Kind::Integer(100, MANY)),
-    later("raft.snapshot_interval_entries", Kind::Integer(1, MANY)),
-    later("raft.max_snapshot_interval_sec", Kind::Integer(1, MANY)),
-    later("raft.pre_vote", Kind::Flag),
-    later("raft.check_quorum", Kind::Flag),
-    active("storage.engine", Kind::Text(&["rocksdb"])),
-    active("storage.block_cache_size", Kind::Bytes(MIB, TIB)),
-    active("storage.row_cache_size", Kind::Bytes(MIB, TIB)),
-    active("storage.write_buffer_size", Kind::Bytes(MIB, 16 << 30)),
-    later("storage.max_write_buffer_number", Kind::Integer(2, 64)),
-    active("storage.compression", Kind::Text(&["lz4", "none"])),
-    active("storage.gc_ttl_sec", Kind::Integer(0, 31_536_000)),
-    later("storage.compaction_style", Kind::Text(&["level", "universal"])),
-    later("storage.enable_statistics", Kind::Flag),
-    later("storage.stats_dump_period_sec", Kind::Integer(0, MANY)),
-    active("replication.factor", Kind::Integer(1, 9)),
-    later("replication.consistency_level", Kind::Text(&["strong", "bounded_staleness"])),
-    active("replication.async_replication", Kind::Flag),
-    later("sharding.strategy", Kind::Text(&["hash"])),
-    active("sharding.initial_shard_count", Kind::IntegerOrAuto(1, 1_024)),
-    later("sharding.max_shard_size", Kind::Bytes(MIB, TIB)),
-    later("sharding.rebalance_threshold", Kind::Number(0.0, 1.0)),
-    active("sql.query_timeout_sec", Kind::Integer(0, 86_400)),
-    active("sql.max_connections", Kind::Integer(1, 1_000)),
-    later("sql.statement_cache_size", Kind::Integer(0, 1_000_000)),
-    later("security.tls_enabled", Kind::Flag),
-    later("security.certificate_path", ANY),
-    later("security.private_key_path", ANY),
-    later("security.ca_certificate_path", ANY),
-    later("security.client_auth_required", Kind::Flag),
-    later("security.cipher_suites", Kind::List),
-    active("monitoring.http_address", ANY),
-    active("monitoring.metrics_enabled", Kind::Flag),
-    active("monitoring.metrics_port", Kind::Integer(0, 65_535)),
-    active("monitoring.log_level", ANY),
-    active("monitoring.structured_logging", Kind::Flag),
-    later("monitoring.tracing_enabled", Kind::Flag),
-    later("monitoring.enable_tracing", Kind::Flag),
-    later("monitoring.opentelemetry_endpoint", ANY),
+    key("cluster.name", ANY, "shardforge", Change::AtOnce),
+    key("cluster.node_id", Kind::Node, "", Change::AtRestart),
+    key("cluster.data_directory", ANY, "./shardforge-data", Change::AtRestart),
+    key("cluster.bind_address", ANY, "127.0.0.1:5432", Change::AtRestart),
+    key("cluster.advertise_address", ANY, "", Change::AtRestart),
+    key("cluster.cluster_members", Kind::List, "", Change::AtRestart),
+    key("network.peer_address", ANY, "", Change::AtRestart),
+    key("network.max_connections", Kind::Integer(1, 1_000), "1000", Change::AtOnce),
+    key("network.connection_timeout_sec", Kind::Integer(1, 600), "10", Change::AtRestart),
+    key("network.keep_alive_interval_sec", Kind::Integer(0, 32_767), "60", Change::AtRestart),
+    key("network.max_message_size", Kind::Bytes(MIB, 16 * MIB), "16MB", Change::AtRestart),
+    key("network.enable_compression", Kind::Flag, "false", NO_COMPRESSION),
+    key("network.compression_level", Kind::Integer(0, 22), "0", NO_COMPRESSION),
+    key("raft.election_timeout_ms", Kind::Integer(50, 600_000), "200", Change::AtRestart),
+    key("raft.heartbeat_interval_ms", Kind::Integer(5, 200_000), "50", Change::AtRestart),
+    key("raft.max_log_entries", Kind::Integer(100, MANY), "100000", Change::AtOnce),
+    key("raft.snapshot_interval_entries", Kind::Integer(1, MANY), "", Change::AtOnce),
+    key("raft.max_snapshot_interval_sec", Kind::Integer(1, MANY), "60", Change::AtOnce),
+    key("raft.pre_vote", Kind::Flag, "true", LEASES),
+    key("raft.check_quorum", Kind::Flag, "true", LEASES),
+    key("storage.engine", Kind::Text(&["rocksdb"]), "rocksdb", Change::AtRestart),
+    key("storage.block_cache_size", Kind::Bytes(MIB, TIB), "128MB", Change::AtRestart),
+    key("storage.row_cache_size", Kind::Bytes(MIB, TIB), "256MB", Change::AtRestart),
+    key("storage.write_buffer_size", Kind::Bytes(MIB, 16 << 30), "64MB", Change::AtRestart),
+    key("storage.max_write_buffer_number", Kind::Integer(2, 64), "4", Change::AtRestart),
+    key("storage.compression", Kind::Text(&["lz4", "none"]), "lz4", Change::AtRestart),
+    key("storage.gc_ttl_sec", Kind::Integer(0, 31_536_000), "600", Change::AtRestart),
+    key("storage.compaction_style", Kind::Text(&["level", "universal"]), "level", Change::AtRestart),
+    key("storage.enable_statistics", Kind::Flag, "false", Change::AtRestart),
+    key("storage.stats_dump_period_sec", Kind::Integer(0, 86_400), "600", Change::AtRestart),
+    key("storage.disk_warn_percent", Kind::Integer(1, 99), "85", Change::AtOnce),
+    key("storage.disk_full_percent", Kind::Integer(1, 99), "92", Change::AtOnce),
+    key("storage.scrub_interval_sec", Kind::Integer(0, 31_536_000), "86400", Change::AtOnce),
+    key("replication.factor", Kind::Integer(1, 9), "3", Change::AtRestart),
+    key("replication.consistency_level", Kind::Text(&["strong", "bounded_staleness"]), "strong", NO_STALE_READS),
+    key("replication.async_replication", Kind::Flag, "false", DURABILITY),
+    key("sharding.strategy", Kind::Text(&["hash"]), "hash", Change::AtRestart),
+    key("sharding.initial_shard_count", Kind::IntegerOrAuto(1, 1_024), "auto", Change::AtRestart),
+    key("sharding.max_shard_size", Kind::Bytes(MIB, TIB), "", NO_SPLITS),
+    key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "", NO_SPLITS),
+    key("sql.query_timeout_sec", Kind::Integer(0, 86_400), "0", Change::AtOnce),
+    key("sql.max_connections", Kind::Integer(1, 1_000), "", Change::AtOnce),
+    key("sql.statement_cache_size", Kind::Integer(1, 1_000_000), "4096", Change::AtOnce),
+    key("security.tls_enabled", Kind::Flag, "false", NO_TLS),
+    key("security.certificate_path", ANY, "", NO_TLS),
+    key("security.private_key_path", ANY, "", NO_TLS),
+    key("security.ca_certificate_path", ANY, "", NO_TLS),
+    key("security.client_auth_required", Kind::Flag, "false", NO_TLS),
+    key("security.cipher_suites", Kind::List, "", NO_TLS),
+    key("monitoring.http_address", ANY, "", Change::AtRestart),
+    key("monitoring.metrics_enabled", Kind::Flag, "true", Change::AtRestart),
+    key("monitoring.metrics_port", Kind::Integer(0, 65_535), "", Change::AtRestart),
+    key("monitoring.log_level", ANY, "info", Change::AtOnce),
+    key("monitoring.structured_logging", Kind::Flag, "false", Change::AtRestart),
+    key("monitoring.tracing_enabled", Kind::Flag, "false", NO_TRACES),
+    key("monitoring.enable_tracing", Kind::Flag, "false", NO_TRACES),
+    key("monitoring.opentelemetry_endpoint", ANY, "", NO_TRACES),
 ];
 
 /// Finds a key by its name. The second value is true if the name ends with `_mb`, so that the value is in MiB.

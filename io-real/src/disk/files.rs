@@ -102,8 +102,13 @@ impl LogFiles {
         }
         let Some(open) = self.open.get_mut(&write.file) else { return Ok(()) };
         let end = write.offset + write.bytes.len() as u64;
-        if matches!(write.file, LogFile::Segment(_)) && open.allocated < end {
-            open.allocate(end + AHEAD_BYTES)?;
+        if matches!(write.file, LogFile::Segment(_)) && open.allocated < end + AHEAD_BYTES {
+            match open.allocate(end + AHEAD_BYTES) {
+                // On a full disk the log continues in the blocks that it has.
+                Err(error)
+                    if error.kind() == io::ErrorKind::StorageFull && end <= open.allocated => {}
+                allocated => allocated?,
+            }
         }
         open.file.write_all_at(&write.bytes, write.offset)?;
         open.dirty = true;

@@ -6,11 +6,13 @@
 //!
 //! * A ticket is reported only after `fdatasync` of all files written for it, and after `fsync` of the directory if a
 //!   file is new.
-//! * After the first failed write or sync nothing is written or reported any more. The state of the kernel's dirty
+//! * A write that finds no space has changed nothing that is durable. It is repeated until there is space.
+//! * After any other failed write or sync nothing is written or reported any more. The state of the kernel's dirty
 //!   pages is unknown then, and a second `fsync` could succeed although data was lost.
 
 mod directory;
 mod files;
+mod space;
 mod sync;
 mod upgrade;
 #[cfg(test)]
@@ -20,4 +22,5 @@ pub use directory::{DataDirectory, DirectoryError};
 #[cfg(feature = "rocksdb")]
 pub(crate) use directory::{make_directory, sync_directory, write_durably};
 pub use files::{LogFiles, LogImage};
+pub use space::watch_space;
 pub use sync::{LogReport, LogSync};

@@ -4,6 +4,8 @@
 //! bytes.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -19,6 +21,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(500);
 /// A sync begins after this many bytes, even if more appends are waiting. Otherwise it might never begin: a leader
 /// with the slowest disk gets new appends all the time, because the followers' disks commit them.
 const GATHER_BYTES_MAX: usize = 32 << 20;
+/// Time between two attempts to write to a full disk.
+const SPACE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of appends.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -48,6 +52,8 @@ enum Job {
 pub struct LogSync {
     jobs: Sender<Job>,
     thread: Option<JoinHandle<()>>,
+    /// Ends a wait for free space.
+    is_closing: Arc<AtomicBool>,
 }
 
 impl LogSync {
@@ -62,9 +68,11 @@ impl LogSync {
         report: impl Fn(LogReport) + Send + 'static,
     ) -> io::Result<Self> {
         let (jobs, inbox) = channel();
-        let run = move || run(files, &inbox, &counters, report);
+        let is_closing = Arc::new(AtomicBool::new(false));
+        let closing = Arc::clone(&is_closing);
+        let run = move || run(files, &inbox, &counters, &closing, report);
         let thread = thread::Builder::new().name("log-sync".into()).spawn(run)?;
-        Ok(Self { jobs, thread: Some(thread) })
+        Ok(Self { jobs, thread: Some(thread), is_closing })
     }
 
     /// Queues writes. Their result is reported with the ticket.
@@ -80,6 +88,7 @@ impl LogSync {
 
     /// Finishes all queued work and ends the thread.
     pub fn close(&mut self) {
+        self.is_closing.store(true, Ordering::Relaxed);
         let _ = self.jobs.send(Job::Close);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -108,15 +117,16 @@ fn run(
     mut files: LogFiles,
     inbox: &Receiver<Job>,
     counters: &LogMetrics,
+    is_closing: &AtomicBool,
     report: impl Fn(LogReport),
 ) {
     while let Ok(first) = inbox.recv() {
         let mut gathered = Gathered::default();
-        let mut result = gathered.take(first, &mut files, counters);
+        let mut result = gathered.take(first, &mut files, counters, is_closing);
         while gathered.bytes < GATHER_BYTES_MAX
             && let Ok(job) = inbox.try_recv()
         {
-            result = result.and_then(|()| gathered.take(job, &mut files, counters));
+            result = result.and_then(|()| gathered.take(job, &mut files, counters, is_closing));
         }
         let result = result.and_then(|()| finish(&gathered, &mut files, counters));
         match (result, gathered.ticket) {
@@ -134,7 +144,13 @@ fn run(
 }
 
 impl Gathered {
-    fn take(&mut self, job: Job, files: &mut LogFiles, counters: &LogMetrics) -> io::Result<()> {
+    fn take(
+        &mut self,
+        job: Job,
+        files: &mut LogFiles,
+        counters: &LogMetrics,
+        is_closing: &AtomicBool,
+    ) -> io::Result<()> {
         match job {
             Job::Append(ticket, writes) => {
                 self.ticket = Some(ticket);
@@ -142,7 +158,14 @@ impl Gathered {
                 for write in &writes {
                     self.bytes += write.bytes.len();
                     counters.bytes.inc_by(write.bytes.len() as u64);
-                    files.write(write)?;
+                    while let Err(error) = files.write(write) {
+                        if error.kind() != io::ErrorKind::StorageFull
+                            || is_closing.load(Ordering::Relaxed)
+                        {
+                            return Err(error);
+                        }
+                        thread::sleep(SPACE_PAUSE);
+                    }
                 }
             }
             Job::Retire(segments) => self.retired.extend(segments),

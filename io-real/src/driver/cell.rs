@@ -289,6 +289,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
                 self.serving.send_replace(serving);
             }
             Effect::Log { level, message } => log(level, &message),
+            Effect::Count(event) => self.metrics.count(event),
             Effect::Halt(reason) => self.halted = Some(reason),
         }
     }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::SessionId;
+use shardforge_core::base::limit;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_proto::pgwire::{self, Decoder, Frontend, ProtocolError};
@@ -46,11 +47,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub async fn serve<L: Listener>(
     mut listener: L,
     door: Rc<dyn Door>,
-    connections_max: usize,
+    admission: Admission,
     mut stop: watch::Receiver<bool>,
 ) {
     // Each connection holds a clone, so the reference count is the number of connections.
-    let open = Rc::new(());
+    let open = Rc::new(admission);
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -65,20 +66,18 @@ pub async fn serve<L: Listener>(
             }
         };
         door.metrics().connections.inc();
-        if connections_max < Rc::strong_count(&open) {
+        if open.connections_max < Rc::strong_count(&open) {
             door.metrics().connections_refused.inc();
             tracing::warn!(client = stream.peer_name(), "client refused: too many connections");
             continue;
         }
-        let (client, counted) = (Client::new(stream, Rc::clone(&door)), Rc::clone(&open));
-        tokio::task::spawn_local(async move {
-            client.run().await;
-            drop(counted);
-        });
+        tokio::task::spawn_local(Client::new(stream, Rc::clone(&door), Rc::clone(&open)).run());
     }
 }
 
 struct Client {
+    /// Its references count the open connections.
+    admission: Rc<Admission>,
     door: Rc<dyn Door>,
     connection: Rc<Connection>,
     name: String,
@@ -116,7 +115,7 @@ impl Drop for OpenSession {
 }
 
 impl Client {
-    fn new(stream: impl ByteStream, door: Rc<dyn Door>) -> Self {
+    fn new(stream: impl ByteStream, door: Rc<dyn Door>, admission: Rc<Admission>) -> Self {
         let name = stream.peer_name();
         Self {
             door,
@@ -128,6 +127,7 @@ impl Client {
             session: None,
             scram: None,
             done: false,
+            admission,
         }
     }
 
@@ -142,7 +142,9 @@ impl Client {
 
     /// Runs the login. Returns whether it succeeded.
     async fn log_in(&mut self) -> bool {
-        match tokio::time::timeout(LOGIN_DEADLINE, self.log_in_without_deadline()).await {
+        match tokio::time::timeout(self.admission.login_timeout, self.log_in_without_deadline())
+            .await
+        {
             Ok(admitted) => admitted,
             Err(_) => {
                 let error = SqlError::new(sqlstate::INVALID_AUTHORIZATION, "login timed out");
@@ -157,6 +159,7 @@ impl Client {
             match self.connection.login() {
                 Login::Done => {
                     self.decoder.authenticated();
+                    self.decoder.message_bytes_max = Some(self.admission.message_bytes_max);
                     return true;
                 }
                 Login::Scram(verifier) if self.scram.is_none() => {
@@ -393,5 +396,27 @@ impl Client {
     fn send_fatal(&self, error: SqlError) {
         self.connection.append(|out| pgwire::encode(&ClientReply::Fatal(error), out));
         self.connection.flush();
+    }
+}
+
+/// How clients are admitted.
+#[derive(Clone)]
+pub struct Admission {
+    /// Most open connections, also of clients that have not logged in.
+    pub connections_max: usize,
+    /// Time for a client to log in.
+    pub login_timeout: Duration,
+    /// Largest message of a client.
+    pub message_bytes_max: usize,
+}
+
+impl Admission {
+    /// The default limits, for a number of connections.
+    pub fn of(connections_max: usize) -> Self {
+        Self {
+            connections_max,
+            login_timeout: LOGIN_DEADLINE,
+            message_bytes_max: limit::CLIENT_MESSAGE_BYTES_MAX,
+        }
     }
 }

@@ -101,7 +101,7 @@ async fn client(door: &Rc<Scripted>) -> TcpStream {
     let (stopper, stop) = watch::channel(false);
     let served: Rc<dyn Door> = Rc::clone(door) as _;
     tokio::task::spawn_local(async move {
-        pgwire::serve(listener, served, 9, stop).await;
+        pgwire::serve(listener, served, pgwire::Admission::of(9), stop).await;
         drop(stopper);
     });
     let mut client = TcpStream::connect(address).await.unwrap();

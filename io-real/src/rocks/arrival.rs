@@ -3,7 +3,7 @@
 //! # Format
 //!
 //! A sequence of chunks, each after its length (4 bytes, little-endian). The files are not synced.
-//! Opening a store removes those of an earlier process.
+//! A starting node removes those of an earlier process.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
@@ -22,8 +22,8 @@ const PREFIX: &str = "incoming-";
 const LENGTH_BYTES: u64 = 4;
 
 /// The file for the chunks of a snapshot.
-pub(super) fn file_of(store: &RocksStore, arrival: Token) -> PathBuf {
-    store.path().with_file_name(format!("{PREFIX}{}", arrival.0))
+pub(super) fn file_of(shard: &Path, arrival: Token) -> PathBuf {
+    shard.join(format!("{PREFIX}{}", arrival.0))
 }
 
 /// Appends a chunk to the file.

@@ -8,8 +8,8 @@
 //!
 //! * Batches are applied completely and in the order of [`WriteBehind::write`]. A job begins after all batches before
 //!   it.
-//! * After a failure no batch is applied, no job begins, and reads fail.
-//! * At most [`BYTES_MAX`] and one batch are waiting.
+//! * After a failure no batch is applied, no job begins, and reads fail. Damage affects only its own store.
+//! * At most [`BYTES_MAX`] and one batch are waiting, or [`FULL_BYTES_MAX`] on a full disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use shardforge_core::base::id::ShardId;
 use shardforge_core::storage::port::{
@@ -29,6 +30,9 @@ use super::worker::Job;
 
 /// If more bytes are waiting, `write` blocks until all batches are applied.
 const BYTES_MAX: usize = 16 << 20;
+const FULL_BYTES_MAX: usize = 1 << 30;
+/// Time between two attempts to write to a full disk.
+const SPACE_PAUSE: Duration = Duration::from_millis(100);
 /// Approximate size of an operation without its key and value.
 const OP_BYTES: usize = 96;
 
@@ -57,6 +61,9 @@ struct State {
     /// Number of the last applied batch. The first one has number 1.
     applied: u64,
     failed: bool,
+    /// The next batch waits for free space. Callers do not wait with it.
+    is_full: bool,
+    is_closing: bool,
 }
 
 /// Queues batches and jobs for the thread. See the module.
@@ -102,6 +109,9 @@ impl WriteBehind {
         let kept = Arc::clone(&batch);
         self.pending.push_back(Pending { number, store: store.id(), batch: kept, bytes });
         self.send(Step::Apply(number, store.clone(), batch));
+        if FULL_BYTES_MAX < self.pending_bytes {
+            self.progress.note(|state| state.is_closing = true);
+        }
         if BYTES_MAX < self.pending_bytes {
             let _ = self.wait_until(number);
         }
@@ -142,6 +152,7 @@ impl WriteBehind {
     /// Finishes all queued work and ends the thread.
     pub(super) fn close(&mut self) {
         self.steps = None;
+        self.progress.note(|state| state.is_closing = true);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -157,7 +168,7 @@ impl WriteBehind {
     /// Waits until a batch is applied, then drops all applied batches.
     fn wait_until(&mut self, number: u64) -> Result<(), StorageError> {
         let mut state = self.progress.lock();
-        while state.applied < number && !state.failed {
+        while state.applied < number && !state.failed && !state.is_full {
             state = self.progress.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         if state.failed {
@@ -168,7 +179,7 @@ impl WriteBehind {
         while let Some(done) = self.pending.pop_front_if(|p| p.number <= applied) {
             self.pending_bytes -= done.bytes;
         }
-        Ok(())
+        if applied < number { Err(StorageError::DiskFull) } else { Ok(()) }
     }
 }
 
@@ -194,14 +205,15 @@ fn run(inbox: &Receiver<Step>, progress: &Progress, jobs: &Sender<Job>, report: 
         match step {
             Step::Apply(number, store, batch) => {
                 // Report a panic as an error. Otherwise reads would wait for the thread forever.
-                let written = catch_unwind(AssertUnwindSafe(|| store.write(&batch)));
+                let written =
+                    catch_unwind(AssertUnwindSafe(|| apply(&store, &batch, progress, report)));
                 let panicked = |_| Err(StorageError::Io("the store panicked".into()));
                 if let Err(error) = written.unwrap_or_else(panicked) {
                     progress.note(|state| state.failed = true);
                     return report(StorageEvent::WriteFailed(store.id(), error));
                 }
                 drop((store, batch));
-                progress.note(|state| state.applied = number);
+                progress.note(|state| (state.applied, state.is_full) = (number, false));
             }
             // The worker ends after this thread, so sending cannot fail.
             Step::Then(job) => drop(jobs.send(job)),
@@ -256,6 +268,30 @@ fn asks_for(request: &ReadRequest, family: Family, physical: &[u8]) -> bool {
                 span.contains(logical())
             }
         }
+}
+
+/// Writes a batch. RocksDB resumes by itself when a full disk has space again.
+fn apply(
+    store: &RocksStore,
+    batch: &WriteBatch,
+    progress: &Progress,
+    report: &Report,
+) -> Result<(), StorageError> {
+    loop {
+        match store.write(batch) {
+            Err(StorageError::DiskFull) if !progress.lock().is_closing => {
+                progress.note(|state| state.is_full = true);
+                thread::sleep(SPACE_PAUSE);
+            }
+            Err(error @ StorageError::Damaged { .. }) => {
+                if store.mark_broken(&error) {
+                    report(StorageEvent::WriteFailed(store.id(), error));
+                }
+                return Ok(());
+            }
+            written => return written,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -374,7 +374,7 @@ fn a_dropped_store_is_empty_when_opened_again() {
     real.write(&any_batch(&mut Rng::new(1), 1));
     real.flush();
     let mut ready = VecDeque::new();
-    real.stores.perform(StorageEffect::Drop(SHARD), &mut ready);
+    real.stores.perform(StorageEffect::Drop(Token(1), SHARD), &mut ready);
     real.stores.close();
     drop(real);
     let mut real = Real::open(dir.path());

@@ -20,6 +20,7 @@ mod options;
 mod snapshot;
 mod store;
 mod stores;
+mod upkeep;
 mod worker;
 
 pub use options::RocksConfig;

@@ -15,11 +15,27 @@ pub struct RocksConfig {
     pub write_buffer_bytes: usize,
     /// Number of threads for flushes and compactions.
     pub background_jobs: i32,
+    /// Memtables of one column family.
+    pub write_buffers_max: i32,
+    /// Compress blocks with LZ4.
+    pub compression: bool,
+    /// Use universal instead of level compaction.
+    pub universal_compaction: bool,
+    /// Collect statistics, and write them to each store's `LOG` file after so many seconds.
+    pub statistics_every_s: Option<u32>,
 }
 
 impl Default for RocksConfig {
     fn default() -> Self {
-        Self { block_cache_bytes: 256 << 20, write_buffer_bytes: 128 << 20, background_jobs: 2 }
+        Self {
+            block_cache_bytes: 256 << 20,
+            write_buffer_bytes: 128 << 20,
+            background_jobs: 2,
+            write_buffers_max: 4,
+            compression: true,
+            universal_compaction: false,
+            statistics_every_s: None,
+        }
     }
 }
 
@@ -88,7 +104,10 @@ impl Shared {
         options.set_max_open_files(512);
         options.set_max_log_file_size(4 << 20);
         options.set_keep_log_file_num(2);
-        options.set_stats_dump_period_sec(0);
+        options.set_stats_dump_period_sec(self.config.statistics_every_s.unwrap_or(0));
+        if self.config.statistics_every_s.is_some() {
+            options.enable_statistics();
+        }
         options.set_skip_stats_update_on_db_open(true);
         options
     }
@@ -99,7 +118,7 @@ impl Shared {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
         table.set_block_size(8 << 10);
-        table.set_format_version(5);
+        table.set_format_version(6); // the first with a checksum of the footer
         table.set_cache_index_and_filter_blocks(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
         table.set_bloom_filter(10.0, false);
@@ -107,9 +126,16 @@ impl Shared {
         table.set_whole_key_filtering(!versioned);
         let mut options = Options::default();
         options.set_block_based_table_factory(&table);
-        options.set_compression_type(DBCompressionType::Lz4);
+        options.set_compression_type(if self.config.compression {
+            DBCompressionType::Lz4
+        } else {
+            DBCompressionType::None
+        });
+        if self.config.universal_compaction {
+            options.set_compaction_style(rocksdb::DBCompactionStyle::Universal);
+        }
         options.set_write_buffer_size(32 << 20);
-        options.set_max_write_buffer_number(4);
+        options.set_max_write_buffer_number(self.config.write_buffers_max);
         options.set_level_compaction_dynamic_level_bytes(true);
         // Allow many files before writes are slowed down. Slow writes delay reads and, in the end, the node's thread.
         options.set_level_zero_slowdown_writes_trigger(40);

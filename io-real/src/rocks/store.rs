@@ -2,7 +2,8 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rocksdb::{
@@ -30,6 +31,10 @@ pub(super) struct RocksStore {
     id: ShardId,
     path: Arc<Path>,
     db: Arc<DB>,
+    /// The damage that has made a write fail. The store lacks that write, so it must not be read or flushed.
+    broken: Arc<OnceLock<StorageError>>,
+    /// Counts the verifications. One ends when the next begins.
+    pub(super) verifications: Arc<AtomicU64>,
 }
 
 /// Converts an error of RocksDB.
@@ -53,11 +58,20 @@ pub(super) fn explain_io(error: &io::Error) -> StorageError {
 
 impl RocksStore {
     pub(super) fn open(shared: &Shared, path: &Path, id: ShardId) -> Result<Self, StorageError> {
-        let families =
-            Family::ALL.map(|f| ColumnFamilyDescriptor::new(family_name(f), shared.family(f)));
+        let families = Family::ALL.map(|f| {
+            let mut options = shared.family(f);
+            options.set_disable_auto_compactions(path.join(DAMAGED).exists());
+            ColumnFamilyDescriptor::new(family_name(f), options)
+        });
         let db = DB::open_cf_descriptors(&shared.database(), path, families)
-            .map_err(|e| explain(id, &e))?;
-        Ok(Self { id, path: path.into(), db: Arc::new(db) })
+            .map_err(|e| explain_open(id, &e))?;
+        Ok(Self {
+            id,
+            path: path.into(),
+            broken: Arc::default(),
+            verifications: Arc::default(),
+            db: Arc::new(db),
+        })
     }
 
     /// Creates a store whose writes fail.
@@ -65,7 +79,13 @@ impl RocksStore {
     pub(super) fn without_families(path: &Path, id: ShardId) -> Self {
         let mut options = rocksdb::Options::default();
         options.create_if_missing(true);
-        Self { id, path: path.into(), db: Arc::new(DB::open(&options, path).unwrap()) }
+        Self {
+            id,
+            path: path.into(),
+            broken: Arc::default(),
+            verifications: Arc::default(),
+            db: Arc::new(DB::open(&options, path).unwrap()),
+        }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -80,9 +100,9 @@ impl RocksStore {
         &self.db
     }
 
-    /// Returns the database if there is no other clone of this store.
-    pub(super) fn into_db(self) -> Option<DB> {
-        Arc::into_inner(self.db)
+    /// Whether another thread still uses the database.
+    pub(super) fn is_shared(&self) -> bool {
+        1 < Arc::strong_count(&self.db)
     }
 
     /// Applies a batch. It is not durable before the next flush.
@@ -154,7 +174,21 @@ impl RocksStore {
     }
 
     pub(super) fn family(&self, family: Family) -> Result<&ColumnFamily, StorageError> {
+        self.check_whole()?;
         self.db.cf_handle(family_name(family)).ok_or(StorageError::Missing)
+    }
+
+    pub(super) fn check_whole(&self) -> Result<(), StorageError> {
+        self.broken.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Notes that a write has failed because of damage. Returns whether it is the first.
+    pub(super) fn mark_broken(&self, error: &StorageError) -> bool {
+        let is_first = self.broken.set(error.clone()).is_ok();
+        if is_first {
+            let _ = std::fs::write(self.path.join(DAMAGED), b"");
+        }
+        is_first
     }
 }
 
@@ -245,5 +279,22 @@ impl Cursor for RocksCursor<'_> {
             Some(inner) => inner.status().map_err(|e| explain(self.id, &e)),
             None => Err(StorageError::Missing),
         }
+    }
+}
+
+/// A file in a store that must not be compacted. RocksDB refuses all writes once a compaction has met a damaged
+/// block.
+const DAMAGED: &str = "DAMAGED";
+
+/// A changed byte in `CURRENT`, the manifest or a footer appears as a missing file or an unknown format.
+pub(super) fn explain_open(store: ShardId, error: &Error) -> StorageError {
+    let is_damage = matches!(
+        error.kind(),
+        ErrorKind::NotFound | ErrorKind::NotSupported | ErrorKind::InvalidArgument
+    ) || error.as_ref().contains("No such file");
+    if is_damage {
+        StorageError::Damaged { store, what: error.to_string() }
+    } else {
+        explain(store, error)
     }
 }

@@ -11,12 +11,12 @@ use shardforge_core::base::id::{ShardId, Token};
 use shardforge_core::storage::port::{StorageEffect, StorageError, StorageEvent};
 use shardforge_core::storage::versioned::answer;
 
-use super::arrival;
 use super::behind::WriteBehind;
 use super::options::{RocksConfig, Shared};
 use super::snapshot::Pinned;
 use super::store::{Report, RocksStore, explain_io};
 use super::worker::{DROPPED, Job, work};
+use super::{arrival, upkeep};
 use crate::disk::{make_directory, sync_directory, write_durably};
 
 /// The stores of a node with their threads. See the module.
@@ -24,7 +24,7 @@ pub struct RocksStores {
     directory: PathBuf,
     shared: Shared,
     stores: BTreeMap<ShardId, RocksStore>,
-    snapshots: BTreeMap<Token, Pinned>,
+    snapshots: BTreeMap<Token, (ShardId, Pinned)>,
     report: Report,
     behind: WriteBehind,
     worker: Option<JoinHandle<()>>,
@@ -66,11 +66,11 @@ impl RocksStores {
             StorageEffect::Open(token, id) => {
                 ready.push_back(StorageEvent::Opened(token, self.open_store(id)));
             }
-            StorageEffect::Drop(id) => {
-                if let Some(store) = self.stores.remove(&id) {
-                    self.behind.then(Job::Drop(store));
-                }
+            StorageEffect::Drop(token, id) => self.drop_store(token, id),
+            StorageEffect::Verify { token, store, is_urgent } => {
+                self.in_thread(token, store, move |store| upkeep::verify(store, is_urgent))
             }
+            StorageEffect::Compact(token, store) => self.in_thread(token, store, upkeep::compact),
             StorageEffect::Write(id, batch) => match self.stores.get(&id) {
                 Some(store) => self.behind.write(store, batch),
                 None => ready.push_back(StorageEvent::WriteFailed(id, StorageError::Missing)),
@@ -88,28 +88,25 @@ impl RocksStores {
                 let written = self.behind.wait_for_all();
                 let store = written.and_then(|()| self.store(id).cloned());
                 let opened = store.and_then(|s| Pinned::open(s, Arc::clone(&self.report)));
-                let opened = opened.map(|pinned| drop(self.snapshots.insert(token, pinned)));
+                let opened = opened.map(|pinned| drop(self.snapshots.insert(token, (id, pinned))));
                 ready.push_back(StorageEvent::SnapshotOpened(token, opened));
             }
             StorageEffect::ReadSnapshotChunk { token, snapshot, bytes_max } => {
                 let pinned = self.snapshots.get(&snapshot).ok_or(StorageError::Missing);
-                if let Err(error) = pinned.and_then(|p| p.read(token, bytes_max)) {
+                if let Err(error) = pinned.and_then(|(_, p)| p.read(token, bytes_max)) {
                     ready.push_back(StorageEvent::SnapshotChunk(token, Err(error)));
                 }
             }
             StorageEffect::ReleaseSnapshot(token) => {
                 self.snapshots.remove(&token);
             }
-            StorageEffect::Stage { token, store, arrival, chunk } => match self.store(store) {
-                Ok(store) => {
-                    let path = arrival::file_of(store, arrival);
-                    self.behind.then(Job::Stage { token, path, chunk });
-                }
-                Err(error) => ready.push_back(StorageEvent::Staged(token, Err(error))),
-            },
+            StorageEffect::Stage { token, store, arrival, chunk } => {
+                let path = arrival::file_of(&self.folder(store), arrival);
+                self.behind.then(Job::Stage { token, path, chunk });
+            }
             StorageEffect::Install { token, store, arrival } => match self.store(store).cloned() {
                 Ok(store) => {
-                    let path = arrival::file_of(&store, arrival);
+                    let path = arrival::file_of(&self.folder(store.id()), arrival);
                     self.behind.then(Job::Install { token, store, path });
                 }
                 Err(error) => ready.push_back(StorageEvent::Installed(token, Err(error))),
@@ -119,9 +116,7 @@ impl RocksStores {
                 Err(error) => ready.push_back(StorageEvent::Collected(token, Err(error))),
             },
             StorageEffect::Unstage { store, arrival } => {
-                if let Ok(store) = self.store(store) {
-                    self.behind.then(Job::Unstage(arrival::file_of(store, arrival)));
-                }
+                self.behind.then(Job::Unstage(arrival::file_of(&self.folder(store), arrival)));
             }
         }
     }
@@ -140,30 +135,24 @@ impl RocksStores {
     }
 
     fn store(&self, id: ShardId) -> Result<&RocksStore, StorageError> {
-        self.stores.get(&id).ok_or(StorageError::Missing)
+        let store = self.stores.get(&id).ok_or(StorageError::Missing)?;
+        store.check_whole().map(|()| store)
     }
 
     /// Opens a store and creates it if needed. Returns whether it contains data.
     fn open_store(&mut self, id: ShardId) -> Result<bool, StorageError> {
         if !self.stores.contains_key(&id) {
-            let shard = self.directory.join(format!("shard_{:04}", id.0));
+            let shard = self.folder(id);
             let prepared = make_directory(&shard.join("data"))
                 .and_then(|()| make_directory(&shard.join("wal/checkpoints")))
                 .and_then(|()| make_directory(&shard.join("indexes")))
                 .and_then(|()| write_metadata(&shard, id))
-                .and_then(|()| arrival::sweep(&shard))
+
                 // Make the directories' names durable: the log purges entries because this store contains them.
                 .and_then(|()| sync_directory(&shard))
                 .and_then(|()| sync_directory(&self.directory));
             prepared.map_err(|e| explain_io(&e))?;
             let store = RocksStore::open(&self.shared, &shard.join("data"), id)?;
-            let dropped = shard.join(DROPPED);
-            if dropped.exists() {
-                // The store was dropped while another thread still used it. Now it is needed again.
-                store.clear()?;
-                store.flush()?;
-                std::fs::remove_file(&dropped).map_err(|e| explain_io(&e))?;
-            }
             self.stores.insert(id, store);
         }
         self.behind.wait_for_all()?;
@@ -176,6 +165,32 @@ impl RocksStores {
         self.behind.close();
         if let Some(worker) = self.worker.take() {
             let _ = worker.join();
+        }
+    }
+
+    fn folder(&self, id: ShardId) -> PathBuf {
+        self.directory.join(format!("shard_{:04}", id.0))
+    }
+
+    fn drop_store(&mut self, token: Token, id: ShardId) {
+        self.snapshots.retain(|_, (of, _)| *of != id);
+        let store = self.stores.remove(&id).inspect(|store| {
+            store.verifications.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        });
+        self.behind.then(Job::Drop(token, store, self.folder(id)));
+    }
+
+    /// Runs a job that may take hours, so that flushes do not wait for it.
+    fn in_thread(
+        &self,
+        token: Token,
+        id: ShardId,
+        job: impl FnOnce(RocksStore) -> Result<(), StorageError> + Send + 'static,
+    ) {
+        let (store, report) = (self.store(id).cloned(), Arc::clone(&self.report));
+        let run = move || report(StorageEvent::Done(token, store.and_then(job)));
+        if let Err(error) = thread::Builder::new().name("upkeep".into()).spawn(run) {
+            (self.report)(StorageEvent::Done(token, Err(explain_io(&error))));
         }
     }
 }
@@ -204,7 +219,10 @@ fn remove_dropped(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let shard = entry?.path();
         if shard.join(DROPPED).exists() {
-            std::fs::remove_dir_all(&shard)?;
+            std::fs::remove_dir_all(shard.join(DROPPED))?;
+        }
+        if shard.is_dir() {
+            arrival::sweep(&shard)?;
         }
     }
     Ok(())

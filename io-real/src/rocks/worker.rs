@@ -5,20 +5,18 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
+use std::time::Duration;
+use std::{fs, io, thread};
 
 use bytes::Bytes;
-use rocksdb::{DB, Options};
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::Token;
 use shardforge_core::storage::garbage;
 use shardforge_core::storage::port::{Collected, Collection, StorageError, StorageEvent};
 
 use super::arrival::{self, Installation};
-use super::store::{Report, RocksStore};
-use crate::disk::write_durably;
-
-/// Marker file in the directory of a dropped store. The next start removes the directory.
-pub(super) const DROPPED: &str = "DROPPED";
+use super::store::{Report, RocksStore, explain_io};
+use crate::disk::sync_directory;
 
 /// A long job.
 pub(super) enum Job {
@@ -27,7 +25,7 @@ pub(super) enum Job {
     Install { token: Token, store: RocksStore, path: PathBuf },
     Collect(Token, RocksStore, Collection),
     Unstage(PathBuf),
-    Drop(RocksStore),
+    Drop(Token, Option<RocksStore>, PathBuf),
 }
 
 /// Runs jobs until all senders are dropped.
@@ -57,7 +55,10 @@ pub(super) fn work(inbox: &Receiver<Job>, report: &Report) {
                 installations.remove(&path);
                 arrival::unstage(&path);
             }
-            Job::Drop(store) => remove(store),
+            Job::Drop(token, store, shard) => report(StorageEvent::Done(
+                token,
+                remove(store, &shard).map_err(|error| explain_io(&error)),
+            )),
         }
     }
 }
@@ -88,15 +89,23 @@ fn collect(store: &RocksStore, task: &Collection) -> Result<Collected, StorageEr
     Ok(collected)
 }
 
-/// Removes a store's files. If the store is still in use, the next start removes them.
-fn remove(store: RocksStore) {
-    let path = store.path().to_owned();
-    let shard = path.parent().map(Path::to_owned).unwrap_or_else(|| path.clone());
-    // Errors are ignored: remaining files only take space, and the next start tries again.
-    let _ = write_durably(&shard.join(DROPPED), b"");
-    if let Some(db) = store.into_db() {
-        drop(db);
-        let _ = DB::destroy(&Options::default(), &path);
-        let _ = std::fs::remove_dir_all(&shard);
+/// Closes a store and removes its files. They are renamed first, so that a crash leaves all of them or none.
+fn remove(store: Option<RocksStore>, shard: &Path) -> io::Result<()> {
+    if let Some(store) = store {
+        // Snapshots were released before. A compaction ends here, so the wait is short.
+        store.db().cancel_all_background_work(true);
+        while store.is_shared() {
+            thread::sleep(Duration::from_millis(5));
+        }
     }
+    let (data, dropped) = (shard.join("data"), shard.join(DROPPED));
+    if !data.exists() {
+        return Ok(());
+    }
+    fs::rename(data, &dropped)?;
+    sync_directory(shard)?;
+    fs::remove_dir_all(dropped)
 }
+
+/// Name of a store's folder while it is being removed.
+pub(super) const DROPPED: &str = "dropped";

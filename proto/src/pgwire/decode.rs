@@ -76,11 +76,13 @@ enum Phase {
 pub struct Decoder {
     phase: Phase,
     encryption_requests: u8,
+    /// A lower limit than [`limit::CLIENT_MESSAGE_BYTES_MAX`].
+    pub message_bytes_max: Option<usize>,
 }
 
 impl Default for Decoder {
     fn default() -> Self {
-        Self { phase: Phase::Startup, encryption_requests: 0 }
+        Self { phase: Phase::Startup, encryption_requests: 0, message_bytes_max: None }
     }
 }
 
@@ -99,7 +101,10 @@ impl Decoder {
         match self.phase {
             Phase::Startup => self.decode_startup(buffer),
             Phase::Authentication => decode_sasl(buffer),
-            Phase::Messages => decode_message(buffer),
+            Phase::Messages => decode_message(
+                buffer,
+                self.message_bytes_max.unwrap_or(limit::CLIENT_MESSAGE_BYTES_MAX),
+            ),
         }
     }
 
@@ -183,8 +188,11 @@ fn decode_sasl(buffer: &mut BytesMut) -> Result<Option<Frontend>, ProtocolError>
     Ok(Some(Frontend::Sasl(message.freeze())))
 }
 
-fn decode_message(buffer: &mut BytesMut) -> Result<Option<Frontend>, ProtocolError> {
-    let Some((kind, len)) = header(buffer, limit::CLIENT_MESSAGE_BYTES_MAX)? else {
+fn decode_message(
+    buffer: &mut BytesMut,
+    bytes_max: usize,
+) -> Result<Option<Frontend>, ProtocolError> {
+    let Some((kind, len)) = header(buffer, bytes_max)? else {
         return Ok(None);
     };
     // Only the values of these two messages share the message's memory.

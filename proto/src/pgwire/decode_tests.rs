@@ -243,7 +243,7 @@ fn message_lengths_are_checked_before_the_message_is_complete() {
         buffer.put_u32(len as u32);
         assert_eq!(ready().decode(&mut buffer).is_ok(), accepted, "{len}");
     }
-    let mut decoder = Decoder { phase: Phase::Authentication, encryption_requests: 0 };
+    let mut decoder = Decoder { phase: Phase::Authentication, ..Decoder::default() };
     let mut buffer = BytesMut::new();
     buffer.put_u8(b'p');
     buffer.put_u32(limit::STARTUP_BYTES_MAX as u32 + 1);

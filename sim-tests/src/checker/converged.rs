@@ -28,7 +28,16 @@ pub fn check(world: &World) -> Result<(), Violation> {
         let Some(node) = &host.node else {
             return slow(format!("{} is down", host.id));
         };
+        if host.ailments.has_diverged {
+            return Err(Violation::new(
+                Oracle::ReplicaChecksums,
+                format!("a scrub has found other rows on {}", host.id),
+            ));
+        }
         for (shard, status) in node.raft_status() {
+            if node.is_damaged(shard) || host.ailments.damage.contains_key(&shard) {
+                return slow(format!("{shard} is not repaired on {}", host.id));
+            }
             let Ok(store) = host.stores.store(shard) else {
                 return slow(format!("{} has no store of {shard}", host.id));
             };

@@ -40,7 +40,9 @@ impl PurgeOracle {
                 continue;
             }
             let Ok(store) = host.stores.store(shard) else { continue };
-            if host.stores.is_installing(shard) {
+            if host.stores.is_installing(shard)
+                || host.node.as_ref().is_some_and(|node| node.is_damaged(shard))
+            {
                 continue;
             }
             let applied = Machine::applied_of(&store.durable_pairs(Family::Meta));

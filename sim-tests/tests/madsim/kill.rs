@@ -8,11 +8,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::time::sleep;
+use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::node::CoreConfig;
 use shardforge_io_sim_madsim::{Ran, World};
 use sim_tests::checker::serial;
 use sim_tests::history::History;
+use sim_tests::named::{Named, Trouble};
 use sim_tests::workload::driver::Driver;
 use sim_tests::workload::list_append::{Appender, schema};
 
@@ -97,6 +99,16 @@ async fn appends_under_kills(world: Rc<World>, kills: u32) -> History {
 }
 
 async fn kill_and_restart(world: &Rc<World>, kills: u32) {
+    // The named scenario comes first.
+    let began = world.now();
+    for period in Named::find("node-failure").unwrap().faults {
+        assert_eq!(period.kind, Trouble::Crash);
+        let victims = period.nodes.iter().map(|number| NodeId::machine((*number).into()));
+        sleep((began + Duration::from_millis(period.at_ms.into())).since(world.now())).await;
+        victims.clone().for_each(|id| world.kill(id));
+        sleep(Duration::from_millis(period.for_ms.into())).await;
+        victims.for_each(|id| world.restart(id));
+    }
     let mut rng = Rng::stream(world.seed(), "kills");
     for _ in 0..kills {
         sleep(Duration::from_micros(rng.between(200_000, 1_500_000))).await;

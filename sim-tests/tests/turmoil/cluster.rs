@@ -9,6 +9,7 @@ use shardforge_core::node::input::{DiskImage, Input};
 use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::storage::memory::MemoryStores;
 use shardforge_io_real::clock::{Clock, RuntimeClock};
+use shardforge_io_real::front::pgwire::Admission;
 use shardforge_io_real::memory::MemoryLog;
 use shardforge_io_real::metrics::Metrics;
 use shardforge_io_real::peer::{Identity, admin};
@@ -96,7 +97,7 @@ async fn node(number: u32, host: &'static str, seed: u64) -> turmoil::Result {
     };
     let (_running, stop) = watch::channel(false);
     let setting = Setting {
-        connections_max: 100,
+        admission: Admission::of(100),
         security: Security { entropy: |bytes| bytes.fill(7), ..Security::default() },
         drain_timeout: Duration::from_secs(5),
         stop,

@@ -41,7 +41,7 @@ fn tear(host: &mut Host) {
 fn a_partly_installed_store_is_fetched_again() {
     let mut cluster = Cluster::of(3);
     cluster.config.log_keep_entries = 100;
-    cluster.config.log_flush_entries = 200;
+    cluster.config.tuning.log_flush_entries = 200;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 600);
@@ -68,7 +68,7 @@ fn a_partly_installed_store_is_fetched_again() {
 fn short_logs(bug: Option<u16>) -> World {
     let mut cluster = Cluster::of(3);
     cluster.config.log_keep_entries = 50;
-    cluster.config.log_flush_entries = 50;
+    cluster.config.tuning.log_flush_entries = 50;
     cluster.faults = Faults { bug };
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();

@@ -7,6 +7,7 @@ mod install;
 mod lost;
 mod memory;
 mod notify;
+mod recovery;
 mod remote;
 mod routines;
 mod savepoints;

@@ -91,7 +91,7 @@ fn a_slow_follower_does_not_hold_the_log() {
 #[test]
 fn a_leader_with_the_slowest_disk_flushes() {
     let mut cluster = Cluster::of(3);
-    cluster.config.log_flush_entries = 50;
+    cluster.config.tuning.log_flush_entries = 50;
     cluster.config.log_keep_entries = 50;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();

@@ -2,6 +2,7 @@
 //!
 //! Seeds that failed in the past are in `seeds.txt` and run here, too.
 
+use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Report, Run};
 
 const ONCE_FAILED: &str = include_str!("../../seeds.txt");
@@ -10,7 +11,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
-fn run(run: Run) -> Report {
+pub(crate) fn run(run: Run) -> Report {
     let (seed, folder) = (run.seed, std::env::var("SIM_TRACE").ok());
     let run = Run { record: folder.is_some(), ..run };
     let result = scenario::run(&run);
@@ -23,6 +24,12 @@ fn run(run: Run) -> Report {
         std::fs::write(&path, lines.join("\n")).expect("SIM_TRACE is a folder");
     }
     result.unwrap_or_else(|finding| {
+        let (shown, page) = (
+            Shown::of_failure(&run, finding.violation.oracle),
+            format!("{}/seed-{seed}.html", env!("CARGO_TARGET_TMPDIR")),
+        );
+        std::fs::write(&page, shown.html()).expect("the folder is writable");
+        eprintln!("{shown}page: {page}");
         panic!(
             "seed {seed} at {}, faults {:?}: {}\nreplay: SIM_SEED={seed} cargo test -p sim-tests \
              --test world standard_seeds",

@@ -9,11 +9,14 @@ use super::super::shared::Shared;
 use super::call::{Reply, refused};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::time::Mono;
+use crate::node::monitor;
 
 /// How long to wait for the end of running statements.
 const SESSIONS_WAIT: Duration = Duration::from_secs(10);
 /// Interval of the progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// Time for other nodes to take over the leaderships.
+const TRANSFER_WAIT: Duration = Duration::from_millis(500);
 
 /// Stops the node. The answer is followed by [`Effect::Halt`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -71,6 +74,13 @@ async fn drain(shared: Rc<Shared>, reply: Reply<Drain>) {
         shared.step.sleep(Duration::from_millis(10)).await;
     }
     let hosts = shared.all_hosts();
+    let mut leaving: Vec<_> =
+        hosts.iter().filter(|host| monitor::fail_over(&shared, host).is_some()).collect();
+    let until = shared.step.now().mono + TRANSFER_WAIT;
+    while !leaving.is_empty() && shared.step.now().mono < until {
+        shared.step.sleep(Duration::from_millis(10)).await;
+        leaving.retain(|host| host.group.leader().is_none_or(|leader| leader == shared.me));
+    }
     for (flushed, host) in hosts.iter().enumerate() {
         report(shared.step.now().mono, DrainProgress::Stores(hosts.len() - flushed));
         host.flush().await;

@@ -17,6 +17,7 @@ use super::super::shared::Shared;
 use super::call::Reply;
 use crate::base::id::{ClusterId, NodeId, ShardId};
 use crate::raft::{Role, TransferStatus};
+use crate::sql::statement::server::ConfiguredKey;
 use crate::step::channel::oneshot;
 use crate::storage::log::LogPosition;
 
@@ -39,6 +40,10 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// All shards.
     pub shards: Vec<ShardStatus>,
+    /// The open problems of all nodes that have answered.
+    pub alarms: Vec<(NodeId, String)>,
+    /// The configuration of the called node.
+    pub settings: Vec<ConfiguredKey>,
 }
 
 /// The state of one node.
@@ -178,6 +183,14 @@ pub(in super::super) fn known_status(shared: &Shared) -> ClusterStatus {
         cluster_id: membership.cluster_id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         nodes: nodes.collect(),
+        alarms: shared
+            .recovery
+            .coordinator
+            .borrow()
+            .alarms()
+            .map(|error| (shared.me, error.to_string()))
+            .collect(),
+        settings: shared.tuning.borrow().sql.keys.clone(),
         shards,
     }
 }
@@ -229,6 +242,7 @@ fn role_name(role: Role) -> &'static str {
 /// The state of a shard comes from the node with the newest term that has the match index of most replicas. That is
 /// the leader. The applied index of a replica comes from its own node.
 fn merge(status: &mut ClusterStatus, other: ClusterStatus) {
+    status.alarms.extend(other.alarms);
     for mut theirs in other.shards {
         match status.shards.iter_mut().find(|ours| ours.id == theirs.id) {
             None => status.shards.push(theirs),

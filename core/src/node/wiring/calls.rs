@@ -14,17 +14,22 @@ use futures_util::future::LocalBoxFuture;
 
 use super::super::message::PeerMessage;
 use super::super::shared::Shared;
+use crate::base::error::SqlError;
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
 use crate::base::time::Mono;
+use crate::node::membership::Peer;
+use crate::node::scrub;
 use crate::replica::error::ReplicaError;
 use crate::replica::liveness::SILENCE_MAX;
 use crate::replica::ranges::RowRef;
 use crate::replica::request::{
     BeatBody, KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
 };
+use crate::sql::statement::server::NodeServices;
 use crate::step::TaskHandle;
 use crate::step::channel::oneshot;
+use crate::txn::error::TxnError;
 use crate::txn::ports::{CallError, ShardCalls};
 use crate::txn::router::Repeat;
 
@@ -152,7 +157,11 @@ fn begin(
         let source = shared.txns.borrow().clone().ok_or(missing)?;
         return Ok(Box::pin(async move { Ok(source.close_table(body).await) }));
     }
-    Ok(shared.host(request.shard).ok_or(missing)?.replica.clone().serve(request))
+    let host = shared.host(request.shard).ok_or(missing)?;
+    if host.store.condition.is_detached.get() && host.group.leads().is_some() {
+        return Err(host.store.condition.refusal(host.shard).into());
+    }
+    Ok(host.replica.clone().serve(request))
 }
 
 /// Sends requests to nodes.
@@ -188,7 +197,10 @@ impl ShardCalls for NodeCalls {
             let serving = begin(&shared, request);
             return Box::pin(async move { serving?.await.map_err(CallError::Refused) });
         }
-        if !shared.awake.get() || !shared.membership.borrow().peers.contains_key(&to) {
+        let is_allowed = |peer: &mut Peer| peer.breaker.allows(shared.step.now().mono);
+        if !shared.awake.get()
+            || !shared.membership.borrow_mut().peers.get_mut(&to).is_some_and(is_allowed)
+        {
             return Box::pin(async { Err(CallError::NotSent) });
         }
         let id = shared.calls.number();
@@ -236,6 +248,13 @@ impl ShardCalls for NodeCalls {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
         hosts.get(&read.shard)?.replica.try_scan(read, visit)
+    }
+}
+
+impl NodeServices for NodeCalls {
+    fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>> {
+        let shared = self.0.upgrade();
+        Box::pin(async move { scrub::check(&*shared.ok_or(TxnError::Ended)?).await })
     }
 }
 

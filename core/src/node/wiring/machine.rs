@@ -6,23 +6,30 @@ use std::rc::Rc;
 use futures_util::future::LocalBoxFuture;
 
 use super::super::effect::Effect;
-use super::super::outbox::Outbox;
 use super::snapshot;
 use super::store::OutboxStore;
 use crate::base::buggify::Faults;
 use crate::base::id::ShardId;
+use crate::node::scrub::Scrubber;
 use crate::raft::ports::OpenSnapshot;
 use crate::raft::{
-    AppliedState, ApplyAnswer, ApplyEntry, SnapshotError, SnapshotMeta, SnapshotSink, StateMachine,
+    AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, SnapshotError, SnapshotMeta, SnapshotSink,
+    StateMachine,
 };
+use crate::replica::command::{Command, ScrubOrder};
 use crate::replica::machine::Machine;
-use crate::storage::port::StorageEffect;
+use crate::step::Mutex;
+use crate::storage::port::{Family, StorageEffect, WriteOp};
 
 /// One shard's state machine.
+#[derive(Clone)]
 pub(in super::super) struct ShardMachine {
     pub(in super::super) shard: ShardId,
     pub(in super::super) machine: Rc<Machine>,
-    pub(in super::super) outbox: Outbox,
+    pub(in super::super) store: OutboxStore,
+    pub(in super::super) scrubber: Rc<Scrubber>,
+    /// Held while the content of the store is replaced.
+    pub(in super::super) replacing: Rc<Mutex<()>>,
     /// How far the store is flushed.
     pub(in super::super) flushed: Rc<RefCell<AppliedState>>,
     pub(in super::super) faults: Faults,
@@ -30,7 +37,7 @@ pub(in super::super) struct ShardMachine {
 
 impl StateMachine for ShardMachine {
     fn applied(&self) -> AppliedState {
-        self.machine.applied()
+        if self.store.condition.is_detached.get() { self.flushed() } else { self.machine.applied() }
     }
 
     fn flushed(&self) -> AppliedState {
@@ -38,24 +45,62 @@ impl StateMachine for ShardMachine {
     }
 
     fn apply(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
-        let (batches, answers) = self.machine.apply(entries);
-        for batch in batches {
-            if !batch.is_empty() {
-                self.outbox.push(Effect::Storage(StorageEffect::Write(self.shard, batch)));
-            }
+        if self.store.condition.is_detached.get() {
+            return entries.iter().map(|entry| self.answer_only(entry)).collect();
         }
+        let scrub = entries
+            .iter()
+            .enumerate()
+            .rev()
+            .find_map(|(at, entry)| Some((at, ScrubOrder::in_entry(entry)?)));
+        let Some((at, order)) = scrub else { return self.write(entries) };
+        let mut answers = self.write(&entries[..=at]);
+        self.scrubber.begin(&self.store, order, self.machine.threshold());
+        answers.extend(self.write(&entries[at + 1..]));
         answers
     }
 
     fn open_snapshot(&self) -> LocalBoxFuture<'_, Result<OpenSnapshot, SnapshotError>> {
+        if self.store.condition.is_damaged() && crate::bug!(self.faults, 35, false, true) {
+            return Box::pin(async { Err(SnapshotError("the store is damaged".to_owned())) });
+        }
         let state = self.machine.applied();
         let meta = SnapshotMeta { last: state.position, membership: state.membership };
-        Box::pin(snapshot::open(self.outbox.clone(), self.shard, meta, self.faults.clone()))
+        Box::pin(snapshot::open(self.store.outbox.clone(), self.shard, meta, self.faults.clone()))
     }
 
     fn begin_install(&self, meta: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, SnapshotError> {
-        let store = OutboxStore { outbox: self.outbox.clone(), shard: self.shard };
-        let (machine, flushed) = (self.machine.clone(), self.flushed.clone());
-        Ok(Box::new(snapshot::Sink::new(store, machine, flushed, meta.clone())))
+        Ok(Box::new(snapshot::Sink::new(self.clone(), meta.clone())))
+    }
+}
+
+impl ShardMachine {
+    /// Applies entries to the state in memory and to the store.
+    pub(in super::super) fn write(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
+        let (batches, answers) = self.machine.apply(entries);
+        for batch in batches.into_iter().filter(|batch| !batch.is_empty()) {
+            if batch
+                .ops
+                .iter()
+                .any(|op| matches!(op, WriteOp::DeleteRange(..) | WriteOp::Delete(Family::Data, _)))
+            {
+                self.store.condition.has_garbage.set(true);
+            }
+            self.store.outbox.push(Effect::Storage(StorageEffect::Write(self.shard, batch)));
+        }
+        answers
+    }
+
+    /// The answer that the other replicas compute for an entry.
+    fn answer_only(&self, entry: &ApplyEntry) -> ApplyAnswer {
+        let ApplyPayload::Command(bytes) = &entry.payload else { return ApplyAnswer::Applied };
+        let is_current = |command: Command| {
+            (command.term, command.epoch) == (entry.position.term, self.machine.epoch())
+        };
+        if Command::decode(bytes).is_ok_and(is_current) {
+            ApplyAnswer::Applied
+        } else {
+            ApplyAnswer::NotApplied
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Plugs the ports that the floors below declare: each is a few lines over the outbox.
 
 pub(super) mod calls;
+pub(super) mod condition;
 pub(super) mod machine;
 mod raft;
 pub(super) mod snapshot;

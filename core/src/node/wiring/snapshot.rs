@@ -3,7 +3,7 @@
 //!
 //! The sink verifies each chunk before it is staged, and the applied place after the installation.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::super::effect::{Effect, HaltReason, LogLevel};
 use super::super::outbox::Outbox;
-use super::store::OutboxStore;
+use super::machine::ShardMachine;
 use crate::base::buggify::Faults;
 use crate::base::id::{ShardId, Token};
 use crate::base::limit;
@@ -79,6 +79,11 @@ impl Source {
                 bytes_max: limit::SNAPSHOT_CHUNK_BYTES,
             });
             let pairs = match answer.await {
+                Ok(StorageEvent::SnapshotChunk(_, Err(_)))
+                    if bug!(self.faults, 35, true, false) =>
+                {
+                    continue;
+                }
                 Ok(StorageEvent::SnapshotChunk(_, pairs)) => pairs.map_err(failed)?,
                 Ok(_) | Err(_) => return Err(failed("the store did not answer")),
             };
@@ -106,28 +111,21 @@ impl SnapshotSource for Source {
 /// Takes a snapshot in: stages its chunks, and replaces the store once all are there, while raft applies
 /// nothing.
 pub(in super::super) struct Sink {
-    store: OutboxStore,
-    machine: Rc<Machine>,
-    flushed: Rc<RefCell<AppliedState>>,
+    target: ShardMachine,
     meta: SnapshotMeta,
     arrival: Option<Token>,
     chunks: ChunkReader,
 }
 
 impl Sink {
-    pub(in super::super) fn new(
-        store: OutboxStore,
-        machine: Rc<Machine>,
-        flushed: Rc<RefCell<AppliedState>>,
-        meta: SnapshotMeta,
-    ) -> Self {
-        Self { store, machine, flushed, meta, arrival: None, chunks: ChunkReader::default() }
+    pub(in super::super) fn new(target: ShardMachine, meta: SnapshotMeta) -> Self {
+        Self { target, meta, arrival: None, chunks: ChunkReader::default() }
     }
 
-    async fn stage(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
+    pub(in super::super) async fn stage(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
         self.chunks.push(&chunk).map_err(failed)?;
-        let (store, arrived) = (self.store.shard, &mut self.arrival);
-        let answer = self.store.outbox.ask(|token| {
+        let (store, arrived) = (self.target.store.shard, &mut self.arrival);
+        let answer = self.target.store.outbox.ask(|token| {
             let arrival = *arrived.get_or_insert(token);
             StorageEffect::Stage { token, store, arrival, chunk }
         });
@@ -138,21 +136,45 @@ impl Sink {
     }
 
     async fn install(self, left: Rc<Cell<u64>>) -> Result<(), SnapshotError> {
-        self.store.replace(self.arrival, &left).await.map_err(failed)?;
-        let pairs = self.store.meta().await.map_err(failed)?;
+        let _turn = self.target.replacing.lock().await;
+        let was_damaged = self.target.store.condition.is_damaged();
+        match self.replace(&left).await {
+            Ok(()) if was_damaged => self.target.store.condition.repaired(),
+            Ok(()) => {}
+            // An error would stop the Raft group. The replica continues with its log, and the store is repaired later.
+            Err(error) => {
+                self.target.store.condition.detach(error);
+                *self.target.flushed.borrow_mut() = AppliedState {
+                    position: self.meta.last,
+                    membership: self.meta.membership.clone(),
+                };
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the content of the store by the staged chunks. A damaged store is left detached.
+    pub(in super::super) async fn replace(&self, left: &Cell<u64>) -> Result<(), SnapshotError> {
+        self.target.scrubber.reset();
+        if self.target.store.condition.is_damaged() {
+            self.target.store.condition.detach("the store is being replaced");
+            self.target.store.recreate().await.map_err(failed)?;
+        }
+        self.target.store.replace(self.arrival, left).await.map_err(failed)?;
+        let pairs = self.target.store.meta().await.map_err(failed)?;
         let state = Machine::applied_of(&pairs).map_err(failed)?;
         assert!(
             state.position == self.meta.last,
             "{} was replaced by a snapshot of {:?}, not of {:?}",
-            self.store.shard,
+            self.target.store.shard,
             state.position,
             self.meta.last
         );
-        self.machine.reload(&pairs).map_err(failed)?;
-        let (shard, index) = (self.store.shard, state.position.map_or(0, |at| at.index));
+        self.target.machine.reload(&pairs).map_err(failed)?;
+        let (shard, index) = (self.target.store.shard, state.position.map_or(0, |at| at.index));
         let message = format!("{shard}: snapshot installed up to index {index}");
-        self.store.outbox.log(LogLevel::Info, message);
-        *self.flushed.borrow_mut() = state;
+        self.target.store.outbox.log(LogLevel::Info, message);
+        *self.target.flushed.borrow_mut() = state;
         Ok(())
     }
 }
@@ -160,9 +182,9 @@ impl Sink {
 impl Drop for Sink {
     fn drop(&mut self) {
         if let Some(arrival) = self.arrival {
-            let store = self.store.shard;
+            let store = self.target.store.shard;
             let effect = StorageEffect::Unstage { store, arrival };
-            self.store.outbox.push(Effect::Storage(effect));
+            self.target.store.outbox.push(Effect::Storage(effect));
         }
     }
 }

@@ -1,12 +1,14 @@
 //! A shard's store over effects and tokens.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::super::effect::Effect;
 use super::super::outbox::Outbox;
+use super::condition::StoreCondition;
 use crate::base::id::{ShardId, Token};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
@@ -20,6 +22,7 @@ use crate::storage::port::{
 pub(in super::super) struct OutboxStore {
     pub(in super::super) outbox: Outbox,
     pub(in super::super) shard: ShardId,
+    pub(in super::super) condition: Rc<StoreCondition>,
 }
 
 impl StoreHandle for OutboxStore {
@@ -27,12 +30,18 @@ impl StoreHandle for OutboxStore {
         &self,
         request: ReadRequest,
     ) -> LocalBoxFuture<'static, Result<ReadReply, StorageError>> {
-        let shard = self.shard;
-        let answer = self.outbox.ask(|token| StorageEffect::Read(token, shard, request));
+        let (shard, condition) = (self.shard, Rc::clone(&self.condition));
+        if condition.is_detached.get() {
+            return Box::pin(async move { Err(condition.refusal(shard)) });
+        }
+        let reply = self.read_directly(request);
         Box::pin(async move {
-            match answer.await {
-                Ok(StorageEvent::Read(_, reply)) => reply,
-                Ok(_) | Err(_) => Err(StorageError::Missing),
+            match reply.await {
+                Err(StorageError::Damaged { what, .. } | StorageError::Io(what)) => {
+                    condition.damaged(what);
+                    Err(condition.refusal(shard))
+                }
+                other => other,
             }
         })
     }
@@ -94,7 +103,8 @@ impl OutboxStore {
                 rows_max: limit::SCAN_ROWS_MAX,
                 bytes_max: limit::SCAN_BYTES_MAX,
             };
-            let ReadReply::Pairs { pairs: more, resume } = self.read(request).await? else {
+            let ReadReply::Pairs { pairs: more, resume } = self.read_directly(request).await?
+            else {
                 return Err(StorageError::Missing);
             };
             pairs.extend(more);
@@ -103,5 +113,36 @@ impl OutboxStore {
                 None => return Ok(pairs),
             }
         }
+    }
+
+    /// Reads whatever the condition of the store is.
+    fn read_directly(
+        &self,
+        request: ReadRequest,
+    ) -> impl Future<Output = Result<ReadReply, StorageError>> + use<> {
+        let answer = self.outbox.ask(|token| StorageEffect::Read(token, self.shard, request));
+        async move {
+            match answer.await {
+                Ok(StorageEvent::Read(_, reply)) => reply,
+                Ok(_) | Err(_) => Err(StorageError::Missing),
+            }
+        }
+    }
+
+    /// Performs an effect that is answered by `Done`.
+    pub(in super::super) async fn perform(
+        &self,
+        effect: impl FnOnce(Token, ShardId) -> StorageEffect,
+    ) -> Result<(), StorageError> {
+        match self.outbox.ask(|token| effect(token, self.shard)).await {
+            Ok(StorageEvent::Done(_, result)) => result,
+            Ok(_) | Err(_) => Err(StorageError::Missing),
+        }
+    }
+
+    /// Removes the files of the store and opens an empty one.
+    pub(in super::super) async fn recreate(&self) -> Result<(), StorageError> {
+        self.perform(StorageEffect::Drop).await?;
+        self.open().await.map(drop)
     }
 }

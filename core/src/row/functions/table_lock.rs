@@ -32,4 +32,8 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(3095, "pg_try_advisory_xact_lock", &[23, 23], 16, V, STRICT, Above),
     def(3096, "pg_try_advisory_xact_lock_shared", &[23, 23], 16, V, STRICT, Above),
     def(3809, "pg_export_snapshot", &[], 25, V, STRICT, Above),
+    def(14600, "shardforge_export", &[17], 17, V, STRICT, Above),
+    def(14601, "shardforge_import", &[17], 20, V, STRICT, Above),
+    def(14602, "shardforge_check_table", &[2205], 1009, V, STRICT, Above),
+    def(14603, "shardforge_check_replicas", &[], 1009, V, STRICT, Above),
 ];

@@ -15,6 +15,7 @@ pub mod numbers;
 pub mod objects;
 pub mod partition;
 pub mod publish;
+pub(crate) mod restore;
 pub mod routine;
 pub mod snapshot;
 pub mod store;

@@ -18,6 +18,7 @@ mod frame;
 mod group;
 mod join;
 mod lock;
+mod maintenance;
 mod merge;
 mod merge_sort;
 mod operators;

@@ -243,6 +243,11 @@ fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
             Need::Routine(oid, args) => {
                 super::routine::call(oid, args, context).await.map(|result| context.meet(result))
             }
+            Need::Maintenance(name, argument) => {
+                Box::pin(super::maintenance::call(&name, argument, context))
+                    .await
+                    .map(|result| context.meet(result))
+            }
             other => context.fetch(other).await,
         }
     })

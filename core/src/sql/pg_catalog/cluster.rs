@@ -11,6 +11,7 @@ use crate::row::datum::{Datum, Row};
 use crate::row::types::DataType;
 use crate::sql::catalog::objects::{DefaultSetting, SchemaDescriptor};
 use crate::sql::catalog::snapshot::{DATABASE_OWNER, PUBLIC};
+use crate::sql::statement::server::ConfiguredKey;
 use crate::sql::statement::settings::SettingLine;
 
 /// PostgreSQL's number for the encoding UTF8.
@@ -144,7 +145,22 @@ pub(super) fn settings(source: &Source<'_>) -> Vec<Row> {
             .set("sourceline", Datum::Null)
             .done()
     };
-    source.context.settings().all().into_iter().map(line).collect()
+    let configured = |key: &ConfiguredKey| {
+        source
+            .line()
+            .text("name", &key.name)
+            .text("setting", &key.value)
+            .text("category", "Configuration File")
+            .text("vartype", "string")
+            .text("context", if key.needs_restart { "postmaster" } else { "sighup" })
+            .text("source", &key.source)
+            .set("pending_restart", Datum::Bool(key.pending.is_some()))
+            .set("sourceline", Datum::Null)
+            .done()
+    };
+    let server = source.context.services.server.borrow();
+    let keys = server.keys.iter().filter(|_| source.context.facts.user.superuser);
+    source.context.settings().all().into_iter().map(line).chain(keys.map(configured)).collect()
 }
 
 pub(super) fn tablespaces(source: &Source<'_>) -> Vec<Row> {

@@ -38,6 +38,11 @@ pub(crate) fn call(
         "\0sequence" | "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => {
             return sequence_call(context, name, args);
         }
+        _ if name.starts_with("shardforge_") => {
+            return context.result_of(|| {
+                Need::Maintenance(name.to_owned(), args.first().cloned().unwrap_or(Datum::Null))
+            });
+        }
         "pg_notify" => {
             context.open.notifications().borrow_mut().notify(text(0), text(1))?;
             Datum::text("")

@@ -18,9 +18,6 @@ use crate::row::types::DataType;
 use crate::sql::parse::ast::Runner;
 use crate::sql::parse::{self, NormalizedText, TextLiteral, TextLiteralKind};
 
-/// Maximum number of cached plans.
-const ENTRIES_MAX: usize = 4_096;
-
 #[derive(Debug)]
 struct Entry {
     database: u32,
@@ -54,8 +51,8 @@ impl PlanCache {
         self.scratch = scratch;
     }
 
-    fn put(&mut self, key: String, entry: Entry) {
-        if ENTRIES_MAX <= self.order.len()
+    fn put(&mut self, key: String, entry: Entry, entries_max: usize) {
+        while entries_max <= self.order.len()
             && let Some(oldest) = self.order.pop_front()
         {
             self.entries.remove(&oldest);
@@ -117,7 +114,11 @@ impl Session {
         }
         let prepared = self.prepare_normalized(sql, &scratch);
         let entry = Entry { database: self.database.oid, path, prepared };
-        self.instance.plans.borrow_mut().put(scratch.key().to_owned(), entry);
+        self.instance.plans.borrow_mut().put(
+            scratch.key().to_owned(),
+            entry,
+            self.services.server.borrow().plans_max,
+        );
     }
 
     fn prepare_normalized(&self, sql: &str, text: &NormalizedText) -> Option<Rc<Prepared>> {

@@ -10,13 +10,10 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
 
-/// Time limit for the authentication.
-const AUTHENTICATION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
-
 impl Session {
     /// Runs the start-up from the first message to the first ReadyForQuery.
     pub(super) async fn start_up(&mut self) -> Flow {
-        let deadline = self.services.clock.now().mono + AUTHENTICATION_TIMEOUT;
+        let deadline = self.services.clock.now().mono + self.services.server.borrow().login_timeout;
         let clock = self.services.clock.clone();
         match clock.timeout_at(deadline, self.admit()).await {
             Ok(admitted) => admitted?,
@@ -95,6 +92,7 @@ impl Session {
     fn become_user(&mut self, principal: Rc<Principal>) -> Flow {
         self.settings = crate::sql::statement::settings::Settings::new(&principal.name);
         self.settings.force("is_superuser", if principal.superuser { "on" } else { "off" });
+        self.settings.use_server(&self.services.server);
         self.settings.freeze_initial();
         self.user = principal;
         Ok(())

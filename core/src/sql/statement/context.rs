@@ -70,6 +70,8 @@ pub(crate) enum Need {
     State(Rc<SequenceDescriptor>),
     /// The result of a routine or of a domain's checks, which the executor computes.
     Routine(u32, Vec<Datum>),
+    /// The result of a function for backups or checks, by its name and its argument.
+    Maintenance(String, Datum),
 }
 
 /// The execution context of one statement.
@@ -275,7 +277,9 @@ impl ExecContext {
                 ));
                 Ok(())
             }
-            Need::Routine(..) => Err(SqlError::unsupported("a routine in this place")),
+            Need::Routine(..) | Need::Maintenance(..) => {
+                Err(SqlError::unsupported("a routine in this place"))
+            }
             Need::Sleep(time) => {
                 let clock = &self.services.clock;
                 clock.sleep_until(clock.now().mono + time).await;

@@ -10,6 +10,7 @@ pub(crate) mod notify;
 pub(crate) mod objects;
 pub(crate) mod references;
 mod search_path;
+pub mod server;
 pub mod services;
 mod setting_table;
 mod setting_value;

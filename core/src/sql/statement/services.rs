@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::activity::Activity;
+use super::server::{NodeServices, ServerSettings};
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::rng::Rng;
@@ -16,7 +17,6 @@ use crate::txn::notify::Notifier;
 use crate::txn::source::TxnSource;
 
 /// Configuration of a node's SQL server.
-#[derive(Clone, Debug)]
 pub struct InstanceConfig {
     /// The node.
     pub node: NodeId,
@@ -28,6 +28,10 @@ pub struct InstanceConfig {
     pub seed: u64,
     /// Planted bugs, for tests of the tests.
     pub faults: Faults,
+    /// The first settings.
+    pub server: ServerSettings,
+    /// The node.
+    pub node_services: Rc<dyn NodeServices>,
 }
 
 /// A connected client.
@@ -51,12 +55,17 @@ pub(crate) struct Services {
     /// By process number.
     pub(crate) clients: RefCell<BTreeMap<u32, ClientInfo>>,
     rowids: Cell<u64>,
+    /// The current settings.
+    pub(crate) server: Rc<RefCell<ServerSettings>>,
 }
 
 impl Services {
     pub(crate) fn new(config: InstanceConfig, source: Rc<TxnSource>, clock: StepHandle) -> Self {
         let rng = Rng::stream(config.seed, "sql");
+        // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
+        let rowids = Cell::new(clock.now().wall.unix_ms() << 18);
         Self {
+            server: Rc::new(RefCell::new(config.server.clone())),
             config,
             notifier: Notifier::new(Rc::clone(&source)),
             source,
@@ -65,7 +74,7 @@ impl Services {
             numbers: Numbers::default(),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
-            rowids: Cell::new(1),
+            rowids,
         }
     }
 

@@ -8,17 +8,20 @@
 //!
 //! PostgreSQL 15, `guc.c`, including its error messages.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::modes::{Modes, level_name, level_of};
 use super::search_path;
+use super::server::ServerSettings;
 use super::setting_table::{Access, Kind, SETTINGS, find};
 use super::setting_value::{cannot_change, canonical_change, displayed, is_constant, style_of};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::Zone;
 use crate::row::style::TextStyle;
+use crate::sql::error::CANT_CHANGE_RUNTIME_PARAM;
 
 /// Maximum number of custom parameters (such as `myapp.user`) in one session.
 const CUSTOM_MAX: usize = 256;
@@ -31,6 +34,7 @@ struct Values {
     /// The values in the order of the table. `None` means the default.
     known: Vec<Option<Rc<str>>>,
     custom: BTreeMap<String, Rc<str>>,
+    server: Rc<RefCell<ServerSettings>>,
 }
 
 impl Values {
@@ -97,7 +101,7 @@ impl Settings {
     /// Returns the defaults for a user, without the parameters of the start-up packet.
     pub(crate) fn new(user: &str) -> Self {
         let known = vec![None; SETTINGS.len()];
-        let values = Rc::new(Values { known, custom: BTreeMap::new() });
+        let values = Rc::new(Values { known, custom: BTreeMap::new(), server: Rc::default() });
         let mut settings = Self::of(&values, &values);
         settings.force("session_authorization", user);
         settings.freeze_initial();
@@ -292,6 +296,11 @@ impl Settings {
         if !name.contains('.') {
             return Err(unrecognized(name));
         }
+        if self.now.server.borrow().key(name).is_some() {
+            let message =
+                format!("parameter \"{name}\" can only be changed in the configuration file");
+            return Err(SqlError::new(CANT_CHANGE_RUNTIME_PARAM, message));
+        }
         let name = name.to_ascii_lowercase();
         if CUSTOM_MAX <= self.now.custom.len() && !self.now.custom.contains_key(&name) {
             let message = "too many custom parameters";
@@ -321,6 +330,15 @@ impl Settings {
     fn refresh(&mut self) {
         self.changed = true;
         self.hot = Hot::of(&self.now, self.now.of("session_authorization"));
+    }
+
+    /// Takes the defaults of the node.
+    pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
+        self.store(Scope::Session, |values| values.server = Rc::clone(server));
+        self.force("statement_timeout", &server.borrow().statement_timeout.as_millis().to_string());
+        if let Some(key) = server.borrow().key("sql.max_connections") {
+            self.force("max_connections", &key.value);
+        }
     }
 }
 
@@ -389,7 +407,13 @@ impl SettingsView {
             Some(at) => Ok(displayed(&SETTINGS[at], self.value(at))),
             None => match self.now.custom.get(&name.to_ascii_lowercase()) {
                 Some(value) => Ok(value.to_string()),
-                None => Err(unrecognized(name)),
+                None => self
+                    .now
+                    .server
+                    .borrow()
+                    .key(name)
+                    .map(|key| key.value.clone())
+                    .ok_or_else(|| unrecognized(name)),
             },
         }
     }
@@ -491,80 +515,4 @@ fn split_options(options: &str) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::txn::types::Isolation;
-
-    impl Settings {
-        fn shown(&self, name: &str) -> Result<String, SqlError> {
-            self.view(self.hot.modes).show(name)
-        }
-    }
-
-    fn set(settings: &mut Settings, name: &str, value: &str) -> Result<(), SqlError> {
-        settings.set(name, value, Scope::Session, false)
-    }
-
-    #[test]
-    fn values_are_shown_in_their_largest_unit() {
-        let mut s = Settings::new("postgres");
-        for (given, shown) in [("1.5s", "1500ms"), ("90000", "90s"), ("120000", "2min"), ("0", "0")]
-        {
-            set(&mut s, "statement_timeout", given).unwrap();
-            assert_eq!(s.shown("STATEMENT_TIMEOUT").unwrap(), shown);
-        }
-        assert_eq!(s.shown("work_mem").unwrap(), "4MB");
-        assert_eq!(s.hot().statement_timeout, Duration::ZERO);
-    }
-
-    #[test]
-    fn bad_values_give_postgresqls_words() {
-        let mut s = Settings::new("postgres");
-        let text = |result: Result<(), SqlError>| result.unwrap_err().message;
-        assert_eq!(
-            text(set(&mut s, "statement_timeout", "-2")),
-            "-2 ms is outside the valid range for parameter \"statement_timeout\" (0 .. 2147483647)"
-        );
-        assert_eq!(
-            text(set(&mut s, "statement_timeout", "abc")),
-            "invalid value for parameter \"statement_timeout\": \"abc\""
-        );
-        assert_eq!(
-            text(set(&mut s, "nosuch", "1")),
-            "unrecognized configuration parameter \"nosuch\""
-        );
-        assert_eq!(
-            text(set(&mut s, "server_version", "1")),
-            "parameter \"server_version\" cannot be changed"
-        );
-        assert_eq!(
-            text(set(&mut s, "TimeZone", "Foo/Bar")),
-            "invalid value for parameter \"TimeZone\": \"Foo/Bar\""
-        );
-    }
-
-    #[test]
-    fn rollback_undoes_set_and_commit_ends_set_local() {
-        let mut s = Settings::new("postgres");
-        s.set("application_name", "a", Scope::Session, true).unwrap();
-        s.transaction_ended(false);
-        assert_eq!(s.shown("application_name").unwrap(), "");
-        s.set("application_name", "b", Scope::Session, true).unwrap();
-        s.set("application_name", "c", Scope::Local, true).unwrap();
-        assert_eq!(s.shown("application_name").unwrap(), "c");
-        s.transaction_ended(true);
-        assert_eq!(s.shown("application_name").unwrap(), "b");
-    }
-
-    #[test]
-    fn start_up_options_are_split_and_unescaped() {
-        let mut s = Settings::new("postgres");
-        let options = "-c default_transaction_isolation=read\\ committed --lock-timeout=5s";
-        s.start_up_options(options).unwrap();
-        assert_eq!(s.hot().modes.isolation(), Isolation::ReadCommitted);
-        assert_eq!(s.hot().lock_timeout, Duration::from_secs(5));
-        s.set("lock_timeout", "1", Scope::Session, false).unwrap();
-        s.reset("lock_timeout", Scope::Session, false).unwrap();
-        assert_eq!(s.shown("lock_timeout").unwrap(), "5s");
-    }
-}
+mod tests;

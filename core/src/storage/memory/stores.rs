@@ -47,10 +47,12 @@ impl MemoryStores {
                 let held = !self.stores.entry(id).or_default().is_empty();
                 Some(StorageEvent::Opened(token, Ok(held)))
             }
-            StorageEffect::Drop(id) => {
+            StorageEffect::Drop(token, id) => {
                 self.stores.remove(&id);
-                self.staged.retain(|(store, _), _| *store != id);
-                None
+                Some(StorageEvent::Done(token, Ok(())))
+            }
+            StorageEffect::Verify { token, .. } | StorageEffect::Compact(token, _) => {
+                Some(StorageEvent::Done(token, Ok(())))
             }
             StorageEffect::Write(id, batch) => match self.stores.get_mut(&id) {
                 Some(store) => {

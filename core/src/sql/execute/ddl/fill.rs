@@ -77,6 +77,16 @@ pub(super) async fn table(
             let written = match (rewrites, &filling.values) {
                 (true, None) => writer.insert_again(&row, &found.row).await,
                 (true, Some(_)) => writer.insert_unchecked(&row).await,
+                (false, _)
+                    if crate::bug!(
+                        context.services.config.faults,
+                        26,
+                        Some(context.open.txn.start()) < found.version,
+                        false
+                    ) =>
+                {
+                    Ok(())
+                }
                 (false, _) => fill_entries(&mut writer, filling, &row, &found).await,
             };
             written.map_err(|error| could_not_create(error, new))?;
@@ -163,18 +173,23 @@ fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> SqlError {
 }
 
 /// Reads a table in batches.
-pub(super) struct Rows<'a> {
+pub(in super::super) struct Rows<'a> {
+    index: IndexId,
     access: &'a TableAccess,
     left: Option<crate::base::key::Span>,
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn new(access: &'a TableAccess) -> Self {
-        Self { access, left: Some(access.span(IndexId(0))) }
+    pub(in super::super) fn new(access: &'a TableAccess) -> Self {
+        Self::of_index(access, IndexId(0))
+    }
+
+    pub(in super::super) fn of_index(access: &'a TableAccess, index: IndexId) -> Self {
+        Self { access, index, left: Some(access.span(index)) }
     }
 
     /// Returns the next rows, or `None` at the end.
-    pub(super) async fn next(
+    pub(in super::super) async fn next(
         &mut self,
         context: &ExecContext,
     ) -> Result<Option<Vec<Found>>, SqlError> {
@@ -182,7 +197,7 @@ impl<'a> Rows<'a> {
             return Ok(None);
         };
         let request = ScanRequest {
-            place: self.access.rows(),
+            place: self.access.place(self.index),
             route: Route::All,
             span,
             reverse: false,

@@ -18,7 +18,7 @@ mod domain;
 mod drop;
 mod enumeration;
 mod extension;
-mod fill;
+pub(super) mod fill;
 mod foreign_key;
 mod index;
 mod like;

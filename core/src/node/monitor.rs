@@ -1,0 +1,347 @@
+//! Examines the node four times a second, and performs the actions of its [`RecoveryCoordinator`].
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::config::Tuning;
+use super::effect::{Counted, Effect, HaltReason, LogLevel};
+use super::host::ShardHost;
+use super::repair::Repairs;
+use super::shared::Shared;
+use super::{repair, scrub};
+use crate::base::id::NodeId;
+use crate::bug;
+use crate::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
+use crate::recovery::error::{Problem, RecoveryStrategy};
+use crate::recovery::health::{HEALTH_EVERY, HealthChecker, HealthReport, SpaceLevel};
+use crate::step::Mutex;
+use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
+
+/// A follower that lacks more committed entries does not get the leadership.
+const LAG_MAX: u64 = 64;
+
+type Problems = BTreeMap<Problem, String>;
+
+/// The state of failure detection and recovery.
+pub(super) struct Recovery {
+    pub(super) health: RefCell<HealthChecker>,
+    pub(super) coordinator: RefCell<RecoveryCoordinator>,
+    pub(super) repairs: Repairs,
+    pub(super) scrub_pace: Rc<Mutex<()>>,
+    /// Why the last configuration was refused.
+    pub(super) refused_configuration: RefCell<Option<String>>,
+    /// The disk is nearly exhausted, and the other replicas can commit without this one.
+    pub(super) drops_entries: Cell<bool>,
+    /// Some replica's disk is full, so old versions are removed before their time.
+    pub(super) needs_space: Cell<bool>,
+    is_reclaiming: Cell<bool>,
+}
+
+impl Recovery {
+    pub(super) fn new() -> Self {
+        let (
+            health,
+            coordinator,
+            repairs,
+            refused_configuration,
+            drops_entries,
+            needs_space,
+            is_reclaiming,
+        ) = Default::default();
+        Self {
+            health,
+            coordinator,
+            repairs,
+            scrub_pace: Rc::new(Mutex::new(())),
+            refused_configuration,
+            drops_entries,
+            needs_space,
+            is_reclaiming,
+        }
+    }
+}
+
+fn space_level(shared: &Shared) -> SpaceLevel {
+    shared.recovery.health.borrow().space.level(shared.tuning.borrow().watermarks)
+}
+
+/// Finds the current problems and acts on them. Returns the report for the other nodes.
+pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
+    let (now, space, recovery) = (shared.step.now().mono, space_level(shared), &shared.recovery);
+    recovery.health.borrow_mut().tick(now, space);
+    let voters = shared
+        .membership
+        .borrow()
+        .cluster
+        .as_ref()
+        .map_or_else(Vec::new, |cluster| cluster.voters.clone());
+    let mut problems = Problems::new();
+    problems.extend(
+        recovery
+            .refused_configuration
+            .borrow()
+            .clone()
+            .map(|reason| (Problem::InvalidConfiguration, reason)),
+    );
+    examine_peers(shared, &voters, &mut problems);
+    examine_disks(shared, &voters, &mut problems);
+    for host in shared.all_hosts() {
+        examine_replica(shared, &host, voters.len(), &mut problems);
+        scrub::schedule(shared, &host);
+    }
+    let actions = recovery.coordinator.borrow_mut().update(now, problems);
+    for action in actions {
+        match action {
+            RecoveryAction::Raise(error) => {
+                shared.log(LogLevel::Warn, format!("alarm: {error}"));
+                shared.outbox.push(Effect::Count(Counted::Alarms(error.family(), 1)));
+            }
+            RecoveryAction::Clear(error) => {
+                shared.log(LogLevel::Info, format!("resolved: {error}"));
+                shared.outbox.push(Effect::Count(Counted::Alarms(error.family(), -1)));
+            }
+            RecoveryAction::Apply(strategy) => {
+                if let Some((name, what)) = apply(shared, strategy) {
+                    shared.log(LogLevel::Info, format!("recovery: {what}"));
+                    shared.outbox.push(Effect::Count(Counted::Action(name)));
+                }
+            }
+        }
+    }
+    let health = recovery.health.borrow();
+    // A node that is shutting down offers no replicas.
+    let replicas = shared
+        .hosts
+        .borrow()
+        .values()
+        .filter(|_| !shared.draining.get())
+        .map(|host| (host.shard, host.health()))
+        .collect();
+    HealthReport { space, delay: health.delay(), was_slow: health.was_slow(now), replicas }
+}
+
+fn examine_peers(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
+    let now = shared.step.now().mono;
+    for (id, peer) in &mut shared.membership.borrow_mut().peers {
+        if peer.heard.is_none_or(|at| 2 * HEALTH_EVERY < now.since(at)) {
+            peer.breaker.failed(now);
+        }
+        if peer.breaker.is_open() {
+            problems.insert(
+                Problem::Unreachable(*id),
+                format!("{id} does not answer, its circuit breaker is open"),
+            );
+        }
+    }
+    let lost =
+        voters.iter().filter(|id| problems.contains_key(&Problem::Unreachable(**id))).count();
+    if voters.len() <= 2 * lost {
+        problems.insert(Problem::NoQuorum, "no majority of the replicas is reachable".to_owned());
+    }
+    let health = shared.recovery.health.borrow();
+    if health.is_slow() {
+        problems.insert(
+            Problem::Slow,
+            format!(
+                "this node waits {} ms for its disk or its processor",
+                health.delay().as_millis()
+            ),
+        );
+        if health.is_stalled() {
+            problems
+                .insert(Problem::DiskStalled, "the log has not been synced for 20 s".to_owned());
+        }
+    }
+}
+
+fn examine_disks(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
+    let (health, own) = (shared.recovery.health.borrow(), space_level(shared));
+    let (free, needed) = (
+        health.space.available >> 20,
+        health.space.needed(shared.tuning.borrow().watermarks.1).div_ceil(1 << 20),
+    );
+    let figures = || format!("{} has {free} MiB free, writes need {needed} MiB", shared.me);
+    match own {
+        SpaceLevel::Normal => None,
+        SpaceLevel::Low => {
+            problems.insert(Problem::DiskLow, format!("disk space is low: {}", figures()))
+        }
+        SpaceLevel::Full | SpaceLevel::Exhausted => {
+            problems.insert(Problem::DiskFull, format!("disk full: {}", figures()))
+        }
+    };
+    let levels = health.peers().map(|(id, report)| (id, report.space)).chain([(shared.me, own)]);
+    let (full, others): (Vec<_>, Vec<_>) = levels
+        .filter(|(id, _)| voters.contains(id))
+        .partition(|(_, level)| SpaceLevel::Full <= *level);
+    let has_majority = voters.len() < 2 * others.len();
+    let lack = (!has_majority && !full.is_empty()).then(|| {
+        let each = full.iter().map(|(id, _)| {
+            if *id == shared.me { figures() } else { format!("{id} has too little space") }
+        });
+        each.collect::<Vec<_>>().join("; ")
+    });
+    problems.extend(
+        lack.iter()
+            .map(|reason| (Problem::WritesRefused, format!("new rows are refused: {reason}"))),
+    );
+    shared.recovery.needs_space.set(!full.is_empty());
+    shared.recovery.drops_entries.set(own == SpaceLevel::Exhausted && has_majority);
+    if let Some(source) = &*shared.txns.borrow() {
+        source.lack_of_space.replace(lack);
+    }
+}
+
+fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &mut Problems) {
+    let (health, shard, condition) =
+        (shared.recovery.health.borrow(), host.shard, &host.store.condition);
+    condition
+        .has_intact_peer
+        .set(1 + health.replicas(shard).filter(|(_, replica)| replica.is_damaged).count() < voters);
+    if scrub::compare(&health, host, voters) {
+        problems.insert(
+            Problem::Diverged(shard),
+            format!("the replicas of {shard} have different rows"),
+        );
+    }
+    if let Some(what) = &*condition.damage.borrow() {
+        let hint = if condition.has_intact_peer.get() {
+            ""
+        } else {
+            "; no replica is intact, restore a backup"
+        };
+        let context = format!("the store of {shard} is damaged: {what}{hint}");
+        // The log of a detached store cannot be purged.
+        if condition.is_detached.get()
+            && (voters == 1 || 2 * shared.config.log_transfer_bytes < host.unflushed_bytes())
+        {
+            shared.halt(HaltReason::DataDirectory(context.clone()));
+        }
+        problems.insert(Problem::Damaged(shard), context);
+    }
+    if let Some((_, reason)) = better_leader(shared, host) {
+        problems.insert(Problem::UnfitLeader(shard), format!("the leader of {shard} {reason}"));
+    }
+}
+
+/// The replica that should lead instead of this one, and why. Damage weighs more than space, and space more than
+/// speed.
+fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static str)> {
+    let term = host.group.leads()?;
+    let (health, condition, is_full) = (
+        shared.recovery.health.borrow(),
+        &host.store.condition,
+        SpaceLevel::Full <= space_level(shared),
+    );
+    let candidates = health.peers().filter_map(|(id, peer)| {
+        peer.replicas
+            .get(&host.shard)
+            .filter(|replica| replica.is_trusted && !replica.is_damaged)?;
+        let reason = match peer.space < SpaceLevel::Full {
+            _ if condition.is_damaged() || !condition.may_serve_in(term) => "has a damaged store",
+            true if shared.draining.get() => "is shutting down",
+            true if is_full => "has a full disk",
+            true if health.is_slower_than(peer) && !peer.was_slow => "is slow",
+            _ => return None,
+        };
+        let status = host.group.status();
+        let matched = status.matching.get(&id).copied().flatten().filter(|at| at.term == term)?;
+        (status.committed?.index <= matched.index + LAG_MAX).then_some((
+            (peer.space, peer.was_slow),
+            id,
+            reason,
+        ))
+    });
+    // All shards choose the same node, so their leaders stay together.
+    candidates.min().map(|(_, id, reason)| (id, reason))
+}
+
+/// Transfers the leadership of a shard if a better leader exists. Returns that node.
+pub(super) fn fail_over(shared: &Shared, host: &ShardHost) -> Option<NodeId> {
+    let (to, _) = better_leader(shared, host)?;
+    host.group.transfer_leader(to);
+    Some(to)
+}
+
+/// Returns the name and a description of the action, if one has begun.
+fn apply(shared: &Rc<Shared>, strategy: RecoveryStrategy) -> Option<(&'static str, String)> {
+    match strategy {
+        RecoveryStrategy::Failover(shard) => {
+            let to = fail_over(shared, &*shared.host(shard)?)?;
+            Some(("failover", format!("transferring the leadership of {shard} to {to}")))
+        }
+        RecoveryStrategy::Restore(_) if space_level(shared) == SpaceLevel::Exhausted => None,
+        RecoveryStrategy::Restore(shard) => {
+            Some(("restore", format!("copying {shard} from {}", repair::start(shared, shard)?)))
+        }
+        RecoveryStrategy::Reclaim => {
+            reclaim(shared).then(|| ("reclaim", "compacting the stores".to_owned()))
+        }
+        RecoveryStrategy::Stop => {
+            shared
+                .halt(HaltReason::Fenced("the disk has not completed a sync for 20 s".to_owned()));
+            None
+        }
+        RecoveryStrategy::Wait => None,
+    }
+}
+
+/// Flushes and compacts the stores from which rows were removed, one after the other.
+fn reclaim(shared: &Rc<Shared>) -> bool {
+    let mut hosts = shared.all_hosts();
+    hosts.retain(|host| {
+        host.store.condition.has_garbage.get() && !host.store.condition.is_damaged()
+    });
+    if hosts.is_empty() || shared.recovery.is_reclaiming.replace(true) {
+        return false;
+    }
+    let reclaiming = Rc::clone(shared);
+    shared.step.spawn_detached(async move {
+        for host in hosts {
+            host.store.condition.has_garbage.set(false);
+            host.flush().await;
+            if host.store.perform(StorageEffect::Compact).await.is_err() {
+                host.store.condition.has_garbage.set(true);
+            }
+        }
+        reclaiming.recovery.is_reclaiming.set(false);
+    });
+    true
+}
+
+/// Examines the error of a storage event. A failed write has no waiter that could handle it.
+pub(super) fn storage_failed(shared: &Shared, event: &StorageEvent, error: &StorageError) {
+    match (event, error) {
+        (_, StorageError::Damaged { store, what }) => {
+            let Some(host) = shared.host(*store) else { return };
+            match event {
+                StorageEvent::WriteFailed(..) => bug!(shared.config.faults, 32, (), {
+                    host.store.condition.detach(what);
+                    host.replica.leadership_changed();
+                }),
+                _ => host.store.condition.damaged(what),
+            }
+        }
+        (StorageEvent::WriteFailed(shard, _), _) => {
+            shared.halt(HaltReason::Fenced(format!("cannot write the store of {shard}: {error}")))
+        }
+        _ => {}
+    }
+}
+
+/// Applies a changed configuration as a whole, or keeps the running one.
+pub(super) fn reconfigure(shared: &Shared, tuning: Result<Tuning, String>) {
+    let refused = match tuning.and_then(|tuning| tuning.validate().map(|()| tuning)) {
+        Ok(tuning) => {
+            if let Some(instance) = &*shared.instance.borrow() {
+                instance.services.server.replace(tuning.sql.clone());
+            }
+            shared.tuning.replace(tuning);
+            shared.outbox.push(Effect::Count(Counted::Action("reconfigure")));
+            None
+        }
+        Err(reason) => Some(format!("the change was not applied: {reason}")),
+    };
+    shared.recovery.refused_configuration.replace(refused);
+}

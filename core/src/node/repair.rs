@@ -1,0 +1,199 @@
+//! Replaces a damaged store by a copy from another replica.
+//!
+//! The replica keeps its log and its vote, so the group loses no voter. Any intact replica can send the copy, because its
+//! state is committed. The entries after the copy are then applied from the own log.
+//!
+//! # Invariants
+//!
+//! * The damaged files are removed only after a complete copy has been staged.
+//! * The copy is not older than the flushed state, and not newer than the applied and durable end of the own log.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::effect::LogLevel;
+use super::host::ShardHost;
+use super::message::PeerMessage;
+use super::shared::Shared;
+use super::wiring::machine::ShardMachine;
+use super::wiring::snapshot::Sink;
+use crate::base::id::{Incarnation, NodeId, ShardId};
+use crate::base::time::Mono;
+use crate::bug;
+use crate::raft::{SnapshotError, SnapshotMeta, StateMachine};
+use crate::step::channel::{oneshot, watch};
+
+const ASK_AGAIN: Duration = Duration::from_millis(300);
+const ASKS_MAX: u32 = 10;
+/// Time for which a source keeps an unused snapshot, and in which the own log must reach the copy.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
+const REPLAY_BYTES: usize = 64 << 10;
+
+/// Identifies a chunk of a copy.
+#[derive(
+    Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, serde::Serialize, serde::Deserialize,
+)]
+pub struct CopyPosition {
+    /// The shard.
+    pub shard: ShardId,
+    /// The incarnation and the clock of the receiver when it began. Later copies have greater values.
+    pub copy: (Incarnation, Mono),
+    /// The number of the chunk.
+    pub number: u32,
+}
+
+/// The position of a copy in the log with one of its chunks, or without one at its end.
+pub type CopyChunk = (SnapshotMeta, Option<Bytes>);
+
+/// The copies that this node sends and receives.
+#[derive(Default)]
+pub(super) struct Repairs {
+    wanted: RefCell<BTreeMap<(NodeId, ShardId), watch::Sender<CopyPosition>>>,
+    awaited: RefCell<BTreeMap<CopyPosition, oneshot::Sender<CopyChunk>>>,
+}
+
+/// Handles a request for a chunk.
+pub(super) fn wanted(shared: &Rc<Shared>, from: NodeId, at: CopyPosition) {
+    let mut wanted = shared.recovery.repairs.wanted.borrow_mut();
+    if let Some(last) = wanted.get(&(from, at.shard)).filter(|last| at.copy <= last.borrow().copy) {
+        last.send_if_modified(|last| {
+            *last = at.max(*last);
+            *last == at
+        });
+    } else if at.number == 0 {
+        let (sender, requests) = watch::channel(at);
+        wanted.insert((from, at.shard), sender);
+        let sending = send_copy(Rc::clone(shared), from, at, requests);
+        shared.step.spawn_detached(async {
+            sending.await;
+        });
+    }
+}
+
+async fn send_copy(
+    shared: Rc<Shared>,
+    to: NodeId,
+    mut at: CopyPosition,
+    mut requests: watch::Receiver<CopyPosition>,
+) -> Option<()> {
+    let host = shared.host(at.shard).filter(|host| !host.group.is_installing())?;
+    let mut open = host.machine.open_snapshot().await.ok()?;
+    loop {
+        let message = PeerMessage::CopyChunk(
+            at,
+            Box::new((open.meta.clone(), open.source.next_chunk().await.ok()?)),
+        );
+        while *requests.borrow_and_update() == at {
+            shared.send(to, &message);
+            shared.step.timeout(WAIT_MAX, requests.changed()).await.ok()?.ok()?;
+        }
+        at.number += 1;
+    }
+}
+
+/// Handles a chunk.
+pub(super) fn received(shared: &Shared, at: CopyPosition, chunk: CopyChunk) {
+    if let Some(waiter) = shared.recovery.repairs.awaited.borrow_mut().remove(&at) {
+        let _ = waiter.send(chunk);
+    }
+}
+
+/// Starts a repair, unless one is running or no other replica is intact. Returns the source of the copy.
+pub(super) fn start(shared: &Rc<Shared>, shard: ShardId) -> Option<NodeId> {
+    let host = shared.host(shard).filter(|host| !host.repairing.get())?;
+    let intact: Vec<NodeId> = shared
+        .recovery
+        .health
+        .borrow()
+        .replicas(shard)
+        .filter(|(_, replica)| !replica.is_damaged)
+        .map(|(node, _)| node)
+        .collect();
+    let source = *shared.rng.borrow_mut().pick(&intact)?;
+    host.repairing.set(true);
+    let repairing = Rc::clone(shared);
+    shared.step.spawn_detached(async move {
+        if let Err(SnapshotError(reason)) = repair(&repairing, &host, source).await {
+            repairing.log(
+                LogLevel::Warn,
+                format!("{shard}: the copy from {source} was not used: {reason}"),
+            );
+        }
+        host.repairing.set(false);
+        host.replica.leadership_changed();
+    });
+    Some(source)
+}
+
+fn require(holds: bool, otherwise: &str) -> Result<(), SnapshotError> {
+    if holds { Ok(()) } else { Err(SnapshotError(otherwise.to_owned())) }
+}
+
+async fn fetch(
+    shared: &Shared,
+    source: NodeId,
+    at: CopyPosition,
+) -> Result<CopyChunk, SnapshotError> {
+    let awaited = &shared.recovery.repairs.awaited;
+    for _ in 0..ASKS_MAX {
+        let (sender, chunk) = oneshot::channel();
+        awaited.borrow_mut().insert(at, sender);
+        shared.send(source, &PeerMessage::CopyWanted(at));
+        if let Ok(Ok(chunk)) = shared.step.timeout(ASK_AGAIN, chunk).await {
+            return Ok(chunk);
+        }
+    }
+    awaited.borrow_mut().remove(&at);
+    Err(SnapshotError("the node does not send it".to_owned()))
+}
+
+async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(), SnapshotError> {
+    let mut at = CopyPosition {
+        shard: host.shard,
+        copy: (shared.incarnation.get(), shared.step.now().mono),
+        number: 0,
+    };
+    let (meta, mut chunk) = fetch(shared, source, at).await?;
+    let (last, machine) = (meta.last, &host.machine);
+    let check = || {
+        require(
+            host.store.condition.is_damaged() && !host.group.is_installing(),
+            "the leader has sent a snapshot",
+        )?;
+        require(
+            host.unflushed_bytes() < shared.config.log_transfer_bytes,
+            "the log grows too fast",
+        )?;
+        require(machine.flushed.borrow().position <= last, "it is too old")
+    };
+    let mut sink = Sink::new(ShardMachine::clone(machine), meta);
+    while let Some(bytes) = chunk {
+        check()?;
+        sink.stage(bytes).await?;
+        at.number += 1;
+        chunk = fetch(shared, source, at).await?.1;
+    }
+    let until = shared.step.now().mono + WAIT_MAX;
+    while host.flushing.get() || host.group.applied().min(host.group.persisted()) < last {
+        require(shared.step.now().mono < until, "the own log is behind it")?;
+        shared.step.sleep(POLL_EVERY).await;
+    }
+    let _turn = machine.replacing.lock().await;
+    check()?;
+    sink.replace(&Cell::default()).await?;
+    while machine.machine.applied().position < host.group.applied()
+        && bug!(shared.config.faults, 28, false, true)
+    {
+        shared.step.pause().await;
+        let entries = host.group.applied_after(machine.machine.applied().position, REPLAY_BYTES);
+        require(!entries.is_empty(), "the entries after it are purged")?;
+        machine.write(&entries);
+    }
+    host.store.condition.repaired();
+    Ok(())
+}

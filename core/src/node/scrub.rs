@@ -1,0 +1,227 @@
+//! Scrubbing: reads whole stores in the background, to find damage and replicas that differ.
+//!
+//! The leader appends a [`ScrubOrder`]. Each replica pins its store when it applies that entry, so all compute a checksum of
+//! the same state. The checksums travel in the health reports.
+//!
+//! # Source
+//!
+//! CockroachDB's consistency checker.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::effect::Effect;
+use super::host::ShardHost;
+use super::shared::Shared;
+use super::wiring::store::OutboxStore;
+use crate::base::error::SqlError;
+use crate::base::id::{NodeId, ShardId, Token};
+use crate::base::time::Mono;
+use crate::base::timestamp::Timestamp;
+use crate::recovery::health::{HealthChecker, ReplicaHealth};
+use crate::replica::command::ScrubOrder;
+use crate::replica::request::RequestBody;
+use crate::step::{Mutex, StepHandle, TaskHandle};
+use crate::storage::garbage::RowChecksum;
+use crate::storage::port::{StorageEffect, StorageEvent};
+
+/// A node reads one chunk in each pause, for all shards together: 2.5 MB/s.
+const CHUNK_BYTES: usize = 64 << 10;
+const PAUSE: Duration = Duration::from_millis(25);
+/// The first scrub after a start, so that a node that restarts daily has one too.
+const FIRST_AFTER: Duration = Duration::from_hours(1);
+/// Time for a replica to begin a scrub that an operator waits for.
+const BEGIN_WAIT: Duration = Duration::from_secs(5);
+
+/// The scrubs of one replica.
+pub(super) struct Scrubber {
+    step: StepHandle,
+    pace: Rc<Mutex<()>>,
+    task: RefCell<Option<TaskHandle<()>>>,
+    opened: Mono,
+    last: Cell<Option<Mono>>,
+    /// The id and the checksum of the last scrub, once it has ended.
+    pub(super) result: Cell<Option<(u64, u64)>>,
+}
+
+/// Releases its snapshot when it is dropped.
+struct Pin(OutboxStore, Token);
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        self.0.outbox.push(Effect::Storage(StorageEffect::ReleaseSnapshot(self.1)));
+    }
+}
+
+impl Scrubber {
+    pub(super) fn new(shared: &Shared) -> Rc<Self> {
+        let (task, last, result) = Default::default();
+        Rc::new(Self {
+            step: shared.step.clone(),
+            pace: Rc::clone(&shared.recovery.scrub_pace),
+            opened: shared.step.now().mono,
+            task,
+            last,
+            result,
+        })
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.task.borrow().as_ref().is_some_and(|task| !task.is_finished())
+    }
+
+    /// Ends a running scrub and drops the last result.
+    pub(super) fn reset(&self) {
+        if let Some(task) = self.task.take() {
+            task.abort();
+        }
+        self.result.set(None);
+    }
+
+    /// Pins the store and starts to read it.
+    pub(super) fn begin(
+        self: &Rc<Self>,
+        store: &OutboxStore,
+        order: ScrubOrder,
+        threshold: Timestamp,
+    ) {
+        self.reset();
+        self.last.set(Some(self.step.now().mono));
+        let (mut pin, me) = (Pin(store.clone(), Token::default()), Rc::clone(self));
+        // If this fails, the first read fails too.
+        drop(store.outbox.ask(|token| {
+            pin.1 = token;
+            StorageEffect::OpenSnapshot(token, store.shard)
+        }));
+        let task = self.step.spawn(async move {
+            let sum = me.read(pin, order.is_urgent, threshold).await;
+            me.result.set(sum.map(|sum| (order.id, sum)));
+        });
+        *self.task.borrow_mut() = Some(task);
+    }
+
+    /// The node examines all errors of stores for damage, so they only end the scrub here.
+    async fn read(&self, pin: Pin, is_urgent: bool, threshold: Timestamp) -> Option<u64> {
+        let (store, mut checksum) = (pin.0.clone(), RowChecksum::default());
+        loop {
+            if !is_urgent {
+                let _turn = self.pace.lock().await;
+                self.step.sleep(PAUSE).await;
+            }
+            let asked = store.outbox.ask(|token| StorageEffect::ReadSnapshotChunk {
+                token,
+                snapshot: pin.1,
+                bytes_max: CHUNK_BYTES,
+            });
+            let Ok(StorageEvent::SnapshotChunk(_, Ok(pairs))) = asked.await else { return None };
+            if pairs.is_empty() {
+                break;
+            }
+            checksum.add(&pairs, threshold);
+        }
+        drop(pin);
+        store
+            .perform(|token, store| StorageEffect::Verify { token, store, is_urgent })
+            .await
+            .ok()?;
+        Some(checksum.sum())
+    }
+}
+
+/// Orders a scrub if this node leads the shard and one is due.
+pub(super) fn schedule(shared: &Shared, host: &ShardHost) {
+    let (scrubber, now, every) =
+        (&host.machine.scrubber, shared.step.now().mono, shared.tuning.borrow().scrub_every);
+    // A slower replica gets a whole period to finish before the next order ends its scrub.
+    if scrubber.is_running() {
+        scrubber.last.set(Some(now));
+    }
+    let due =
+        scrubber.last.get().map_or(scrubber.opened + every.min(FIRST_AFTER), |last| last + every);
+    if every.is_zero() || now < due || !host.replica.is_serving() {
+        return;
+    }
+    scrubber.last.set(Some(now));
+    let (replica, order) =
+        (Rc::clone(&host.replica), ScrubOrder { id: shared.step.random_u64(), is_urgent: false });
+    shared.step.spawn_detached(async move { drop(replica.order_scrub(order).await) });
+}
+
+/// Compares the own checksum with the reported ones. A store that a majority contradicts is detached. Returns
+/// whether all have reported and no checksum has a majority.
+pub(super) fn compare(health: &HealthChecker, host: &ShardHost, voters: usize) -> bool {
+    let Some((id, own)) = host.machine.scrubber.result.get() else { return false };
+    let reported = health.replicas(host.shard).filter_map(|(_, replica)| replica.checksum);
+    let sums: Vec<u64> =
+        reported.filter(|(of, _)| *of == id).map(|(_, sum)| sum).chain([own]).collect();
+    let common = majority(&sums, voters);
+    if common.is_some_and(|common| common != own) {
+        host.store.condition.detach("its rows differ from those of the other replicas");
+    }
+    common.is_none() && sums.len() == voters
+}
+
+fn majority(sums: &[u64], voters: usize) -> Option<u64> {
+    sums.iter().copied().find(|sum| voters < 2 * sums.iter().filter(|other| *other == sum).count())
+}
+
+/// Scrubs all shards at full speed. Returns a sentence for each replica that is not intact.
+pub(super) async fn check(shared: &Shared) -> Result<Vec<String>, SqlError> {
+    let mut problems = Vec::new();
+    let Some(source) = shared.txns.borrow().clone() else { return Ok(problems) };
+    let map = source.router().cache().map().clone();
+    for shard in map.shards() {
+        let id = shared.step.random_u64();
+        source.ask(shard.id, RequestBody::Scrub(ScrubOrder { id, is_urgent: true })).await?;
+        let results =
+            join_all(shard.replicas.iter().map(|node| result_of(shared, *node, shard.id, id)))
+                .await;
+        let sums: Vec<u64> = results.iter().flatten().copied().collect();
+        for (node, result) in shard.replicas.iter().zip(results) {
+            let what = match result {
+                Ok(sum) if Some(sum) == majority(&sums, sums.len()) => continue,
+                Ok(_) => "differs from the others",
+                Err(what) => what,
+            };
+            problems.push(format!("the replica of {} on {node} {what}", shard.id));
+        }
+    }
+    Ok(problems)
+}
+
+async fn result_of(
+    shared: &Shared,
+    node: NodeId,
+    shard: ShardId,
+    id: u64,
+) -> Result<u64, &'static str> {
+    let mut until = shared.step.now().mono + BEGIN_WAIT;
+    loop {
+        let reported = shared
+            .recovery
+            .health
+            .borrow()
+            .replicas(shard)
+            .find(|(of, _)| *of == node)
+            .map(|(_, replica)| replica);
+        match if node == shared.me {
+            shared.host(shard).map(|host| host.health())
+        } else {
+            reported
+        } {
+            Some(ReplicaHealth { is_damaged: true, .. }) => return Err("is damaged"),
+            Some(ReplicaHealth { checksum: Some((of, sum)), .. }) if of == id => return Ok(sum),
+            Some(ReplicaHealth { is_scrubbing: true, .. }) => {
+                until = shared.step.now().mono + BEGIN_WAIT
+            }
+            _ if until <= shared.step.now().mono => {
+                return Err("was not checked: it is unreachable, behind, or was just replaced");
+            }
+            _ => {}
+        }
+        shared.step.sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,166 @@
+//! The functions behind `shardforge backup`, `restore` and `check`. Only superusers may call them.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::ddl::fill::Rows;
+use super::rules;
+use crate::base::codec::{CodecError, Reader};
+use crate::base::error::{SqlError, sqlstate};
+use crate::base::id::{IndexId, TableId};
+use crate::base::key::Key;
+use crate::base::map::stable_hash;
+use crate::mvcc::version;
+use crate::mvcc::version::VersionValue;
+use crate::row::datum::Datum;
+use crate::row::types::DataType;
+use crate::shard::routing::IndexRef;
+use crate::sql::catalog::restore;
+use crate::sql::catalog::store::SystemTable;
+use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::statement::context::ExecContext;
+use crate::txn::export::block_rows;
+use crate::txn::types::BulkRow;
+
+/// Calls a function by its name.
+pub(super) async fn call(
+    name: &str,
+    argument: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    if !context.facts.user.superuser {
+        let message = format!("permission denied for function {name}");
+        return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+    }
+    context.open.volatile.forbid_repeat();
+    let problems = match (name, argument) {
+        ("shardforge_export", Datum::Bytea(after)) => {
+            let block = context
+                .open
+                .txn
+                .export(&restore::exported_places(&*context.catalog()?), &after)
+                .await?;
+            return Ok(if block.is_empty() { Datum::Null } else { Datum::Bytea(block.0.into()) });
+        }
+        ("shardforge_import", Datum::Bytea(block)) => {
+            return import(&Bytes::copy_from_slice(&block), context).await.map(Datum::Int8);
+        }
+        ("shardforge_check_table", oid) => {
+            check_table(oid.as_i64().and_then(|oid| oid.try_into().ok()).unwrap_or(0), context)
+                .await?
+        }
+        _ => context.services.config.node_services.check_replicas().await?,
+    };
+    Ok(Datum::array(DataType::Text, problems.iter().map(|problem| Datum::text(problem)).collect()))
+}
+
+fn stored_row((key, value): (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
+    let (VersionValue { header, row }, key) = (version::decode_owned(value)?, Key(key.slice(4..)));
+    let mut reader = Reader::new(&key.0);
+    let place = IndexRef {
+        table: TableId(reader.u32()?),
+        index: IndexId(reader.u32()?),
+        version: header.schema,
+    };
+    Ok(BulkRow { place, hash: header.hash, key, row })
+}
+
+/// Restores one block and returns the number of its rows.
+async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
+    let invalid = |error: CodecError| {
+        SqlError::new(
+            sqlstate::INVALID_BINARY_REPRESENTATION,
+            format!("invalid block of a backup: {error}"),
+        )
+    };
+    let (txn, catalog) = (&context.open.txn, context.catalog()?);
+    if context.settings().show("transaction_read_only")? == "on" {
+        let message = "cannot restore a backup in a read-only transaction";
+        return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
+    }
+    if catalog.databases().any(|database| catalog.relations(database.oid).next().is_some()) {
+        let message = "a backup can only be restored into a new cluster";
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    let (mut rows, mut count) = (Vec::new(), 0);
+    for row in block_rows(block).map_err(invalid)? {
+        let row = stored_row(row).map_err(invalid)?;
+        count += 1;
+        if row.place.table == SystemTable::Databases.place().table && !txn.has_writes() {
+            restore::remove_databases(txn, &catalog).await?;
+        }
+        match row.place.is_system() {
+            true if restore::is_object_counter(&row.key) => {
+                restore::reserve_numbers(&context.services.source, row).await?
+            }
+            true => restore::restore_row(txn, row).await?,
+            false => rows.push(row),
+        }
+        context.tick(1).await;
+    }
+    txn.ingest(rows.into_iter(), false).await?;
+    Ok(count)
+}
+
+/// The number of entries and a checksum that does not depend on their order.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Entries {
+    count: u64,
+    sum: u64,
+}
+
+impl Entries {
+    fn add(&mut self, key: &Key, row: &[u8]) {
+        self.count += 1;
+        self.sum =
+            self.sum.wrapping_add(xxhash_rust::xxh3::xxh3_64_with_seed(row, stable_hash(&key.0)));
+    }
+}
+
+/// Decodes all rows of a table, computes their index entries, and compares them with the stored ones.
+async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, SqlError> {
+    let catalog = context.catalog()?;
+    let Some(table) =
+        catalog.table_by_oid(oid).filter(|table| table.database == context.facts.database.oid)
+    else {
+        let message = format!("table with OID {oid} does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+    };
+    let (table, context) = (catalog.storage_of(Rc::clone(table)), &context.child(Rc::from([])));
+    let access = TableAccess::new(Rc::clone(&table));
+    let mut indexes: Vec<_> = table
+        .indexes
+        .iter()
+        .filter(|index| index.id != IndexId(0) && !index.primary)
+        .map(|index| (index, Entries::default()))
+        .collect();
+    let mut rows = Rows::new(&access);
+    while let Some(batch) = rows.next(context).await? {
+        for found in batch {
+            let row = access.decode(&found.row)?;
+            for (index, expected) in &mut indexes {
+                if let Some(entry) =
+                    rules::entry(&access, context, index, (&row, &found.key)).await?
+                {
+                    expected.add(&entry.key, &entry.row);
+                }
+            }
+            context.tick(1 + indexes.len()).await;
+        }
+    }
+    let mut problems = Vec::new();
+    for (index, expected) in indexes {
+        let (mut entries, mut stored) = (Rows::of_index(&access, index.id), Entries::default());
+        while let Some(batch) = entries.next(context).await? {
+            batch.iter().for_each(|found| stored.add(&found.key, &found.row));
+        }
+        if stored != expected {
+            problems.push(format!(
+                "index \"{}\" does not match its table: {} entries for {} rows",
+                index.name, stored.count, expected.count
+            ));
+        }
+    }
+    Ok(problems)
+}

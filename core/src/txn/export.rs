@@ -1,0 +1,125 @@
+//! Stored rows as they are, for backups.
+//!
+//! # Format
+//!
+//! A block is a version byte and a sequence of keys and values, each after its length (varint). A key is the shard
+//! (4 bytes, big-endian) and the key of a row or an index entry. A value is a version (`mvcc::version`). In an
+//! incremental backup an empty value marks a deleted row. Keys ascend within a block and from block to block.
+
+use bytes::Bytes;
+
+use super::error::TxnError;
+use super::transaction::{Transaction, unexpected};
+use super::types::LockWait;
+use crate::base::codec::{CodecError, Reader, put_blob, put_varint, split_version};
+use crate::base::id::SYSTEM_SHARD;
+use crate::base::key::{Key, Span};
+use crate::base::{format, limit};
+use crate::mvcc::version;
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
+use crate::shard::routing::IndexRef;
+
+/// A block ends with the row that reaches this size.
+pub const BLOCK_BYTES: usize = 1 << 20;
+
+/// Builds a block.
+#[derive(Debug)]
+pub struct BlockWriter(pub Vec<u8>);
+
+impl Default for BlockWriter {
+    fn default() -> Self {
+        Self(vec![format::BACKUP_BLOCK.version])
+    }
+}
+
+impl BlockWriter {
+    /// Appends a row whose key consists of two parts.
+    pub fn push(&mut self, [head, rest]: [&[u8]; 2], value: &[u8]) {
+        put_varint(&mut self.0, (head.len() + rest.len()) as u64);
+        self.0.extend_from_slice(head);
+        self.0.extend_from_slice(rest);
+        put_blob(&mut self.0, value);
+    }
+
+    /// Whether the block has no rows.
+    pub fn is_empty(&self) -> bool {
+        self.0.len() <= 1
+    }
+
+    /// Whether the block should end.
+    pub fn is_full(&self) -> bool {
+        BLOCK_BYTES <= self.0.len()
+    }
+}
+
+/// The keys and values of a block. Fails if the block is malformed or of an unknown version.
+pub fn block_rows(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, CodecError> {
+    let (mut reader, mut rows) =
+        (Reader::new(split_version(format::BACKUP_BLOCK, block)?.1), Vec::new());
+    while !reader.is_empty() {
+        let (key, value) =
+            (reader.blob(limit::KEY_BYTES_MAX + 4)?, reader.blob(limit::ENTRY_BYTES_MAX)?);
+        if key.len() < 12 {
+            return Err(CodecError::Malformed("key has no shard, table and index"));
+        }
+        rows.push((block.slice_ref(key), block.slice_ref(value)));
+    }
+    Ok(rows)
+}
+
+impl Transaction {
+    /// The block that follows the key `after`, with rows of the given tables and indexes in ascending order.
+    pub async fn export(&self, places: &[IndexRef], after: &[u8]) -> Result<BlockWriter, TxnError> {
+        let (at, txn, mut block) = (self.timestamp().await?, self.as_ref(), BlockWriter::default());
+        let (first, after) = after.split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
+        let map = self.source.router.cache().map().clone();
+        for shard in map
+            .shards()
+            .iter()
+            .map(|shard| shard.id)
+            .filter(|shard| u32::from_be_bytes(*first) <= shard.0)
+        {
+            let head = shard.0.to_be_bytes();
+            for &place in places.iter().filter(|place| place.is_system() == (shard == SYSTEM_SHARD))
+            {
+                let mut span = Span::prefix(
+                    [place.table.0, place.index.0].map(u32::to_be_bytes).concat().into(),
+                );
+                if head == *first {
+                    span.start = span.start.max(Key::from(after.to_vec()).successor());
+                }
+                let mut left = Some(span);
+                while let Some(span) = left.filter(|span| !span.is_empty()) {
+                    let lock = LockMode::None;
+                    let body = |wait| {
+                        RequestBody::Scan(ScanBody {
+                            txn,
+                            place,
+                            span: span.clone(),
+                            at,
+                            reverse: false,
+                            rows_max: 1_024,
+                            lock,
+                            wait,
+                        })
+                    };
+                    let response = self.ask_waiting(shard, lock, LockWait::Forever, body).await?;
+                    let ShardResponse::Rows { rows, resume, .. } = response else {
+                        return Err(unexpected(&response));
+                    };
+                    for (key, found) in
+                        rows.iter().filter(|(_, found)| !version::is_tombstone(&found.value))
+                    {
+                        block.push([&head, &key.0], &found.value);
+                        if block.is_full() {
+                            return Ok(block);
+                        }
+                    }
+                    left = resume;
+                    self.source.router.clock().pause().await;
+                }
+            }
+        }
+        Ok(block)
+    }
+}

@@ -1,0 +1,177 @@
+//! The files of backups.
+//!
+//! ```text
+//! TARGET/full/NAME/          NAME is the time of the snapshot, so names sort by age
+//! TARGET/incremental/NAME/
+//!     00000000.rows          a block of rows (`shardforge_core::txn::export`), compressed with LZ4
+//!     manifest               a line with the SHA-256 of the rest, then JSON
+//! ```
+//!
+//! The manifest is written last. A folder without one is an unfinished backup and is ignored.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::aws::AmazonS3Builder;
+use object_store::local::LocalFileSystem;
+use object_store::prefix::PrefixStore;
+use object_store::{ObjectStore, ObjectStoreExt};
+use shardforge_core::base::format::DATA_DIRECTORY;
+use shardforge_core::txn::export::block_rows;
+
+use crate::disk::make_directory;
+use crate::security::sha256;
+
+/// Most backups that one restore reads at the same time.
+pub const CHAIN_MAX: usize = 100;
+/// Files that are written or verified at the same time.
+pub const FILES_AT_ONCE: usize = 8;
+const FILE_BYTES_MAX: usize = 128 << 20;
+
+/// The result of a command. Its error is only printed.
+pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Describes one backup.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Manifest {
+    /// `full/NAME` or `incremental/NAME`.
+    pub folder: String,
+    /// The folder of the backup that this one continues.
+    pub base: Option<String>,
+    /// The format of the data directory of the program that wrote it.
+    pub format: u8,
+    /// The argument of `SET TRANSACTION SNAPSHOT` for the same state.
+    pub snapshot: String,
+    /// Rows and index entries of the whole state.
+    pub rows: u64,
+    /// Size of this backup's blocks.
+    pub bytes: u64,
+    /// SHA-256 of each block's file.
+    pub blocks: Vec<String>,
+}
+
+/// A place for backups.
+#[derive(Clone)]
+pub struct Target(Arc<dyn ObjectStore>);
+
+impl Target {
+    /// Opens a folder or `s3://bucket/prefix`. The variables `AWS_*` configure the second.
+    pub fn open(place: &str, may_create: bool) -> Fallible<Self> {
+        if let Some(rest) = place.strip_prefix("s3://") {
+            let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            return Ok(Self(Arc::new(PrefixStore::new(
+                AmazonS3Builder::from_env().with_bucket_name(bucket).build()?,
+                prefix,
+            ))));
+        }
+        if place.contains("://") {
+            return Err(format!("{place} is neither a folder nor s3://bucket/prefix").into());
+        }
+        if may_create {
+            make_directory(place.as_ref())?;
+        }
+        Ok(Self(Arc::new(LocalFileSystem::new_with_prefix(place)?.with_fsync(true))))
+    }
+
+    async fn read(&self, path: &str) -> Fallible<Bytes> {
+        let found = self.0.get(&path.into()).await?;
+        if (FILE_BYTES_MAX as u64) < found.meta.size {
+            return Err(format!("{path} is damaged: it is too large").into());
+        }
+        Ok(found.bytes().await?)
+    }
+
+    /// Stores a block. Returns the checksum and the size of its file.
+    pub async fn put_block(
+        self,
+        folder: String,
+        number: usize,
+        block: Vec<u8>,
+    ) -> Fallible<(String, u64)> {
+        let file = lz4_flex::compress_prepend_size(&block);
+        let described = (sha256(&file), file.len() as u64);
+        self.0.put(&format!("{folder}/{number:08}.rows").into(), file.into()).await?;
+        Ok(described)
+    }
+
+    /// Reads and verifies a block.
+    pub async fn block(&self, manifest: &Manifest, number: usize) -> Fallible<Vec<(Bytes, Bytes)>> {
+        let path = format!("{}/{number:08}.rows", manifest.folder);
+        let file = self.read(&path).await?;
+        if sha256(&file) != manifest.blocks[number]
+            || FILE_BYTES_MAX < lz4_flex::block::uncompressed_size(&file)?.0
+        {
+            return Err(format!("{path} is damaged: its checksum does not match").into());
+        }
+        Ok(block_rows(&lz4_flex::decompress_size_prepended(&file)?.into())?)
+    }
+
+    /// Completes a backup.
+    pub async fn put_manifest(&self, manifest: &Manifest) -> Fallible<()> {
+        let json = serde_json::to_string_pretty(manifest)?;
+        self.0
+            .put(
+                &format!("{}/manifest", manifest.folder).into(),
+                format!("{}\n{json}", sha256(json.as_bytes())).into(),
+            )
+            .await?;
+        Ok(())
+    }
+
+    async fn manifest(&self, folder: &str) -> Fallible<Manifest> {
+        let file = self.read(&format!("{folder}/manifest")).await?;
+        let parts = str::from_utf8(&file).ok().and_then(|text| text.split_once('\n'));
+        let Some((_, json)) = parts.filter(|(sum, json)| *sum == sha256(json.as_bytes())) else {
+            return Err(format!("{folder}/manifest is damaged: its checksum does not match").into());
+        };
+        let manifest: Manifest = serde_json::from_str(json)?;
+        if manifest.folder != folder || !DATA_DIRECTORY.supports(manifest.format) {
+            return Err(format!("{folder} was renamed, or written by a newer version").into());
+        }
+        Ok(manifest)
+    }
+
+    async fn find(&self, name: Option<&str>) -> Fallible<String> {
+        let mut folders = Vec::new();
+        for kind in ["full", "incremental"] {
+            folders.extend(self.0.list_with_delimiter(Some(&kind.into())).await?.common_prefixes);
+        }
+        folders.retain(|folder| {
+            name.is_none_or(|name| folder.as_ref() == name || folder.filename() == Some(name))
+        });
+        folders.sort_by(|one, other| other.filename().cmp(&one.filename()));
+        for folder in folders {
+            match self.0.head(&format!("{folder}/manifest").into()).await {
+                Err(object_store::Error::NotFound { .. }) => {
+                    eprintln!("shardforge: {folder} has no manifest and is ignored")
+                }
+                found => return Ok(found.map(|_| folder.to_string())?),
+            }
+        }
+        Err("no complete backup was found".into())
+    }
+
+    /// The named or the newest backup, followed by those that it continues.
+    pub async fn chain(&self, name: Option<&str>) -> Fallible<Vec<Manifest>> {
+        let (mut chain, mut next) = (Vec::new(), Some(self.find(name).await?));
+        while let Some(folder) = next {
+            if CHAIN_MAX <= chain.len() {
+                return Err(format!("{folder} has too many successors").into());
+            }
+            let manifest = self.manifest(&folder).await?;
+            next = manifest.base.clone();
+            chain.push(manifest);
+        }
+        Ok(chain)
+    }
+
+    /// Reads all files of a chain. The error names the first damaged one.
+    pub async fn verify(&self, chain: &[Manifest]) -> Fallible<()> {
+        let blocks = chain.iter().flat_map(|manifest| {
+            (0..manifest.blocks.len()).map(move |number| self.block(manifest, number))
+        });
+        stream::iter(blocks).buffered(FILES_AT_ONCE).map_ok(drop).try_collect().await
+    }
+}

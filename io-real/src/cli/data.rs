@@ -1,0 +1,165 @@
+//! The commands `backup`, `restore`, `verify` and `check`. They connect as a superuser, like psql.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use tokio_postgres::{Client, Config, NoTls};
+
+use super::exit::{Exit, fail};
+use super::operator::block_on;
+use crate::backup::target::{Fallible, Manifest, Target};
+use crate::backup::transfer;
+
+#[derive(Debug, Args)]
+struct Cluster {
+    /// A node's SQL port. The password is taken from PGPASSWORD if the URL has none.
+    #[arg(long, default_value = "postgresql://postgres@127.0.0.1:5432/postgres")]
+    url: String,
+}
+
+impl Cluster {
+    async fn connect(&self, database: Option<&str>) -> Fallible<Client> {
+        let mut config: Config = self.url.parse()?;
+        if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
+            config.password(password);
+        }
+        if let Some(database) = database {
+            config.dbname(database);
+        }
+        config.connect_timeout(Duration::from_secs(10)).options("-c statement_timeout=0 -c transaction_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c search_path=pg_catalog");
+        let (client, connection) = config.connect(NoTls).await?;
+        tokio::spawn(connection);
+        Ok(client)
+    }
+}
+
+/// Runs a command and prints its error with all causes.
+fn perform(command: impl Future<Output = Fallible<Exit>>) -> Exit {
+    match block_on(command) {
+        Ok(Ok(exit)) | Err(exit) => exit,
+        Ok(Err(error)) => {
+            let mut text = error.to_string();
+            for cause in std::iter::successors(error.source(), |cause| cause.source())
+                .map(ToString::to_string)
+            {
+                if !text.contains(&cause) {
+                    text = format!("{text}: {cause}");
+                }
+            }
+            fail(Exit::Error, text.trim_start_matches("db error: "))
+        }
+    }
+}
+
+fn report(what: &str, Manifest { folder, snapshot, rows, bytes, .. }: &Manifest) -> Exit {
+    println!("shardforge {what} backup={folder} snapshot={snapshot} rows={rows} bytes={bytes}");
+    Exit::Ok
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Extent {
+    /// All rows.
+    Full,
+    /// The differences from the newest backup in the target.
+    Incremental,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Backup {
+    extent: Extent,
+    /// A folder, or s3://bucket/prefix.
+    target: String,
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+impl Backup {
+    pub(super) fn run(self) -> Exit {
+        perform(async {
+            let (client, target) =
+                (self.cluster.connect(None).await?, Target::open(&self.target, true)?);
+            let base = match self.extent {
+                Extent::Full => Vec::new(),
+                Extent::Incremental => target.chain(None).await?,
+            };
+            Ok(report("wrote", &transfer::backup(&client, &target, &base).await?))
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Verify {
+    /// A folder, or s3://bucket/prefix.
+    target: String,
+    /// A backup in the target. The default is the newest.
+    #[arg(long, value_name = "NAME")]
+    backup: Option<String>,
+}
+
+impl Verify {
+    async fn open(&self) -> Fallible<(Target, Vec<Manifest>)> {
+        let target = Target::open(&self.target, false)?;
+        let chain = target.chain(self.backup.as_deref()).await?;
+        Ok((target, chain))
+    }
+
+    pub(super) fn run(self) -> Exit {
+        perform(async {
+            let (target, chain) = self.open().await?;
+            target.verify(&chain).await?;
+            Ok(report("verified", &chain[0]))
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Restore {
+    #[command(flatten)]
+    source: Verify,
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+impl Restore {
+    pub(super) fn run(self) -> Exit {
+        perform(async {
+            let (target, chain) = self.source.open().await?;
+            transfer::restore(&self.cluster.connect(None).await?, &target, &chain).await?;
+            Ok(report("restored", &chain[0]))
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Check {
+    #[command(flatten)]
+    cluster: Cluster,
+}
+
+impl Check {
+    pub(super) fn run(self) -> Exit {
+        perform(async {
+            let client = self.cluster.connect(None).await?;
+            let found: Vec<String> =
+                client.query_one("SELECT shardforge_check_replicas()", &[]).await?.try_get(0)?;
+            found.iter().for_each(|problem| println!("{problem}"));
+            let (mut problems, mut tables) = (found.len(), 0);
+            for row in
+                client.query("SELECT datname FROM pg_database WHERE NOT datistemplate", &[]).await?
+            {
+                let database = row.try_get(0)?;
+                let client = self.cluster.connect(Some(database)).await?;
+                client.batch_execute("SET default_transaction_read_only = on").await?;
+                for table in client.query("SELECT oid, oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'm') AND 16384 <= oid", &[]).await? {
+   let (oid, name): (u32, &str) = (table.try_get(0)?, table.try_get(1)?);
+   let found: Vec<String> = match client.query_one("SELECT shardforge_check_table($1::oid)", &[&oid]).await {
+    Ok(row) => row.try_get(0)?,
+    Err(error) => match error.as_db_error() { Some(dropped) if dropped.code().code() == "42P01" => continue, Some(error) => vec![error.message().to_owned()], None => return Err(error.into()) } };
+   found.iter().for_each(|problem| println!("{database}.{name}: {problem}"));
+   (problems, tables) = (problems + found.len(), tables + 1); }
+            }
+            println!("shardforge checked tables={tables} problems={problems}");
+            Ok(if problems == 0 { Exit::Ok } else { Exit::Unhealthy })
+        })
+    }
+}

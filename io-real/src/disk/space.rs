@@ -1,0 +1,70 @@
+//! Measures the free space of the data directory, and keeps a reserve.
+//!
+//! The reserve is a file without content. It is removed when the disk is nearly full, so that the log, deletions and
+//! compactions can continue. Its bytes never count as available.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use shardforge_core::recovery::health::{DiskSpace, RESUME_BYTES};
+
+const RESERVE_BYTES: u64 = 4 * RESUME_BYTES;
+const MEASURE_EVERY: Duration = Duration::from_millis(100);
+
+fn measure(directory: &Path) -> io::Result<DiskSpace> {
+    let (system, path) = (rustix::fs::statvfs(directory)?, directory.join("system/reserve"));
+    let free = system.f_bavail.saturating_mul(system.f_frsize);
+    let total = system
+        .f_blocks
+        .saturating_sub(system.f_bfree)
+        .saturating_mul(system.f_frsize)
+        .saturating_add(free);
+    let (wanted, held) =
+        (RESERVE_BYTES.min(total / 4), fs::metadata(&path).ok().map(|file| file.len()));
+    if held.is_some() && free < RESUME_BYTES {
+        fs::remove_file(&path)?;
+        tracing::warn!("the disk is nearly full: the reserve was released");
+    } else if held.is_none() && wanted + 2 * RESUME_BYTES <= free {
+        rustix::fs::fallocate(
+            File::create(&path)?,
+            rustix::fs::FallocateFlags::empty(),
+            0,
+            wanted,
+        )?;
+    }
+    Ok(DiskSpace {
+        total,
+        available: free.saturating_add(held.unwrap_or(0)).saturating_sub(wanted),
+    })
+}
+
+/// Reports the space now, and then from a thread whenever it has changed by a MiB. The thread ends with the
+/// process.
+pub fn watch_space(
+    directory: PathBuf,
+    report: impl Fn(DiskSpace) + Send + 'static,
+) -> io::Result<()> {
+    let mut last = Ok(u64::MAX);
+    let mut look = move || {
+        let measured = measure(&directory);
+        let now = measured.as_ref().map(|space| space.available >> 20).map_err(io::Error::kind);
+        if std::mem::replace(&mut last, now) != now {
+            match measured {
+                Ok(space) => report(space),
+                Err(error) => tracing::warn!(%error, "cannot measure or reserve disk space"),
+            }
+        }
+    };
+    look();
+    thread::Builder::new()
+        .name("space".into())
+        .spawn(move || {
+            loop {
+                thread::sleep(MEASURE_EVERY);
+                look();
+            }
+        })
+        .map(drop)
+}

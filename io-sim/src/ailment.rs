@@ -1,0 +1,233 @@
+//! Faults that leave a node running: full disks, damaged stores, slow processors, changes of the configuration.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use shardforge_core::base::id::{NodeId, ShardId, Token};
+use shardforge_core::base::limit;
+use shardforge_core::base::rng::Rng;
+use shardforge_core::node::config::Tuning;
+use shardforge_core::node::input::Input;
+use shardforge_core::recovery::health::DiskSpace;
+use shardforge_core::storage::port::{Family, StorageEffect, StorageError, StorageEvent};
+
+use crate::fault::{Fault, FaultClass, FaultPlan};
+use crate::host::{Host, SYNC_TIME};
+use crate::world::World;
+
+const DISK_BYTES: u64 = 10 << 30;
+/// The share of reads that meet the damaged block.
+const BLOCK_READS: f64 = 0.1;
+
+/// How a store is damaged. The damage lasts until the store is removed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Damage {
+    /// Some reads fail.
+    Block,
+    /// A compaction has met a damaged block: writes fail too, until the store is opened again.
+    Compaction,
+    /// The store works, but cannot be opened again.
+    Manifest,
+    /// The store has a row that the other replicas lack. All checksums of blocks are right.
+    ExtraRow,
+}
+
+/// A new state of one machine.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Ailment {
+    /// The disk is used to this percentage. At 100 the log waits and flushes fail.
+    Space(u8),
+    /// A store is damaged.
+    Store(ShardId, Damage),
+    /// Each input takes this much longer.
+    SlowNode(Duration),
+    /// The configuration gets these watermarks. They are invalid if the first is higher.
+    Reload(u8, u8),
+}
+
+/// The lasting faults of a machine.
+#[derive(Debug, Default)]
+pub struct Ailments {
+    pub(crate) used_percent: u8,
+    pub(crate) input_time: Duration,
+    /// The stores that are still damaged.
+    pub damage: BTreeMap<ShardId, Damage>,
+    /// Snapshots whose next chunk has the damaged block.
+    unread: BTreeMap<Token, ShardId>,
+    /// The node has found that its rows differ from those of its peers, and no fault explains it.
+    pub has_diverged: bool,
+}
+
+impl FaultPlan {
+    /// Draws the classes of this module. Only one node has damaged stores, so an intact copy remains.
+    pub fn add_ailments(&mut self, seed: u64, nodes: &[NodeId], length: Duration) {
+        let mut rng = Rng::stream(seed, "ailments");
+        let victim = rng.pick(nodes).copied().unwrap_or_default();
+        for class in
+            [FaultClass::DiskFull, FaultClass::DamagedStore, FaultClass::Gray, FaultClass::Reload]
+        {
+            if !rng.chance(0.3) {
+                continue;
+            }
+            self.classes.push(class);
+            for _ in 0..rng.between(1, 3) {
+                let at = length * rng.below(1_000) as u32 / 1_000;
+                let (end, one) = (
+                    at + Duration::from_millis(rng.between(300, 4_000)),
+                    rng.pick(nodes).copied().unwrap_or_default(),
+                );
+                let mut period = |from, to| self.events.extend([(at, from), (end, to)]);
+                match class {
+                    FaultClass::DiskFull => {
+                        for id in if rng.chance(0.4) { nodes.to_vec() } else { vec![one] } {
+                            period(
+                                Fault::Ail(
+                                    id,
+                                    Ailment::Space([88, 95, 99, 100][rng.below(4) as usize]),
+                                ),
+                                Fault::Ail(id, Ailment::Space(0)),
+                            );
+                        }
+                    }
+                    FaultClass::Gray if rng.chance(0.5) => period(
+                        Fault::SlowDisk(one, Duration::from_millis(rng.between(60, 2_000))),
+                        Fault::SlowDisk(one, SYNC_TIME),
+                    ),
+                    FaultClass::Gray => period(
+                        Fault::Ail(
+                            one,
+                            Ailment::SlowNode(Duration::from_millis(rng.between(1, 8))),
+                        ),
+                        Fault::Ail(one, Ailment::SlowNode(Duration::ZERO)),
+                    ),
+                    FaultClass::Reload => period(
+                        Fault::Ail(one, Ailment::Reload(90, rng.between(80, 99) as u8)),
+                        Fault::Ail(one, Ailment::Reload(85, 92)),
+                    ),
+                    _ => {
+                        let mut damage = || {
+                            Fault::Ail(
+                                victim,
+                                Ailment::Store(
+                                    ShardId(rng.below(2) as u32),
+                                    [
+                                        Damage::Block,
+                                        Damage::Compaction,
+                                        Damage::Manifest,
+                                        Damage::ExtraRow,
+                                    ][rng.below(4) as usize],
+                                ),
+                            )
+                        };
+                        period(damage(), damage());
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn ail(&mut self, id: NodeId, ailment: Ailment) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        match ailment {
+            Ailment::Space(percent) => {
+                host.ailments.used_percent = percent;
+                let available = DISK_BYTES / 100 * u64::from(100_u8.saturating_sub(percent));
+                self.input(id, Input::SpaceMeasured(DiskSpace { total: DISK_BYTES, available }));
+            }
+            Ailment::SlowNode(time) => host.ailments.input_time = time,
+            Ailment::Reload(low, full) => {
+                let tuning = Tuning { watermarks: (low, full), ..host.config.tuning.clone() };
+                self.input(id, Input::Reconfigured(Box::new(Ok(tuning))));
+            }
+            Ailment::Store(shard, damage) => {
+                if host.stores.store(shard).is_ok() {
+                    host.ailments.damage.entry(shard).or_insert(damage);
+                }
+            }
+        }
+    }
+}
+
+impl Host {
+    /// Performs an effect that a fault changes, and returns its answer. Returns nothing for all other effects.
+    pub(crate) fn ailing_storage(
+        &mut self,
+        effect: &StorageEffect,
+        rng: &mut Rng,
+    ) -> Option<StorageEvent> {
+        let ailments = &mut self.ailments;
+        let is_full = 100 <= ailments.used_percent;
+        let kind = |store: ShardId| ailments.damage.get(&store).copied();
+        let damaged = |store| StorageError::Damaged { store, what: "checksum mismatch".to_owned() };
+        Some(match *effect {
+            StorageEffect::Flush(token, _) if is_full => {
+                StorageEvent::Flushed(token, Err(StorageError::DiskFull))
+            }
+            StorageEffect::Stage { token, .. } if is_full => {
+                StorageEvent::Staged(token, Err(StorageError::DiskFull))
+            }
+            StorageEffect::Install { token, .. } if is_full => {
+                StorageEvent::Installed(token, Err(StorageError::DiskFull))
+            }
+            StorageEffect::Write(store, _) if kind(store)? == Damage::Compaction => {
+                StorageEvent::WriteFailed(store, damaged(store))
+            }
+            StorageEffect::Flush(token, store) if kind(store)? == Damage::Compaction => {
+                StorageEvent::Flushed(token, Err(damaged(store)))
+            }
+            StorageEffect::Install { token, store, .. } if kind(store)? == Damage::Compaction => {
+                StorageEvent::Installed(token, Err(damaged(store)))
+            }
+            StorageEffect::Collect { token, store, .. } if kind(store)? <= Damage::Compaction => {
+                StorageEvent::Collected(token, Err(damaged(store)))
+            }
+            StorageEffect::Read(token, store, _)
+                if kind(store)? == Damage::Compaction
+                    || kind(store)? == Damage::Block && rng.chance(BLOCK_READS) =>
+            {
+                StorageEvent::Read(token, Err(damaged(store)))
+            }
+            StorageEffect::Verify { token, store, .. } if kind(store)? <= Damage::Manifest => {
+                StorageEvent::Done(token, Err(damaged(store)))
+            }
+            StorageEffect::Open(token, store) if kind(store)? == Damage::Manifest => {
+                StorageEvent::Opened(token, Err(damaged(store)))
+            }
+            StorageEffect::Open(_, store) if kind(store)? == Damage::Compaction => {
+                ailments.damage.insert(store, Damage::Block);
+                return None;
+            }
+            StorageEffect::Drop(_, store) => {
+                ailments.damage.remove(&store);
+                return None;
+            }
+            StorageEffect::OpenSnapshot(token, store) => {
+                ailments.unread.remove(&token);
+                if kind(store)? != Damage::Manifest {
+                    ailments.unread.insert(token, store);
+                }
+                return None;
+            }
+            StorageEffect::ReadSnapshotChunk { token, snapshot, bytes_max } => {
+                let store = ailments.unread.remove(&snapshot)?;
+                if kind(store)? == Damage::ExtraRow {
+                    // Only scrubs see the row. A copy would pass it on to a majority.
+                    let row =
+                        (Family::Data, Bytes::from_static(&[0; 16]), Bytes::from_static(&[0; 4]));
+                    return (bytes_max < limit::SNAPSHOT_CHUNK_BYTES)
+                        .then(|| StorageEvent::SnapshotChunk(token, Ok(vec![row])));
+                }
+                self.stores.perform(StorageEffect::ReadSnapshotChunk {
+                    token,
+                    snapshot,
+                    bytes_max: 200,
+                });
+                StorageEvent::SnapshotChunk(token, Err(damaged(store)))
+            }
+            _ => return None,
+        })
+    }
+}

@@ -47,7 +47,11 @@ def leader(nodes, asked=0):
 def settle(nodes):
     for node in nodes:
         node.ready()
-    until(lambda: not nodes[0].status()["alarms"] and leader(nodes))
+    try:
+        until(lambda: not nodes[0].status()["alarms"] and leader(nodes))
+    except AssertionError:
+        print(nodes[0].status())
+        raise
 
 
 def timed(name, action):

@@ -27,6 +27,7 @@ class Connection:
     def __init__(self, database, port=None):
         host, port = os.environ.get("PGHOST", "127.0.0.1"), port or int(os.environ.get("PGPORT", "5432"))
         self.socket = socket.create_connection((host, port))
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.stream = self.socket.makefile("rb")
         options = {"user": os.environ.get("PGUSER", "postgres"), "database": database, "client_encoding": "UTF8"}
         options["default_transaction_isolation"] = "serializable"  # as ShardForge

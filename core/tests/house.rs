@@ -30,7 +30,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("raft", 2),
     ("mvcc", 2),
     ("shard", 2),
-    ("auth", 2),
+    ("auth", 1),
     ("recovery", 2),
     ("row", 2),
     ("replica", 3),

@@ -3,12 +3,14 @@
 //! - [`driver`] runs the event loop: it passes one input to the core and performs all effects.
 //! - [`front`] serves PostgreSQL clients and HTTP, [`peer`] serves other nodes and operators.
 //! - [`shell`] connects the listeners to a driver. [`ports`] defines the traits between them.
+//! - [`security`] has TLS, the audit log and the encryption of files.
 //! - [`config`] and [`cli`] read the configuration and the command line.
 //!
 //! Without the feature `rocksdb` the crate contains only the network code. Simulations run it over a simulated
 //! network.
 
-#![forbid(unsafe_code)]
+// Only `rocks::encrypted` may use it.
+#![deny(unsafe_code)]
 
 #[cfg(feature = "rocksdb")]
 pub mod backup;
@@ -30,6 +32,7 @@ pub mod real;
 pub mod rocks;
 pub mod security;
 pub mod shell;
+mod stream;
 pub mod tcp;
 #[cfg(test)]
 mod testing;

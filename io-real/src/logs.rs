@@ -7,8 +7,9 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 /// Log levels of libraries. openraft warns about each message that an unreachable node does not answer: forty lines a
-/// second.
-const QUIET: &str = "openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn";
+/// second. sqlparser logs literals.
+const QUIET: &str =
+    "sqlparser=off,openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn";
 
 /// Starts logging. Later calls have no effect.
 ///
@@ -32,7 +33,10 @@ static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 /// Parses a level, or a filter such as `info,openraft=debug`.
 pub fn filter(level: &str) -> Result<EnvFilter, String> {
     if level.contains([',', '=']) {
-        return EnvFilter::try_new(level).map_err(|error| error.to_string());
+        if level.contains("sqlparser") {
+            return Err("the log of sqlparser would contain statements".into());
+        }
+        return EnvFilter::try_new(format!("{QUIET},{level}")).map_err(|error| error.to_string());
     }
     level.parse::<tracing::level_filters::LevelFilter>().map_err(|error| error.to_string())?;
     Ok(EnvFilter::new(format!("{level},{QUIET}")))

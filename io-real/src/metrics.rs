@@ -56,6 +56,10 @@ pub struct Metrics {
     pub recovery_actions: Family<Label, Counter>,
     /// Free bytes of the data directory, without the reserve.
     pub disk_available: Gauge,
+    /// Seconds until the certificate or its authority expires.
+    pub certificate_expiry: Gauge,
+    /// Audit records that did not fit into the queue.
+    pub audit_lost: Counter,
 }
 
 /// Metrics of the log thread.
@@ -105,6 +109,12 @@ impl Metrics {
         r.register("alarms", "Open alarms", self.alarms.clone());
         r.register("recovery_actions", "Recovery actions", self.recovery_actions.clone());
         r.register("disk_available_bytes", "Free disk space", self.disk_available.clone());
+        r.register(
+            "certificate_expiry_seconds",
+            "Remaining validity",
+            self.certificate_expiry.clone(),
+        );
+        counter(r, "audit_lost", "Audit records that were not written", &self.audit_lost);
         r.register("serving", "1 while SQL is accepted", self.serving.clone());
         registry
     }

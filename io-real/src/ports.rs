@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 
 use shardforge_core::base::id::SessionId;
 use shardforge_core::base::time::{Deadline, Now};
@@ -13,6 +14,8 @@ use shardforge_core::storage::log::LogWrite;
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
+
+use crate::security::tls::Tls;
 
 /// The core, as the driver uses it.
 pub trait CoreNode {
@@ -84,6 +87,9 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     }
 }
 
+/// A connection with or without TLS.
+pub type AnyStream = Box<dyn ByteStream>;
+
 /// Accepts connections.
 pub trait Listener: Send + 'static {
     /// The type of the accepted connections.
@@ -105,4 +111,8 @@ pub trait Network: Clone + Send + Sync + 'static {
     fn listen(&self, address: &str) -> impl Future<Output = io::Result<Self::Listener>> + Send;
     /// Connects to `host:port`.
     fn connect(&self, address: String) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    /// The certificates for the peer port. `None` means no TLS.
+    fn tls(&self) -> Option<Arc<Tls>> {
+        None
+    }
 }

@@ -83,6 +83,7 @@ where
     L: LogDisk + 'static,
 {
     let metrics = parts.metrics.clone();
+    let tls = network.tls();
     let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone());
     let cell = Cell::new(
         parts.node,
@@ -92,12 +93,14 @@ where
         Box::new(links),
         metrics.clone(),
     );
-    let driver = Rc::new(Driver::new(cell, metrics.clone()));
+    let driver =
+        Rc::new(Driver::new(cell.audited(setting.security.audit.clone()), metrics.clone()));
     let door: Rc<dyn Door> = Rc::clone(&driver) as Rc<dyn Door>;
     let (ended, end) = watch::channel(false);
 
     if let Some(listener) = ports.peer {
-        let (server, inbound) = Server::new(identity);
+        let (mut server, inbound) = Server::new(identity);
+        server.tls = tls;
         tokio::spawn(serve(listener, server, until(end.clone())));
         let security = Rc::new(setting.security);
         tokio::task::spawn_local(admin::answer(Rc::clone(&door), inbound.calls, security));

@@ -2,15 +2,17 @@
 
 use rustix::net::sockopt;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::ports::{ByteStream, Listener, Network};
+use crate::security::tls::Tls;
 
 /// The operating system's TCP sockets.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Tcp;
+#[derive(Clone, Default)]
+pub struct Tcp(pub Option<Arc<Tls>>);
 
 impl Network for Tcp {
     type Stream = TcpStream;
@@ -24,6 +26,10 @@ impl Network for Tcp {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
+    }
+
+    fn tls(&self) -> Option<Arc<Tls>> {
+        self.0.clone()
     }
 }
 

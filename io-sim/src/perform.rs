@@ -31,7 +31,7 @@ impl World {
                     self.send_frame(id, to, frame);
                 }
             }
-            Effect::Count(_) => {}
+            Effect::Count(_) | Effect::Audit(_) => {}
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
                 if self.aimed_strike.is_some() {

@@ -16,3 +16,6 @@ done
 
 scripts/slt-answers.py --check core/tests/slt/*.slt
 clients/run.sh dump
+# docs/SQL.md names these differences from PostgreSQL.
+scripts/privileges.py >"$data/privileges"
+diff scripts/e2e/privileges.diff <(diff scripts/e2e/privileges.txt "$data/privileges")

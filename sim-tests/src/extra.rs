@@ -27,6 +27,8 @@ use crate::workload::locks::{self, Counter};
 use crate::workload::notify::{self, Caller, Listener};
 use crate::workload::numbers::{self, Buyer, Importer};
 use crate::workload::references::{self, Relative};
+use crate::workload::roles;
+use crate::workload::roles::Tenant;
 use crate::workload::routines::{self, Treasurer};
 use crate::workload::savepoints::{self, Reverter, SchemaReverter};
 use crate::workload::schema::{self, Builder, Writer};
@@ -66,6 +68,8 @@ pub enum Extra {
     Routines,
     /// Backups, and a restore. It is not drawn together with large rows.
     Backups,
+    /// Privileges and policies.
+    Roles,
 }
 
 /// The extra workloads and faults of a run.
@@ -155,7 +159,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -171,6 +175,7 @@ impl Extra {
         Self::TwoPhase,
         Self::Routines,
         Self::Backups,
+        Self::Roles,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -188,6 +193,7 @@ impl Extra {
             Self::TwoPhase => Some("two phases"),
             Self::Routines => Some("routines"),
             Self::Backups => Some("backups"),
+            Self::Roles => Some("roles"),
         }
     }
 
@@ -196,7 +202,7 @@ impl Extra {
         match self {
             Self::Schema | Self::Shards => 0.5,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
-            Self::Savepoints | Self::Locks | Self::Notify | Self::Routines => 0.25,
+            Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Spills | Self::TwoPhase => 0.25,
         }
     }
@@ -222,6 +228,7 @@ impl Extra {
             Self::Upserts => upserts::schema(),
             Self::References => references::schema(),
             Self::Routines => routines::schema(),
+            Self::Roles => roles::schema(),
         }
     }
 
@@ -262,6 +269,9 @@ impl Extra {
             Self::TwoPhase => {
                 let (history, stop) = (Rc::clone(&setting.history), Rc::clone(stop));
                 vec![Box::new(Janitor { history, stop, rounds_left: 40 })]
+            }
+            Self::Roles => {
+                (first..first + 3).map(|n| setting.client(n, Tenant::default(), stop)).collect()
             }
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
             Self::Shards => Vec::new(),
@@ -336,9 +346,11 @@ impl Extra {
                     || format!("{}; at the end {last:?}", history.orphans.join("; ")),
                 )
             }
-            Self::Heavy => judge.admit(history.wrong_answers.is_empty(), Oracle::Answers, || {
-                history.wrong_answers.join("; ")
-            }),
+            Self::Roles | Self::Heavy => {
+                judge.admit(history.wrong_answers.is_empty(), Oracle::Answers, || {
+                    history.wrong_answers.join("; ")
+                })
+            }
             Self::Spills => {
                 let mut wrong = history.wrong_answers.clone();
                 for way in bulk::WAYS {

@@ -78,6 +78,7 @@ pub const BUGS: &[Bug] = &[
     may(78, "the AFTER triggers of deleted rows do not fire"),
     may(79, "a row that leaves a partial index keeps its entry"),
     may(80, "the check of an exclusion constraint takes no lock"),
+    may(81, "a plan that one role may run is authorized for all"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

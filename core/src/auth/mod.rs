@@ -1,6 +1,8 @@
 //! Roles and their password verifiers.
 //!
-//! Layer 2. The permissions of a role on tables and other objects are checked in `sql`.
+//! Layer 1. The permissions of a role on tables and other objects are checked in `sql`.
 
+pub mod audit;
 pub mod principal;
+pub mod privilege;
 pub mod scram;

@@ -1,9 +1,13 @@
 //! Stored verifiers for SCRAM-SHA-256 (RFC 5802, section 3). A verifier can check a password but cannot be used to
 //! log in. The shell performs the exchange with the client.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
+use crate::base::map::stable_hash;
 use crate::base::rng::Rng;
 
 /// Minimum number of PBKDF2 iterations in a verifier.
@@ -31,7 +35,9 @@ pub struct Verifier {
 /// random. The result depends only on `secret` and the name. If the secret never changes, a client cannot distinguish
 /// it from the verifier of an existing user.
 pub fn mock(secret: u64, user: &str) -> Verifier {
-    let mut rng = Rng::stream(secret, user);
+    // The hash keeps the secret from a client that compares the salts of several names.
+    let digest = Sha256::new().chain_update(secret.to_be_bytes()).chain_update(user).finalize();
+    let mut rng = Rng::new(stable_hash(&digest));
     let mut draw = |len: usize| -> Bytes {
         (0..len.div_ceil(8)).flat_map(|_| rng.next_u64().to_be_bytes()).take(len).collect()
     };
@@ -60,31 +66,39 @@ pub fn parse(text: &str) -> Option<Verifier> {
 }
 
 fn base64(text: &str) -> Option<Bytes> {
-    let digit = |c: u8| match c {
-        b'A'..=b'Z' => Some(c - b'A'),
-        b'a'..=b'z' => Some(c - b'a' + 26),
-        b'0'..=b'9' => Some(c - b'0' + 52),
-        b'+' => Some(62),
-        b'/' => Some(63),
-        _ => None, // not in the alphabet
-    };
-    if !text.len().is_multiple_of(4) {
-        return None;
+    BASE64_STANDARD.decode(text).ok().map(Bytes::from)
+}
+
+/// The text form that [`parse`] reads.
+pub fn to_text(verifier: &Verifier) -> String {
+    let [salt, stored, server] = [&verifier.salt, &verifier.stored_key, &verifier.server_key]
+        .map(|bytes| BASE64_STANDARD.encode(bytes));
+    format!("SCRAM-SHA-256${}:{salt}${stored}:{server}", verifier.iterations)
+}
+
+fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
+}
+
+/// Computes the verifier of a password. It takes some milliseconds, so `pause` is awaited after each iteration.
+pub async fn derive(password: &str, salt: Bytes, pause: impl AsyncFn()) -> Verifier {
+    let key = keyed(stringprep::saslprep(password).as_deref().unwrap_or(password).as_bytes());
+    let mut last =
+        key.clone().chain_update(&salt).chain_update(1_u32.to_be_bytes()).finalize().into_bytes();
+    let mut salted = last;
+    for _ in 1..ITERATIONS {
+        last = key.clone().chain_update(last).finalize().into_bytes();
+        salted.iter_mut().zip(last).for_each(|(sum, byte)| *sum ^= byte);
+        pause().await;
     }
-    let plain = text.trim_end_matches('=');
-    if 2 < text.len() - plain.len() {
-        return None;
+    let [client, server] = ["Client Key", "Server Key"]
+        .map(|name| keyed(&salted).chain_update(name).finalize().into_bytes());
+    Verifier {
+        salt,
+        iterations: ITERATIONS,
+        stored_key: Sha256::digest(client).to_vec().into(),
+        server_key: server.to_vec().into(),
     }
-    let (mut out, mut bits, mut held) = (Vec::with_capacity(text.len()), 0u32, 0u32);
-    for c in plain.bytes() {
-        held = held << 6 | u32::from(digit(c)?);
-        bits += 6;
-        if 8 <= bits {
-            bits -= 8;
-            out.push((held >> bits & 0xff) as u8);
-        }
-    }
-    Some(out.into())
 }
 
 #[cfg(test)]

@@ -113,7 +113,9 @@ formats! {
     /// A transaction of PREPARE TRANSACTION: `sql::catalog::two_phase`.
     PREPARED_TRANSACTION: "prepared-transaction", version 1, oldest 1;
     /// A role: `auth::principal`.
-    ROLE: "role", version 1, oldest 1;
+    ROLE: "role", version 2, oldest 1;
+    /// The privileges and policies of an object.
+    PROTECTION: "protection", version 1, oldest 1;
 
     /// A chunk of a snapshot: `storage::chunk`. Chunks are sent, and stored until the snapshot is installed.
     SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;

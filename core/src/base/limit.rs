@@ -65,7 +65,9 @@ pub const LOG_KEEP_BYTES_MAX: usize = 16 << 20;
 /// Log entries that all groups of a node keep in memory for followers that receive a snapshot, in bytes.
 pub const LOG_TRANSFER_BYTES_MAX: usize = 512 << 20;
 /// Client sessions of a node.
-pub const SESSIONS_MAX: usize = 1_000;
+pub const SESSIONS_MAX: usize = 20_000;
+/// Connections of one node, with those that have not logged in.
+pub const CONNECTIONS_MAX: usize = SESSIONS_MAX + 4_000;
 /// Prepared statements of a session. Also the limit of its portals.
 pub const PREPARED_MAX: usize = 4_096;
 /// Savepoints of a transaction.

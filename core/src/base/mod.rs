@@ -11,6 +11,7 @@ pub mod id;
 pub mod key;
 pub mod limit;
 pub mod map;
+pub mod privilege;
 pub mod rng;
 pub mod time;
 pub mod timestamp;

@@ -1,5 +1,7 @@
 //! Seeded random numbers. Each component has a stream of its own.
 
+use sha2::{Digest, Sha256};
+
 /// The generator xoshiro256++ (Blackman and Vigna, 2019), seeded by splitmix64. Do not use it for secrets.
 #[derive(Clone, Debug)]
 pub struct Rng {
@@ -73,5 +75,35 @@ impl Rng {
             let j = usize::try_from(self.below(i as u64 + 1)).unwrap_or(0);
             items.swap(i, j);
         }
+    }
+}
+
+/// A generator whose numbers do not reveal other ones: SHA-256 of a secret, a seed and a counter.
+#[derive(Clone, Debug)]
+pub struct SecretRng {
+    keyed: Sha256,
+    counter: u64,
+    block: [u8; 32],
+}
+
+impl SecretRng {
+    /// The same arguments give the same numbers.
+    pub fn new(secret: &[u8; 32], seed: u64) -> Self {
+        Self {
+            keyed: Sha256::new().chain_update(secret).chain_update(seed.to_be_bytes()),
+            counter: 0,
+            block: [0; 32],
+        }
+    }
+
+    /// Returns 64 random bits.
+    pub fn next_u64(&mut self) -> u64 {
+        let word = (self.counter % 4) as usize;
+        if word == 0 {
+            self.block =
+                self.keyed.clone().chain_update(self.counter.to_be_bytes()).finalize().into();
+        }
+        self.counter += 1;
+        u64::from_be_bytes(self.block.as_chunks().0[word])
     }
 }

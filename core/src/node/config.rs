@@ -60,6 +60,8 @@ pub struct CoreConfig {
     pub faults: Faults,
     /// The first values of the settings that can change.
     pub tuning: Tuning,
+    /// Random bytes from the operating system, for cancel keys, salts and UUIDs.
+    pub secret: [u8; 32],
 }
 
 impl Default for CoreConfig {
@@ -70,6 +72,7 @@ impl Default for CoreConfig {
             join: Vec::new(),
             single_node: false,
             insecure: true,
+            secret: [0; 32],
             superuser: None,
             election_timeout_ms: 200,
             heartbeat_interval_ms: 50,
@@ -100,8 +103,6 @@ pub struct Seed(pub u64);
 /// The settings that can change while a node runs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Tuning {
-    /// Most clients at the same time.
-    pub sessions_max: usize,
     /// A store is flushed when so many entries were applied since its last flush.
     pub log_flush_entries: u64,
     /// Longest time between two flushes of a store that has changed.
@@ -117,7 +118,6 @@ pub struct Tuning {
 impl Default for Tuning {
     fn default() -> Self {
         Self {
-            sessions_max: limit::SESSIONS_MAX,
             log_flush_entries: 100_000,
             flush_every: Duration::from_secs(60),
             scrub_every: Duration::from_hours(24),

@@ -2,6 +2,7 @@
 
 use super::admin::OperatorEvent;
 use super::input::PeerFrame;
+use crate::auth::audit::AuditRecord;
 use crate::base::id::{NodeId, SessionId, Token};
 use crate::recovery::error::ErrorFamily;
 use crate::sql::protocol::ClientReply;
@@ -85,6 +86,8 @@ pub enum Effect {
     Halt(HaltReason),
     /// Update a metric.
     Count(Counted),
+    /// Append a record to the audit log.
+    Audit(Box<AuditRecord>),
 }
 
 /// Severity of a log message.

@@ -144,6 +144,8 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         node: shared.me,
         incarnation: shared.incarnation.get(),
         insecure: shared.config.insecure,
+        secret: shared.config.secret,
+        cluster_secret: record.id.0 as u64,
         seed,
         faults: shared.config.faults.clone(),
         server: shared.tuning.borrow().sql.clone(),

@@ -12,6 +12,7 @@ use super::outbox::Outbox;
 use super::shared::Shared;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::SessionId;
+use crate::base::limit;
 use crate::recovery::error::ErrorFamily;
 use crate::sql::protocol::{ClientReply, ClientRequest};
 use crate::sql::session::SessionHandle;
@@ -91,7 +92,7 @@ impl Sessions {
     /// Creates a session for a new client. Refuses the client if there are too many, or if the node does not run SQL
     /// yet.
     pub(super) fn connect(&mut self, session: SessionId) {
-        let refusal = if self.shared.tuning.borrow().sessions_max <= self.clients.len() {
+        let refusal = if limit::CONNECTIONS_MAX <= self.clients.len() {
             Some((sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
         } else if self.shared.instance.borrow().is_none() {
             Some((sqlstate::CANNOT_CONNECT_NOW, "the database system is starting up"))

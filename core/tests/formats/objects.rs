@@ -1,16 +1,23 @@
 //! The values of the samples with routines, triggers, domains and partitions.
 
+use super::Case;
+use super::values::described;
+
+use shardforge_core::auth::principal::{Principal, RoleGrant, RoleOptions};
+use shardforge_core::auth::privilege::AclItem;
 use shardforge_core::row::datum::Datum;
 use shardforge_core::row::types::DataType;
 use shardforge_core::sql::catalog::descriptor::TableDescriptor;
 use shardforge_core::sql::catalog::index::IndexOptions;
 use shardforge_core::sql::catalog::objects::{
-    DefaultSetting, DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+    DefaultSetting, DomainDefinition, TypeDescriptor, TypeRules, TypeShape, ViewDescriptor,
 };
 use shardforge_core::sql::catalog::partition::{Partitioning, TablePartition};
 use shardforge_core::sql::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
+use shardforge_core::sql::catalog::security::{PolicyCondition, Protection, RowPolicy};
+use shardforge_core::sql::catalog::store::Described;
 use shardforge_core::sql::parse::ast::{
     ParameterMode, PartitionBound, RoutineOptions, TriggerKind,
 };
@@ -98,4 +105,42 @@ pub(crate) fn routine() -> RoutineDescriptor {
 
 pub(crate) fn setting() -> DefaultSetting {
     DefaultSetting { role: 10, database: 5, name: "timezone".into(), value: "UTC".into() }
+}
+
+pub(crate) fn protection(view: ViewDescriptor) -> Protection {
+    let policy = RowPolicy {
+        oid: 16_400,
+        name: "own".into(),
+        commands: 6,
+        is_restrictive: true,
+        roles: vec![16_401],
+        using: Some(PolicyCondition { view, has_subquery: true }),
+        check: None,
+    };
+    let item = AclItem { grantee: 16_401, grantor: 10, rights: 3, options: 2 };
+    Protection {
+        of: (5, 16_384, None),
+        lists: [(1, vec![item])].into(),
+        row_security: true,
+        is_forced: false,
+        policies: vec![policy],
+    }
+}
+
+pub(crate) fn role(mut role: Principal) -> Case {
+    let first = Principal { options: RoleOptions::default(), ..role.clone() };
+    (role.options.connection_limit, role.options.valid_until) = (Some(5), Some(1 << 50));
+    role.options.member_of.push(RoleGrant {
+        role: 16_401,
+        grantor: 10,
+        admin: true,
+        inherit: Some(false),
+        set: true,
+    });
+    let mut case = described(role.clone());
+    case.check = Box::new(move |version, bytes| match Principal::decode(bytes) {
+        Ok(found) if found == *if version == 1 { &first } else { &role } => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    case
 }

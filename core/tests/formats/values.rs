@@ -88,7 +88,7 @@ where
     case(format, value, encode, move |bytes| from_versioned(format, bytes))
 }
 
-fn described<D: Described + Debug + PartialEq + 'static>(value: D) -> Case {
+pub fn described<D: Described + Debug + PartialEq + 'static>(value: D) -> Case {
     case(D::FORMAT, value, |value| value.encode().to_vec(), D::decode)
 }
 
@@ -489,7 +489,7 @@ fn extension() -> ExtensionDescriptor {
     ExtensionDescriptor { oid: 16_430, database: 5, name, schema }
 }
 
-fn catalog() -> [Case; 12] {
+fn catalog() -> [Case; 13] {
     let (schema, ty, view) = objects();
     let database = DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10 };
     let verifier = Verifier {
@@ -537,10 +537,11 @@ fn catalog() -> [Case; 12] {
         types,
         described(objects::routine()),
         described(objects::setting()),
+        described(objects::protection(view.clone())),
         described(view),
         described(comment()),
         described(extension()),
-        described(Principal::superuser(Some(verifier))),
+        objects::role(Principal::superuser(Some(verifier))),
     ]
 }
 

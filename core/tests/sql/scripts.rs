@@ -226,6 +226,11 @@ fn generated() {
 }
 
 #[test]
+fn roles() {
+    run(include_str!("../slt/roles.slt"));
+}
+
+#[test]
 fn routines() {
     run(include_str!("../slt/routines.slt"));
 }

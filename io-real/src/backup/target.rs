@@ -9,6 +9,7 @@
 //!
 //! The manifest is written last. A folder without one is an unfinished backup and is ignored.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,16 +22,14 @@ use shardforge_core::base::format::DATA_DIRECTORY;
 use shardforge_core::txn::export::block_rows;
 
 use crate::disk::make_directory;
-use crate::security::sha256;
+use crate::security::encryption::{KeyRing, SEALED};
+use crate::security::{Fallible, sha256};
 
 /// Most backups that one restore reads at the same time.
 pub const CHAIN_MAX: usize = 100;
 /// Files that are written or verified at the same time.
 pub const FILES_AT_ONCE: usize = 8;
 const FILE_BYTES_MAX: usize = 128 << 20;
-
-/// The result of a command. Its error is only printed.
-pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// Describes one backup.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -53,18 +52,20 @@ pub struct Manifest {
 
 /// A place for backups.
 #[derive(Clone)]
-pub struct Target(Arc<dyn ObjectStore>);
+pub struct Target {
+    store: Arc<dyn ObjectStore>,
+    keys: Option<Arc<KeyRing>>,
+}
 
 impl Target {
     /// Opens a folder or `s3://bucket/prefix`. The variables `AWS_*` configure the second.
-    pub fn open(place: &str, may_create: bool) -> Fallible<Self> {
+    pub fn open(place: &str, may_create: bool, key_file: Option<&Path>) -> Fallible<Self> {
+        let keys = key_file.map(KeyRing::read).transpose()?.map(Arc::new);
         if let Some(rest) = place.strip_prefix("s3://") {
             let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
             let _ = rustls::crypto::ring::default_provider().install_default();
-            return Ok(Self(Arc::new(PrefixStore::new(
-                AmazonS3Builder::from_env().with_bucket_name(bucket).build()?,
-                prefix,
-            ))));
+            let bucket = AmazonS3Builder::from_env().with_bucket_name(bucket).build()?;
+            return Ok(Self { store: Arc::new(PrefixStore::new(bucket, prefix)), keys });
         }
         if place.contains("://") {
             return Err(format!("{place} is neither a folder nor s3://bucket/prefix").into());
@@ -72,15 +73,38 @@ impl Target {
         if may_create {
             make_directory(place.as_ref())?;
         }
-        Ok(Self(Arc::new(LocalFileSystem::new_with_prefix(place)?.with_fsync(true))))
+        Ok(Self {
+            store: Arc::new(LocalFileSystem::new_with_prefix(place)?.with_fsync(true)),
+            keys,
+        })
     }
 
     async fn read(&self, path: &str) -> Fallible<Bytes> {
-        let found = self.0.get(&path.into()).await?;
+        let found = self.store.get(&path.into()).await?;
         if (FILE_BYTES_MAX as u64) < found.meta.size {
             return Err(format!("{path} is damaged: it is too large").into());
         }
-        Ok(found.bytes().await?)
+        let file = found.bytes().await?;
+        match &self.keys {
+            None if file.starts_with(SEALED) => {
+                Err(format!("{path} is encrypted: use --key-file").into())
+            }
+            None => Ok(file),
+            Some(keys) => Ok(keys
+                .unseal(path, &file)
+                .ok_or_else(|| format!("{path} is damaged, or none of the keys has encrypted it"))?
+                .0
+                .into()),
+        }
+    }
+
+    async fn write(&self, path: &str, file: Vec<u8>) -> Fallible<()> {
+        let file = match &self.keys {
+            Some(keys) => keys.seal(path, &file)?,
+            None => file,
+        };
+        self.store.put(&path.into(), file.into()).await?;
+        Ok(())
     }
 
     /// Stores a block. Returns the checksum and the size of its file.
@@ -92,7 +116,7 @@ impl Target {
     ) -> Fallible<(String, u64)> {
         let file = lz4_flex::compress_prepend_size(&block);
         let described = (sha256(&file), file.len() as u64);
-        self.0.put(&format!("{folder}/{number:08}.rows").into(), file.into()).await?;
+        self.write(&format!("{folder}/{number:08}.rows"), file).await?;
         Ok(described)
     }
 
@@ -111,12 +135,11 @@ impl Target {
     /// Completes a backup.
     pub async fn put_manifest(&self, manifest: &Manifest) -> Fallible<()> {
         let json = serde_json::to_string_pretty(manifest)?;
-        self.0
-            .put(
-                &format!("{}/manifest", manifest.folder).into(),
-                format!("{}\n{json}", sha256(json.as_bytes())).into(),
-            )
-            .await?;
+        self.write(
+            &format!("{}/manifest", manifest.folder),
+            format!("{}\n{json}", sha256(json.as_bytes())).into(),
+        )
+        .await?;
         Ok(())
     }
 
@@ -136,14 +159,15 @@ impl Target {
     async fn find(&self, name: Option<&str>) -> Fallible<String> {
         let mut folders = Vec::new();
         for kind in ["full", "incremental"] {
-            folders.extend(self.0.list_with_delimiter(Some(&kind.into())).await?.common_prefixes);
+            folders
+                .extend(self.store.list_with_delimiter(Some(&kind.into())).await?.common_prefixes);
         }
         folders.retain(|folder| {
             name.is_none_or(|name| folder.as_ref() == name || folder.filename() == Some(name))
         });
         folders.sort_by(|one, other| other.filename().cmp(&one.filename()));
         for folder in folders {
-            match self.0.head(&format!("{folder}/manifest").into()).await {
+            match self.store.head(&format!("{folder}/manifest").into()).await {
                 Err(object_store::Error::NotFound { .. }) => {
                     eprintln!("shardforge: {folder} has no manifest and is ignored")
                 }

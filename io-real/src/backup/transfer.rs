@@ -9,7 +9,8 @@ use shardforge_core::txn::export::{BlockWriter, block_rows};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
-use super::target::{CHAIN_MAX, FILES_AT_ONCE, Fallible, Manifest, Target};
+use super::target::{CHAIN_MAX, FILES_AT_ONCE, Manifest, Target};
+use crate::security::Fallible;
 
 type Pair = (Bytes, Bytes);
 

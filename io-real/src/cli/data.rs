@@ -1,20 +1,31 @@
 //! The commands `backup`, `restore`, `verify` and `check`. They connect as a superuser, like psql.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::{Client, Config, NoTls};
 
 use super::exit::{Exit, fail};
 use super::operator::block_on;
-use crate::backup::target::{Fallible, Manifest, Target};
+use super::secure::Certificates;
+use crate::backup::target::{Manifest, Target};
 use crate::backup::transfer;
+use crate::ports::Network;
+use crate::security::Fallible;
+use crate::security::tls::SQL_PROTOCOL;
+
+const OPTIONS: &str = "-c statement_timeout=0 -c transaction_timeout=0 -c idle_session_timeout=0 \
+    -c idle_in_transaction_session_timeout=0 -c search_path=pg_catalog";
 
 #[derive(Debug, Args)]
 struct Cluster {
     /// A node's SQL port. The password is taken from PGPASSWORD if the URL has none.
     #[arg(long, default_value = "postgresql://postgres@127.0.0.1:5432/postgres")]
     url: String,
+    #[command(flatten)]
+    certificates: Certificates,
 }
 
 impl Cluster {
@@ -26,7 +37,23 @@ impl Cluster {
         if let Some(database) = database {
             config.dbname(database);
         }
-        config.connect_timeout(Duration::from_secs(10)).options("-c statement_timeout=0 -c transaction_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c search_path=pg_catalog");
+        config.connect_timeout(Duration::from_secs(10)).options(OPTIONS);
+        let network = self
+            .certificates
+            .network(&format!("client/{}", config.get_user().unwrap_or("postgres")))?;
+        if let Some(tls) = network.tls() {
+            let [Host::Tcp(host)] = config.get_hosts() else {
+                return Err("the URL must have one host".into());
+            };
+            let address = format!("{host}:{}", config.get_ports().first().unwrap_or(&5432));
+            let (stream, _) = tls
+                .connect(Box::new(network.connect(address.clone()).await?), &address, SQL_PROTOCOL)
+                .await?;
+            let (client, connection) =
+                config.ssl_mode(SslMode::Disable).connect_raw(stream, NoTls).await?;
+            tokio::spawn(connection);
+            return Ok(client);
+        }
         let (client, connection) = config.connect(NoTls).await?;
         tokio::spawn(connection);
         Ok(client)
@@ -34,7 +61,7 @@ impl Cluster {
 }
 
 /// Runs a command and prints its error with all causes.
-fn perform(command: impl Future<Output = Fallible<Exit>>) -> Exit {
+pub(super) fn perform(command: impl Future<Output = Fallible<Exit>>) -> Exit {
     match block_on(command) {
         Ok(Ok(exit)) | Err(exit) => exit,
         Ok(Err(error)) => {
@@ -71,13 +98,18 @@ pub(super) struct Backup {
     target: String,
     #[command(flatten)]
     cluster: Cluster,
+    /// The file with the keys of an encrypted backup.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
 }
 
 impl Backup {
     pub(super) fn run(self) -> Exit {
         perform(async {
-            let (client, target) =
-                (self.cluster.connect(None).await?, Target::open(&self.target, true)?);
+            let (client, target) = (
+                self.cluster.connect(None).await?,
+                Target::open(&self.target, true, self.key_file.as_deref())?,
+            );
             let base = match self.extent {
                 Extent::Full => Vec::new(),
                 Extent::Incremental => target.chain(None).await?,
@@ -94,11 +126,14 @@ pub(super) struct Verify {
     /// A backup in the target. The default is the newest.
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
+    /// The file with the keys of an encrypted backup.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
 }
 
 impl Verify {
     async fn open(&self) -> Fallible<(Target, Vec<Manifest>)> {
-        let target = Target::open(&self.target, false)?;
+        let target = Target::open(&self.target, false, self.key_file.as_deref())?;
         let chain = target.chain(self.backup.as_deref()).await?;
         Ok((target, chain))
     }
@@ -136,6 +171,9 @@ pub(super) struct Check {
     cluster: Cluster,
 }
 
+const TABLES: &str =
+    "SELECT oid, oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'm') AND 16384 <= oid";
+
 impl Check {
     pub(super) fn run(self) -> Exit {
         perform(async {
@@ -150,13 +188,22 @@ impl Check {
                 let database = row.try_get(0)?;
                 let client = self.cluster.connect(Some(database)).await?;
                 client.batch_execute("SET default_transaction_read_only = on").await?;
-                for table in client.query("SELECT oid, oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'm') AND 16384 <= oid", &[]).await? {
-   let (oid, name): (u32, &str) = (table.try_get(0)?, table.try_get(1)?);
-   let found: Vec<String> = match client.query_one("SELECT shardforge_check_table($1::oid)", &[&oid]).await {
-    Ok(row) => row.try_get(0)?,
-    Err(error) => match error.as_db_error() { Some(dropped) if dropped.code().code() == "42P01" => continue, Some(error) => vec![error.message().to_owned()], None => return Err(error.into()) } };
-   found.iter().for_each(|problem| println!("{database}.{name}: {problem}"));
-   (problems, tables) = (problems + found.len(), tables + 1); }
+                for table in client.query(TABLES, &[]).await? {
+                    let (oid, name): (u32, &str) = (table.try_get(0)?, table.try_get(1)?);
+                    let found: Vec<String> = match client
+                        .query_one("SELECT shardforge_check_table($1::oid)", &[&oid])
+                        .await
+                    {
+                        Ok(row) => row.try_get(0)?,
+                        Err(error) => match error.as_db_error() {
+                            Some(dropped) if dropped.code().code() == "42P01" => continue,
+                            Some(error) => vec![error.message().to_owned()],
+                            None => return Err(error.into()),
+                        },
+                    };
+                    found.iter().for_each(|problem| println!("{database}.{name}: {problem}"));
+                    (problems, tables) = (problems + found.len(), tables + 1);
+                }
             }
             println!("shardforge checked tables={tables} problems={problems}");
             Ok(if problems == 0 { Exit::Ok } else { Exit::Unhealthy })

@@ -3,6 +3,7 @@
 mod data;
 mod exit;
 mod operator;
+mod secure;
 mod sim;
 mod start;
 
@@ -39,6 +40,11 @@ enum Command {
     Check(data::Check),
     /// Runs a cluster in the simulator, with failing nodes, disks and networks.
     Sim(sim::Sim),
+    /// Creates certificates.
+    Cert(secure::Cert),
+    /// Examines the audit log of a node.
+    #[command(subcommand)]
+    Audit(secure::AuditCommand),
 }
 
 /// Flags of `start`.
@@ -65,12 +71,15 @@ pub struct Start {
     /// Peer addresses of all initial nodes, including this one
     #[arg(long, value_name = "P1,P2,P3", value_delimiter = ',')]
     pub join: Vec<String>,
-    /// Do not require passwords, and allow addresses that other machines can reach
+    /// Use neither passwords nor TLS
     #[arg(long)]
     pub insecure: bool,
     /// Configuration file to use instead of ./shardforge.toml
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// The folder of certificates; missing ones are created [default: in the data directory]
+    #[arg(long, value_name = "DIR", conflicts_with = "insecure")]
+    pub certs: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -81,6 +90,8 @@ struct Init {
     /// How long to wait for all nodes
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     timeout: Duration,
+    #[command(flatten)]
+    certificates: secure::Certificates,
 }
 
 #[derive(Args, Debug)]
@@ -91,6 +102,8 @@ struct Status {
     /// Output format
     #[arg(long, value_enum, default_value_t = Format::Table)]
     format: Format,
+    #[command(flatten)]
+    certificates: secure::Certificates,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -124,11 +137,20 @@ pub fn run() -> Exit {
         Command::Verify(flags) => flags.run(),
         Command::Check(flags) => flags.run(),
         Command::Sim(flags) => flags.run(),
-        Command::Init(flags) => operator::init(&flags.peer_addr, flags.timeout),
-        Command::Status(flags) => match flags.format {
-            Format::Table => operator::status(&flags.peer_addr, operator::table),
-            Format::Json => operator::status(&flags.peer_addr, operator::json),
-        },
+        Command::Cert(flags) => flags.run(),
+        Command::Audit(flags) => flags.run(),
+        Command::Init(flags) => flags
+            .certificates
+            .as_operator(|network| operator::init(&network, &flags.peer_addr, flags.timeout)),
+        Command::Status(flags) => {
+            let print = match flags.format {
+                Format::Table => operator::table,
+                Format::Json => operator::json,
+            };
+            flags
+                .certificates
+                .as_operator(|network| operator::status(&network, &flags.peer_addr, print))
+        }
     }
 }
 

@@ -27,14 +27,14 @@ pub(super) fn block_on<T>(future: impl Future<Output = T>) -> Result<T, Exit> {
 }
 
 /// Runs `init`.
-pub(super) fn init(address: &str, timeout: Duration) -> Exit {
+pub(super) fn init(network: &Tcp, address: &str, timeout: Duration) -> Exit {
     let began = Instant::now();
     let created = block_on(async {
         loop {
             let left = timeout.saturating_sub(began.elapsed());
             let init = Init { timeout: left, ..Init::default() };
             let report = |progress| eprintln!("shardforge: {progress}");
-            match call(Tcp, address, init, left + ANSWER_TIME, report).await {
+            match call(network.clone(), address, init, left + ANSWER_TIME, report).await {
                 Err(AdminError::Unreachable(_)) if began.elapsed() + RETRY < timeout => {
                     tokio::time::sleep(RETRY).await;
                 }
@@ -44,7 +44,7 @@ pub(super) fn init(address: &str, timeout: Duration) -> Exit {
     });
     match created {
         Err(exit) => exit,
-        Ok(Err(error)) => fail(Exit::Error, error),
+        Ok(Err(error)) => failed(network, &error),
         Ok(Ok(Initialised { cluster_id, password_file, sql_addr })) => {
             println!("shardforge initialised cluster={cluster_id}");
             if let Some(file) = password_file {
@@ -56,10 +56,12 @@ pub(super) fn init(address: &str, timeout: Duration) -> Exit {
 }
 
 /// Runs `status`.
-pub(super) fn status(address: &str, print: fn(&ClusterStatus) -> String) -> Exit {
-    match block_on(call(Tcp, address, GetStatus, STATUS_TIMEOUT, |progress| match progress {})) {
+pub(super) fn status(network: &Tcp, address: &str, print: fn(&ClusterStatus) -> String) -> Exit {
+    match block_on(call(network.clone(), address, GetStatus, STATUS_TIMEOUT, |progress| {
+        match progress {}
+    })) {
         Err(exit) => exit,
-        Ok(Err(error)) => fail(Exit::Error, error),
+        Ok(Err(error)) => failed(network, &error),
         Ok(Ok(status)) => {
             print!("{}", print(&status));
             let leaderless = status.shards.iter().any(|shard| shard.leader.is_none());
@@ -171,6 +173,14 @@ fn settings_and_alarms(out: &mut String, status: &ClusterStatus) {
     for (node, alarm) in &status.alarms {
         let _ = writeln!(out, "ALARM {node} {alarm}");
     }
+}
+
+fn failed(network: &Tcp, error: &AdminError) -> Exit {
+    let may_need_tls = network.0.is_none() && matches!(error, AdminError::Unreachable(_));
+    fail(
+        Exit::Error,
+        format!("{error}{}", if may_need_tls { " (a node with TLS needs --certs)" } else { "" }),
+    )
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
 use shardforge_core::node::effect::HaltReason;
@@ -28,6 +29,9 @@ use crate::peer::Identity;
 use crate::ports::{Completions, Listener, Network};
 use crate::real::log_input;
 use crate::rocks::{RocksConfig, RocksStores};
+use crate::security::audit::AuditLog;
+use crate::security::encryption::DataKeys;
+use crate::security::tls::Tls;
 use crate::security::{Security, psql_line};
 use crate::shell::{self, Parts, Ports, Setting};
 use crate::tcp::Tcp;
@@ -36,8 +40,9 @@ use crate::tcp::Tcp;
 pub(super) const STACK_BYTES: usize = 64 << 20;
 /// Time limit for draining. Statements that still run then are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections accepted beyond the limit for sessions, so that the core can refuse them with an error message.
-const CONNECTIONS_SPARE: usize = 64;
+
+/// File descriptors that clients cannot take from the stores, the log and the peers.
+const DESCRIPTORS_RESERVED: usize = 8_192;
 
 /// Runs `start`.
 pub(super) fn run(flags: Start) -> Exit {
@@ -49,7 +54,7 @@ pub(super) fn run(flags: Start) -> Exit {
     logs::start(&settings.log_level, settings.structured_logging);
 
     if flags.insecure {
-        tracing::warn!("INSECURE: clients connect without a password (--insecure)");
+        tracing::warn!("INSECURE: clients connect without a password and without TLS (--insecure)");
     }
     let cell = std::thread::Builder::new()
         .name("cell-0".into())
@@ -80,6 +85,7 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
     let mut layer = Layer::default();
     for (flag, key, value) in [
         ("--node-id", "cluster.node_id", &flags.node_id),
+        ("--certs", "security.certificate_directory", &flags.certs),
         ("--data", "cluster.data_directory", &flags.data),
         ("--sql-addr", "cluster.bind_address", &flags.sql_addr),
         ("--peer-addr", "network.peer_address", &flags.peer_addr),
@@ -88,6 +94,9 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
         if let Some(value) = value {
             layer.set_flag(flag, key, value)?;
         }
+    }
+    if flags.insecure {
+        layer.set_flag("--insecure", "security.tls_enabled", "false")?;
     }
     if !flags.join.is_empty() {
         layer.set_list("--join", "cluster.cluster_members", &flags.join)?;
@@ -107,6 +116,14 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
         }
     }
     check_addresses(&settings, flags.insecure)?;
+    let security = &settings.security;
+    if !security.tls_enabled && (security.client_auth_required || security.tls_on_loopback) {
+        return Err(Complaint::new(
+            "security.tls_enabled",
+            "other keys require TLS, but it is turned off",
+        )
+        .into());
+    }
     Ok(settings)
 }
 
@@ -121,9 +138,9 @@ fn check_addresses(settings: &Settings, insecure: bool) -> Result<(), Complaint>
         if !config::is_address(address) {
             return Err(Complaint::new(flag, format!("{address} is not host:port")));
         }
-        if !insecure && !config::is_loopback(address) {
+        if !insecure && !settings.security.tls_enabled && !config::is_loopback(address) {
             let problem = format!(
-                "{address} can be reached from other machines and there is no TLS yet; \
+                "{address} can be reached from other machines and TLS is turned off; \
                  use --insecure to allow this"
             );
             return Err(Complaint::new(flag, problem));
@@ -178,25 +195,23 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     // `configure` has made sure that a number is set, and the schema that it is in range.
     let node = NodeId::machine(settings.node.unwrap_or(1));
     let directory = DataDirectory::open(&settings.data, node)?;
-    let (files, image) = LogFiles::open(&directory.log())
-        .map_err(|error| io_failure("cannot read the log", &error))?;
-    let stores =
-        directory.stores().map_err(|error| io_failure("cannot read the stores", &error))?;
-    let image = DiskImage { segments: image.segments, vote_files: image.vote_files, stores };
+    let (files, image, keys) = read_disk(&directory, settings)?;
+    let metrics = Metrics::default();
+    let (tls, audit) = protect(settings, &metrics)?;
+    let admission = admission(settings, tls.clone(), audit.clone());
     let ports = bind(settings).await?;
     let addresses = Addresses::of(&ports, settings);
     let (superuser, password_file) = superuser(flags, &directory.security(), &image)?;
     let first_start = image.segments.is_empty();
 
-    let metrics = Metrics::default();
     let (completions, completed) = Completions::channel();
-    watch_surroundings(flags, settings, &completions, &metrics)
+    watch_surroundings(flags, settings, &completions, &metrics, &admission)
         .map_err(|error| Failure(Exit::Error, format!("cannot start: {error}")))?;
     let reports = completions.clone();
     let report = move |report| reports.send(log_input(report));
     let log = LogSync::start(files, metrics.log.clone(), report)
         .map_err(|error| Failure(Exit::Error, format!("cannot start the log thread: {error}")))?;
-    let stores = open_stores(&directory, settings, &completions)?;
+    let stores = open_stores(&directory, settings, keys, &completions)?;
 
     let clock = BootClock::default();
     let config = core_config(flags, settings, &addresses, superuser);
@@ -210,10 +225,11 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     };
     let (stop, stopped) = watch::channel(false);
     let setting = Setting {
-        admission: admission(settings),
+        admission,
         security: Security {
             directory: (!flags.insecure).then(|| directory.security()),
             sql_addr: addresses.sql.clone(),
+            audit: audit.clone(),
             ..Security::default()
         },
         drain_timeout: DRAIN_TIMEOUT,
@@ -228,15 +244,52 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     };
     let identity = Arc::new(Identity::new(node));
     let queue = (completions, completed);
-    let ended = shell::run(Tcp, identity, ports, parts, queue, setting, on_serving).await;
+    let ended = shell::run(Tcp(tls), identity, ports, parts, queue, setting, on_serving).await;
+    audit.close();
     // Release the lock of the data directory last.
     drop(directory);
     Ok(ended)
 }
 
+fn read_disk(
+    directory: &DataDirectory,
+    settings: &Settings,
+) -> Result<(LogFiles, DiskImage, Option<Arc<DataKeys>>), Failure> {
+    let (mut files, mut image) = LogFiles::open(&directory.log())
+        .map_err(|error| io_failure("cannot read the log", &error))?;
+    let stores =
+        directory.stores().map_err(|error| io_failure("cannot read the stores", &error))?;
+    let is_new = image.segments.is_empty() && stores.is_empty();
+    let keys =
+        DataKeys::open(&settings.data, settings.security.encryption_key_path.as_deref(), is_new)
+            .map_err(|error| Failure(Exit::DataDirectory, error.to_string()))?;
+    if let Some(keys) = &keys {
+        files.use_keys(Arc::clone(keys), &mut image);
+    }
+    Ok((files, DiskImage { segments: image.segments, vote_files: image.vote_files, stores }, keys))
+}
+
+/// Loads the certificates and opens the audit log.
+fn protect(
+    settings: &Settings,
+    metrics: &Metrics,
+) -> Result<(Option<Arc<Tls>>, AuditLog), Failure> {
+    let tls = super::secure::node_certificates(settings)
+        .map_err(|error| Failure(Exit::Configuration, error.to_string()))?;
+    let open = || AuditLog::open(&settings.data.join("system/audit"), metrics.audit_lost.clone());
+    let audit = settings
+        .security
+        .audit_enabled
+        .then(open)
+        .transpose()
+        .map_err(|error| io_failure("cannot open the audit log", &error))?;
+    Ok((tls, audit.unwrap_or_default()))
+}
+
 fn open_stores(
     directory: &DataDirectory,
     settings: &Settings,
+    keys: Option<Arc<DataKeys>>,
     completions: &Completions,
 ) -> Result<RocksStores, Failure> {
     let config = RocksConfig {
@@ -246,6 +299,7 @@ fn open_stores(
         compression: settings.compression,
         universal_compaction: settings.universal_compaction,
         statistics_every_s: settings.statistics_every_s,
+        keys,
         ..RocksConfig::default()
     };
     let completions = completions.clone();
@@ -278,7 +332,10 @@ fn core_config(
     addresses: &Addresses,
     superuser: Option<ScramVerifier>,
 ) -> CoreConfig {
+    let mut secret = [0; 32];
+    scram::random(&mut secret);
     CoreConfig {
+        secret,
         peer_addr: addresses.peer.clone().unwrap_or_default(),
         sql_addr: settings.advertise_addr.clone().unwrap_or_else(|| addresses.sql.clone()),
         join: settings.join.clone(),
@@ -349,21 +406,21 @@ async fn bind(settings: &Settings) -> Result<Ports<TcpListener>, Failure> {
     let refused = |name: &str, address: &str, error: std::io::Error| {
         Failure(Exit::Error, format!("cannot listen on {address} for {name}: {error}"))
     };
-    let sql = Tcp
+    let sql = Tcp(None)
         .listen(&settings.sql_addr)
         .await
         .map_err(|error| refused("SQL", &settings.sql_addr, error))?;
     crate::tcp::keep_alive(&sql, settings.keep_alive)
         .map_err(|error| refused("SQL", &settings.sql_addr, error))?;
     let peer = match &settings.peer_addr {
-        Some(address) => {
-            Some(Tcp.listen(address).await.map_err(|error| refused("peers", address, error))?)
-        }
+        Some(address) => Some(
+            Tcp(None).listen(address).await.map_err(|error| refused("peers", address, error))?,
+        ),
         None => None,
     };
     let http = match &settings.http_addr {
         None => None,
-        Some(address) => match Tcp.listen(address).await {
+        Some(address) => match Tcp(None).listen(address).await {
             Ok(listener) => Some(listener),
             Err(error) if settings.http_addr_explicit => {
                 return Err(refused("HTTP", address, error));
@@ -400,11 +457,23 @@ async fn signals(stop: watch::Sender<bool>) {
     std::process::exit(i32::from(Exit::Error as u8));
 }
 
-fn admission(settings: &Settings) -> Admission {
+fn admission(settings: &Settings, tls: Option<Arc<Tls>>, audit: AuditLog) -> Admission {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If this fails, the lower limit applies.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let descriptors = getrlimit(Resource::Nofile)
+        .current
+        .and_then(|count| usize::try_from(count).ok())
+        .unwrap_or(usize::MAX);
+    let for_clients = descriptors - DESCRIPTORS_RESERVED.min(descriptors / 2);
     Admission {
+        tls,
+        audit,
+        tls_on_loopback: settings.security.tls_on_loopback
+            || settings.security.client_auth_required,
         login_timeout: settings.tuning.sql.login_timeout,
         message_bytes_max: settings.message_bytes_max,
-        ..Admission::of(limit::SESSIONS_MAX + CONNECTIONS_SPARE)
+        ..Admission::of(limit::CONNECTIONS_MAX.min(for_clients))
     }
 }
 
@@ -414,6 +483,7 @@ fn watch_surroundings(
     settings: &Settings,
     node: &Completions,
     metrics: &Metrics,
+    admission: &Admission,
 ) -> std::io::Result<()> {
     let (to, gauge) = (node.clone(), metrics.disk_available.clone());
     watch_space(settings.data.clone(), move |space| {
@@ -421,11 +491,30 @@ fn watch_surroundings(
         to.send(Input::SpaceMeasured(space));
     })?;
     let (places, flags) = (Places::of_process(flags.config.clone()), flags.clone());
+    let (tls, data, key_file) = (
+        admission.tls.clone(),
+        settings.data.clone(),
+        settings.security.encryption_key_path.clone(),
+    );
+    if let Some(tls) = tls.clone() {
+        tls.watch(metrics.certificate_expiry.clone())?;
+    }
     let load = move || {
-        configure(&flags).map_err(|refused| match refused {
+        let settings = configure(&flags).map_err(|refused| match refused {
             Refused::Usage(sentence) => sentence.to_owned(),
             Refused::Configuration(complaint) => complaint.to_string(),
-        })
+        })?;
+        DataKeys::open(&data, key_file.as_deref(), false).map_err(|error| error.to_string())?;
+        if let Some(tls) = &tls {
+            tls.deny(&settings.security.denied_identities);
+        }
+        Ok(settings)
     };
-    config::reload::watch(&places, settings.tuning.clone(), load, node.clone())
+    config::reload::watch(
+        &places,
+        settings.tuning.clone(),
+        load,
+        node.clone(),
+        admission.audit.clone(),
+    )
 }

@@ -53,7 +53,7 @@ pub struct Settings {
     pub write_buffer_bytes: usize,
     /// How long old row versions remain for readers.
     pub gc_ttl_sec: u64,
-    /// Whether blocks are compressed. Not used yet.
+    /// Whether blocks are compressed.
     pub compression: bool,
     /// Number of voters of a shard.
     pub replication_factor: usize,
@@ -75,6 +75,26 @@ pub struct Settings {
     pub universal_compaction: bool,
     /// Seconds between two dumps of RocksDB's statistics.
     pub statistics_every_s: Option<u32>,
+    /// The section `security`.
+    pub security: SecuritySettings,
+}
+
+/// The keys of the section `security`, which `docs/SECURITY.md` describes.
+#[derive(Clone, Debug, Default, PartialEq, serde::Deserialize)]
+#[serde(default)]
+#[allow(missing_docs)]
+pub struct SecuritySettings {
+    pub tls_enabled: bool,
+    pub tls_on_loopback: bool,
+    pub certificate_directory: Option<PathBuf>,
+    pub certificate_path: Option<PathBuf>,
+    pub private_key_path: Option<PathBuf>,
+    pub ca_certificate_path: Option<PathBuf>,
+    pub client_auth_required: bool,
+    pub cipher_suites: Vec<String>,
+    pub denied_identities: Vec<String>,
+    pub encryption_key_path: Option<PathBuf>,
+    pub audit_enabled: bool,
 }
 
 /// Where to look for the sources of the configuration.
@@ -238,6 +258,7 @@ impl Reading<'_> {
             log_level: self.log_level()?,
             structured_logging: self.value("monitoring.structured_logging")?,
             tuning: self.tuning()?,
+            security: self.value("security")?,
             message_bytes_max: self.value("network.max_message_size")?,
             keep_alive: self.seconds("network.keep_alive_interval_sec")?,
             write_buffers_max: self.value("storage.max_write_buffer_number")?,
@@ -311,7 +332,6 @@ impl Reading<'_> {
         };
         let (low, full) = ("storage.disk_warn_percent", "storage.disk_full_percent");
         let tuning = Tuning {
-            sessions_max: self.value(connections)?,
             log_flush_entries: self
                 .number("raft.snapshot_interval_entries")?
                 .unwrap_or(u64::MAX)
@@ -320,6 +340,7 @@ impl Reading<'_> {
             scrub_every: self.seconds("storage.scrub_interval_sec")?,
             watermarks: (self.value(low)?, self.value(full)?),
             sql: ServerSettings {
+                sessions_max: self.value(connections)?,
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 plans_max: self.value("sql.statement_cache_size")?,
                 login_timeout: self.seconds("network.connection_timeout_sec")?,
@@ -345,10 +366,16 @@ impl Reading<'_> {
 
 /// Whether an address is reachable from this machine only.
 pub fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = host_of(address);
     host == "localhost"
-        || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+        || host
+            .parse::<std::net::IpAddr>()
+            .is_ok_and(|address| address.to_canonical().is_loopback())
+}
+
+/// The host of `host:port`, without brackets.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// Whether a text has the form `host:port`.

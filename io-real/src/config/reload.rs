@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::{Places, Settings};
 use crate::logs;
 use crate::ports::Completions;
+use crate::security::audit::AuditLog;
 
 /// An editor saves a file in several steps.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
@@ -43,11 +44,12 @@ fn watcher(places: &Places, changed: Arc<Notify>) -> notify::Result<RecommendedW
 }
 
 /// Logs the differences. Keys that need a restart keep their values.
-fn merge(running: &Tuning, mut new: Tuning) -> Tuning {
+fn merge(running: &Tuning, mut new: Tuning, audit: &AuditLog) -> Tuning {
     new.sql.login_timeout = running.sql.login_timeout;
     for (old, key) in
         running.sql.keys.iter().zip(&mut new.sql.keys).filter(|(old, key)| old.value != key.value)
     {
+        audit.note("configuration", "", &key.source, &format!("{} = {}", key.name, key.value));
         if key.needs_restart {
             tracing::warn!(key = key.name, to = key.value, "the change applies after a restart");
             *key = ConfiguredKey { pending: Some(key.value.clone()), ..old.clone() };
@@ -69,6 +71,7 @@ pub fn watch(
     mut running: Tuning,
     load: impl Fn() -> Result<Settings, String> + 'static,
     node: Completions,
+    audit: AuditLog,
 ) -> io::Result<()> {
     let (changed, mut hangup) = (Arc::new(Notify::new()), signal(SignalKind::hangup())?);
     let watcher = watcher(places, Arc::clone(&changed))
@@ -77,16 +80,26 @@ pub fn watch(
         let _watcher = watcher;
         loop {
             tokio::select! {
-                () = changed.notified() => tokio::time::sleep(SETTLE_TIME).await,
+                () = changed.notified() => until_quiet(&changed).await,
                 _ = hangup.recv() => {}
             }
             let tuning = load().map(|settings| {
                 logs::set_level(&settings.log_level);
-                running = merge(&running, settings.tuning);
+                running = merge(&running, settings.tuning, &audit);
                 running.clone()
             });
             node.send(Input::Reconfigured(Box::new(tuning)));
         }
     });
     Ok(())
+}
+
+/// Waits until the files have not changed for a moment, so that no half of a file is read.
+async fn until_quiet(changed: &Notify) {
+    const EVENTS_MAX: usize = 100;
+    for _ in 0..EVENTS_MAX {
+        if tokio::time::timeout(SETTLE_TIME, changed.notified()).await.is_err() {
+            return;
+        }
+    }
 }

@@ -60,7 +60,6 @@ const DURABILITY: Change =
     Change::Refused("asynchronous replication could lose acknowledged writes");
 const NO_SPLITS: Change = Change::Refused("shards are not split or moved in this version");
 const NO_TRACES: Change = Change::Refused("this version exports metrics and logs, but no traces");
-const NO_TLS: Change = Change::Refused("this version has no TLS");
 
 const ANY: Kind = Kind::Text(&[]);
 const MIB: i64 = 1 << 20;
@@ -78,7 +77,7 @@ pub const KEYS: &[Key] = &[
     key("cluster.advertise_address", ANY, "", Change::AtRestart),
     key("cluster.cluster_members", Kind::List, "", Change::AtRestart),
     key("network.peer_address", ANY, "", Change::AtRestart),
-    key("network.max_connections", Kind::Integer(1, 1_000), "1000", Change::AtOnce),
+    key("network.max_connections", Kind::Integer(1, 20_000), "1000", Change::AtOnce),
     key("network.connection_timeout_sec", Kind::Integer(1, 600), "10", Change::AtRestart),
     key("network.keep_alive_interval_sec", Kind::Integer(0, 32_767), "60", Change::AtRestart),
     key("network.max_message_size", Kind::Bytes(MIB, 16 * MIB), "16MB", Change::AtRestart),
@@ -112,14 +111,19 @@ pub const KEYS: &[Key] = &[
     key("sharding.max_shard_size", Kind::Bytes(MIB, TIB), "", NO_SPLITS),
     key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "", NO_SPLITS),
     key("sql.query_timeout_sec", Kind::Integer(0, 86_400), "0", Change::AtOnce),
-    key("sql.max_connections", Kind::Integer(1, 1_000), "", Change::AtOnce),
+    key("sql.max_connections", Kind::Integer(1, 20_000), "", Change::AtOnce),
     key("sql.statement_cache_size", Kind::Integer(1, 1_000_000), "4096", Change::AtOnce),
-    key("security.tls_enabled", Kind::Flag, "false", NO_TLS),
-    key("security.certificate_path", ANY, "", NO_TLS),
-    key("security.private_key_path", ANY, "", NO_TLS),
-    key("security.ca_certificate_path", ANY, "", NO_TLS),
-    key("security.client_auth_required", Kind::Flag, "false", NO_TLS),
-    key("security.cipher_suites", Kind::List, "", NO_TLS),
+    key("security.tls_enabled", Kind::Flag, "true", Change::AtRestart),
+    key("security.certificate_path", ANY, "", Change::AtRestart),
+    key("security.private_key_path", ANY, "", Change::AtRestart),
+    key("security.ca_certificate_path", ANY, "", Change::AtRestart),
+    key("security.client_auth_required", Kind::Flag, "false", Change::AtRestart),
+    key("security.cipher_suites", Kind::List, "", Change::AtRestart),
+    key("security.certificate_directory", ANY, "", Change::AtRestart),
+    key("security.tls_on_loopback", Kind::Flag, "false", Change::AtRestart),
+    key("security.denied_identities", Kind::List, "", Change::AtOnce),
+    key("security.encryption_key_path", ANY, "", Change::AtRestart),
+    key("security.audit_enabled", Kind::Flag, "true", Change::AtRestart),
     key("monitoring.http_address", ANY, "", Change::AtRestart),
     key("monitoring.metrics_enabled", Kind::Flag, "true", Change::AtRestart),
     key("monitoring.metrics_port", Kind::Integer(0, 65_535), "", Change::AtRestart),

@@ -5,12 +5,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use shardforge_core::base::limit;
 use shardforge_core::storage::log::{LogFile, LogWrite};
 
 use super::directory::sync_directory;
+use crate::security::encryption::DataKeys;
 
 /// A segment's blocks are allocated this far ahead by writing zeros. `fdatasync` is two to three times faster for
 /// allocated blocks than for a file that grows.
@@ -46,6 +48,7 @@ pub struct LogFiles {
     spares: Vec<PathBuf>,
     spare_number: u64,
     names_changed: bool,
+    keys: Option<Arc<DataKeys>>,
 }
 
 fn name_of(file: LogFile) -> String {
@@ -70,6 +73,7 @@ impl LogFiles {
             spares: Vec::new(),
             spare_number: 0,
             names_changed: false,
+            keys: None,
         };
         let mut image = LogImage::default();
         for entry in fs::read_dir(directory)? {
@@ -88,6 +92,16 @@ impl LogFiles {
         }
         sync_directory(directory)?;
         Ok((files, image))
+    }
+
+    /// Decrypts the segments of the image, and encrypts all later writes to segments.
+    pub fn use_keys(&mut self, keys: Arc<DataKeys>, image: &mut LogImage) {
+        for (number, segment) in &mut image.segments {
+            let mut bytes = Vec::from(std::mem::take(segment));
+            keys.decrypt_log(*number, &mut bytes);
+            *segment = bytes.into();
+        }
+        self.keys = Some(keys);
     }
 
     /// Writes bytes without making them durable.
@@ -110,7 +124,14 @@ impl LogFiles {
                 allocated => allocated?,
             }
         }
-        open.file.write_all_at(&write.bytes, write.offset)?;
+        if let (Some(keys), LogFile::Segment(number)) = (&self.keys, write.file) {
+            open.file.write_all_at(
+                &keys.encrypt_log(number, write.offset, &write.bytes),
+                write.offset,
+            )?;
+        } else {
+            open.file.write_all_at(&write.bytes, write.offset)?;
+        }
         open.dirty = true;
         Ok(())
     }

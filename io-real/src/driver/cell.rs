@@ -28,6 +28,7 @@ use crate::clock::Clock;
 use crate::front::Sessions;
 use crate::metrics::Metrics;
 use crate::ports::{CoreNode, LogDisk, Stores};
+use crate::security::audit::AuditLog;
 
 /// The most answers handled in one turn before the sockets are polled again.
 const ANSWERS_PER_TURN: usize = 256;
@@ -67,6 +68,7 @@ struct EffectHandler<S, L> {
     queued: VecDeque<Input>,
     halted: Option<HaltReason>,
     metrics: Metrics,
+    audit: AuditLog,
 }
 
 impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
@@ -90,9 +92,16 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             stored: VecDeque::new(),
             queued: VecDeque::new(),
             halted: None,
+            audit: AuditLog::default(),
             metrics: metrics.clone(),
         };
         Self { node, clock, handler, metrics, turns: 0 }
+    }
+
+    /// Sets where the records of the core are written.
+    pub fn audited(mut self, audit: AuditLog) -> Self {
+        self.handler.audit = audit;
+        self
     }
 
     /// Handles an input and the answers that are ready at once.
@@ -289,6 +298,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
                 self.serving.send_replace(serving);
             }
             Effect::Log { level, message } => log(level, &message),
+            Effect::Audit(record) => self.audit.append(*record),
             Effect::Count(event) => self.metrics.count(event),
             Effect::Halt(reason) => self.halted = Some(reason),
         }

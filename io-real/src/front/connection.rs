@@ -165,7 +165,10 @@ impl Connection {
                 Poll::Pending => break,
             }
         }
-        self.full.set(!unsent.is_empty());
+        // TLS takes more bytes than the socket does.
+        let flushed = Pin::new(&mut **self.stream.borrow_mut()).poll_flush(context);
+        self.broken.set(self.broken.get() || matches!(flushed, Poll::Ready(Err(_))));
+        self.full.set(!unsent.is_empty() || flushed.is_pending());
         if unsent.is_empty() && KEEP_BYTES < unsent.capacity() {
             *unsent = BytesMut::new();
         }

@@ -1,5 +1,6 @@
 //! Ports for clients: the PostgreSQL protocol, and HTTP for metrics and health checks.
 
+mod admission;
 mod connection;
 pub mod http;
 pub mod pgwire;

@@ -15,18 +15,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::error::{SqlError, SqlState, sqlstate};
 use shardforge_core::base::id::SessionId;
-use shardforge_core::base::limit;
 use shardforge_core::node::input::Input;
-use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
+use shardforge_core::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
 use shardforge_proto::pgwire::{self, Decoder, Frontend, ProtocolError};
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
+pub use super::admission::Admission;
+use super::admission::Negotiated;
 use super::connection::{Connection, Event, Login};
 use super::scram::{Scram, Step};
 use crate::driver::Door;
-use crate::ports::{ByteStream, Listener};
+use crate::ports::{AnyStream, ByteStream, Listener};
+use crate::security::tls::Handshake;
 
 /// Time limit from the connection to the end of the login.
 pub const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
@@ -71,7 +74,23 @@ pub async fn serve<L: Listener>(
             tracing::warn!(client = stream.peer_name(), "client refused: too many connections");
             continue;
         }
-        tokio::task::spawn_local(Client::new(stream, Rc::clone(&door), Rc::clone(&open)).run());
+        tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&door), Rc::clone(&open)));
+    }
+}
+
+async fn admit(stream: AnyStream, door: Rc<dyn Door>, admission: Rc<Admission>) {
+    let (client, deadline) = (stream.peer_name(), Instant::now() + admission.login_timeout);
+    // In a box, so that an idle connection does not keep the memory of its handshake.
+    match timeout_at(deadline, Box::pin(admission.negotiate(stream)))
+        .await
+        .unwrap_or_else(|_| Err("login timed out".into()))
+    {
+        Ok(Some(negotiated)) => Client::new(negotiated, door, admission).run(deadline).await,
+        Ok(None) => {}
+        Err(reason) => {
+            door.metrics().connections_refused.inc();
+            tracing::warn!(client, %reason, "client refused");
+        }
     }
 }
 
@@ -88,6 +107,8 @@ struct Client {
     scram: Option<Scram>,
     /// The session has received its last request.
     done: bool,
+    /// `None` without TLS.
+    handshake: Option<Handshake>,
 }
 
 /// The next step after decoding some messages.
@@ -115,15 +136,20 @@ impl Drop for OpenSession {
 }
 
 impl Client {
-    fn new(stream: impl ByteStream, door: Rc<dyn Door>, admission: Rc<Admission>) -> Self {
+    fn new(
+        Negotiated { stream, received, handshake }: Negotiated,
+        door: Rc<dyn Door>,
+        admission: Rc<Admission>,
+    ) -> Self {
         let name = stream.peer_name();
         Self {
             door,
-            connection: Rc::new(Connection::new(Box::new(stream))),
+            connection: Rc::new(Connection::new(stream)),
             name,
             user: String::new(),
             decoder: Decoder::default(),
-            buffer: BytesMut::new(),
+            buffer: received,
+            handshake,
             session: None,
             scram: None,
             done: false,
@@ -131,8 +157,9 @@ impl Client {
         }
     }
 
-    async fn run(mut self) {
-        if self.log_in().await {
+    async fn run(mut self, deadline: Instant) {
+        if self.log_in(deadline).await {
+            self.audit("login", if self.handshake.is_some() { "TLS" } else { "no TLS" });
             self.converse().await;
         }
         // The session has ended, or the connection is broken.
@@ -141,10 +168,8 @@ impl Client {
     }
 
     /// Runs the login. Returns whether it succeeded.
-    async fn log_in(&mut self) -> bool {
-        match tokio::time::timeout(self.admission.login_timeout, self.log_in_without_deadline())
-            .await
-        {
+    async fn log_in(&mut self, deadline: Instant) -> bool {
+        match timeout_at(deadline, self.log_in_without_deadline()).await {
             Ok(admitted) => admitted,
             Err(_) => {
                 let error = SqlError::new(sqlstate::INVALID_AUTHORIZATION, "login timed out");
@@ -163,7 +188,10 @@ impl Client {
                     return true;
                 }
                 Login::Scram(verifier) if self.scram.is_none() => {
-                    self.scram = Some(Scram::new(verifier));
+                    if self.authenticate(verifier) {
+                        continue;
+                    }
+                    return false;
                 }
                 Login::Scram(_) | Login::Undecided => {}
             }
@@ -211,6 +239,9 @@ impl Client {
                 if let ClientRequest::Startup { user, .. } = &request {
                     self.user.clone_from(user);
                 }
+                if self.handshake.is_none() && self.admission.requires_tls(&self.name) {
+                    return self.fail_login(sqlstate::INVALID_AUTHORIZATION, "TLS is required");
+                }
                 self.open_session();
                 self.request(request);
                 true
@@ -221,8 +252,55 @@ impl Client {
         }
     }
 
+    fn audit(&self, event: &'static str, detail: &str) {
+        self.admission.audit.note(event, &self.user, &self.name, detail);
+    }
+
+    /// Refuses the client, and returns false.
+    fn fail_login(&mut self, state: SqlState, reason: &str) -> bool {
+        self.door.metrics().logins_failed.inc();
+        let mut failures = self.admission.failures.borrow_mut();
+        if !failures.are_too_many(&self.user, &self.name) {
+            failures.count(&self.user, &self.name);
+            self.audit("login failed", reason);
+        }
+        drop(failures);
+        self.refuse(SqlError::new(state, format!("{reason} for user \"{}\"", self.user)));
+        false
+    }
+
+    /// Checks the client's certificate, or asks for its password. Returns whether the login goes on.
+    fn authenticate(&mut self, verifier: ScramVerifier) -> bool {
+        let Handshake { binding, identity } =
+            self.handshake.as_mut().map(std::mem::take).unwrap_or_default();
+        match identity {
+            Some(identity) if identity.strip_prefix("client/") == Some(&self.user) => {
+                self.connection.set_login(Login::Undecided);
+                self.request(ClientRequest::Authenticated);
+            }
+            Some(_) => {
+                return self.fail_login(
+                    sqlstate::INVALID_AUTHORIZATION,
+                    "certificate authentication failed",
+                );
+            }
+            None => {
+                self.connection.append(|out| pgwire::sasl_offer(binding.is_some(), out));
+                self.connection.flush();
+                self.scram.insert(Scram::new(verifier)).binding = binding;
+            }
+        }
+        true
+    }
+
     /// Handles a SCRAM message. Returns whether the login goes on.
     fn take_proof(&mut self, message: &[u8]) -> bool {
+        if self.admission.failures.borrow_mut().are_too_many(&self.user, &self.name) {
+            return self.fail_login(
+                sqlstate::INVALID_AUTHORIZATION,
+                "too many failed logins in this minute",
+            );
+        }
         let Some(scram) = &mut self.scram else { return false };
         match scram.handle(message) {
             Ok(Step::Continue(data)) => {
@@ -238,12 +316,7 @@ impl Client {
                 self.request(ClientRequest::Authenticated);
                 true
             }
-            Err(refused) => {
-                self.door.metrics().logins_failed.inc();
-                let message = format!("{refused} for user \"{}\"", self.user);
-                self.refuse(SqlError::new(sqlstate::INVALID_PASSWORD, message));
-                false
-            }
+            Err(refused) => self.fail_login(sqlstate::INVALID_PASSWORD, &refused.to_string()),
         }
     }
 
@@ -389,34 +462,17 @@ impl Client {
 
     fn refuse(&mut self, error: SqlError) {
         self.door.metrics().connections_refused.inc();
-        tracing::warn!(client = self.name, user = self.user, reason = %error, "client refused");
+        tracing::warn!(
+            client = self.name,
+            user = self.user,
+            reason = error.message,
+            "client refused"
+        );
         self.send_fatal(error);
     }
 
     fn send_fatal(&self, error: SqlError) {
         self.connection.append(|out| pgwire::encode(&ClientReply::Fatal(error), out));
         self.connection.flush();
-    }
-}
-
-/// How clients are admitted.
-#[derive(Clone)]
-pub struct Admission {
-    /// Most open connections, also of clients that have not logged in.
-    pub connections_max: usize,
-    /// Time for a client to log in.
-    pub login_timeout: Duration,
-    /// Largest message of a client.
-    pub message_bytes_max: usize,
-}
-
-impl Admission {
-    /// The default limits, for a number of connections.
-    pub fn of(connections_max: usize) -> Self {
-        Self {
-            connections_max,
-            login_timeout: LOGIN_DEADLINE,
-            message_bytes_max: limit::CLIENT_MESSAGE_BYTES_MAX,
-        }
     }
 }

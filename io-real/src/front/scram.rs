@@ -14,7 +14,8 @@ use pgwire::api::auth::sasl::scram::{
 use ring::rand::{SecureRandom, SystemRandom};
 use shardforge_core::base::codec::Reader;
 use shardforge_core::sql::protocol::ScramVerifier;
-use shardforge_proto::pgwire::SCRAM_SHA_256;
+use shardforge_proto::pgwire::{SCRAM_SHA_256, SCRAM_SHA_256_PLUS};
+use std::sync::Arc;
 
 /// Iterations for new verifiers, by the rule of thumb in RFC 7677, section 4. The RFC recommends at least 4096.
 pub const ITERATIONS: u32 = 15_000;
@@ -38,12 +39,14 @@ pub enum Step {
 pub struct Scram {
     verifier: Option<ScramVerifier>,
     waiting: Option<ScramServerAuthWaitingForClientFinal>,
+    /// Is set if channel binding was offered.
+    pub binding: Option<Arc<ScramServerAuth>>,
 }
 
 impl Scram {
     /// Starts an exchange with a verifier.
     pub fn new(verifier: ScramVerifier) -> Self {
-        Self { verifier: Some(verifier), waiting: None }
+        Self { verifier: Some(verifier), waiting: None, binding: None }
     }
 
     /// Handles the body of a `p` message and returns the next message to the client.
@@ -53,14 +56,17 @@ impl Scram {
     /// [`Refused`]. The caller must send the error and close the connection.
     pub fn handle(&mut self, message: &[u8]) -> Result<Step, Refused> {
         if let Some(verifier) = self.verifier.take() {
-            let first = initial_response(message)?;
+            let first = initial_response(message, self.binding.is_some())?;
             let secret = ScramSecret::Verifier {
                 salt: verifier.salt.to_vec(),
                 iterations: verifier.iterations as usize,
                 stored_key: verifier.stored_key.to_vec(),
                 server_key: verifier.server_key.to_vec(),
             };
-            let (answer, waiting) = ScramServerAuth::new()
+            let (answer, waiting) = self
+                .binding
+                .as_deref()
+                .unwrap_or(&ScramServerAuth::new())
                 .on_client_first_message_with_secret(first, secret)
                 .map_err(|_| Refused)?;
             self.waiting = Some(waiting);
@@ -73,16 +79,21 @@ impl Scram {
 }
 
 /// Returns the client-first message from a SASLInitialResponse.
-fn initial_response(message: &[u8]) -> Result<&[u8], Refused> {
+fn initial_response(message: &[u8], can_bind: bool) -> Result<&[u8], Refused> {
     let name_len = memchr::memchr(0, message).ok_or(Refused)?;
     let mut body = Reader::new(message);
     let name = body.take(name_len).map_err(|_| Refused)?;
     body.u8().map_err(|_| Refused)?;
     let data_len = body.u32().map_err(|_| Refused)? as usize;
     let data = body.take(data_len).map_err(|_| Refused)?;
-    // `p=` requests channel binding, which is not offered because there is no TLS.
-    let bound = data.starts_with(b"p=");
-    if name != SCRAM_SHA_256.as_bytes() || !body.is_empty() || bound {
+    // With `y` the client reports that it was offered no binding. If it was, the offer has been changed on its way.
+    let is_consistent = if name == SCRAM_SHA_256_PLUS.as_bytes() {
+        can_bind && data.starts_with(b"p=tls-server-end-point,")
+    } else {
+        name == SCRAM_SHA_256.as_bytes()
+            && (data.starts_with(b"n,") || (!can_bind && data.starts_with(b"y,")))
+    };
+    if !is_consistent || !body.is_empty() {
         return Err(Refused);
     }
     Ok(data)

@@ -80,6 +80,8 @@ impl Sessions {
             match reply {
                 ClientReply::AuthenticationScram(verifier) => {
                     session.connection.set_login(Login::Scram(verifier.clone()));
+                    // The connection's task chooses the mechanisms.
+                    continue;
                 }
                 ClientReply::AuthenticationOk => session.connection.set_login(Login::Done),
                 ClientReply::ReadyForQuery(_) => session.streaming = false,

@@ -14,11 +14,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::links::connect;
+use super::links::{connect, reason_of};
+use super::stream::Remote;
 use crate::driver::Door;
 use crate::password::{NewPassword, existing};
 use crate::ports::Network;
 use crate::security::Security;
+use crate::security::certificates::OPERATOR;
 
 /// Upper bound of the timeout for `init`.
 const INIT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
@@ -33,6 +35,7 @@ type Events = mpsc::Sender<Result<v1::AdminEvent, Status>>;
 pub struct AdminCall {
     request: OperatorRequest,
     events: Events,
+    remote: Remote,
 }
 
 /// The gRPC service. It forwards calls to the node's thread.
@@ -54,10 +57,11 @@ impl v1::admin_server::Admin for AdminService {
         &self,
         request: Request<v1::AdminRequest>,
     ) -> Result<Response<Self::CallStream>, Status> {
+        let remote = Remote::of(&request);
         let request = request_from_wire(request.get_ref())
             .map_err(|error| Status::invalid_argument(format!("invalid call: {error}")))?;
         let (events, stream) = mpsc::channel(EVENTS_MAX);
-        self.calls.send(AdminCall { request, events }).await.map_err(|_| stopping())?;
+        self.calls.send(AdminCall { request, events, remote }).await.map_err(|_| stopping())?;
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -72,7 +76,22 @@ pub async fn answer(
     mut calls: mpsc::Receiver<AdminCall>,
     security: Rc<Security>,
 ) {
-    while let Some(AdminCall { request, events }) = calls.recv().await {
+    while let Some(AdminCall { request, events, remote }) = calls.recv().await {
+        let is_permitted = remote.identity.as_ref().is_none_or(|identity| identity == OPERATOR);
+        // Only the name of the call: its arguments may be secret.
+        let name: String =
+            format!("{request:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        security.audit.note(
+            if is_permitted { "operator" } else { "denied" },
+            &remote.identity.unwrap_or_default(),
+            &remote.address,
+            &name,
+        );
+        if !is_permitted {
+            let _ = events
+                .try_send(Err(Status::permission_denied(format!("only {OPERATOR} may call this"))));
+            continue;
+        }
         let (door, security) = (Rc::clone(&door), Rc::clone(&security));
         tokio::task::spawn_local(async move {
             if let Err(status) = perform(&*door, request, &events, &security).await {
@@ -161,7 +180,7 @@ impl From<Status> for AdminError {
     fn from(status: Status) -> Self {
         match status.code() {
             tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::Unknown => {
-                Self::Unreachable(status.message().to_owned())
+                Self::Unreachable(reason_of(&status))
             }
             _ => Self::Refused(status.message().to_owned()),
         }

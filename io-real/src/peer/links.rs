@@ -22,13 +22,15 @@ use shardforge_proto::peer::{check_bounds, to_wire};
 use shardforge_proto::v1;
 use shardforge_proto::v1::peer_client::PeerClient;
 use tokio::sync::mpsc;
-use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Streaming};
 
 use super::identity::Identity;
 use crate::driver::PeerSender;
 use crate::metrics::Metrics;
 use crate::ports::{Completions, Network};
+use crate::security::tls::PEER_PROTOCOL;
+use crate::stream::Examined;
 
 /// The most frames queued for one link.
 const QUEUED_FRAMES_MAX: usize = 4_096;
@@ -221,12 +223,12 @@ impl<N: Network> LinkTask<N> {
         let mut logged = String::new();
         loop {
             let end = match self.connect().await {
-                Ok(client) => {
+                Ok(answers) => {
                     pause = PAUSE_MIN;
                     logged.clear();
                     tracing::info!(peer = %self.to(), address = self.address, "link is up");
                     self.metrics.peer_links.inc();
-                    let end = self.exchange(client).await;
+                    let end = Self::end_of(answers).await;
                     self.metrics.peer_links.dec();
                     end
                 }
@@ -261,16 +263,18 @@ impl<N: Network> LinkTask<N> {
         wanted
     }
 
-    async fn connect(&self) -> Result<PeerClient<Channel>, String> {
+    /// Starts the stream of frames. With TLS 1.3 only this call shows whether the certificate was accepted.
+    async fn connect(&self) -> Result<Streaming<v1::Frame>, String> {
         let channel = connect(self.network.clone(), &self.address, CONNECT_TIMEOUT).await?;
-        Ok(PeerClient::new(channel).max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX))
-    }
-
-    async fn exchange(&self, mut client: PeerClient<Channel>) -> End {
+        let mut client =
+            PeerClient::new(channel).max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX);
         let queue = self.queue.clone();
         let frames = stream::poll_fn(move |context| queue.poll_next(context));
+        Ok(client.exchange(frames).await.map_err(|status| reason_of(&status))?.into_inner())
+    }
+
+    async fn end_of(mut answers: Streaming<v1::Frame>) -> End {
         let ended = async {
-            let mut answers = client.exchange(frames).await?.into_inner();
             while answers.message().await?.is_some() {}
             Ok::<(), tonic::Status>(())
         };
@@ -279,7 +283,7 @@ impl<N: Network> LinkTask<N> {
             Err(status) if status.code() == Code::FailedPrecondition => {
                 End::Refused(status.message().to_owned())
             }
-            Err(status) => End::Broken(status.message().to_owned()),
+            Err(status) => End::Broken(reason_of(&status)),
         }
     }
 }
@@ -303,7 +307,15 @@ pub(super) async fn connect<N: Network>(
     let target = address.to_owned();
     let connector = tower::service_fn(move |_| {
         let (network, target) = (network.clone(), target.clone());
-        async move { network.connect(target).await.map(TokioIo::new) }
+        async move {
+            let stream = Box::new(network.connect(target.clone()).await?);
+            let Some(tls) = network.tls() else {
+                return Ok(TokioIo::new(Examined::new(stream, None)));
+            };
+            tls.connect(stream, &target, PEER_PROTOCOL)
+                .await
+                .map(|(stream, peer)| TokioIo::new(Examined::new(stream, Some(peer))))
+        }
     });
     let connecting = endpoint.connect_with_connector(connector);
     match tokio::time::timeout(timeout, connecting).await {
@@ -320,4 +332,9 @@ fn cause(error: &dyn std::error::Error) -> String {
         innermost = source;
     }
     innermost.to_string()
+}
+
+/// The innermost cause of a failed call.
+pub(super) fn reason_of(status: &tonic::Status) -> String {
+    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), cause)
 }

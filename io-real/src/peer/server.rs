@@ -3,10 +3,10 @@
 //! gRPC handlers run as separate tasks without access to the node. They pass frames and calls over bounded channels
 //! to the node's thread. If these are full, HTTP/2 flow control stops the sender.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
@@ -21,14 +21,16 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admin::{AdminCall, AdminService};
 use super::identity::Identity;
-use super::stream::{Greeted, greet};
+use super::stream::{Remote, greet};
 use crate::ports::{ByteStream, Listener};
+use crate::security::tls::Tls;
+use crate::stream::Examined;
 
 /// The most received frames that wait for the node.
 const INBOUND_FRAMES_MAX: usize = 64;
 /// The most bytes of received frames that wait for the node. Further frames wait in their streams.
 const INBOUND_BYTES_MAX: usize = 2 * limit::PEER_FRAME_BYTES_MAX;
-/// The most connections that have not sent the HTTP/2 preface yet.
+/// The most established connections, and the most that have not sent the HTTP/2 preface yet.
 const CONNECTIONS_MAX: usize = 256;
 /// The most calls and streams of one connection.
 const STREAMS_MAX: u32 = 64;
@@ -92,6 +94,8 @@ pub struct Server {
     identity: Arc<Identity>,
     inlet: Inlet,
     calls: mpsc::Sender<AdminCall>,
+    /// The certificates. `None` means no TLS.
+    pub tls: Option<Arc<Tls>>,
 }
 
 impl Server {
@@ -101,7 +105,7 @@ impl Server {
         let (calls, inbound_calls) = mpsc::channel(1);
         let inbound = Inbound { frames: Frames(inbound_frames), calls: inbound_calls };
         let inlet = Inlet { frames, permits: Arc::new(Semaphore::new(INBOUND_BYTES_MAX)) };
-        (Self { identity, inlet, calls }, inbound)
+        (Self { identity, inlet, calls, tls: None }, inbound)
     }
 }
 
@@ -112,7 +116,7 @@ pub async fn serve<L: Listener>(
     stop: impl Future<Output = ()> + Send,
 ) {
     let (accepted, incoming) = mpsc::channel(1);
-    let accepting = tokio::spawn(accept(listener, accepted));
+    let accepting = tokio::spawn(accept(listener, server.tls, accepted));
     let peers = v1::peer_server::PeerServer::new(PeerService {
         identity: server.identity,
         inlet: server.inlet,
@@ -136,10 +140,11 @@ pub async fn serve<L: Listener>(
     }
 }
 
-type Accepted<S> = mpsc::Sender<Result<Greeted<S>, std::io::Error>>;
+type Accepted = mpsc::Sender<Result<Examined, std::io::Error>>;
 
-async fn accept<L: Listener>(mut listener: L, accepted: Accepted<L::Stream>) {
-    let greeting = Arc::new(AtomicUsize::new(0));
+async fn accept<L: Listener>(mut listener: L, tls: Option<Arc<Tls>>, accepted: Accepted) {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut greetings = VecDeque::<(String, tokio::task::JoinHandle<()>)>::new();
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
@@ -150,20 +155,29 @@ async fn accept<L: Listener>(mut listener: L, accepted: Accepted<L::Stream>) {
             }
         };
         let name = stream.peer_name();
-        if CONNECTIONS_MAX <= greeting.load(Ordering::Relaxed) {
-            tracing::warn!(peer = name, "peer refused: too many new connections");
-            continue;
+        greetings.retain(|(_, task)| !task.is_finished());
+        // The oldest one is closed, so that idle connections cannot keep a node out.
+        if CONNECTIONS_MAX <= greetings.len()
+            && let Some((peer, oldest)) = greetings.pop_front()
+        {
+            tracing::warn!(peer, "peer refused: too many new connections");
+            oldest.abort();
         }
-        greeting.fetch_add(1, Ordering::Relaxed);
-        let (accepted, greeting) = (accepted.clone(), Arc::clone(&greeting));
-        tokio::spawn(async move {
-            match greet(stream).await {
+        let (accepted, permits, tls, peer) =
+            (accepted.clone(), Arc::clone(&permits), tls.clone(), name.clone());
+        let greeting = async move {
+            let stream = greet(Box::new(stream), tls).await.and_then(|mut stream| {
+                stream.permit =
+                    Some(permits.try_acquire_owned().map_err(|_| "too many connections")?);
+                Ok(stream)
+            });
+            match stream {
                 // This fails if the server has stopped.
                 Ok(stream) => drop(accepted.send(Ok(stream)).await),
-                Err(reason) => tracing::warn!(peer = name, reason, "peer connection closed"),
+                Err(reason) => tracing::warn!(peer, %reason, "peer connection closed"),
             }
-            greeting.fetch_sub(1, Ordering::Relaxed);
-        });
+        };
+        greetings.push_back((name, tokio::spawn(greeting)));
     }
 }
 
@@ -182,11 +196,18 @@ impl v1::peer_server::Peer for PeerService {
         &self,
         request: Request<Streaming<v1::Frame>>,
     ) -> Result<Response<Outgoing>, Status> {
-        let name = request.extensions().get::<String>().cloned().unwrap_or_default();
+        let Remote { address: name, identity: certified } = Remote::of(&request);
+        let sender = certified
+            .map(|name| {
+                name.strip_prefix("node/")
+                    .and_then(|number| number.parse().ok())
+                    .ok_or_else(|| Status::permission_denied("only nodes may send frames"))
+            })
+            .transpose()?;
         let (identity, inlet) = (Arc::clone(&self.identity), self.inlet.clone());
         // The response stream has one item, the status that ends the call. Frames are received while it is awaited.
         let receiving = async move {
-            let status = receive(request.into_inner(), &identity, &inlet).await;
+            let status = receive(request.into_inner(), sender, &identity, &inlet).await;
             tracing::warn!(peer = name, reason = status.message(), "peer stream closed");
             Err(status)
         };
@@ -195,7 +216,12 @@ impl v1::peer_server::Peer for PeerService {
 }
 
 /// Receives frames until the stream ends or a frame is rejected. Returns the reason.
-async fn receive(mut incoming: Streaming<v1::Frame>, identity: &Identity, inlet: &Inlet) -> Status {
+async fn receive(
+    mut incoming: Streaming<v1::Frame>,
+    sender: Option<u32>,
+    identity: &Identity,
+    inlet: &Inlet,
+) -> Status {
     loop {
         let frame = match incoming.message().await {
             Ok(Some(frame)) => frame,
@@ -206,6 +232,9 @@ async fn receive(mut incoming: Streaming<v1::Frame>, identity: &Identity, inlet:
             Ok(frame) => frame,
             Err(error) => return Status::invalid_argument(error.to_string()),
         };
+        if sender.is_some_and(|number| number != frame.from.machine_number()) {
+            return Status::failed_precondition("the certificate belongs to another node");
+        }
         if let Err(stranger) = identity.admit(&frame) {
             return Status::failed_precondition(stranger.to_string());
         }

@@ -2,12 +2,13 @@
 //!
 //! # Format
 //!
-//! A sequence of chunks, each after its length (4 bytes, little-endian). The files are not synced.
+//! A sequence of encrypted chunks, each after its length (4 bytes, little-endian). The files are not synced.
 //! A starting node removes those of an earlier process.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use shardforge_core::base::codec::CodecError;
 use shardforge_core::base::id::Token;
@@ -16,10 +17,15 @@ use shardforge_core::storage::chunk::ChunkInstaller;
 use shardforge_core::storage::port::StorageError;
 
 use super::store::{RocksStore, explain_io};
+use crate::security::encryption::KeyRing;
 
 const PREFIX: &str = "incoming-";
 /// Size of the length before each chunk.
 const LENGTH_BYTES: u64 = 4;
+/// Encryption adds less than this to a chunk.
+const SEAL_BYTES_MAX: usize = 64;
+/// No other process reads the files.
+static KEY: LazyLock<KeyRing> = LazyLock::new(KeyRing::temporary);
 
 /// The file for the chunks of a snapshot.
 pub(super) fn file_of(shard: &Path, arrival: Token) -> PathBuf {
@@ -29,6 +35,7 @@ pub(super) fn file_of(shard: &Path, arrival: Token) -> PathBuf {
 /// Appends a chunk to the file.
 pub(super) fn stage(path: &Path, chunk: &[u8]) -> Result<(), StorageError> {
     let write = || {
+        let chunk = &KEY.seal(PREFIX, chunk)?;
         let length = u32::try_from(chunk.len()).map_err(io::Error::other)?;
         let mut file = OpenOptions::new().create(true).append(true).open(path)?;
         file.write_all(&length.to_le_bytes())?;
@@ -65,7 +72,12 @@ impl Installation {
         let next = self.file.as_mut().map(next_chunk).transpose().map_err(|e| explain_io(&e))?;
         match next.flatten() {
             Some(chunk) => {
-                store.write(&self.installer.batch(&chunk).map_err(damaged)?)?;
+                let (plain, _) =
+                    KEY.unseal(PREFIX, &chunk).ok_or_else(|| StorageError::Damaged {
+                        store: store.id(),
+                        what: "a received snapshot has changed on disk".into(),
+                    })?;
+                store.write(&self.installer.batch(&plain).map_err(damaged)?)?;
                 let read = LENGTH_BYTES + chunk.len() as u64;
                 self.left_bytes = self.left_bytes.saturating_sub(read);
             }
@@ -87,7 +99,7 @@ fn next_chunk(file: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         _ => file.read_exact(&mut length[1..])?,
     }
     let length = u32::from_le_bytes(length) as usize;
-    if limit::SNAPSHOT_CHUNK_BYTES < length {
+    if limit::SNAPSHOT_CHUNK_BYTES + SEAL_BYTES_MAX < length {
         return Err(io::Error::other("a snapshot chunk exceeds its size limit"));
     }
     let mut chunk = vec![0; length];

@@ -16,6 +16,7 @@ mod arrival;
 mod behind;
 #[cfg(test)]
 mod conformance;
+mod encrypted;
 mod options;
 mod snapshot;
 mod store;

@@ -1,13 +1,16 @@
 //! RocksDB options. All stores of a node share one memory limit.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, LruCacheOptions, Options, SliceTransform,
+    BlockBasedOptions, Cache, DBCompressionType, Env, LruCacheOptions, Options, SliceTransform,
     WriteBufferManager,
 };
 use shardforge_core::storage::port::Family;
+use std::sync::Arc;
+
+use crate::security::encryption::DataKeys;
 
 /// Sizes for all stores of a node together.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct RocksConfig {
     /// Size of the block cache. Memtables count towards it.
     pub block_cache_bytes: usize,
@@ -23,6 +26,8 @@ pub struct RocksConfig {
     pub universal_compaction: bool,
     /// Collect statistics, and write them to each store's `LOG` file after so many seconds.
     pub statistics_every_s: Option<u32>,
+    /// Encrypt the files.
+    pub keys: Option<Arc<DataKeys>>,
 }
 
 impl Default for RocksConfig {
@@ -35,6 +40,7 @@ impl Default for RocksConfig {
             compression: true,
             universal_compaction: false,
             statistics_every_s: None,
+            keys: None,
         }
     }
 }
@@ -47,6 +53,7 @@ pub(super) struct Shared {
     config: RocksConfig,
     cache: Cache,
     buffers: WriteBufferManager,
+    pub(super) environment: Option<Env>,
 }
 
 /// The name of the column family. RocksDB requires one with the name `default`.
@@ -83,12 +90,17 @@ impl Shared {
             false,
             cache.clone(),
         );
-        Self { config, cache, buffers }
+        Self {
+            environment: config.keys.clone().map(super::encrypted::environment),
+            config,
+            cache,
+            buffers,
+        }
     }
 
     /// Returns the options of a database.
     pub(super) fn database(&self) -> Options {
-        let mut options = Options::default();
+        let mut options = options_in(self.environment.as_ref());
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
@@ -152,4 +164,13 @@ impl Shared {
         }
         options
     }
+}
+
+/// The default options of a database.
+pub(super) fn options_in(environment: Option<&Env>) -> Options {
+    let mut options = Options::default();
+    if let Some(environment) = environment {
+        options.set_env(environment);
+    }
+    options
 }

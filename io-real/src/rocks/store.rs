@@ -35,6 +35,7 @@ pub(super) struct RocksStore {
     broken: Arc<OnceLock<StorageError>>,
     /// Counts the verifications. One ends when the next begins.
     pub(super) verifications: Arc<AtomicU64>,
+    pub(super) environment: Option<rocksdb::Env>,
 }
 
 /// Converts an error of RocksDB.
@@ -71,6 +72,7 @@ impl RocksStore {
             broken: Arc::default(),
             verifications: Arc::default(),
             db: Arc::new(db),
+            environment: shared.environment.clone(),
         })
     }
 
@@ -84,6 +86,7 @@ impl RocksStore {
             path: path.into(),
             broken: Arc::default(),
             verifications: Arc::default(),
+            environment: None,
             db: Arc::new(DB::open(&options, path).unwrap()),
         }
     }

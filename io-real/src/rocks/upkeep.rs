@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use rocksdb::{ColumnFamilyDescriptor, DB, Options};
+use rocksdb::{ColumnFamilyDescriptor, DB};
 use shardforge_core::storage::port::{Family, StorageError};
 
 use super::RocksConfig;
-use super::options::{Shared, family_name};
+use super::options::{Shared, family_name, options_in};
 use super::store::{RocksStore, explain, explain_open, walking};
 
 /// All verifications together read this much in each pause: 5 MB/s.
@@ -27,8 +27,12 @@ pub(super) fn verify(store: RocksStore, is_urgent: bool) -> Result<(), StorageEr
         .map(|family| ColumnFamilyDescriptor::new(family_name(family), shared.family(family)));
     // With the default options all files stay open, so compactions may remove them afterwards.
     store.db().disable_file_deletions().map_err(|error| explain(id, &error))?;
-    let opened =
-        DB::open_cf_descriptors_read_only(&Options::default(), store.path(), families, false);
+    let opened = DB::open_cf_descriptors_read_only(
+        &options_in(store.environment.as_ref()),
+        store.path(),
+        families,
+        false,
+    );
     store.db().enable_file_deletions().map_err(|error| explain(id, &error))?;
     drop(store);
     let (copy, mut bytes) = (opened.map_err(|error| explain_open(id, &error))?, 0);

@@ -24,8 +24,9 @@ fn a_wrong_key_is_reported_with_its_place_and_creates_nothing() {
 }
 
 #[test]
-fn public_addresses_need_the_insecure_flag() {
+fn public_addresses_need_tls_or_the_insecure_flag() {
     let directory = Directory::new();
+    fs::write(directory.path().join("shardforge.toml"), "security.tls_enabled = false").unwrap();
     let data = directory.data();
     let arguments = ["start", "--single-node", "--data", &data, "--sql-addr", "0.0.0.0:0"];
     let output = run(&directory, &arguments);

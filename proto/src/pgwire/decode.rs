@@ -26,7 +26,7 @@ const COPY_BYTES_MAX: usize = 8 << 10;
 /// A decoded message of a client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Frontend {
-    /// SSLRequest or GSSENCRequest. The answer is `N` because there is no TLS yet. The start-up packet follows.
+    /// SSLRequest or GSSENCRequest. The answer is `N`, because TLS begins before this decoder. The start-up packet follows.
     EncryptionWanted,
     /// The start-up packet.
     Startup {

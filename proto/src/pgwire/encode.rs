@@ -12,7 +12,7 @@ use shardforge_core::sql::protocol::{
     ClientReply, DataRows, FieldDescription, NoticeSeverity, TransactionStatus,
 };
 
-use super::SCRAM_SHA_256;
+use super::{SCRAM_SHA_256, SCRAM_SHA_256_PLUS};
 
 /// Appends one reply.
 ///
@@ -21,11 +21,7 @@ use super::SCRAM_SHA_256;
 /// If a message is larger than 2 GiB. The core's limits keep replies far below that.
 pub fn encode(reply: &ClientReply, out: &mut BytesMut) {
     match reply {
-        ClientReply::AuthenticationScram(_) => message(out, b'R', |out| {
-            out.put_u32(10);
-            put_text(out, SCRAM_SHA_256);
-            out.put_u8(0);
-        }),
+        ClientReply::AuthenticationScram(_) => sasl_offer(false, out),
         ClientReply::AuthenticationOk => message(out, b'R', |out| out.put_u32(0)),
         ClientReply::ParameterStatus(name, value) => message(out, b'S', |out| {
             put_text(out, name);
@@ -206,3 +202,15 @@ fn error_fields(out: &mut BytesMut, kind: u8, severity: &str, error: &SqlError) 
 #[cfg(test)]
 #[path = "encode_tests.rs"]
 mod tests;
+
+/// Appends AuthenticationSASL, the list of mechanisms.
+pub fn sasl_offer(with_binding: bool, out: &mut BytesMut) {
+    message(out, b'R', |out| {
+        out.put_u32(10);
+        if with_binding {
+            put_text(out, SCRAM_SHA_256_PLUS);
+        }
+        put_text(out, SCRAM_SHA_256);
+        out.put_u8(0);
+    });
+}

@@ -11,7 +11,9 @@ mod decode;
 mod encode;
 
 pub use decode::{Decoder, Frontend, ProtocolError};
-pub use encode::{encode, negotiate_version, sasl_continue, sasl_final};
+pub use encode::{encode, negotiate_version, sasl_continue, sasl_final, sasl_offer};
 
-/// The only supported SASL mechanism. Others need TLS.
+/// The SASL mechanism with channel binding, which needs TLS.
+pub const SCRAM_SHA_256_PLUS: &str = "SCRAM-SHA-256-PLUS";
+/// The SASL mechanism without channel binding.
 pub const SCRAM_SHA_256: &str = "SCRAM-SHA-256";

@@ -11,6 +11,7 @@ pub mod locks;
 pub mod notify;
 pub mod numbers;
 pub mod references;
+pub mod roles;
 pub mod routines;
 pub mod savepoints;
 pub mod schema;

@@ -57,10 +57,9 @@ fn a_partly_installed_store_is_fetched_again() {
     let image = world.hosts()[&victim].disk.image();
     let groups = recover(&image.segments, &image.vote_files, 1, &Faults::default()).groups;
     assert_eq!(groups[&SHARD].trust, Trust::Whole, "it would not vote after a restart");
-    assert_eq!(
-        groups[&SHARD].purged.map(|purged| 400 < purged.index),
-        Some(true),
-        "no snapshot came"
+    assert!(
+        groups[&SHARD].purged.is_some_and(|purged| purged.index <= 400),
+        "the repair has discarded the log"
     );
 }
 

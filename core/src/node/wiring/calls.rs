@@ -14,10 +14,12 @@ use futures_util::future::LocalBoxFuture;
 
 use super::super::message::PeerMessage;
 use super::super::shared::Shared;
+use crate::auth::audit::AuditRecord;
 use crate::base::error::SqlError;
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
 use crate::base::time::Mono;
+use crate::node::effect::Effect;
 use crate::node::membership::Peer;
 use crate::node::scrub;
 use crate::replica::error::ReplicaError;
@@ -255,6 +257,12 @@ impl NodeServices for NodeCalls {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>> {
         let shared = self.0.upgrade();
         Box::pin(async move { scrub::check(&*shared.ok_or(TxnError::Ended)?).await })
+    }
+
+    fn audit(&self, record: AuditRecord) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.outbox.push(Effect::Audit(Box::new(record)));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::rng::Rng;
+use crate::base::rng::SecretRng;
 use crate::row::datetime::{Moment, Zone};
 use crate::row::datum::Datum;
 use crate::row::style::TextStyle;
@@ -75,7 +75,7 @@ pub struct EvalContext<'a> {
     /// The session's styles for the text form of values.
     pub style: TextStyle,
     /// Random numbers for `random()` and `gen_random_uuid()`.
-    pub rng: Option<&'a RefCell<Rng>>,
+    pub rng: Option<&'a RefCell<SecretRng>>,
     /// The session, for functions such as `current_user`.
     pub session: Option<&'a SessionInfo>,
     /// The functions of [`Catalog`].

@@ -5,6 +5,7 @@
 use super::registry::{SetRows, beyond};
 use super::{Args, array, datetime, regexp};
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::privilege::NAMES;
 use crate::row::datetime::Zone;
 use crate::row::datum::{Datum, Text};
 use crate::row::eval::EvalContext;
@@ -125,11 +126,6 @@ pub(super) fn listening_channels(args: Args<'_>, context: &EvalContext<'_>) -> O
     elements(&context.call_catalog("pg_listening_channels", args.0)?)
 }
 
-/// A function about privileges or partitions, which do not exist.
-pub(super) fn nothing(_: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    column(std::iter::empty())
-}
-
 /// `pg_options_to_table`: splits options of the form `name=value`.
 pub(super) fn options(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let Datum::Array(options) = args.datum(0).clone() else { return column(std::iter::empty()) };
@@ -221,4 +217,32 @@ pub(super) fn json_keys<const BINARY: bool>(args: Args<'_>, _: &EvalContext<'_>)
 
 pub(super) fn ancestors(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     elements(&context.call_catalog("pg_partition_ancestors", args.0)?)
+}
+
+/// `aclexplode`: a row for each privilege of each item `grantee=letters/grantor`.
+pub(super) fn privileges(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
+    let role = |name: &str| match name
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+        .unwrap_or(name)
+    {
+        "" => Ok(Datum::Oid(0)),
+        name => context.call_catalog("regrolein", &[Datum::text(&name.replace("\"\"", "\""))]),
+    };
+    let mut rows = Vec::new();
+    for item in args.array(0)?.items.iter().filter_map(Datum::as_str) {
+        let (grantee, rest) = item.split_once('=').unwrap_or_default();
+        let (letters, grantor) = rest.split_once('/').unwrap_or_default();
+        for (at, word) in
+            NAMES.iter().filter_map(|(letter, word)| Some((letters.find(*letter)?, word)))
+        {
+            rows.push(Ok(vec![
+                role(grantor)?,
+                role(grantee)?,
+                Datum::text(word),
+                Datum::Bool(letters[at + 1..].starts_with('*')),
+            ]));
+        }
+    }
+    Ok(Box::new(rows.into_iter()))
 }

@@ -23,7 +23,7 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(1069, "generate_series", &[20, 20], 20, I, STRICT, Set(set::integers)),
     def(1191, "generate_subscripts", &[2277, 23, 16], 23, I, STRICT, Set(set::subscripts)),
     def(1192, "generate_subscripts", &[2277, 23], 23, I, STRICT, Set(set::subscripts)),
-    columns(def(1689, "aclexplode", &[1009], 2249, S, STRICT, Set(set::nothing)), &[("grantor", 26), ("grantee", 26), ("privilege_type", 25), ("is_grantable", 16)]),
+    columns(def(1689, "aclexplode", &[1009], 2249, S, STRICT, Set(set::privileges)), &[("grantor", 26), ("grantee", 26), ("privilege_type", 25), ("is_grantable", 16)]),
     columns(def(2289, "pg_options_to_table", &[1009], 2249, S, STRICT, Set(set::options)), &[("option_name", 25), ("option_value", 25)]),
     def(2331, "unnest", &[2277], 2283, I, STRICT, Set(set::unnest)),
     def(2763, "regexp_matches", &[25, 25], 1009, I, STRICT, Set(set::regexp_matches)),

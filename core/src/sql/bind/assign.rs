@@ -2,6 +2,7 @@
 
 use super::binder::{Binder, Clause};
 use super::statement::bind_default;
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -31,6 +32,7 @@ impl Binder<'_> {
                 let message = format!("multiple assignments to same column \"{name}\"");
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position));
             }
+            self.require_column(table, ordinal, privilege::UPDATE);
             let column = &table.columns[ordinal];
             if assignment.value.kind != ExprKind::Default {
                 check_generated(column)?;
@@ -91,6 +93,7 @@ impl Binder<'_> {
         else {
             return Err(SqlError::unsupported(format!("a subscript of column \"{name}\" here")));
         };
+        self.require_column(table, ordinal, privilege::SELECT);
         let mut args = vec![
             Expr::Column(at),
             Expr::constant(Datum::array(element.clone(), Vec::new())),

@@ -12,6 +12,7 @@ use super::names::Relation;
 use super::statement::{BoundConflict, BoundConflictUpdate};
 use super::stored::bind_key;
 use super::table::relation_scope;
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
@@ -67,6 +68,11 @@ impl Binder<'_> {
                 ),
             });
         }
+        for at in indexes.iter().filter(|_| clause.target != ConflictTarget::Any) {
+            table.indexes[*at]
+                .ordinals(table)
+                .for_each(|ordinal| self.require_column(table, ordinal, privilege::SELECT));
+        }
         let update = match &clause.update {
             Some(update) => Some(self.conflict_update(table, update)?),
             None => None,
@@ -117,6 +123,7 @@ impl Binder<'_> {
         table: &Rc<TableDescriptor>,
         update: &ConflictUpdate,
     ) -> Result<BoundConflictUpdate, SqlError> {
+        self.protect_action(table, privilege::UPDATE)?;
         let width = table.columns.len();
         let relation = Relation::Table(Rc::clone(table));
         let mut excluded = relation_scope(&relation, "excluded", false);

@@ -8,12 +8,13 @@ use super::names::Relation;
 use super::scope::Scope;
 use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
 use super::target::{TargetPart, both, filtered, moved};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::parse::ast::{
-    self, Delete, Name, ObjectName, SelectItem, TableAlias, TableRef, Update,
+    self, Assignment, Delete, ExprKind, Name, ObjectName, SelectItem, TableAlias, TableRef, Update,
 };
 use crate::sql::plan::{Field, JoinType, LogicalPlan, ScanSource};
 
@@ -22,6 +23,14 @@ impl Binder<'_> {
     pub(super) fn update(&mut self, update: &Update) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&update.table)?;
         table.check_only(update.only)?;
+        let is_constant = |own: &Assignment| {
+            matches!(own.value.kind, ExprKind::Literal(_) | ExprKind::Param(_) | ExprKind::Default)
+        };
+        let reads = update.filter.is_some()
+            || !update.returning.is_empty()
+            || !update.from.is_empty()
+            || !update.assignments.iter().all(is_constant);
+        self.target.guard = self.protect_change(&table, privilege::UPDATE, reads)?;
         let joined = self.modify_scope(&table, update.alias.as_ref(), &update.from)?;
         let mut assignments = self.assignments(&table, &update.assignments)?;
         let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
@@ -34,6 +43,9 @@ impl Binder<'_> {
     pub(super) fn delete(&mut self, delete: &Delete) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&delete.table)?;
         table.check_only(delete.only)?;
+        let reads =
+            delete.filter.is_some() || !delete.returning.is_empty() || !delete.using.is_empty();
+        self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;
         let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
         let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
         let (returning, fields) = self.returning_items(&delete.returning)?;
@@ -56,7 +68,10 @@ impl Binder<'_> {
             let plan = self.apply_subqueries(plan, exprs);
             return Ok(BoundChange::Join(BoundJoin { table, plan, first }));
         }
-        let mut filter = both(self.target.filter.take(), self.where_clause(filter)?);
+        let mut filter = both(
+            both(self.target.guard.take(), self.target.filter.take()),
+            self.where_clause(filter)?,
+        );
         let mut exprs: Vec<&mut Expr> =
             exprs.iter_mut().map(|expr| &mut **expr).chain(filter.as_mut()).collect();
         let subqueries = self.subqueries_over(table.columns.len(), &mut exprs);
@@ -86,8 +101,9 @@ impl Binder<'_> {
                 format!("cannot change materialized view \"{}\"", table.name),
             )),
             Relation::Table(table) => {
-                let table = self.storage(table)?;
-                self.target = TargetPart { view: None, filter: table.partition_filter() };
+                let (oid, table) = (table.oid, self.storage(table)?);
+                self.target =
+                    TargetPart { oid, guard: None, view: None, filter: table.partition_filter() };
                 Ok(table)
             }
             Relation::Sequence(_) => Err(SqlError::new(
@@ -126,6 +142,7 @@ impl Binder<'_> {
         }
         let target =
             LogicalPlan::Scan { source: ScanSource::Table(Rc::clone(table)), row_ids: true };
+        let target = filtered(target, self.target.guard.take());
         let [other] = others else {
             // The conditions usually connect each of several tables with the changed one, so it comes first.
             self.level().scope = scope;

@@ -5,12 +5,15 @@ use std::rc::Rc;
 use super::binder::{Binder, Clause, Typed};
 use super::statement::{BoundRoot, bind_default};
 use super::target::TargetPart;
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
-use crate::sql::parse::ast::{self, ExprKind, Insert, InsertSource, Name, Overriding, SetBody};
+use crate::sql::parse::ast::{
+    self, ConflictTarget, ExprKind, Insert, InsertSource, Name, Overriding, SetBody,
+};
 use crate::sql::plan::{Field, LogicalPlan};
 
 impl Binder<'_> {
@@ -18,6 +21,9 @@ impl Binder<'_> {
     pub(super) fn insert(&mut self, insert: &Insert) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&insert.table)?;
         let targets = target_columns(&table, &self.target, &insert.columns)?;
+        let names_key =
+            insert.conflict.as_ref().is_some_and(|clause| clause.target != ConflictTarget::Any);
+        self.protect_change(&table, privilege::INSERT, names_key || !insert.returning.is_empty())?;
         let source = match &insert.source {
             InsertSource::Defaults => {
                 let row = self.defaults_row(&table)?;
@@ -69,6 +75,7 @@ impl Binder<'_> {
             check_count(targets.len(), row.len(), insert, position)?;
             let mut whole = defaults.clone();
             for (value, ordinal) in row.iter().zip(targets) {
+                self.require_column(table, *ordinal, privilege::INSERT);
                 if value.kind == ExprKind::Default {
                     continue;
                 }
@@ -98,6 +105,7 @@ impl Binder<'_> {
         let mut exprs = self.defaults_row(table)?;
         for (index, (field, ordinal)) in bound.fields.iter().zip(targets).enumerate() {
             let column = &table.columns[*ordinal];
+            self.require_column(table, *ordinal, privilege::INSERT);
             let value = Typed { expr: Expr::Column(index), ty: field.ty.clone(), position: 0 };
             if takes_value(column, insert.overriding)? {
                 exprs[*ordinal] = self.assign(value, &column.ty, &column.name)?;

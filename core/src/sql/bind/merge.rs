@@ -6,6 +6,8 @@ use super::insert::target_columns;
 use super::names::Relation;
 use super::statement::{BoundJoin, BoundRoot};
 use super::table::relation_scope;
+use super::target::filtered;
+use crate::auth::privilege;
 use crate::base::error::SqlError;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::parse::ast::{
@@ -45,6 +47,10 @@ impl Binder<'_> {
             source: ScanSource::Table(Rc::clone(&table)),
             row_ids: true,
         });
+        let right = Box::new(filtered(
+            *right,
+            self.protect_scan(&Relation::Table(Rc::clone(&table)), false)?,
+        ));
         let plan = LogicalPlan::Join {
             kind: JoinType::Left,
             left: Box::new(left),
@@ -75,6 +81,12 @@ impl Binder<'_> {
         clause: &MergeClause,
     ) -> Result<MergeAction, SqlError> {
         let condition = self.where_clause(clause.condition.as_ref())?;
+        match clause.verb {
+            MergeVerb::Nothing => {}
+            MergeVerb::Delete => self.protect_action(table, privilege::DELETE)?,
+            MergeVerb::Update(_) => self.protect_action(table, privilege::UPDATE)?,
+            MergeVerb::Insert(_) => self.protect_action(table, privilege::INSERT)?,
+        }
         let (event, values) = match &clause.verb {
             MergeVerb::Nothing => (None, Vec::new()),
             MergeVerb::Delete => (Some(TriggerKind::DELETE), Vec::new()),

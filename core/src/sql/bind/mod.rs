@@ -34,6 +34,7 @@ mod registry;
 mod routine;
 mod row;
 mod scope;
+mod security;
 mod select;
 mod sets;
 mod special;

@@ -3,12 +3,14 @@
 use std::rc::Rc;
 
 use crate::row::types::DataType;
+use crate::sql::catalog::authorize::Requirement;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::parse::NamePrecedence;
 use crate::sql::parse::ast::Name;
+use crate::sql::plan::RowCheck;
 
 /// A column of a system view.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -78,6 +80,16 @@ pub trait Names {
     fn variable(&self, _names: &[Name]) -> Option<(usize, usize, NamePrecedence)> {
         None
     }
+    /// Notes an operation that must be authorized before the plan runs.
+    fn require(&self, _requirement: Requirement) {}
+
+    /// The role whose policies apply. The plan is then only valid for it.
+    fn current_role(&self) -> u32 {
+        0
+    }
+
+    /// Notes that policies apply, with the condition for rows that are changed, if any.
+    fn note_policies(&self, _check: Option<RowCheck>) {}
 }
 
 /// The names of stored expressions, which contain no relations.
@@ -96,5 +108,15 @@ impl Names for CatalogScope<'_> {
 
     fn scope(&self) -> Option<CatalogScope<'_>> {
         Some(*self)
+    }
+}
+
+impl Relation {
+    pub(super) fn oid(&self) -> u32 {
+        match self {
+            Self::Table(table) => table.oid,
+            Self::UserView(view) => view.oid,
+            Self::View { oid, .. } | Self::Sequence(oid) | Self::Other(_, oid) => *oid,
+        }
     }
 }

@@ -6,7 +6,7 @@ use super::binder::{Binder, rename};
 use super::from::derived;
 use super::names::Relation;
 use super::scope::{Scope, ScopeColumn};
-use super::target::filtered;
+use super::target::{both, filtered};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -24,7 +24,9 @@ impl Binder<'_> {
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
         if let Some(table) = self.view_table(name) {
-            return self.table_of_view(&table, lock);
+            return self
+                .policy_row(name, &table)?
+                .map_or_else(|| self.table_of_view(&table, lock), Ok);
         }
         let alias_name = alias.map_or(&name.name().text, |alias| &alias.name.text).clone();
         let renamed: &[Name] = alias.map_or(&[], |alias| &alias.columns);
@@ -65,7 +67,7 @@ impl Binder<'_> {
         mut scope: Scope,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
-        let mut filter = None;
+        let mut filter = self.protect_scan(&relation, lock.is_some())?;
         let source = match relation {
             Relation::Sequence(oid) => {
                 self.level().scope = scope;
@@ -80,7 +82,7 @@ impl Binder<'_> {
                         .hint("Use the REFRESH MATERIALIZED VIEW command."));
                 }
                 let table = self.storage(table)?;
-                filter = table.partition_filter();
+                filter = both(filter, table.partition_filter());
                 if let Some(lock) = lock {
                     let column = table.columns.len();
                     scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
@@ -115,7 +117,14 @@ impl Binder<'_> {
             return Err(SqlError::new(state, message).at(name.position()));
         }
         let schema = name.schema().map(|schema| schema.text.as_str());
-        self.names.relation(schema, &name.name().text).ok_or_else(|| {
+        let found = self.names.relation(schema, &name.name().text);
+        if let Some(own) = found
+            .as_ref()
+            .and_then(|found| self.names.scope()?.catalog.relation_by_oid(found.oid()))
+        {
+            self.require_schema(own.schema());
+        }
+        found.ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", schema_and_name(name));
             SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position())
         })

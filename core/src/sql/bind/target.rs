@@ -7,7 +7,7 @@ use super::table::relation_scope;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::catalog::objects::ViewDescriptor;
+use crate::sql::catalog::objects::{ViewDescriptor, ViewTable};
 use crate::sql::parse::ast::Name;
 use crate::sql::parse::with_stack;
 use crate::sql::plan::{LogicalPlan, ScanSource};
@@ -20,6 +20,10 @@ pub(super) struct TargetPart {
     pub(super) view: Option<(Rc<ViewDescriptor>, Vec<usize>)>,
     /// The condition for its rows.
     pub(super) filter: Option<Expr>,
+    /// The relation that the statement names.
+    pub(super) oid: u32,
+    /// The condition of the policies for existing rows.
+    pub(super) guard: Option<Expr>,
 }
 
 pub(super) fn filtered(plan: LogicalPlan, filter: Option<Expr>) -> LogicalPlan {
@@ -89,13 +93,14 @@ impl Binder<'_> {
         view: Rc<ViewDescriptor>,
     ) -> Result<Rc<TableDescriptor>, SqlError> {
         let Some((table, ordinals, filter)) = selection(self.user_view(&view, None)?)
-            .filter(|(table, ..)| table.materialized.is_none())
+            .filter(|(table, ..)| table.materialized.is_none() && self.is_chain(&view))
         else {
             let message = format!("cannot change rows of view \"{}\"", view.name);
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .hint("Only views that select plain columns of one table can be changed."));
         };
-        self.target = TargetPart { view: Some((view, ordinals)), filter };
+        self.target =
+            TargetPart { oid: view.oid, guard: None, view: Some((view, ordinals)), filter };
         Ok(table)
     }
 
@@ -110,6 +115,12 @@ impl Binder<'_> {
         let mut scope = scope(Relation::UserView(Rc::clone(view)), &view.name);
         scope.columns.iter_mut().zip(ordinals).for_each(|(column, at)| column.index = *at);
         scope
+    }
+
+    /// Whether a view and all views below it name one relation each.
+    fn is_chain(&self, view: &ViewDescriptor) -> bool {
+        let below = |table: &ViewTable| self.names.scope()?.catalog.view_by_oid(table.oid);
+        matches!(&view.tables[..], [table] if below(table).is_none_or(|view| self.is_chain(view)))
     }
 }
 

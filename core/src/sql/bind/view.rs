@@ -18,9 +18,11 @@ use super::names::{Names, Relation};
 use super::scope::{Scope, ScopeColumn};
 use super::table::relation_scope;
 use super::types::{self};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::types::DataType;
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use crate::sql::parse::ast::{ObjectName, Query, Statement, TableAlias, TypeName};
@@ -37,7 +39,7 @@ const VIEWS_BYTES_MAX: usize = limit::STATEMENT_BYTES_MAX;
 #[derive(Default)]
 pub(super) struct ViewState {
     /// The view whose query is being bound.
-    within: Option<Rc<ViewDescriptor>>,
+    pub(super) within: Option<Rc<ViewDescriptor>>,
     /// Number of views around the query that is being bound.
     depth: usize,
     /// Total length of the queries of all views so far, in bytes.
@@ -187,11 +189,7 @@ impl Binder<'_> {
             Relation::Table(table) => table.columns[at].id,
             _ => u16::try_from(at).unwrap_or(u16::MAX),
         };
-        let oid = match relation {
-            Relation::Table(table) => table.oid,
-            Relation::UserView(view) => view.oid,
-            Relation::View { oid, .. } | Relation::Sequence(oid) | Relation::Other(_, oid) => *oid,
-        };
+        let oid = relation.oid();
         let first = scope.columns.first();
         let named = alias.map_or(name.name(), |alias| &alias.name);
         let table = ViewTable {
@@ -206,6 +204,7 @@ impl Binder<'_> {
 
     /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.
     pub(super) fn note_column(&mut self, (table, number): (u32, i16)) {
+        self.require(table, Operation::Column(privilege::SELECT, number));
         if let Some(mentions) = &mut self.views.mentions
             && table != 0
         {

@@ -78,7 +78,10 @@ impl<'a> CatalogScope<'a> {
             return named;
         }
         let mut found: Vec<&Rc<RoutineDescriptor>> = Vec::new();
-        for schema in self.schemas(name) {
+        // Any role can create temporary routines, so they must not replace others in a SECURITY DEFINER routine.
+        let is_searched =
+            |schema: &String| name.schema().is_some() || !schema.starts_with("pg_temp");
+        for schema in self.schemas(name).into_iter().filter(is_searched) {
             for routine in named.iter().filter(|routine| routine.schema == schema) {
                 if !found.iter().any(|first| first.signature().eq(routine.signature())) {
                     found.push(routine);

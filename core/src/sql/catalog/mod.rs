@@ -4,6 +4,7 @@
 //! catalog version. Every timestamp grant carries the current version, so a session can check its snapshot
 //! without a request. A transaction that changed the catalog reads a snapshot of its own.
 
+pub mod authorize;
 pub mod bootstrap;
 pub mod cache;
 pub mod descriptor;
@@ -17,6 +18,7 @@ pub mod partition;
 pub mod publish;
 pub(crate) mod restore;
 pub mod routine;
+pub mod security;
 pub mod snapshot;
 pub mod store;
 pub(crate) mod table_access;

@@ -12,9 +12,10 @@ use super::objects::{
     TypeShape, ViewDescriptor,
 };
 use super::routine::RoutineDescriptor;
+use super::security::SecurityCatalog;
 use super::store;
 use super::store::{Described, SystemTable};
-use crate::auth::principal::{Principal, SUPERUSER_OID};
+use crate::auth::principal::SUPERUSER_OID;
 use crate::base::codec::CodecError;
 use crate::base::id::TableId;
 use crate::row::enums::EnumType;
@@ -139,7 +140,6 @@ pub struct Catalog {
     types: BTreeMap<u32, UserType>,
     comments: BTreeMap<(u32, u32, u32), Rc<CommentDescriptor>>,
     extensions: Vec<Rc<ExtensionDescriptor>>,
-    principals: BTreeMap<String, Rc<Principal>>,
     /// Foreign keys by the number of the referenced table.
     references: BTreeMap<u32, Vec<Reference>>,
     routines: BTreeMap<u32, Rc<RoutineDescriptor>>,
@@ -147,6 +147,9 @@ pub struct Catalog {
     pub(crate) settings: Vec<DefaultSetting>,
     /// The executor's parsed and planned code of routines, by the OIDs of routine and table.
     pub(crate) compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
+    pub(crate) security: Rc<SecurityCatalog>,
+    /// For AS OF SYSTEM TIME: the catalogs of that time and of the present. Both must permit an access.
+    pub(crate) then_and_now: Option<[Rc<Self>; 2]>,
 }
 
 /// A foreign key: its table, and its position in `foreign_keys`.
@@ -169,9 +172,7 @@ impl Catalog {
         for database in store::load_all::<DatabaseDescriptor>(txn).await? {
             catalog.databases.insert(database.name.clone(), Rc::new(database));
         }
-        for principal in store::load_all::<Principal>(txn).await? {
-            catalog.principals.insert(principal.name.clone(), Rc::new(principal));
-        }
+        catalog.security = Rc::new(SecurityCatalog::load(txn).await?);
         for schema in store::load_all::<SchemaDescriptor>(txn).await? {
             catalog.schemas.insert((schema.database, schema.name.clone()), Rc::new(schema));
         }
@@ -310,16 +311,6 @@ impl Catalog {
     /// Returns all databases, ordered by name.
     pub fn databases(&self) -> impl Iterator<Item = &Rc<DatabaseDescriptor>> {
         self.databases.values()
-    }
-
-    /// Returns a role by its name.
-    pub fn principal(&self, name: &str) -> Option<&Rc<Principal>> {
-        self.principals.get(name)
-    }
-
-    /// Returns all roles, ordered by name.
-    pub fn principals(&self) -> impl Iterator<Item = &Rc<Principal>> {
-        self.principals.values()
     }
 
     /// Returns a relation by its number.
@@ -577,6 +568,7 @@ impl Catalog {
             .iter_mut()
             .flat_map(|own| &mut own.view.columns)
             .for_each(|column| self.complete(&mut column.ty));
+        table.materialized.iter_mut().for_each(|own| own.view.owner = table.owner);
         let oid = table.oid;
         self.add_table(Rc::new(table));
         Ok(oid)

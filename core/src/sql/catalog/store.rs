@@ -61,6 +61,8 @@ pub enum SystemTable {
     Routines = 14,
     /// Defaults of settings, by role, database and name.
     DefaultSettings = 15,
+    /// Privileges and policies.
+    Protections = 16,
 }
 
 impl SystemTable {
@@ -280,6 +282,17 @@ impl Described for Principal {
     const FORMAT: Format = format::ROLE;
     fn key(&self) -> Key {
         Self::TABLE.key_of_name(&self.name)
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, &self.options))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, role) => from_postcard(role),
+            (_, parts) => from_postcard(parts).map(|(role, options)| Self { options, ..role }),
+        }
     }
 }
 

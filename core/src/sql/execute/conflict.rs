@@ -20,6 +20,7 @@ use super::operators::{build, collect};
 use super::run::Run;
 use super::subquery::Subqueries;
 use super::write::{OldRow, TableWriter};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
 use crate::base::limit;
@@ -190,6 +191,13 @@ impl<'a> Upsert<'a> {
         old: &OldRow,
         excluded: &Row,
     ) -> Result<Option<Row>, SqlError> {
+        super::rules::check_policies(
+            &self.access,
+            &self.run.context,
+            (privilege::UPDATE, false),
+            &old.values,
+        )
+        .await?;
         let mut wide: Row = old.values.iter().chain(excluded).cloned().collect();
         self.subqueries.append(&mut wide, self.run).await?;
         if !self.run.passes(update.filter.as_ref(), &wide).await? {

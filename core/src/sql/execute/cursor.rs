@@ -46,6 +46,11 @@ impl Cursor {
         planned: &Rc<Planned>,
         context: &Rc<ExecContext>,
     ) -> Result<Self, SqlError> {
+        if context.open.has_own_catalog() {
+            Box::pin(context.open.catalog()).await?;
+        }
+        context.authorize_plan(&planned.needs, planned.catalog_version)?;
+        context.nesting.access.replace(Some(Rc::clone(&planned.needs)));
         let run = Run::new(&planned.plan, context);
         let mut cursor = Self {
             planned: Rc::clone(planned),
@@ -78,6 +83,8 @@ impl Cursor {
             root => dml::change(root, planned, &cursor.run).await?,
         };
         cursor.verb = verb;
+        context.nesting.access.take(); // policies do not apply to the actions of foreign keys
+
         reference::settle(context).await?;
         cursor.counts_rows = false;
         cursor.count = changed.count;

@@ -18,6 +18,7 @@ pub(crate) async fn explain(
     if wanted.json {
         return Err(SqlError::unsupported("EXPLAIN (FORMAT JSON)"));
     }
+    context.authorize_plan(&planned.needs, planned.catalog_version)?;
     let mut lines = optimize::explain(&planned.plan);
     if wanted.analyze {
         let began = context.services.clock.now().mono;

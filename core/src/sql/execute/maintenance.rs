@@ -29,9 +29,13 @@ pub(super) async fn call(
     argument: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
-    if !context.facts.user.superuser {
-        let message = format!("permission denied for function {name}");
-        return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+    if !context.authority(&*context.catalog()?).is_superuser() {
+        return Err(context.denied(format!("permission denied for function {name}")));
+    }
+    match (name, &argument) {
+        ("shardforge_export", Datum::Bytea(_)) => context.audit("backup", "one block"),
+        ("shardforge_import", _) if !context.open.txn.has_writes() => context.audit("restore", ""),
+        _ => {}
     }
     context.open.volatile.forbid_repeat();
     let problems = match (name, argument) {
@@ -127,7 +131,8 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
         let message = format!("table with OID {oid} does not exist");
         return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
     };
-    let (table, context) = (catalog.storage_of(Rc::clone(table)), &context.child(Rc::from([])));
+    let (table, context) =
+        (catalog.storage_of(Rc::clone(table)), &context.as_owner(&catalog, table.owner));
     let access = TableAccess::new(Rc::clone(&table));
     let mut indexes: Vec<_> = table
         .indexes

@@ -7,6 +7,7 @@ use super::operators::{build, collect};
 use super::planned::Planned;
 use super::run::Run;
 use super::write::{OldRow, TableWriter};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
@@ -34,6 +35,15 @@ pub(super) async fn merge(
         let look = run.begin_look();
         let chosen = choose(plan, run).await?;
         if are_locked(&chosen.matched, &access, LockMode::Exclusive, run).await? {
+            for (action, (old, _)) in chosen.actions.iter().zip(&chosen.matched) {
+                let command = if action.event == Some(TriggerKind::DELETE) {
+                    privilege::DELETE
+                } else {
+                    privilege::UPDATE
+                };
+                super::rules::check_policies(&access, &run.context, (command, false), &old.values)
+                    .await?;
+            }
             return perform(plan, chosen, TableWriter::for_changes(&run.context, access), run)
                 .await;
         }

@@ -13,6 +13,7 @@ use crate::row::datum::Datum;
 use crate::row::eval::{Expr, cast, eval};
 use crate::row::types::DataType;
 use crate::sql::bind::{self, Names, ViewColumn};
+use crate::sql::catalog::authorize::Requirement;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
 use crate::sql::catalog::lookup::{CatalogScope, number_of};
 use crate::sql::catalog::routine::RoutineDescriptor;
@@ -22,8 +23,9 @@ use crate::sql::optimize;
 use crate::sql::parse::NamePrecedence;
 use crate::sql::parse::ast::{self, Statement, TriggerKind};
 use crate::sql::pg_catalog;
-use crate::sql::plan::{Access, ChangeSource, Field, PhysicalPlan, Plan, PlanRoot};
+use crate::sql::plan::{Access, ChangeSource, Field, PhysicalPlan, Plan, PlanRoot, RowCheck};
 use crate::sql::protocol::FieldDescription;
+use crate::sql::statement::authority::PlanAccess;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
 
@@ -38,6 +40,7 @@ pub(crate) struct PlanFacts {
     pub(crate) catalog: Rc<Catalog>,
     pub(crate) database: Rc<DatabaseDescriptor>,
     pub(crate) search_path: Rc<[String]>,
+    pub(crate) role: u32,
 }
 
 impl PlanFacts {
@@ -47,6 +50,7 @@ impl PlanFacts {
             catalog: context.open.catalog().await?,
             database: Rc::clone(&context.facts.database),
             search_path: Rc::clone(&context.facts.search_path),
+            role: context.facts.user.oid,
         })
     }
 
@@ -82,6 +86,7 @@ impl PlanFacts {
             catalog: context.catalog()?,
             database: Rc::clone(&context.facts.database),
             search_path: Rc::clone(&context.facts.search_path),
+            role: context.facts.user.oid,
         })
     }
 
@@ -114,8 +119,9 @@ impl Names for PlanFacts {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
         if let Some(oid) = number_of(name) {
             // The query of a materialized view.
+            let stored = || Some(&self.catalog.table_by_oid(oid)?.materialized.as_ref()?.view);
             return Some(bind::Relation::UserView(Rc::new(
-                self.catalog.table_by_oid(oid)?.materialized.as_ref()?.view.clone(),
+                stored().or_else(|| self.catalog.security.condition(oid))?.clone(),
             )));
         }
         let schema = self.schema(schema);
@@ -184,6 +190,8 @@ pub(crate) struct Planned {
     pub(crate) is_sequential: bool,
     /// Set if the statement only reads one row by its primary key.
     pub(crate) row_query: Option<RowQuery>,
+    /// The privileges and policies.
+    pub(crate) needs: Rc<PlanAccess>,
 }
 
 /// Whether the columns of two results have the same types.
@@ -216,7 +224,15 @@ pub(super) fn plan_with(
     variables: VariableLookup<'_>,
 ) -> Result<Planned, SqlError> {
     let (tables, calls_writers, needs_literals, outputs) = Default::default();
-    let names = Recorder { facts, variables, tables, calls_writers, needs_literals, outputs };
+    let names = Recorder {
+        facts,
+        variables,
+        needs: RefCell::default(),
+        tables,
+        calls_writers,
+        needs_literals,
+        outputs,
+    };
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
     let plan = optimize::optimize(bound);
@@ -241,6 +257,7 @@ pub(super) fn plan_with(
     Ok(Planned {
         fields: has_result.then(|| plan.fields.clone().into()),
         described: OnceCell::new(),
+        needs: Rc::new(names.needs.take()),
         parameters: plan.parameters.clone(),
         catalog_version: facts.catalog.version(),
         search_path: Rc::clone(&facts.search_path),
@@ -265,6 +282,7 @@ struct Recorder<'a> {
     calls_writers: Cell<bool>,
     outputs: RefCell<Vec<Vec<ast::Name>>>,
     needs_literals: Cell<bool>,
+    needs: RefCell<PlanAccess>,
 }
 
 impl Recorder<'_> {
@@ -320,6 +338,20 @@ impl Names for Recorder<'_> {
 
     fn variable(&self, names: &[ast::Name]) -> Option<(usize, usize, NamePrecedence)> {
         (self.variables)(names)
+    }
+
+    fn require(&self, requirement: Requirement) {
+        self.needs.borrow_mut().requirements.insert(requirement);
+    }
+
+    fn current_role(&self) -> u32 {
+        *self.needs.borrow_mut().role.insert(self.facts.role)
+    }
+
+    fn note_policies(&self, check: Option<RowCheck>) {
+        let mut needs = self.needs.borrow_mut();
+        needs.has_policies = true;
+        needs.checks.extend(check);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::planned::PlanFacts;
 use super::run::evaluated;
+use crate::auth::privilege::Rights;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
 use crate::row::datum::{Datum, Row};
@@ -200,4 +201,35 @@ fn check_partition(access: &TableAccess, at: usize, row: &[Datum]) -> Result<(),
             )))
         }
     }
+}
+
+/// Fails with 42501 if the policies of the running plan do not permit a new or an old row.
+pub(super) async fn check_policies(
+    access: &TableAccess,
+    context: &ExecContext,
+    (command, is_new): (Rights, bool),
+    row: &[Datum],
+) -> Result<(), SqlError> {
+    let Some(needs) =
+        context.nesting.access.borrow().as_ref().filter(|needs| needs.has_policies).cloned()
+    else {
+        return Ok(());
+    };
+    let table = &access.descriptor;
+    for check in needs
+        .checks
+        .iter()
+        .filter(|check| (check.table, check.command, check.is_new) == (table.oid, command, is_new))
+    {
+        if !Box::pin(evaluated(context, |context| eval_filter(&check.condition, row, context)))
+            .await?
+        {
+            let which = if is_new { "" } else { " (USING expression)" };
+            return Err(context.denied(format!(
+                "new row violates row-level security policy{which} for table \"{}\"",
+                table.name
+            )));
+        }
+    }
+    Ok(())
 }

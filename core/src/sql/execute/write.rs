@@ -14,6 +14,7 @@ use super::reference::check_early;
 use super::routine::trigger;
 use super::rules;
 use super::run::row_bytes;
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
 use crate::base::key::Key;
@@ -218,6 +219,7 @@ impl<'a> TableWriter<'a> {
 
     /// Checks the constraints that a new row must satisfy by itself.
     pub(crate) async fn check(&self, row: &[Datum]) -> Result<(), SqlError> {
+        rules::check_policies(&self.access, self.context, (privilege::INSERT, true), row).await?;
         rules::check(&self.access, self.context, row).await
     }
 
@@ -290,7 +292,8 @@ impl<'a> TableWriter<'a> {
 
     /// Replaces a row.
     pub(crate) async fn update(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
-        self.check(new).await?;
+        rules::check_policies(&self.access, self.context, (privilege::UPDATE, true), new).await?;
+        rules::check(&self.access, self.context, new).await?;
         self.check_unchanged(old, "updated").await?;
         self.note_replaced(old, Some(new))?;
         let context = self.context;

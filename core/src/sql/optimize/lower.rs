@@ -68,7 +68,7 @@ impl<'a> Lowering<'a> {
         let plain = self.wanting(None);
         match plan {
             LogicalPlan::Filter { input, predicate } => {
-                conjuncts::split(fold(predicate), &mut conjuncts);
+                add_filter(fold(predicate), &input, &mut conjuncts);
                 self.lower(*input, conjuncts, needed)
             }
             LogicalPlan::Scan { source, .. } => match source {
@@ -501,4 +501,11 @@ fn fold_keys(keys: Vec<SortKey>) -> Vec<SortKey> {
 pub(super) fn fold(expr: Expr) -> Expr {
     let zone = Zone::default();
     const_fold(expr, &EvalContext::new(&zone))
+}
+
+/// The filter of a scan comes first, because it may be the condition of policies (`bind::security`).
+fn add_filter(predicate: Expr, input: &LogicalPlan, conjuncts: &mut Vec<Expr>) {
+    let outer = if matches!(input, LogicalPlan::Scan { .. }) { conjuncts.len() } else { 0 };
+    conjuncts::split(predicate, conjuncts);
+    conjuncts.rotate_left(outer);
 }

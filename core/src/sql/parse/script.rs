@@ -74,7 +74,7 @@ pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> 
         "values" | "table" | "insert" | "update" | "delete" => adapter::statement(cursor),
         "create" | "drop" | "alter" | "truncate" | "comment" => ddl::statement(cursor),
         "merge" => super::merge::merge(cursor),
-        "call" | "do" | "refresh" => ddl::statement(cursor),
+        "call" | "do" | "refresh" | "grant" | "revoke" | "reassign" => ddl::statement(cursor),
         _ => utility::statement(cursor, &word),
     }
 }

@@ -9,6 +9,8 @@ use crate::base::key::Key;
 use crate::base::time::Wall;
 use crate::replica::request::{LockMode, TableUse};
 use crate::row::datum::{Datum, Row};
+use crate::sql::catalog::authorize::Reach;
+use crate::sql::catalog::security::READ_ALL_STATS;
 use crate::sql::catalog::snapshot::Relation;
 use crate::sql::statement::services::ClientInfo;
 use crate::sql::statement::wire::moment_micros;
@@ -22,6 +24,11 @@ pub(super) fn activity(source: &Source<'_>) -> Vec<Row> {
         let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);
         let user = source.catalog.principal(&session.user).map_or(0, |p| p.oid);
         let activity = &session.activity;
+        let is_visible = [user, READ_ALL_STATS].iter().any(|role| {
+            *role != 0
+                && source.context.authority(&source.catalog).reaches(*role, Reach::Privileges)
+        });
+        let query = activity.query.borrow();
         let mut line = Line::nulls(source.view)
             .oid("datid", database)
             .text("datname", &session.database)
@@ -32,7 +39,7 @@ pub(super) fn activity(source: &Source<'_>) -> Vec<Row> {
             .set("backend_start", moment(activity.connected))
             .set("state_change", moment(activity.changed.get()))
             .text("state", activity.state())
-            .text("query", &activity.query.borrow())
+            .text("query", if is_visible { &query } else { "<insufficient privilege>" })
             .text("backend_type", "client backend");
         if let Some(start) = activity.query_start.get() {
             line = line.set("query_start", moment(start));

@@ -3,14 +3,12 @@
 use std::rc::Rc;
 
 use super::fixed::BTREE;
-use super::relations::owner;
 use super::routines::{PLPGSQL, SQL};
 use super::rows::Source;
-use crate::auth::principal::{Principal, SUPERUSER_OID};
+use crate::auth::principal::SUPERUSER_OID;
 use crate::row::datum::{Datum, Row};
 use crate::row::types::DataType;
 use crate::sql::catalog::objects::{DefaultSetting, SchemaDescriptor};
-use crate::sql::catalog::snapshot::{DATABASE_OWNER, PUBLIC};
 use crate::sql::statement::server::ConfiguredKey;
 use crate::sql::statement::settings::SettingLine;
 
@@ -24,14 +22,6 @@ pub(super) fn namespaces(source: &Source<'_>) -> Vec<Row> {
             .oid("oid", schema.oid)
             .text("nspname", &schema.name)
             .oid("nspowner", schema.owner)
-            .set(
-                "nspacl",
-                if schema.name == PUBLIC {
-                    public_privileges(&owner(source, schema.owner))
-                } else {
-                    Datum::Null
-                },
-            )
             .done()
     };
     source.catalog.schemas(source.database).map(line).collect()
@@ -54,58 +44,6 @@ pub(super) fn databases(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     source.catalog.databases().map(line).collect()
-}
-
-/// The roles that every PostgreSQL server has. Tools look up the owner of the schema `public` among them.
-const PREDEFINED_ROLES: &[(u32, &str)] = &[
-    (3373, "pg_monitor"),
-    (3374, "pg_read_all_settings"),
-    (3375, "pg_read_all_stats"),
-    (3377, "pg_stat_scan_tables"),
-    (4200, "pg_signal_backend"),
-    (4544, "pg_checkpoint"),
-    (4569, "pg_read_server_files"),
-    (4570, "pg_write_server_files"),
-    (4571, "pg_execute_server_program"),
-    (DATABASE_OWNER, "pg_database_owner"),
-    (6181, "pg_read_all_data"),
-    (6182, "pg_write_all_data"),
-];
-
-pub(super) fn roles(source: &Source<'_>) -> Vec<Row> {
-    let short = source.view.name == "pg_user";
-    let line = |role: &std::rc::Rc<Principal>| {
-        if short {
-            return source
-                .line()
-                .text("usename", &role.name)
-                .oid("usesysid", role.oid)
-                .bool("usecreatedb", role.create_database)
-                .bool("usesuper", role.superuser)
-                .text("passwd", "********")
-                .done();
-        }
-        source
-            .line()
-            .oid("oid", role.oid)
-            .text("rolname", &role.name)
-            .bool("rolsuper", role.superuser)
-            .bool("rolinherit", true)
-            .bool("rolcreaterole", role.create_role)
-            .bool("rolcreatedb", role.create_database)
-            .bool("rolcanlogin", role.login)
-            .bool("rolreplication", role.superuser)
-            .bool("rolbypassrls", role.superuser)
-            .int4("rolconnlimit", -1)
-            .done()
-    };
-    let predefined = PREDEFINED_ROLES.iter().filter(|_| !short).map(|(oid, name)| {
-        let line = source.line().oid("oid", *oid).text("rolname", name);
-        let no = ["rolsuper", "rolcreaterole", "rolcreatedb", "rolcanlogin", "rolreplication"];
-        let line = no.into_iter().fold(line, |line, column| line.bool(column, false));
-        line.bool("rolinherit", true).bool("rolbypassrls", false).int4("rolconnlimit", -1).done()
-    });
-    source.catalog.principals().map(line).chain(predefined).collect()
 }
 
 pub(super) fn access_methods(source: &Source<'_>) -> Vec<Row> {
@@ -227,14 +165,4 @@ pub(super) fn default_settings(source: &Source<'_>) -> Vec<Row> {
         .chunk_by(|a, b| (a.role, a.database) == (b.role, b.database))
         .map(line)
         .collect()
-}
-
-/// Returns the privileges of the schema `public` for which pg_dump writes no GRANT or REVOKE.
-fn public_privileges(owner: &str) -> Datum {
-    Datum::array(
-        DataType::Text,
-        [format!("{owner}=UC/{owner}"), format!("=U/{owner}")]
-            .map(|item| Datum::text(&item))
-            .into(),
-    )
 }

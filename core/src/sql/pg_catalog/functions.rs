@@ -13,7 +13,7 @@ use crate::row::types::DataType;
 use crate::sql::bind::deparse::identifier;
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::ViewDescriptor;
-use crate::sql::catalog::snapshot::{DATABASE_OWNER, PG_CATALOG, Relation};
+use crate::sql::catalog::snapshot::{PG_CATALOG, Relation};
 use crate::sql::statement::SERVER_VERSION;
 use crate::sql::statement::context::{ExecContext, Need};
 
@@ -39,9 +39,8 @@ pub(crate) fn call(
             return sequence_call(context, name, args);
         }
         _ if name.starts_with("shardforge_") => {
-            return context.result_of(|| {
-                Need::Maintenance(name.to_owned(), args.first().cloned().unwrap_or(Datum::Null))
-            });
+            let argument = args.first().cloned().unwrap_or(Datum::Null);
+            return context.result_of(|| Need::Maintenance(name.to_owned(), argument));
         }
         "pg_notify" => {
             context.open.notifications().borrow_mut().notify(text(0), text(1))?;
@@ -95,7 +94,7 @@ pub(crate) fn call(
                 return super::routines::definition(context, name, args);
             }
             None if name.contains("advisory") => return advisory::call(context, name, args),
-            None => return Err(SqlError::unsupported(format!("function {other}"))),
+            None => return super::privileges::call(context, name, args),
         },
     })
 }
@@ -121,8 +120,6 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
         | "inet_client_port"
         | "inet_server_addr"
         | "inet_server_port" => Datum::Null,
-        // The privileges of an object without changes.
-        "acldefault" => Datum::array(DataType::Text, Vec::new()),
         "getdatabaseencoding" => Datum::text("UTF8"),
         "pg_trigger_depth" => Datum::Int4(context.nesting.triggers as i32),
         // INSERT, UPDATE and DELETE are possible.
@@ -143,12 +140,8 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
         | "pg_stat_get_numscans"
         | "pg_stat_get_live_tuples"
         | "pg_stat_get_dead_tuples" => Datum::Int8(0),
-        "pg_has_role" => Datum::Bool(context.facts.user.superuser),
-        // There are no privileges that could be missing.
-        _ if name.starts_with("has_") => Datum::Bool(true),
         "pg_is_in_recovery"
         | "pg_is_other_temp_schema"
-        | "row_security_active"
         | "pg_jit_available"
         | "pg_relation_is_publishable" => Datum::Bool(false),
         _ => return None, // depends on the arguments
@@ -160,7 +153,6 @@ fn user_name(context: &ExecContext, oid: Option<u32>) -> Outcome {
     let role = catalog.principals().find(|role| Some(role.oid) == oid);
     Ok(match role {
         Some(role) => Datum::text(&role.name),
-        None if oid == Some(DATABASE_OWNER) => Datum::text("pg_database_owner"),
         None => Datum::text(&format!("unknown (OID={})", oid.unwrap_or(0))),
     })
 }
@@ -338,6 +330,7 @@ fn sequence_call(context: &ExecContext, name: &str, args: &[Datum]) -> Outcome {
         };
     }
     let sequence = sequence_of(context, args)?;
+    super::privileges::authorize_sequence(context, name, &sequence)?;
     match name {
         "nextval" => {
             context.open.check_writable("nextval()")?;

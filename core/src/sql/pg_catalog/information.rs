@@ -32,7 +32,7 @@ pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
         "constraint_column_usage" => {
             [used_columns(source), references::column_usage(source)].concat()
         }
-        _ => Vec::new(), // views of features that are not supported
+        _ => super::security::rows(source), // views of features that are not supported
     }
 }
 

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use super::line::Line;
 use super::views::{View, view};
 use super::{
-    activity, cluster, comments, fixed, information, references, relations, session, types,
+    activity, cluster, comments, fixed, information, references, relations, security, session,
+    types,
 };
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Row;
@@ -52,57 +53,65 @@ pub(crate) async fn rows(
     };
     let database = context.facts.database.oid;
     let source = Source { view, context, catalog: context.catalog()?, database, wanted };
-    Ok(match (schema, name) {
-        ("information_schema", _) => information::rows(&source),
-        (_, "pg_class") => relations::classes(&source),
-        (_, "pg_attribute") => relations::attributes(&source),
-        (_, "pg_attrdef") => relations::defaults(&source),
-        (_, "pg_index") => relations::indexes(&source),
+    let rows = computed(&source).await?;
+    Ok(security::complete(&source, rows))
+}
+
+async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    Ok(match (source.view.schema, source.view.name) {
+        ("information_schema", _) => information::rows(source),
+        (_, "pg_class") => relations::classes(source),
+        (_, "pg_attribute") => relations::attributes(source),
+        (_, "pg_attrdef") => relations::defaults(source),
+        (_, "pg_index") => relations::indexes(source),
         (_, "pg_constraint") => [
-            relations::constraints(&source),
-            references::constraints(&source),
-            types::constraints(&source),
+            relations::constraints(source),
+            references::constraints(source),
+            types::constraints(source),
         ]
         .concat(),
-        (_, "pg_sequence" | "pg_sequences") => relations::sequences(&source),
-        (_, "pg_tables") => relations::tables(&source),
-        (_, "pg_stat_user_tables" | "pg_stat_all_tables") => relations::table_statistics(&source),
-        (_, "pg_indexes") => relations::index_texts(&source),
+        (_, "pg_sequence" | "pg_sequences") => relations::sequences(source),
+        (_, "pg_tables") => relations::tables(source),
+        (_, "pg_stat_user_tables" | "pg_stat_all_tables") => relations::table_statistics(source),
+        (_, "pg_indexes") => relations::index_texts(source),
         (_, "pg_depend") => {
-            [relations::dependencies(&source), super::depend::dependencies(&source)].concat()
+            [relations::dependencies(source), super::depend::dependencies(source)].concat()
         }
-        (_, "pg_namespace") => cluster::namespaces(&source),
-        (_, "pg_database") => cluster::databases(&source),
-        (_, "pg_roles" | "pg_authid" | "pg_user" | "pg_shadow") => cluster::roles(&source),
-        (_, "pg_type") => types::types(&source),
-        (_, "pg_description" | "pg_shdescription") => comments::descriptions(&source),
-        (_, "pg_extension") => comments::extensions(&source),
-        (_, "pg_available_extensions") => comments::available_extensions(&source),
-        (_, "pg_enum") => types::labels(&source),
-        (_, "pg_views") => relations::views(&source),
-        (_, "pg_am") => cluster::access_methods(&source),
-        (_, "pg_settings") => cluster::settings(&source),
-        (_, "pg_stat_activity") => activity::activity(&source),
-        (_, "pg_locks") => activity::locks(&source),
-        (_, "pg_tablespace") => cluster::tablespaces(&source),
-        (_, "pg_collation") => cluster::collations(&source),
-        (_, "pg_language") => cluster::languages(&source),
-        (_, "pg_opclass") => fixed::operator_classes(&source),
-        (_, "pg_opfamily") => fixed::operator_families(&source),
-        (_, "pg_cast") => fixed::casts(&source),
-        (_, "pg_proc") => [fixed::functions(&source), super::routines::routines(&source)].concat(),
-        (_, "pg_rewrite") => super::depend::rules(&source),
-        (_, "pg_stat_user_indexes" | "pg_stat_all_indexes") => relations::index_statistics(&source),
-        (_, "pg_inherits") => super::partitions::inherits(&source),
-        (_, "pg_partitioned_table") => super::partitions::partitioned(&source),
-        (_, "pg_trigger") => super::routines::triggers(&source),
-        (_, "pg_range") => types::ranges(&source),
-        (_, "pg_matviews") => relations::materialized_views(&source),
-        (_, "pg_db_role_setting") => cluster::default_settings(&source),
-        (_, "pg_cursors") => session::cursors(&source),
-        (_, "pg_prepared_statements") => session::prepared_statements(&source),
-        (_, "pg_prepared_xacts") => session::prepared_transactions(&source).await?,
-        (_, "pg_timezone_names") => session::time_zones(&source),
+        (_, "pg_namespace") => cluster::namespaces(source),
+        (_, "pg_database") => cluster::databases(source),
+        (_, "pg_roles" | "pg_authid" | "pg_user" | "pg_shadow") => security::roles(source),
+        (_, "pg_auth_members" | "pg_default_acl" | "pg_policy" | "pg_policies") => {
+            security::rows(source)
+        }
+        (_, "pg_type") => types::types(source),
+        (_, "pg_description" | "pg_shdescription") => comments::descriptions(source),
+        (_, "pg_extension") => comments::extensions(source),
+        (_, "pg_available_extensions") => comments::available_extensions(source),
+        (_, "pg_enum") => types::labels(source),
+        (_, "pg_views") => relations::views(source),
+        (_, "pg_am") => cluster::access_methods(source),
+        (_, "pg_settings") => cluster::settings(source),
+        (_, "pg_stat_activity") => activity::activity(source),
+        (_, "pg_locks") => activity::locks(source),
+        (_, "pg_tablespace") => cluster::tablespaces(source),
+        (_, "pg_collation") => cluster::collations(source),
+        (_, "pg_language") => cluster::languages(source),
+        (_, "pg_opclass") => fixed::operator_classes(source),
+        (_, "pg_opfamily") => fixed::operator_families(source),
+        (_, "pg_cast") => fixed::casts(source),
+        (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
+        (_, "pg_rewrite") => super::depend::rules(source),
+        (_, "pg_stat_user_indexes" | "pg_stat_all_indexes") => relations::index_statistics(source),
+        (_, "pg_inherits") => super::partitions::inherits(source),
+        (_, "pg_partitioned_table") => super::partitions::partitioned(source),
+        (_, "pg_trigger") => super::routines::triggers(source),
+        (_, "pg_range") => types::ranges(source),
+        (_, "pg_matviews") => relations::materialized_views(source),
+        (_, "pg_db_role_setting") => cluster::default_settings(source),
+        (_, "pg_cursors") => session::cursors(source),
+        (_, "pg_prepared_statements") => session::prepared_statements(source),
+        (_, "pg_prepared_xacts") => session::prepared_transactions(source).await?,
+        (_, "pg_timezone_names") => session::time_zones(source),
         _ => Vec::new(), // views of features that are not supported
     })
 }

@@ -14,7 +14,8 @@ pub use logical::{LogicalPlan, ScanSource};
 pub use physical::{Access, Lookup, PhysicalPlan, RangeBound, TableScan};
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,
-    LockedTable, MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowLock, UpdatePlan,
+    LockedTable, MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowCheck, RowLock,
+    UpdatePlan,
 };
 
 pub use parts::{Aggregate, JoinType, SetCall, SortKey, Subquery, SubqueryKind};

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::{PhysicalPlan, Subquery, TableScan};
+use crate::auth::privilege::Rights;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
@@ -234,4 +235,17 @@ impl PlanRoot {
             Self::Merge(merge) => Some(&merge.source.table),
         }
     }
+}
+
+/// A condition of the policies that a row must meet, or the statement fails.
+#[derive(Clone, Debug)]
+pub struct RowCheck {
+    /// The table that stores the row.
+    pub table: u32,
+    /// INSERT, UPDATE or DELETE.
+    pub command: Rights,
+    /// It applies to the new row, not to the old one.
+    pub is_new: bool,
+    /// Over the columns of the table.
+    pub condition: Expr,
 }

@@ -122,7 +122,9 @@ impl Session {
     fn cached_plan(&self, prepared: &Prepared) -> Option<Rc<Planned>> {
         let Work::Planned(slot) = &prepared.work else { return None };
         let slot = slot.borrow();
-        let planned = slot.as_ref().filter(|planned| planned.row_query.is_some())?;
+        let planned = slot.as_ref().filter(|planned| {
+            planned.row_query.is_some() && planned.needs.is_authorized(self.role().oid)
+        })?;
         (planned.search_path == self.search_path()).then(|| Rc::clone(planned))
     }
 
@@ -165,6 +167,7 @@ impl Session {
         let Some((row, lock)) = first_row(&planned, &request.parameters) else { return Ok(()) };
         if planned.search_path != self.search_path()
             || open.has_own_catalog()
+            || !planned.needs.is_authorized(self.role().oid)
             || planned.tables.iter().any(|(table, what)| open.txn.is_closed(*table, *what))
         {
             return Ok(());

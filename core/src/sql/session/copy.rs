@@ -6,9 +6,11 @@
 use std::rc::Rc;
 
 use super::session::{End, Session};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::execute::copy::read::{self, CopyIn};
 use crate::sql::execute::copy::write::CopyOut;
 use crate::sql::execute::cursor::{Cursor, Started};
@@ -64,6 +66,22 @@ impl Session {
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
         let table = ddl::used_table(context, name, TableUse::Write, context.facts.wait).await?;
+        let (catalog, oid) =
+            (context.catalog()?, table.partition.map_or(table.oid, |(_, own)| own));
+        ddl::authorize_schema(context, &catalog, &table.schema, privilege::USAGE)?;
+        context.authorize(&catalog, Operation::AnyColumn(privilege::INSERT), oid)?;
+        for at in read::columns(&table, columns)? {
+            context.authorize(
+                &catalog,
+                Operation::Column(privilege::INSERT, table.columns[at].id as i16 + 1),
+                oid,
+            )?;
+        }
+        if context.authority(&catalog).policies(oid).is_some() {
+            let message = "COPY FROM not supported with row-level security";
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                .hint("Use INSERT statements instead."));
+        }
         let mut sink = CopyIn::new(context, table, columns, &copy.options).await?;
         let width = u16::try_from(sink.width()).unwrap_or(u16::MAX);
         let format = u8::from(copy.options.format == CopyFormat::Binary);

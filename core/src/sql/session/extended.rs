@@ -204,7 +204,7 @@ impl Session {
     /// Returns the environment in which statements are planned.
     pub(super) fn plan_facts(&self, catalog: Rc<Catalog>) -> PlanFacts {
         let database = Rc::clone(&self.database);
-        PlanFacts { catalog, database, search_path: self.search_path() }
+        PlanFacts { catalog, database, role: self.role().oid, search_path: self.search_path() }
     }
 
     /// Returns the parameter types that a client has declared by their OIDs.
@@ -248,6 +248,7 @@ impl Session {
             if let Some(plan) = slot.borrow().as_ref()
                 && plan.catalog_version == version
                 && plan.search_path == path
+                && plan.needs.is_for(self.role().oid)
             {
                 return Ok(Rc::clone(plan));
             }

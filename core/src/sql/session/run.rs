@@ -254,7 +254,7 @@ impl Session {
             Rc::clone(open),
             Rc::clone(parameters),
             SessionFacts {
-                user: Rc::clone(&self.user),
+                user: Rc::clone(self.role()),
                 database: Rc::clone(&self.database),
                 search_path: self.search_path(),
                 info: self.info(),

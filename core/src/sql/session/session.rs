@@ -107,7 +107,7 @@ impl Session {
         sink: Rc<dyn ReplySink>,
     ) -> Self {
         let inbox = Rc::clone(&handle.0);
-        let no_user = Principal::superuser(None);
+        let no_user = Principal::plain(0, "");
         let stopping = handle.clone();
         let source = Rc::clone(&instance.services.source);
         let advisory = AdvisoryLocks::new(source, Box::new(move || stopping.stop()));
@@ -149,6 +149,7 @@ impl Session {
             Err(end) => end,
         };
         if let End::Fatal(error) = end {
+            self.audit_denial(&error);
             self.replies.push(ClientReply::Fatal(error));
         }
         self.portals.clear();
@@ -375,10 +376,14 @@ impl Session {
     /// Returns the session data for expressions.
     pub(super) fn info(&self) -> Rc<SessionInfo> {
         let mut cached = self.info.borrow_mut();
+        let roles = self.settings.roles();
+        cached.take_if(|info| {
+            info.user != roles.current.name || info.session_user != roles.session.name
+        });
         let info = cached.get_or_insert_with(|| {
             Rc::new(SessionInfo {
-                user: self.user.name.clone(),
-                session_user: self.user.name.clone(),
+                user: roles.current.name.clone(),
+                session_user: roles.session.name.clone(),
                 database: self.database.name.clone(),
                 backend_pid: i32::try_from(self.process).unwrap_or(0),
             })

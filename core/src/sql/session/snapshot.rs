@@ -55,8 +55,7 @@ impl Session {
             let message = format!("{what} cannot read a state in the future");
             return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
         }
-        open.catalog_changed();
-        Self::guarded(&self.inbox, self.statement_expiry(), open.catalog()).await.map(|_| ())
+        Self::guarded(&self.inbox, self.statement_expiry(), open.load_earlier_catalog()).await
     }
 
     fn point(&self, source: &EarlierState) -> Result<Point, SqlError> {

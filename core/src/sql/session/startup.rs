@@ -4,11 +4,15 @@ use std::rc::Rc;
 
 use super::inbox::Signal;
 use super::session::{End, Flow, Session, violation};
+use crate::auth::audit::AuditRecord;
 use crate::auth::principal::Principal;
-use crate::auth::scram;
+use crate::auth::{privilege, scram};
 use crate::base::error::{SqlError, sqlstate};
+use crate::recovery::error::ErrorFamily;
+use crate::sql::catalog::authorize::{Authority, Operation};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
+use crate::sql::statement::wire::moment_micros;
 
 impl Session {
     /// Runs the start-up from the first message to the first ReadyForQuery.
@@ -42,11 +46,16 @@ impl Session {
             return Err(End::Fatal(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message)));
         };
         self.database = Rc::clone(found);
+        self.check_admission(&catalog).map_err(End::Fatal)?;
+        // Stored defaults were authorized when they were set.
+        self.settings.force("is_superuser", "on");
         for own in catalog.settings.iter().filter(|own| {
             [0, found.oid].contains(&own.database) && [0, self.user.oid].contains(&own.role)
         }) {
             self.settings.start_up(&own.name, &own.value).map_err(End::Fatal)?;
         }
+        self.settings.log_in(Rc::clone(&self.user));
+        self.settings.freeze_initial();
         self.apply_parameters(&parameters).map_err(End::Fatal)
     }
 
@@ -67,8 +76,16 @@ impl Session {
                 None => Err(End::Fatal(no_such_role(catalog, user))),
             };
         }
-        let verifier = known.as_ref().and_then(|principal| principal.verifier.clone());
-        let verifier = verifier.unwrap_or_else(|| scram::mock(self.services.config.seed, user));
+        let verifier = known
+            .as_ref()
+            .filter(|role| {
+                role.options
+                    .valid_until
+                    .is_none_or(|end| moment_micros(self.services.clock.now().wall) < end)
+            })
+            .and_then(|principal| principal.verifier.clone());
+        let verifier =
+            verifier.unwrap_or_else(|| scram::mock(self.services.config.cluster_secret, user));
         self.replies.push(ClientReply::AuthenticationScram(ScramVerifier {
             salt: verifier.salt,
             iterations: verifier.iterations,
@@ -91,7 +108,7 @@ impl Session {
 
     fn become_user(&mut self, principal: Rc<Principal>) -> Flow {
         self.settings = crate::sql::statement::settings::Settings::new(&principal.name);
-        self.settings.force("is_superuser", if principal.superuser { "on" } else { "off" });
+
         self.settings.use_server(&self.services.server);
         self.settings.freeze_initial();
         self.user = principal;
@@ -123,6 +140,61 @@ impl Session {
         self.replies.push(ClientReply::BackendKeyData { process, secret });
         self.ready();
         Ok(())
+    }
+
+    /// Checks CONNECT and the limits of connections. Three of them are reserved for superusers.
+    fn check_admission(&self, catalog: &Catalog) -> Result<(), SqlError> {
+        const RESERVED: usize = 3;
+        let (user, clients, most) = (
+            &self.user,
+            self.services.clients.borrow(),
+            self.services.server.borrow().sessions_max,
+        );
+        Authority { catalog, database: self.database.oid, role: user.oid }
+            .authorize(Operation::Whole(privilege::CONNECT), self.database.oid)?;
+        let is_reached = |limit: u32| {
+            limit as usize <= clients.values().filter(|client| client.user == user.name).count()
+        };
+        let message = match clients.len() {
+            count if most <= count => "sorry, too many clients already".to_owned(),
+            _ if user.superuser => return Ok(()),
+            count if most <= count + RESERVED => {
+                "remaining connection slots are reserved for superusers".to_owned()
+            }
+            _ if user.options.connection_limit.is_some_and(is_reached) => {
+                format!("too many connections for role \"{}\"", user.name)
+            }
+            _ => return Ok(()),
+        };
+        Err(SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message))
+    }
+
+    pub(super) fn audit_denial(&self, error: &SqlError) {
+        if ErrorFamily::of(error.state) == ErrorFamily::Security
+            || error.state == sqlstate::TOO_MANY_CONNECTIONS
+        {
+            self.services.config.node_services.audit(AuditRecord::new(
+                "denied",
+                &self.user.name,
+                &self.database.name,
+                &error.message,
+            ));
+        }
+    }
+
+    /// The current role.
+    pub(super) fn role(&self) -> &Rc<Principal> {
+        &self.settings.roles().current
+    }
+
+    /// The catalog of the open transaction, or the newest that this node has.
+    pub(super) fn last_catalog(&self) -> Rc<Catalog> {
+        self.transactions
+            .open
+            .as_ref()
+            .and_then(|open| open.held_catalog())
+            .or_else(|| self.services.catalog.newest())
+            .unwrap_or_default()
     }
 }
 

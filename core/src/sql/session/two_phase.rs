@@ -50,7 +50,7 @@ impl Session {
         let work = async {
             let prepared = PreparedTransaction {
                 gid: gid.to_owned(),
-                owner: self.user.name.clone(),
+                owner: self.role().name.clone(),
                 database: self.database.name.clone(),
                 prepared_us: self.services.clock.now().wall.0,
                 txn: open.txn.detach().await?,
@@ -107,6 +107,10 @@ impl Session {
                 "Connect to the database \"{}\" to finish it.",
                 locked.value.database
             )));
+        }
+        let context = self.context(open, &Rc::from([]));
+        if !context.authority(&*open.catalog().await?).has(|role| role.name == locked.value.owner) {
+            return Err(context.denied("permission denied to finish prepared transaction"));
         }
         store::delete(&open.txn, &locked).await?;
         open.txn.finish_detached(locked.value.txn.clone(), commit);

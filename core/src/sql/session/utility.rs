@@ -11,12 +11,14 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
 use crate::sql::bind::resolve_type;
+use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::execute::ddl;
 use crate::sql::execute::explain;
 use crate::sql::execute::planned::plain;
 use crate::sql::parse::ast::{Name, Prepare, Setting, SettingScope, Statement};
 use crate::sql::plan::Field;
 use crate::sql::protocol::ClientReply;
+use crate::sql::statement::settings::role::is_role;
 use crate::sql::statement::settings::{Scope, Settings};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{Encoder, Formats};
@@ -50,6 +52,13 @@ impl Session {
             Statement::Show(name) => {
                 self.show(name, formats)?;
                 "SHOW".to_owned()
+            }
+            Statement::Set(setting) if is_role(&setting.name) => {
+                match self.transactions.open.as_ref().filter(|open| open.has_begun()) {
+                    Some(open) => Box::pin(open.catalog()).await?,
+                    None => Box::pin(self.services.catalog.refresh(&self.services.source)).await?,
+                };
+                self.set(setting)?
             }
             Statement::Set(setting) => self.set(setting)?,
             Statement::Reset(name) => self.reset(name.as_deref())?,
@@ -109,7 +118,7 @@ impl Session {
     }
 
     pub(super) fn set(&mut self, setting: &Setting) -> Result<String, SqlError> {
-        if setting.scope == SettingScope::Local && self.transactions.block != Block::Explicit {
+        if setting.scope == SettingScope::Local && self.transactions.block == Block::Idle {
             self.warn(
                 sqlstate::NO_ACTIVE_SQL_TRANSACTION,
                 "SET LOCAL can only be used in transaction blocks",
@@ -128,10 +137,12 @@ impl Session {
 
         match (setting.name.as_str(), &setting.value) {
             (name, Some(value)) if self.set_mode(name, value)? => {}
-            ("role", Some(value)) if value != "none" && *value != self.user.name => {
-                return Err(SqlError::unsupported("SET ROLE"));
+            (name, value) if is_role(name) => {
+                let catalog = self.last_catalog();
+                self.settings
+                    .set_role((name, value.as_deref()), &catalog, scope, in_block)
+                    .inspect_err(|error| self.audit_denial(error))?;
             }
-            ("role", _) => {}
             (name, Some(value)) => self.settings.set(name, value, scope, in_block)?,
             (name, None) => self.settings.reset(name, scope, in_block)?,
         }
@@ -144,6 +155,12 @@ impl Session {
     fn reset(&mut self, name: Option<&str>) -> Result<String, SqlError> {
         let in_block = self.in_block();
         match name {
+            Some(name) if is_role(name) => self.settings.set_role(
+                (name, None),
+                &Catalog::default(),
+                Scope::Session,
+                in_block,
+            )?,
             Some(name) => self.settings.reset(name, Scope::Session, in_block)?,
             None => self.settings.reset_all(in_block),
         }
@@ -180,6 +197,7 @@ impl Session {
         self.statements.clear();
         self.portals.clear();
         self.settings.reset_all(false);
+        self.settings.log_in(Rc::clone(&self.user));
         self.sequences = Rc::default();
         self.advisory.unlock_all().await;
         self.unlisten_all();

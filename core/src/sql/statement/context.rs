@@ -9,6 +9,7 @@ use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
 use super::services::{ClientInfo, Services};
+use super::settings::role::is_role;
 use super::settings::{SettingsView, search_path_of};
 use super::temporary::{TemporaryObjects, is_temporary};
 use super::transaction::OpenTransaction;
@@ -24,7 +25,9 @@ use crate::row::eval::SessionInfo;
 use crate::row::record::{Record, RowType};
 use crate::row::style::TextStyle;
 use crate::row::types::DataType;
+use crate::sql::catalog::authorize::Reach;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor};
+use crate::sql::catalog::security::SIGNAL_BACKEND;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::parse::ast::Setting;
 use crate::sql::protocol::NoticeSeverity;
@@ -162,7 +165,16 @@ impl ExecContext {
     ///
     /// Those of SET; 54000 if the statement changes too many settings.
     pub(crate) fn change_setting(&self, change: Setting) -> Result<(), SqlError> {
-        let changed = self.settings().changed(&change.name, change.value.as_deref())?;
+        let (name, value) = (&change.name, change.value.as_deref());
+        let changed = match is_role(name) {
+            true if self.nesting.has_fixed_role => {
+                return Err(self.denied(format!(
+                    "cannot set parameter \"{name}\" within security-definer function"
+                )));
+            }
+            true => self.settings().with_role(name, value, &*self.catalog()?)?,
+            false => self.settings().changed(name, value)?,
+        };
         let mut changes = self.setting_changes.borrow_mut();
         if SETTING_CHANGES_MAX <= changes.len() {
             let message = "a statement can call set_config at most 10000 times";
@@ -226,7 +238,11 @@ impl ExecContext {
     /// Returns a new, unique object id.
     pub(crate) async fn new_number(&self) -> Result<u32, SqlError> {
         self.services.clock.resume_foreground();
-        self.services.numbers.object(&self.services.source).await
+        self.services
+            .numbers
+            .object(&self.services.source)
+            .await
+            .inspect(|number| self.nesting.new_numbers.borrow_mut().push(*number))
     }
 
     /// Returns the catalog that the statement sees.
@@ -356,6 +372,9 @@ impl ExecContext {
         if !facts.search_path.iter().any(|schema| is_temporary(schema)) {
             facts.search_path = facts.temporary.extend(&facts.search_path);
         }
+        if self.setting_changes.borrow().iter().any(|change| is_role(&change.name)) {
+            facts.set_user(Rc::clone(&facts.settings.roles().current));
+        }
         let child = Self::new(Rc::clone(&self.services), Rc::clone(&self.open), parameters, facts);
         Self {
             began: self.began,
@@ -389,13 +408,14 @@ impl ExecContext {
 }
 
 impl ExecContext {
-    /// Interrupts the chosen sessions of this node, and returns whether there are any. Only a superuser may choose other roles.
+    /// Interrupts the chosen sessions of this node, and returns whether there are any. Only privileged roles may choose other roles.
     pub(crate) fn interrupt(
         &self,
         is_chosen: impl Fn(u32, &ClientInfo) -> bool,
         terminate: bool,
     ) -> Result<bool, SqlError> {
-        let (user, mut found) = (&self.facts.user, false);
+        let (catalog, mut found) = (self.catalog()?, false);
+        let reaches = |role| self.authority(&catalog).reaches(role, Reach::Privileges);
         for (_, client) in self
             .services
             .clients
@@ -403,9 +423,13 @@ impl ExecContext {
             .iter()
             .filter(|(process, client)| is_chosen(**process, client))
         {
-            if !user.superuser && client.user != user.name {
-                let message = "must be a superuser to interrupt the session of another role";
-                return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+            let other = catalog.principal(&client.user).filter(|other| !other.superuser);
+            if !self.authority(&catalog).is_superuser()
+                && !other.is_some_and(|other| reaches(other.oid) || reaches(SIGNAL_BACKEND))
+            {
+                return Err(self.denied(
+                    "must be a member of the role of the session or of pg_signal_backend",
+                ));
             }
             client.signal.interrupt(terminate);
             found = true;

@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod advisory;
+pub(crate) mod authority;
 pub(crate) mod bulk_keys;
 pub(crate) mod context;
 pub(crate) mod modes;

@@ -6,6 +6,7 @@
 //!   completely before it uses the rows, and passes each changed row to the transaction at once.
 //! * A row is only replaced if it still has the values that were read. Otherwise its index entries would be wrong.
 
+use super::authority::PlanAccess;
 use crate::base::id::TableId;
 use crate::base::key::Key;
 use crate::row::datum::Row;
@@ -46,12 +47,19 @@ pub(crate) struct Nesting {
     pub(crate) replaced: OnceCell<Rc<RefCell<BTreeSet<Key>>>>,
     /// The same for the statements around this one.
     pub(crate) replaced_outside: Vec<Rc<RefCell<BTreeSet<Key>>>>,
+    /// The statement runs with the privileges of an owner.
+    pub(crate) has_fixed_role: bool,
+    /// That of the plan, while it changes rows.
+    pub(crate) access: RefCell<Option<Rc<PlanAccess>>>,
+    /// The object numbers that the statement has drawn.
+    pub(crate) new_numbers: RefCell<Vec<u32>>,
 }
 
 impl Nesting {
     pub(super) fn child(&self) -> Self {
         Self {
             depth: self.depth,
+            has_fixed_role: self.has_fixed_role,
             triggers: self.triggers,
             is_read_only: self.is_read_only || !self.allows_writes.get(),
             tables: self.tables.clone(),

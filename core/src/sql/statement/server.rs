@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 
+use crate::auth::audit::AuditRecord;
 use crate::base::error::SqlError;
 
 /// A key of the configuration file.
@@ -32,6 +33,8 @@ pub struct ServerSettings {
     pub keys: Vec<ConfiguredKey>,
     /// Time for a client to log in.
     pub login_timeout: Duration,
+    /// Most sessions that have logged in.
+    pub sessions_max: usize,
 }
 
 impl Default for ServerSettings {
@@ -39,6 +42,7 @@ impl Default for ServerSettings {
         Self {
             statement_timeout: Duration::ZERO,
             plans_max: 4_096,
+            sessions_max: 1_000,
             login_timeout: Duration::from_secs(10),
             keys: Vec::new(),
         }
@@ -55,4 +59,6 @@ impl ServerSettings {
 pub trait NodeServices {
     /// Verifies and compares all replicas. Returns a sentence for each problem.
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>>;
+    /// Appends a record to the audit log.
+    fn audit(&self, record: AuditRecord);
 }

@@ -9,7 +9,7 @@ use super::activity::Activity;
 use super::server::{NodeServices, ServerSettings};
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId};
-use crate::base::rng::Rng;
+use crate::base::rng::SecretRng;
 use crate::sql::catalog::cache::CatalogCache;
 use crate::sql::catalog::numbers::Numbers;
 use crate::step::StepHandle;
@@ -32,6 +32,10 @@ pub struct InstanceConfig {
     pub server: ServerSettings,
     /// The node.
     pub node_services: Rc<dyn NodeServices>,
+    /// The same on all nodes and after a restart, so that an unknown role always gets the same salt.
+    pub cluster_secret: u64,
+    /// Makes those numbers unpredictable.
+    pub secret: [u8; 32],
 }
 
 /// A connected client.
@@ -51,7 +55,7 @@ pub(crate) struct Services {
     pub(crate) catalog: CatalogCache,
     pub(crate) numbers: Numbers,
     pub(crate) notifier: Rc<Notifier>,
-    pub(crate) rng: RefCell<Rng>,
+    pub(crate) rng: RefCell<SecretRng>,
     /// By process number.
     pub(crate) clients: RefCell<BTreeMap<u32, ClientInfo>>,
     rowids: Cell<u64>,
@@ -61,7 +65,7 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) fn new(config: InstanceConfig, source: Rc<TxnSource>, clock: StepHandle) -> Self {
-        let rng = Rng::stream(config.seed, "sql");
+        let rng = SecretRng::new(&config.secret, config.seed);
         // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
         let rowids = Cell::new(clock.now().wall.unix_ms() << 18);
         Self {

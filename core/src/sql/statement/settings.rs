@@ -8,6 +8,7 @@
 //!
 //! PostgreSQL 15, `guc.c`, including its error messages.
 
+pub(crate) mod role;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use super::search_path;
 use super::server::ServerSettings;
 use super::setting_table::{Access, Kind, SETTINGS, find};
 use super::setting_value::{cannot_change, canonical_change, displayed, is_constant, style_of};
+use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::Zone;
 use crate::row::style::TextStyle;
@@ -35,6 +37,7 @@ struct Values {
     known: Vec<Option<Rc<str>>>,
     custom: BTreeMap<String, Rc<str>>,
     server: Rc<RefCell<ServerSettings>>,
+    roles: role::SessionRoles,
 }
 
 impl Values {
@@ -101,7 +104,12 @@ impl Settings {
     /// Returns the defaults for a user, without the parameters of the start-up packet.
     pub(crate) fn new(user: &str) -> Self {
         let known = vec![None; SETTINGS.len()];
-        let values = Rc::new(Values { known, custom: BTreeMap::new(), server: Rc::default() });
+        let values = Rc::new(Values {
+            known,
+            custom: BTreeMap::new(),
+            server: Rc::default(),
+            roles: role::SessionRoles::of(Rc::new(Principal::plain(0, user))),
+        });
         let mut settings = Self::of(&values, &values);
         settings.force("session_authorization", user);
         settings.freeze_initial();
@@ -116,7 +124,7 @@ impl Settings {
             before: None,
             changed: true,
             reported: BTreeMap::new(),
-            hot: Hot::of(now, now.of("session_authorization")),
+            hot: Hot::of(now, &now.roles.current.name),
         }
     }
 
@@ -208,9 +216,11 @@ impl Settings {
     /// RESET ALL.
     pub(crate) fn reset_all(&mut self, in_block: bool) {
         self.save_for_rollback(in_block);
+        let (lasting, local) = (self.after_commit.roles.clone(), self.now.roles.clone());
         self.now = Rc::clone(&self.initial);
         self.after_commit = Rc::clone(&self.initial);
-        self.refresh();
+        self.store_roles(&lasting, Scope::Session);
+        self.store_roles(&local, Scope::Local);
     }
 
     /// Sets a parameter that clients cannot change.
@@ -329,7 +339,7 @@ impl Settings {
 
     fn refresh(&mut self) {
         self.changed = true;
-        self.hot = Hot::of(&self.now, self.now.of("session_authorization"));
+        self.hot = Hot::of(&self.now, &self.now.roles.current.name);
     }
 
     /// Takes the defaults of the node.
@@ -338,6 +348,9 @@ impl Settings {
         self.force("statement_timeout", &server.borrow().statement_timeout.as_millis().to_string());
         if let Some(key) = server.borrow().key("sql.max_connections") {
             self.force("max_connections", &key.value);
+        }
+        if server.borrow().key("security.tls_enabled").is_some_and(|key| key.value == "true") {
+            self.force("ssl", "on");
         }
     }
 }
@@ -412,6 +425,7 @@ impl SettingsView {
                     .server
                     .borrow()
                     .key(name)
+                    .filter(|_| self.now.roles.current.superuser)
                     .map(|key| key.value.clone())
                     .ok_or_else(|| unrecognized(name)),
             },

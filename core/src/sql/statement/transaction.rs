@@ -321,6 +321,19 @@ impl OpenTransaction {
     pub(crate) fn forget_sequence_at_end(&self, oid: u32) {
         self.undo_numbers.borrow_mut().push(oid);
     }
+
+    /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.
+    pub(crate) async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
+        let present = self.catalog().await?;
+        let mut earlier =
+            Catalog::load(&self.txn, self.txn.catalog_version(), Some(&present)).await?;
+        let then = Catalog::load(&self.txn, self.txn.catalog_version(), Some(&earlier)).await?;
+        earlier.security = Rc::clone(&present.security);
+        earlier.then_and_now = Some([Rc::new(then), present]);
+        self.catalog_is_own.set(true);
+        self.catalog.replace(Some(Rc::new(earlier)));
+        Ok(())
+    }
 }
 
 impl OpenTransaction {

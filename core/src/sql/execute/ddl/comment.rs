@@ -1,7 +1,7 @@
 //! COMMENT ON.
 
 use super::depend::{Object, Target};
-use super::names;
+use super::{names, permit};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::objects::CommentDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
@@ -50,6 +50,7 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
             (CONSTRAINT, found.1, 0)
         }
     };
+    permit::authorize_comment(context, &catalog, &comment.target, object)?;
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     let text = comment.text.clone().unwrap_or_default();

@@ -251,6 +251,7 @@ impl<'a> Draft<'a> {
         let oid = self.context.new_number().await?;
         let mut made = sequence::with_defaults(self.context, oid, schema, &name, &column.ty);
         sequence::apply(options, &mut made, true, self.context).await?;
+        made.owner = self.table.owner;
         made.owned_by = Some((self.table.oid, column.id));
         self.sequences.push(made);
         Ok(deparse::next_value(oid))

@@ -1,18 +1,16 @@
-//! CREATE and DROP of databases and roles, and ALTER ROLE.
+//! CREATE DATABASE, DROP DATABASE, DROP ROLE, and the default settings of both.
 
 use std::rc::Rc;
 
 use super::{drop, lock, names};
-use crate::auth::principal::{Principal, SUPERUSER};
-use crate::auth::scram;
 use crate::base::error::{SqlError, sqlstate};
-use crate::sql::catalog::descriptor::DatabaseDescriptor;
+use crate::sql::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use crate::sql::catalog::objects::DefaultSetting;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store::{self, Described, SystemTable};
 use crate::sql::catalog::two_phase::PreparedTransaction;
 use crate::sql::error::SUCCESS;
-use crate::sql::parse::ast::{CreateDatabase, CreateRole, Name, ObjectName, Setting};
+use crate::sql::parse::ast::{CreateDatabase, Name, ObjectName, Setting};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::settings::Settings;
@@ -157,66 +155,6 @@ fn no_role(name: &str) -> SqlError {
     SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
 }
 
-/// Runs CREATE ROLE and ALTER ROLE.
-pub(super) async fn role(role: &CreateRole, context: &ExecContext) -> Result<(), SqlError> {
-    let name = &role.name.text;
-    if role.alter {
-        let find = |catalog: &Catalog| match catalog.principal(name) {
-            Some(principal) => Ok(Some(Rc::clone(principal))),
-            None => Err(no_role(name)),
-        };
-        let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
-        let mut principal = (*locked.value).clone();
-        apply_options(role, &mut principal)?;
-        store::replace(&context.open.txn, &locked, &principal).await?;
-        context.open.catalog_changed();
-        return Ok(());
-    }
-    let exists = || {
-        let message = format!("role \"{name}\" already exists");
-        SqlError::new(sqlstate::DUPLICATE_OBJECT, message)
-    };
-    if context.open.catalog().await?.principal(name).is_some() {
-        return Err(exists());
-    }
-    let mut principal = Principal {
-        oid: context.new_number().await?,
-        name: name.clone(),
-        superuser: false,
-        login: false,
-        create_database: false,
-        create_role: false,
-        verifier: None,
-    };
-    apply_options(role, &mut principal)?;
-    context.open.change_catalog()?;
-    match store::insert_described(&context.open.txn, &principal).await {
-        Err(TxnError::Duplicate { .. }) => return Err(exists()),
-        other => other?,
-    }
-    context.open.catalog_changed();
-    Ok(())
-}
-
-fn apply_options(role: &CreateRole, principal: &mut Principal) -> Result<(), SqlError> {
-    principal.superuser = role.superuser.unwrap_or(principal.superuser);
-    principal.login = role.login.unwrap_or(principal.login);
-    principal.create_database = role.create_database.unwrap_or(principal.create_database);
-    principal.create_role = role.create_role.unwrap_or(principal.create_role);
-    match &role.password {
-        None => {}
-        Some(None) => principal.verifier = None,
-        Some(Some(password)) => match scram::parse(password) {
-            Some(verifier) => principal.verifier = Some(verifier),
-            None => {
-                return Err(SqlError::unsupported("a password in clear text")
-                    .hint("Give the SCRAM-SHA-256 verifier, as psql's \\password does."));
-            }
-        },
-    }
-    Ok(())
-}
-
 pub(super) async fn drop_role(
     name: &ObjectName,
     if_exists: bool,
@@ -225,14 +163,18 @@ pub(super) async fn drop_role(
     let name = &name.name().text;
     let find = |catalog: &Catalog| {
         let principal = catalog.principal(name);
-        if name == SUPERUSER {
+        if principal.is_some_and(|role| role.oid < FIRST_USER_OID) {
             let message =
                 format!("cannot drop role {name} because it is required by the database system");
             return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
-        if principal.is_some_and(|principal| principal.oid == context.facts.user.oid) {
+        if principal.is_some_and(|principal| {
+            [context.facts.user.oid, context.facts.settings.roles().session.oid]
+                .contains(&principal.oid)
+        }) {
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped"));
         }
+        principal.map(|role| super::owned::check_unused(catalog, role)).transpose()?;
         Ok(principal.map(Rc::clone))
     };
     let Some(locked) = lock::bind(context, find).await? else {
@@ -276,7 +218,9 @@ pub(super) async fn set_default(
     .await?;
     if let Some(Setting { name, value: Some(value), .. }) = setting {
         // A wrong value would prevent all logins.
-        Settings::new(&context.facts.user.name).start_up(name, value)?;
+        let mut settings = Settings::new("");
+        settings.log_in(Rc::clone(&context.facts.user));
+        settings.start_up(name, value)?;
         let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
         store::put(
             &context.open.txn,

@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use super::{
     alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
-    lock_table, materialized, rename, routine, schema, sequence, table_as, trigger, truncate, view,
+    grant, lock_table, materialized, owned, permit, policy, rename, routine, schema, sequence,
+    table_as, trigger, truncate, view,
 };
 use super::{names, partition};
 use crate::base::error::SqlError;
@@ -15,16 +16,42 @@ use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::routine::anonymous;
 use crate::sql::execute::{cursor, planned};
 use crate::sql::parse::ast::{
-    Expr, ObjectKind, ObjectStatement, Query, SelectItem, Statement, Vacuum,
+    Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem, Statement, Vacuum,
 };
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::txn::error::TxnError;
 
 /// Runs a statement that changes the catalog. Returns its command tag.
 pub(crate) async fn run(
     statement: &Statement,
     context: &Rc<ExecContext>,
 ) -> Result<String, SqlError> {
+    if matches!(statement, Statement::Object(own) if matches!(**own, ObjectStatement::Do(_))) {
+        return Box::pin(perform(statement, context)).await;
+    }
+    let before = context.open.catalog().await?;
+    let objects = permit::authorize(statement, context, &before)?;
+    let tag = Box::pin(perform(statement, context)).await?;
+    if before.version() != context.open.txn.catalog_version()
+        && !context.authority(&before).is_superuser()
+    {
+        // After a wait for a lock, a name may belong to an object of another role.
+        let newest = context.services.catalog.refresh(&context.services.source).await?;
+        permit::authorize(statement, context, &newest)
+            .map_err(|_| TxnError::Serialization("the privileges have changed"))?;
+    }
+    if !matches!(statement, Statement::Lock(_) | Statement::Vacuum(_) | Statement::Analyze(_)) {
+        if !before.security.protections.is_empty() {
+            grant::apply_defaults(context).await?;
+            policy::remove_unused(statement, &before, context).await?;
+        }
+        context.audit(statement.properties().tag, &objects);
+    }
+    Ok(tag)
+}
+
+async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
     let tag = statement.properties().tag;
     match statement {
         Statement::Vacuum(vacuum) => return self::vacuum(vacuum, context, "VACUUM").await,
@@ -47,7 +74,7 @@ pub(crate) async fn run(
         Statement::AlterSequence(alter) => sequence::alter(alter, context).await?,
         Statement::CreateDatabase(create) => database::create(create, context).await?,
         Statement::CreateSequence(create) => sequence::create(create, context).await?,
-        Statement::CreateRole(role) => database::role(role, context).await?,
+        Statement::CreateRole(role) => super::role::define(role, context).await?,
         Statement::CreateSchema(create) => schema::create(create, context).await?,
         Statement::Object(own) => return Box::pin(object(own, context)).await,
         Statement::CreateEnum(create) => enumeration::create(create, context).await?,
@@ -99,7 +126,10 @@ async fn vacuum(
         super::used_table(context, name, TableUse::Read, context.facts.wait).await?;
     }
     if tag == "VACUUM" {
-        context.open.txn.vacuum().await?;
+        // It removes the earlier states of all tables.
+        if context.authority(&*context.open.catalog().await?).is_superuser() {
+            context.open.txn.vacuum().await?;
+        }
     } else {
         let message = "ANALYZE has no effect: the optimizer does not use statistics";
         context.notice(NoticeSeverity::Notice, SqlError::new(crate::sql::error::SUCCESS, message));
@@ -154,7 +184,31 @@ async fn object(
             names::find(context, &*context.open.catalog().await?, name)?
                 .ok_or_else(|| names::undefined(name))?;
         }
+        ObjectStatement::Security(statement) => security(statement, context).await?,
         ObjectStatement::Do(code) => anonymous(code, context).await?,
     }
     Ok(statement.tag().to_owned())
+}
+
+async fn security(statement: &SecurityStatement, context: &ExecContext) -> Result<(), SqlError> {
+    match statement {
+        SecurityStatement::Privileges(change) => grant::change(change, context).await,
+        SecurityStatement::Members(change) => super::role::change_members(change, context).await,
+        SecurityStatement::Policies(table, changes) => {
+            policy::change(table, changes, context).await
+        }
+        SecurityStatement::Reassign(from, to) => owned::reassign(from, to, context).await,
+        SecurityStatement::DropOwned(roles, cascade) => {
+            owned::remove(roles, *cascade, context).await
+        }
+        SecurityStatement::DatabaseOwner(name, to) => {
+            let catalog = context.open.catalog().await?;
+            owned::set_owner(
+                grant::database(&catalog, name)?,
+                names::role(context, &catalog, to)?.oid,
+                context,
+            )
+            .await
+        }
+    }
 }

@@ -48,6 +48,10 @@ pub(super) async fn table(
     new: &TableDescriptor,
     filling: &Filling,
 ) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let owners = (old.owner != context.facts.user.oid)
+        .then(|| Box::new(context.as_owner(&catalog, old.owner)));
+    let context = owners.as_deref().unwrap_or(context);
     let rewrites = old.id != new.id;
     let source = TableAccess::new(Rc::clone(old));
     let target = Rc::new(TableAccess::new(Rc::new(new.clone())));

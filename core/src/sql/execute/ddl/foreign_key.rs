@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::fill::Rows;
-use super::{alter, lock, names};
+use super::{alter, lock, names, permit};
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
@@ -55,6 +55,7 @@ pub(super) async fn add(
     let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
     let key = describe(table, parent, (oid, name), columns, clause)?;
+    permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
     if let Some(locked) = locked.filter(|locked| !context.open.is_new(locked.value.id)) {
         raise_version(context, &locked).await?;
     }

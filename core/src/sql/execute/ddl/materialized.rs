@@ -71,6 +71,7 @@ pub(super) async fn refresh(
 }
 
 async fn fill(table: &Rc<TableDescriptor>, context: &Rc<ExecContext>) -> Result<u64, SqlError> {
+    let context = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
     let from = TableRef::Table {
         only: false,
         name: names::single(&format!("{NUMBERED}{}", table.oid)),

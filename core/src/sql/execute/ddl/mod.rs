@@ -20,14 +20,19 @@ mod enumeration;
 mod extension;
 pub(super) mod fill;
 mod foreign_key;
+mod grant;
 mod index;
 mod like;
 mod lock;
 mod lock_table;
 mod materialized;
 mod names;
+mod owned;
 mod partition;
+mod permit;
+mod policy;
 mod rename;
+mod role;
 mod routine;
 mod schema;
 mod sequence;
@@ -42,3 +47,6 @@ pub(crate) use lock::used_table;
 pub(crate) use temporary::{clear_schema, end_transaction};
 
 pub(crate) use table_as::create_from;
+
+pub(crate) use grant::apply_defaults;
+pub(crate) use permit::authorize_schema;

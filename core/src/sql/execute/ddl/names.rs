@@ -2,11 +2,14 @@
 
 use std::rc::Rc;
 
-use super::lock;
+use super::{lock, permit};
 use crate::auth::principal::Principal;
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
+pub(super) use crate::sql::catalog::security::kind_of;
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
 use crate::sql::catalog::store::Described;
 use crate::sql::catalog::store::{self, SystemTable, relation_key, schema_key};
@@ -50,6 +53,9 @@ pub(super) fn schema_for_new(
         let mut path = context.facts.search_path.iter();
         let found =
             path.find(|schema| !is_temporary(schema) && catalog.has_schema(database, schema));
+        found
+            .map(|schema| permit::authorize_schema(context, catalog, schema, privilege::CREATE))
+            .transpose()?;
         return found.cloned().ok_or_else(|| {
             let message = "no schema has been selected to create in";
             SqlError::new(sqlstate::INVALID_SCHEMA_NAME, message).at(name.position())
@@ -63,6 +69,7 @@ pub(super) fn schema_for_new(
     if !catalog.has_schema(context.facts.database.oid, &schema.text) {
         return Err(no_schema(&schema.text).at(schema.position));
     }
+    permit::authorize_schema(context, catalog, &schema.text, privilege::CREATE)?;
     Ok(schema.text.clone())
 }
 
@@ -81,7 +88,9 @@ pub(super) async fn hold_schema(context: &ExecContext, schema: &str) -> Result<(
     store::share(&open.txn, SystemTable::Schemas, key, context.facts.wait).await?;
     open.renew_catalog(&context.services).await?;
     match open.catalog().await?.has_schema(database, schema) {
-        true => Ok(()),
+        true => {
+            permit::authorize_schema(context, &*open.catalog().await?, schema, privilege::CREATE)
+        }
         false => Err(no_schema(schema)),
     }
 }
@@ -93,23 +102,16 @@ pub(super) fn role(
     name: &Name,
 ) -> Result<Rc<Principal>, SqlError> {
     if matches!(name.text.as_str(), "current_user" | "current_role" | "session_user") {
-        return Ok(Rc::clone(&context.facts.user));
+        return Ok(Rc::clone(if name.text == "session_user" {
+            &context.facts.settings.roles().session
+        } else {
+            &context.facts.user
+        }));
     }
     catalog.principal(&name.text).cloned().ok_or_else(|| {
         let message = format!("role \"{name}\" does not exist");
         SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
     })
-}
-
-/// Returns the word for a kind of relations in messages.
-pub(super) fn kind_of(relation: &Relation) -> &'static str {
-    match relation {
-        Relation::Table(table) if table.materialized.is_some() => "materialized view",
-        Relation::Table(_) => "table",
-        Relation::Index(..) => "index",
-        Relation::Sequence(_) => "sequence",
-        Relation::View(_) => "view",
-    }
 }
 
 /// Returns the user-defined type with this name, or `None`.
@@ -372,6 +374,11 @@ pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {
         open.change_catalog()?;
+        context.authorize(
+            &*open.catalog().await?,
+            Operation::Whole(privilege::USAGE),
+            ty.descriptor.definition.oid,
+        )?;
         store::share(&open.txn, SystemTable::Types, ty.descriptor.key(), context.facts.wait)
             .await?;
         open.renew_catalog(&context.services).await?;

@@ -6,6 +6,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::default_text;
 use crate::sql::bind::{is_polymorphic, resolve_reference, rules_of};
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 use crate::sql::catalog::lookup::numbers_in;
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
@@ -55,6 +56,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
             .cloned())
     };
     let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
+    context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
     let old = &locked.value;
     if (old.result(), old.options.returns_set, old.kind())
         != (new.result(), new.options.returns_set, new.kind())

@@ -2,7 +2,9 @@
 
 use super::depend::Object;
 use super::{drop, names, schema, truncate};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::parse::ast::{ObjectName, OnCommit};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::PG_TEMP;
@@ -26,6 +28,11 @@ pub(super) async fn schema_for(
         let message = "cannot create temporary relation in non-temporary schema";
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
+    context.authorize(
+        &*context.open.catalog().await?,
+        Operation::Whole(privilege::TEMPORARY),
+        database,
+    )?;
     if !temporary.in_use() {
         // A session that was not ended properly may have had the same process number.
         clear_schema(context, &own).await?;

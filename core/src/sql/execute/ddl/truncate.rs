@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use super::{alter, lock, names};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::SequenceDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store;
@@ -106,6 +108,7 @@ async fn add_referring(
                         other.name
                     )));
             }
+            context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
             let message = format!("truncate cascades to table \"{}\"", other.name);
             context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
             all.push(other.oid);
@@ -118,6 +121,7 @@ async fn add_referring(
 async fn restart(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).map(Rc::clone));
     let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    context.authorize(&*context.open.catalog().await?, Operation::Own, oid)?;
     let sets = locked.value.sets.wrapping_add(1);
     let new = Rc::new(SequenceDescriptor { sets, ..(*locked.value).clone() });
     store::replace(&context.open.txn, &locked, &*new).await?;

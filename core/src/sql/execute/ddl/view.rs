@@ -6,6 +6,7 @@ use super::{lock, names, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::bind::{self, ViewQuery};
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewField};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store;
@@ -46,7 +47,11 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
     let mut view = describe(create, query, schema, context)?;
     match old {
         Some(oid) => {
-            let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
+            let find = |catalog: &Catalog| {
+                context
+                    .authorize(catalog, Operation::Own, oid)
+                    .map(|()| catalog.view_by_oid(oid).cloned())
+            };
             let Some(locked) = lock::bind(context, find).await? else {
                 let message = format!("view \"{name}\" does not exist");
                 return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));

@@ -47,7 +47,22 @@ pub(super) async fn perform(
 
     for (link, action, removed) in due {
         context.tick(removed.old.len()).await;
-        run(&link, action, removed, context).await?;
+        let owner = link.child.descriptor.owner;
+        if owner == context.facts.user.oid {
+            run(&link, action, removed, context).await?;
+            continue;
+        }
+        // The owner of the referring table has chosen its triggers, checks and defaults.
+        let owners = Rc::new(context.as_owner(&catalog, owner));
+        owners.nesting.allows_writes.set(true);
+        owners.references.swap(&context.references);
+        run(&link, action, removed, &owners).await?;
+        context.references.swap(&owners.references);
+        context.nesting.events.borrow_mut().extend(owners.nesting.events.take());
+        owners
+            .take_notices()
+            .into_iter()
+            .for_each(|(severity, notice)| context.notice(severity, notice));
     }
     Ok(())
 }

@@ -1,11 +1,14 @@
 //! Entry points: calls of routines, DO blocks, and the checks of domains.
 
 use super::frame::{CallFrame, CompiledCode, TypedValue};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::{Expr, eval};
 use crate::row::types::DataType;
 use crate::sql::bind::restricted;
+use crate::sql::catalog::authorize::Operation;
+use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
@@ -55,7 +58,18 @@ pub(in crate::sql::execute) async fn call(
         return Box::pin(restrict(&known.descriptor, args.pop().unwrap_or(Datum::Null), context))
             .await;
     }
+    if catalog.routine(oid).is_none() && catalog.security.condition(oid).is_some() {
+        let (text, row) = (
+            format!("EXISTS (SELECT 1 FROM \"{NUMBERED}{oid}\")"),
+            args.into_iter().map(|value| (value, DataType::Text)),
+        );
+        return Ok(Datum::Bool(
+            Box::pin(condition((oid, &text), &vec![""; row.len()], row.collect(), context)).await?
+                == Some(true),
+        ));
+    }
     let routine = find(&catalog, oid)?;
+    context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
     if routine.returns == DataType::Trigger {
         let message = "trigger functions can only be called as triggers";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
@@ -83,7 +97,7 @@ pub(in crate::sql::execute) async fn call(
         .collect();
     let compiled = CompiledCode::cached(&catalog, (oid, 0), || parsed(routine))?;
     let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
-        .with_options(&routine.options);
+        .with_options(routine, &catalog);
     frame.outputs = variables(routine)
         .enumerate()
         .filter(|(_, own)| own.mode.is_output())

@@ -8,10 +8,10 @@ use crate::row::record::{Record, RowType, check_nesting};
 use crate::row::types::{CastContext, DataType, can_cast};
 use crate::sql::bind::restricted;
 use crate::sql::catalog::objects::TypeRules;
+use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::execute::planned::Planned;
 use crate::sql::execute::run::{evaluated, evaluated_once};
-use crate::sql::parse::ast::RoutineOptions;
 use crate::sql::parse::plpgsql::program::{AssignTarget, RoutineCode, SiteId};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::settings::search_path_of;
@@ -155,7 +155,11 @@ impl CallFrame {
     }
 
     /// Applies the options of a routine.
-    pub(super) fn with_options(mut self, options: &RoutineOptions) -> Self {
+    pub(super) fn with_options(mut self, routine: &RoutineDescriptor, catalog: &Catalog) -> Self {
+        let options = &routine.options;
+        if options.security_definer {
+            self.context.become_owner(catalog, routine.owner);
+        }
         self.context.nesting.is_read_only |= options.volatility != 'v';
         self.set = options.returns_set.then(Vec::new);
         if let Some(path) = &options.search_path {

@@ -13,7 +13,7 @@ use crate::sql::execute::planned::{PlanFacts, Planned};
 use crate::sql::execute::run::{Pending, bytes_of, evaluated_once};
 use crate::sql::execute::{ddl, planned};
 use crate::sql::parse;
-use crate::sql::parse::ast::{Name, Query, Runner, Statement};
+use crate::sql::parse::ast::{Name, Query, Runner, Setting, SettingScope, Statement};
 use crate::sql::parse::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId};
 use crate::sql::statement::context::ExecContext;
 use crate::txn::types::Isolation;
@@ -108,6 +108,7 @@ impl CallFrame {
         if let Some(SitePlan { planned, catalog, used }) = plans.borrow().get(&site)
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && planned.search_path == facts.search_path
+            && planned.needs.is_for(facts.role)
             && used.iter().all(|at| planned.parameters[*at] == self.slots[*at].ty)
         {
             return Ok(Rc::clone(planned));
@@ -170,6 +171,8 @@ impl CallFrame {
                     check_writable(statement, &context)?;
                     open.volatile.forbid_repeat();
                     let count = Box::pin(ddl::create_from(create, &planned, &context)).await?;
+                    context.audit("CREATE TABLE AS", &create.name.to_string());
+                    Box::pin(ddl::apply_defaults(&context)).await?;
                     return self
                         .context
                         .absorb(&context)
@@ -187,6 +190,9 @@ impl CallFrame {
                         if error.state == STATEMENT_RETRY && writes == open.txn.write_count() =>
                     {
                         is_stale = true
+                    }
+                    Err(error) => {
+                        return Err(context.authority(&*open.catalog().await?).redact(error));
                     }
                     result => return result,
                 }
@@ -233,6 +239,11 @@ async fn rows(
 async fn utility(statement: &Statement, context: &Rc<ExecContext>) -> Result<(), SqlError> {
     let properties = statement.properties();
     match statement {
+        Statement::Reset(Some(name)) => context.change_setting(Setting {
+            name: name.clone(),
+            value: None,
+            scope: SettingScope::Session,
+        }),
         Statement::Set(setting) => context.change_setting(setting.clone()),
         Statement::Notify { channel, payload } => {
             context.open.notifications().borrow_mut().notify(&channel.text, payload)

@@ -172,7 +172,7 @@ async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Datum, SqlErro
         values[0].1.clone(),
     );
     let mut frame =
-        CallFrame::new(compiled, values, returns, context)?.with_options(&routine.options);
+        CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog);
     frame.context.nesting.triggers += 1;
     frame.run(context).await
 }

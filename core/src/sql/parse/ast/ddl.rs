@@ -370,6 +370,20 @@ pub struct CreateRole {
     pub create_database: Option<bool>,
     /// `CREATEROLE` or `NOCREATEROLE`
     pub create_role: Option<bool>,
+    /// INHERIT.
+    pub inherit: Option<bool>,
+    /// REPLICATION.
+    pub replication: Option<bool>,
+    /// BYPASSRLS.
+    pub bypasses_policies: Option<bool>,
+    /// CONNECTION LIMIT.
+    pub connection_limit: Option<i64>,
+    /// VALID UNTIL.
+    pub valid_until: Option<String>,
+    /// RENAME TO.
+    pub renamed: Option<Name>,
+    /// IN ROLE, ROLE and ADMIN.
+    pub grants: Vec<super::MemberChange>,
 }
 
 /// The kind of object that DROP removes.

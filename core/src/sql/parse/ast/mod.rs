@@ -16,6 +16,7 @@ mod properties;
 mod query;
 mod reference;
 mod routine;
+mod security;
 mod sql_cursor;
 mod statement;
 mod window;
@@ -45,6 +46,9 @@ pub use reference::{ReferenceAction, References};
 pub use routine::{
     CreateRoutine, CreateTrigger, DropOptions, ObjectStatement, ParameterDefinition, ParameterMode,
     RoutineName, RoutineOptions, TriggerKind, TypeReference,
+};
+pub use security::{
+    GrantTarget, MemberChange, PolicyChange, PolicyDefinition, PrivilegeChange, SecurityStatement,
 };
 pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
 pub use statement::{

@@ -52,6 +52,8 @@ pub enum ObjectStatement {
     Detach(ObjectName, ObjectName),
     /// ALTER INDEX … ATTACH PARTITION, with the index of the table. It covers all partitions already.
     AttachIndex(ObjectName),
+    /// Privileges, memberships, ownership and policies.
+    Security(super::SecurityStatement),
 }
 
 impl ObjectStatement {
@@ -77,6 +79,7 @@ impl ObjectStatement {
             Self::CreatePartition(..) => "CREATE TABLE",
             Self::Attach(..) | Self::Detach(..) => "ALTER TABLE",
             Self::AttachIndex(_) => "ALTER INDEX",
+            Self::Security(statement) => statement.tag(),
             Self::Do(_) => "DO",
         }
     }

@@ -10,6 +10,7 @@ mod partition;
 mod reference;
 mod role;
 mod routine;
+mod security;
 mod sequence;
 mod statement;
 mod table_as;

@@ -1,7 +1,8 @@
 //! Parses CREATE and ALTER for users and roles.
 
+use super::object;
 use crate::base::error::SqlError;
-use crate::sql::parse::ast::{CreateRole, Statement};
+use crate::sql::parse::ast::{CreateRole, MemberChange, Statement};
 use crate::sql::parse::cursor::Cursor;
 
 /// Parses the rest of a CREATE or ALTER statement. `login` is the default of the LOGIN option; `None` for
@@ -15,7 +16,14 @@ pub(super) fn create_role(
         return Err(cursor.unsupported("USER MAPPING"));
     }
     let mut role = CreateRole {
-        name: cursor.name()?,
+        name: if login.is_none() { object::role(cursor)? } else { cursor.name()? },
+        inherit: None,
+        replication: None,
+        bypasses_policies: None,
+        connection_limit: None,
+        valid_until: None,
+        renamed: None,
+        grants: Vec::new(),
         alter: login.is_none(),
         password: None,
         login,
@@ -34,32 +42,39 @@ pub(super) fn create_role(
 }
 
 fn option(cursor: &mut Cursor<'_>, role: &mut CreateRole) -> Result<(), SqlError> {
-    cursor.eat("encrypted");
-    match cursor.peek_word().as_deref() {
-        Some("password") => {
-            cursor.index += 1;
-            role.password = Some(if cursor.eat("null") { None } else { Some(cursor.string()?) });
-            return Ok(());
-        }
-        // The defaults.
-        Some("inherit" | "noreplication" | "nobypassrls") => {}
-        Some("login") => role.login = Some(true),
-        Some("nologin") => role.login = Some(false),
-        Some("superuser") => role.superuser = Some(true),
-        Some("nosuperuser") => role.superuser = Some(false),
-        Some("createdb") => role.create_database = Some(true),
-        Some("nocreatedb") => role.create_database = Some(false),
-        Some("createrole") => role.create_role = Some(true),
-        Some("nocreaterole") => role.create_role = Some(false),
-        Some(
-            word @ ("noinherit" | "replication" | "bypassrls" | "connection" | "valid" | "in"
-            | "role" | "admin" | "user" | "set" | "reset" | "rename"),
-        ) => {
-            let what = format!("role option {}", word.to_ascii_uppercase());
-            return Err(cursor.unsupported(&what));
-        }
-        _ => return Err(cursor.unexpected()),
+    let grant = |roles, members, admin| MemberChange {
+        is_grant: true,
+        roles,
+        members,
+        options: [Some(admin), None, None],
+    };
+    let (own, is_admin) = (vec![role.name.clone()], cursor.at_word("admin"));
+    if cursor.eat("password") || cursor.eat_all(&["encrypted", "password"]) {
+        role.password = Some(if cursor.eat("null") { None } else { Some(cursor.string()?) });
+    } else if cursor.eat_all(&["connection", "limit"]) {
+        role.connection_limit = Some(cursor.integer()?);
+    } else if cursor.eat_all(&["valid", "until"]) {
+        role.valid_until = Some(cursor.string()?);
+    } else if role.alter && cursor.eat_all(&["rename", "to"]) {
+        role.renamed = Some(cursor.name()?);
+    } else if cursor.eat_all(&["in", "role"]) || cursor.eat_all(&["in", "group"]) {
+        role.grants.push(grant(cursor.list(object::role)?, own, false));
+    } else if cursor.eat("role") || cursor.eat("user") || cursor.eat("admin") {
+        role.grants.push(grant(own, cursor.list(object::role)?, is_admin));
+    } else {
+        let word = cursor.peek_word().unwrap_or_default();
+        let attribute = match word.strip_prefix("no").unwrap_or(&word) {
+            "login" => &mut role.login,
+            "superuser" => &mut role.superuser,
+            "createdb" => &mut role.create_database,
+            "createrole" => &mut role.create_role,
+            "inherit" => &mut role.inherit,
+            "replication" => &mut role.replication,
+            "bypassrls" => &mut role.bypasses_policies,
+            _ => return Err(cursor.unexpected()),
+        };
+        *attribute = Some(!word.starts_with("no"));
+        cursor.index += 1;
     }
-    cursor.index += 1;
     Ok(())
 }

@@ -77,7 +77,7 @@ pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Option<ObjectStatemen
 }
 
 fn set_default(cursor: &mut Cursor<'_>, of_database: bool) -> Result<ObjectStatement, SqlError> {
-    let role = (!of_database).then(|| object::role(cursor)).transpose()?;
+    let role = (!of_database && !cursor.eat("all")).then(|| object::role(cursor)).transpose()?;
     let database =
         (of_database || cursor.eat_all(&["in", "database"])).then(|| cursor.name()).transpose()?;
     let setting =

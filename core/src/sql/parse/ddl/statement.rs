@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::{alter, comment, create_table, index, object, role, routine, sequence};
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
-    CreateDatabase, Drop, ObjectKind, ObjectName, Statement, StorageOption,
+    CreateDatabase, Drop, ObjectKind, ObjectName, ObjectStatement, Statement, StorageOption,
 };
 use crate::sql::parse::cursor::Cursor;
 
@@ -13,6 +13,8 @@ use crate::sql::parse::cursor::Cursor;
 pub(in crate::sql::parse) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     if cursor.eat("call") {
         routine::call(cursor)
+    } else if let Some(statement) = super::security::statement(cursor)? {
+        Ok(Statement::Object(Box::new(ObjectStatement::Security(statement))))
     } else if let Some(statement) = routine::statement(cursor)? {
         Ok(Statement::Object(Box::new(statement)))
     } else if cursor.eat("create") {
@@ -55,7 +57,7 @@ fn create(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     if cursor.eat("user") {
         return role::create_role(cursor, Some(true), position);
     }
-    if cursor.eat("role") {
+    if cursor.eat("role") || cursor.eat("group") {
         return role::create_role(cursor, Some(false), position);
     }
     match object::create(cursor)? {
@@ -138,7 +140,7 @@ fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         Some("index") => ObjectKind::Index,
         Some("sequence") => ObjectKind::Sequence,
         Some("database") => ObjectKind::Database,
-        Some("user" | "role") => ObjectKind::Role,
+        Some("user" | "role" | "group") => ObjectKind::Role,
         Some("schema") => ObjectKind::Schema,
         Some("type") => ObjectKind::Type,
         Some("view") => ObjectKind::View,

@@ -26,9 +26,10 @@ pub(super) fn explain(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         explain.verbose = cursor.eat("verbose");
     }
     match cursor.peek_word().as_deref() {
-        Some("select" | "with" | "values" | "table" | "insert" | "update" | "delete") => {}
+        Some("select" | "with" | "values" | "table" | "insert" | "update" | "delete" | "merge") => {
+        }
         None if cursor.peek_is_open() => {}
-        Some(word @ ("execute" | "create" | "declare" | "merge" | "refresh")) => {
+        Some(word @ ("execute" | "create" | "declare" | "refresh")) => {
             return Err(cursor.unsupported(&format!("EXPLAIN {}", word.to_ascii_uppercase())));
         }
         _ => return Err(cursor.unexpected()),

@@ -20,7 +20,10 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
                 if cursor.peek_is_open() { cursor.parens(Cursor::type_name)? } else { Vec::new() };
             cursor.expect("as")?;
             match cursor.peek_word().as_deref() {
-                Some("select" | "with" | "values" | "table" | "insert" | "update" | "delete") => {}
+                Some(
+                    "select" | "with" | "values" | "table" | "insert" | "update" | "delete"
+                    | "merge",
+                ) => {}
                 None if cursor.peek_is_open() => {}
                 _ => return Err(cursor.unexpected()),
             }

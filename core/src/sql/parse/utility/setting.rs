@@ -66,13 +66,16 @@ pub(super) fn set(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
             return Ok(Statement::Set(Setting { name: name.to_owned(), value, scope }));
         }
     }
-    if cursor.eat_all(&["session", "authorization"]) || cursor.at_word("authorization") {
-        return Err(cursor.unsupported("SET SESSION AUTHORIZATION"));
-    }
-    if cursor.at_word("role") && cursor.rest().len() == 2 {
-        cursor.index += 1;
-        let value = Some(cursor.option_value()?);
-        return Ok(Statement::Set(Setting { name: "role".to_owned(), value, scope }));
+    let is_session = cursor.eat_all(&["session", "authorization"]) || cursor.eat("authorization");
+    if is_session || cursor.eat("role") {
+        let _ = cursor.eat("to") || cursor.eat_token(&Token::Eq);
+        let value = if cursor.eat("default") {
+            None
+        } else {
+            Some(cursor.string().or_else(|_| cursor.name().map(|name| name.text))?)
+        };
+        let name = if is_session { "session_authorization" } else { "role" }.to_owned();
+        return Ok(Statement::Set(Setting { name, value, scope }));
     }
     let name = parameter(cursor)?;
     if !cursor.eat_token(&Token::Eq) {

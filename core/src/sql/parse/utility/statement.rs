@@ -42,8 +42,9 @@ pub(in crate::sql::parse) fn statement(
             Ok(Statement::Checkpoint)
         }
         "listen" | "unlisten" | "notify" => notify::statement(cursor, word),
-        "cluster" | "grant" | "import" | "load" | "reassign" | "reindex" | "revoke"
-        | "security" => Err(cursor.unsupported(&word.to_ascii_uppercase())),
+        "cluster" | "import" | "load" | "reindex" | "security" => {
+            Err(cursor.unsupported(&word.to_ascii_uppercase()))
+        }
         _ => Err(cursor.unexpected()),
     }
 }

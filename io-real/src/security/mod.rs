@@ -1,6 +1,12 @@
-//! Security settings of a node: where its secrets are stored.
+//! TLS, certificates, the audit log and the encryption of files. `docs/SECURITY.md` describes what they protect.
 
-use std::path::PathBuf;
+pub mod audit;
+pub mod certificates;
+pub mod encryption;
+pub mod tls;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use crate::front::scram;
 
@@ -13,11 +19,18 @@ pub struct Security {
     pub sql_addr: String,
     /// Fills a buffer with random bytes for the cluster id. Simulations replace it with a deterministic function.
     pub entropy: fn(&mut [u8]),
+    /// Where events are recorded.
+    pub audit: audit::AuditLog,
 }
 
 impl Default for Security {
     fn default() -> Self {
-        Self { directory: None, sql_addr: String::new(), entropy: scram::random }
+        Self {
+            directory: None,
+            sql_addr: String::new(),
+            entropy: scram::random,
+            audit: audit::AuditLog::default(),
+        }
     }
 }
 
@@ -36,6 +49,23 @@ pub fn sha256(bytes: &[u8]) -> String {
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect()
+}
+
+/// The result of a command or of reading a file. Its error is only printed.
+pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Reads a file. The error names it.
+pub fn read_named(path: &Path) -> Fallible<String> {
+    Ok(fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?)
+}
+
+/// Reads a file with keys. Fails if all users have access to it.
+pub fn read_secret(path: &Path) -> Fallible<String> {
+    let text = read_named(path)?;
+    if fs::metadata(path)?.mode() & 0o027 != 0 {
+        return Err(format!("other users have access to {}: use chmod 600", path.display()).into());
+    }
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -1,0 +1,232 @@
+//! The one place that decides whether a role may do something with an object: [`Authority::authorize`].
+//!
+//! # Invariants
+//!
+//! * An unknown role or object is denied.
+//! * The attributes of a role come from the catalog of the statement, not from the time of the login.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::descriptor::{FIRST_USER_OID, TableDescriptor};
+use super::security::{READ_ALL_DATA, RowPolicy, Secured, WRITE_ALL_DATA};
+use super::snapshot::{Catalog, DATABASE_OWNER};
+use crate::auth::principal::{Principal, RoleGrant};
+use crate::auth::privilege;
+use crate::auth::privilege::{AclItem, Rights, SecuredKind};
+use crate::base::error::{SqlError, sqlstate};
+
+/// `pg_authid` and `pg_shadow`.
+const SECRET_VIEWS: [u32; 2] = [1260, 12005];
+
+/// What a role wants to do. Any one privilege of a set is enough.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Operation {
+    /// Use the whole object.
+    Whole(Rights),
+    /// Use it or any of its columns.
+    AnyColumn(Rights),
+    /// Use the column with this `attnum`.
+    Column(Rights, i16),
+    /// Change or drop the object.
+    Own,
+}
+
+/// An operation of a plan.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub struct Requirement {
+    /// The owner of the view that performs it. Otherwise it is the current role.
+    pub role: Option<u32>,
+    /// The object.
+    pub object: u32,
+    /// What is done.
+    pub operation: Operation,
+}
+
+/// Which memberships count.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub(crate) enum Reach {
+    Privileges,
+    SetRole,
+    Any,
+}
+
+/// A role within a database.
+#[derive(Clone, Copy)]
+pub(crate) struct Authority<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) database: u32,
+    pub(crate) role: u32,
+}
+
+impl<'a> Authority<'a> {
+    /// Fails with 42501 unless the role may perform the operation on the object.
+    pub(crate) fn authorize(self, operation: Operation, oid: u32) -> Result<(), SqlError> {
+        if self.is_superuser() {
+            return Ok(());
+        }
+        if let Some(catalogs) = &self.catalog.then_and_now {
+            let [then, now] = catalogs.each_ref().map(|catalog| Self { catalog, ..self });
+            if then.policies(oid) != now.policies(oid) {
+                let message = "the row-level security policies have changed since that time";
+                return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+            }
+            return then.authorize(operation, oid).and_then(|()| now.authorize(operation, oid));
+        }
+        let message = match (self.catalog.secured(self.database, oid), operation) {
+            (Some(object), _) if self.holds(operation, &object, |item| item.rights) => {
+                return Ok(());
+            }
+            (Some(Secured { word, name, .. }), Operation::Own) => {
+                format!("must be owner of {word} {name}")
+            }
+            (Some(Secured { word, name, .. }), _) => format!("permission denied for {word} {name}"),
+            (
+                None,
+                Operation::Whole(rights)
+                | Operation::AnyColumn(rights)
+                | Operation::Column(rights, _),
+            ) if oid < FIRST_USER_OID
+                && !SECRET_VIEWS.contains(&oid)
+                && rights & (privilege::SELECT | privilege::EXECUTE | privilege::USAGE) != 0 =>
+            {
+                return Ok(());
+            }
+            (None, _) => format!("permission denied for object {oid}"),
+        };
+        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+    }
+
+    /// Whether the role has a privilege, or its grant option, as `pick` chooses.
+    pub(crate) fn holds(
+        self,
+        operation: Operation,
+        object: &Secured,
+        pick: fn(&AclItem) -> Rights,
+    ) -> bool {
+        let (roles, protection) =
+            (self.roles(Reach::Privileges), self.catalog.security.protections.get(&object.of));
+        let (wanted, mut items) = match operation {
+            Operation::Own => return roles.contains(&object.owner),
+            Operation::Whole(wanted) => (wanted, Vec::new()),
+            Operation::Column(wanted, column) => (wanted, object.list(protection, column)),
+            Operation::AnyColumn(wanted) => (
+                wanted,
+                protection.iter().flat_map(|own| own.lists.values()).flatten().copied().collect(),
+            ),
+        };
+        items.extend(object.list(protection, 0));
+        let (read, write) = match object.kind {
+            SecuredKind::Table | SecuredKind::Sequence => {
+                (privilege::SELECT, privilege::INSERT | privilege::UPDATE | privilege::DELETE)
+            }
+            SecuredKind::Schema => (privilege::USAGE, privilege::USAGE),
+            SecuredKind::Routine | SecuredKind::Type | SecuredKind::Database => (0, 0),
+        };
+        items.extend([
+            AclItem::from_owner(READ_ALL_DATA, read),
+            AclItem::from_owner(WRITE_ALL_DATA, write),
+            AclItem { options: object.kind.all(), ..AclItem::from_owner(privilege::OWNER, 0) },
+        ]);
+        items
+            .iter()
+            .any(|item| pick(item) & wanted != 0 && roles.contains(&object.role(item.grantee)))
+    }
+
+    /// Whether the role is a superuser or has an attribute.
+    pub(crate) fn has(self, attribute: impl Fn(&Principal) -> bool) -> bool {
+        self.catalog
+            .security
+            .roles
+            .get(&self.role)
+            .is_some_and(|role| role.superuser || attribute(role))
+    }
+
+    pub(crate) fn is_superuser(self) -> bool {
+        self.has(|_| false)
+    }
+
+    /// Whether the role is a superuser, the other role or a member of it.
+    pub(crate) fn reaches(self, other: u32, reach: Reach) -> bool {
+        self.is_superuser() || self.roles(reach).contains(&other)
+    }
+
+    /// Whether the role has the admin option for another.
+    pub(crate) fn administers(self, other: u32) -> bool {
+        self.roles(Reach::Any)
+            .iter()
+            .filter_map(|oid| self.catalog.security.roles.get(oid))
+            .flat_map(|role| &role.options.member_of)
+            .any(|grant| grant.role == other && grant.admin)
+    }
+
+    /// The role, the roles that it is a member of, and PUBLIC. Empty for a dropped role.
+    pub(crate) fn roles(self, reach: Reach) -> BTreeSet<u32> {
+        let (mut found, mut open) = (BTreeSet::new(), vec![self.role]);
+        while let Some(oid) = open.pop() {
+            if oid == privilege::EVERY_ROLE {
+                found.insert(oid);
+            }
+            let Some(role) = self.catalog.security.roles.get(&oid).filter(|_| found.insert(oid))
+            else {
+                continue;
+            };
+            let counts = |grant: &&RoleGrant| match reach {
+                Reach::Privileges => grant.inherit.unwrap_or(!role.options.no_inherit),
+                Reach::SetRole => grant.set,
+                Reach::Any => true,
+            };
+            open.extend(
+                role.options
+                    .member_of
+                    .iter()
+                    .filter(counts)
+                    .map(|grant| grant.role)
+                    .chain([privilege::EVERY_ROLE]),
+            );
+            if self.catalog.databases().any(|own| (own.oid, own.owner) == (self.database, oid)) {
+                open.push(DATABASE_OWNER);
+            }
+        }
+        found
+    }
+
+    /// The policies of a table for this role. Nothing if row-level security does not apply to it.
+    pub(crate) fn policies(self, table: u32) -> Option<Vec<&'a RowPolicy>> {
+        let protection = self
+            .catalog
+            .security
+            .protections
+            .get(&(self.database, table, None))
+            .filter(|own| own.row_security)?;
+        if self.has(|role| role.options.bypasses_policies)
+            || !protection.is_forced && self.authorize(Operation::Own, table).is_ok()
+        {
+            return None;
+        }
+        let roles = self.roles(Reach::Privileges);
+        Some(
+            protection
+                .policies
+                .iter()
+                .filter(|policy| policy.roles.iter().any(|role| roles.contains(role)))
+                .collect(),
+        )
+    }
+
+    /// Removes the values from the error of a constraint, unless the role may read all rows of the table.
+    pub(crate) fn redact(self, mut error: SqlError) -> SqlError {
+        let is_hidden = |table: &Rc<TableDescriptor>| {
+            error.table.as_ref().is_none_or(|name| *name == table.name)
+                && (self.policies(table.oid).is_some()
+                    || self.authorize(Operation::Whole(privilege::SELECT), table.oid).is_err())
+        };
+        if error.state.as_str().starts_with("23")
+            && !self.is_superuser()
+            && self.catalog.tables(self.database).any(is_hidden)
+        {
+            error.detail = None;
+        }
+        error
+    }
+}

@@ -1,0 +1,315 @@
+//! Roles, privileges and policies as the catalog stores them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::descriptor::FIRST_USER_OID;
+use super::objects::ViewDescriptor;
+use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
+use super::store;
+use super::store::{Described, SystemTable};
+use crate::auth::principal::{Principal, RoleGrant, SUPERUSER_OID};
+use crate::auth::privilege;
+use crate::auth::privilege::{AclItem, Rights, SecuredKind};
+use crate::base::error::{SqlError, sqlstate};
+use crate::base::format;
+use crate::base::format::Format;
+use crate::base::key::Key;
+use crate::txn::error::TxnError;
+use crate::txn::transaction::Transaction;
+
+pub(crate) const READ_ALL_STATS: u32 = 3375;
+pub(crate) const SIGNAL_BACKEND: u32 = 4200;
+pub(super) const READ_ALL_DATA: u32 = 6181;
+pub(super) const WRITE_ALL_DATA: u32 = 6182;
+const MONITOR: u32 = 3373;
+
+/// Roles that every cluster has. They are not stored.
+const PREDEFINED_ROLES: &[(u32, &str)] = &[
+    (MONITOR, "pg_monitor"),
+    (3374, "pg_read_all_settings"),
+    (READ_ALL_STATS, "pg_read_all_stats"),
+    (3377, "pg_stat_scan_tables"),
+    (SIGNAL_BACKEND, "pg_signal_backend"),
+    (4544, "pg_checkpoint"),
+    (4569, "pg_read_server_files"),
+    (4570, "pg_write_server_files"),
+    (4571, "pg_execute_server_program"),
+    (DATABASE_OWNER, "pg_database_owner"),
+    (READ_ALL_DATA, "pg_read_all_data"),
+    (WRITE_ALL_DATA, "pg_write_all_data"),
+];
+
+/// The database, the object, and for default privileges of a role their schema (zero for all) and kind.
+pub type ProtectionKey = (u32, u32, Option<(u32, SecuredKind)>);
+
+/// The privileges and policies of one object. Objects without changes have none.
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Protection {
+    /// What it protects.
+    pub of: ProtectionKey,
+    /// The lists by `attnum`. Zero is the whole object.
+    pub lists: BTreeMap<i16, Vec<AclItem>>,
+    /// Policies apply.
+    pub row_security: bool,
+    /// They apply to the owner too.
+    pub is_forced: bool,
+    /// The policies of a table.
+    pub policies: Vec<RowPolicy>,
+}
+
+/// A row-level security policy.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RowPolicy {
+    /// Its number.
+    pub oid: u32,
+    /// Unique within the table.
+    pub name: String,
+    /// The commands, as the privileges that they need.
+    pub commands: Rights,
+    /// AS RESTRICTIVE.
+    pub is_restrictive: bool,
+    /// The roles to which it applies.
+    pub roles: Vec<u32>,
+    /// For existing rows.
+    pub using: Option<PolicyCondition>,
+    /// For new rows.
+    pub check: Option<PolicyCondition>,
+}
+
+/// A condition, stored as the view `SELECT true FROM table WHERE condition` without a schema. So it keeps its
+/// meaning after a renaming and with any search path.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct PolicyCondition {
+    /// The query.
+    pub view: ViewDescriptor,
+    /// It runs as a query for each row.
+    pub has_subquery: bool,
+}
+
+impl RowPolicy {
+    pub(crate) fn views(&self) -> impl Iterator<Item = &ViewDescriptor> {
+        self.using.iter().chain(&self.check).map(|condition| &condition.view)
+    }
+}
+
+impl Described for Protection {
+    const TABLE: SystemTable = SystemTable::Protections;
+    const FORMAT: Format = format::PROTECTION;
+
+    fn key(&self) -> Key {
+        let (database, object, defaults) = self.of;
+        let (schema, kind) = defaults.map_or((0, 0), |(schema, kind)| (schema, kind as u32 + 1));
+        Self::TABLE.key(&[database, object, schema, kind].map(u32::to_be_bytes).concat())
+    }
+}
+
+/// The part of a catalog that decides on access.
+#[derive(Debug, Default)]
+pub(crate) struct SecurityCatalog {
+    pub(crate) roles: BTreeMap<u32, Rc<Principal>>,
+    pub(crate) protections: BTreeMap<ProtectionKey, Protection>,
+}
+
+impl SecurityCatalog {
+    pub(super) async fn load(txn: &Transaction) -> Result<Self, TxnError> {
+        let predefined = PREDEFINED_ROLES.iter().map(|(oid, name)| {
+            let mut role = Principal::plain(*oid, name);
+            let grant = |role| RoleGrant {
+                role,
+                grantor: SUPERUSER_OID,
+                admin: false,
+                inherit: None,
+                set: true,
+            };
+            if *oid == MONITOR {
+                role.options.member_of = [3374, READ_ALL_STATS, 3377].map(grant).into();
+            }
+            role
+        });
+        let roles = predefined
+            .chain(store::load_all(txn).await?)
+            .map(|role| (role.oid, Rc::new(role)))
+            .collect();
+        let protections = store::load_all::<Protection>(txn)
+            .await?
+            .into_iter()
+            .map(|protection| (protection.of, protection))
+            .collect();
+        Ok(Self { roles, protections })
+    }
+
+    /// The condition of a policy, by the number of its view.
+    pub(crate) fn condition(&self, oid: u32) -> Option<&ViewDescriptor> {
+        self.protections
+            .values()
+            .flat_map(|own| &own.policies)
+            .flat_map(RowPolicy::views)
+            .find(|view| view.oid == oid)
+    }
+}
+
+/// An object that has an owner.
+pub(crate) struct Secured {
+    pub(crate) of: ProtectionKey,
+    pub(crate) kind: SecuredKind,
+    pub(crate) word: &'static str,
+    pub(crate) name: String,
+    pub(crate) owner: u32,
+}
+
+impl Catalog {
+    /// The role of this name.
+    pub fn principal(&self, name: &str) -> Option<&Rc<Principal>> {
+        self.principals().find(|role| role.name == name)
+    }
+
+    /// All roles.
+    pub fn principals(&self) -> impl Iterator<Item = &Rc<Principal>> {
+        self.security.roles.values()
+    }
+
+    /// Describes an object of a database, or any database.
+    pub(crate) fn secured(&self, database: u32, oid: u32) -> Option<Secured> {
+        let found = |of: u32, kind, word, name: &str, owner| {
+            Some(Secured { of: (of, oid, None), kind, word, name: name.to_owned(), owner })
+                .filter(|_| of == database || of == oid)
+        };
+        if let Some(relation) = self.relation_by_oid(oid) {
+            let kind = if matches!(relation, Relation::Sequence(_)) {
+                SecuredKind::Sequence
+            } else {
+                SecuredKind::Table
+            };
+            found(relation.database(), kind, kind_of(relation), relation.name(), relation.owner())
+        } else if let Some(routine) = self.routine(oid) {
+            found(
+                routine.database,
+                SecuredKind::Routine,
+                routine.kind(),
+                &routine.name,
+                routine.owner,
+            )
+        } else if let Some(UserType { descriptor, .. }) = self.type_by_oid(oid) {
+            found(
+                descriptor.database,
+                SecuredKind::Type,
+                "type",
+                &descriptor.definition.name,
+                descriptor.owner,
+            )
+        } else if let Some(own) = self.databases().find(|own| own.oid == oid) {
+            found(oid, SecuredKind::Database, "database", &own.name, own.owner)
+        } else {
+            self.schemas(database).find(|own| own.oid == oid).and_then(|own| {
+                found(database, SecuredKind::Schema, "schema", &own.name, own.owner)
+            })
+        }
+    }
+
+    /// The objects of a database and the database itself, without indexes and partitions.
+    pub(crate) fn all_secured(&self, database: u32) -> impl Iterator<Item = Secured> {
+        let is_part = |relation: &Relation| {
+            relation.index().is_some()
+                || matches!(relation, Relation::Table(table) if table.partition.is_some())
+        };
+        let oids = self
+            .relations(database)
+            .filter(move |relation| !is_part(relation))
+            .map(Relation::oid)
+            .chain(self.routines(database).map(|own| own.oid))
+            .chain(self.types(database).map(|own| own.descriptor.definition.oid))
+            .chain(self.schemas(database).map(|own| own.oid));
+        oids.chain([database]).filter_map(move |oid| self.secured(database, oid))
+    }
+
+    /// The list of an object or of one of its columns.
+    pub(crate) fn acl(&self, object: &Secured, column: i16) -> Vec<AclItem> {
+        object.list(self.security.protections.get(&object.of), column)
+    }
+}
+
+impl Secured {
+    /// How a role is written in the lists of this object.
+    pub(crate) fn stored(&self, role: u32) -> u32 {
+        if role == self.owner { privilege::OWNER } else { role }
+    }
+
+    /// The role that an item of its lists names.
+    pub(crate) fn role(&self, stored: u32) -> u32 {
+        if stored == privilege::OWNER { self.owner } else { stored }
+    }
+
+    /// The stored list, or the default.
+    pub(crate) fn list(&self, protection: Option<&Protection>, column: i16) -> Vec<AclItem> {
+        match protection.and_then(|own| own.lists.get(&column)) {
+            Some(list) => privilege::merged(list.iter().map(|item| AclItem {
+                grantee: self.stored(item.grantee),
+                grantor: self.stored(item.grantor),
+                ..*item
+            })),
+            None if column != 0 || self.of.2.is_some_and(|(schema, _)| schema != 0) => Vec::new(),
+            None if self.is_built_in_schema() => [
+                self.kind.default_list(),
+                vec![AclItem::from_owner(privilege::EVERY_ROLE, privilege::USAGE)],
+            ]
+            .concat(),
+            None => self.kind.default_list(),
+        }
+    }
+
+    pub(crate) fn is_built_in_schema(&self) -> bool {
+        self.kind == SecuredKind::Schema && self.of.2.is_none() && self.of.1 < FIRST_USER_OID
+    }
+}
+
+/// Returns the word for a kind of relations in messages.
+pub(crate) fn kind_of(relation: &Relation) -> &'static str {
+    match relation {
+        Relation::Table(table) if table.materialized.is_some() => "materialized view",
+        Relation::Table(_) => "table",
+        Relation::Index(..) => "index",
+        Relation::Sequence(_) => "sequence",
+        Relation::View(_) => "view",
+    }
+}
+
+impl Catalog {
+    /// The schema of a relation, a routine or a type.
+    pub(crate) fn schema_of(&self, oid: u32) -> Option<&str> {
+        self.relation_by_oid(oid)
+            .map(Relation::schema)
+            .or_else(|| Some(&self.routine(oid)?.schema))
+            .or_else(|| Some(&self.type_by_oid(oid)?.descriptor.definition.schema))
+    }
+
+    /// The `attnum` and the name of each column of a table or a view.
+    pub(crate) fn column_names(&self, oid: u32) -> Vec<(i16, &str)> {
+        match self.relation_by_oid(oid) {
+            Some(Relation::Table(table)) => table
+                .columns
+                .iter()
+                .map(|column| (column.id as i16 + 1, column.name.as_str()))
+                .collect(),
+            Some(Relation::View(view)) => {
+                (1..).zip(view.columns.iter().map(|column| column.name.as_str())).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The `attnum` of a column. Fails with 42703.
+    pub(crate) fn column_number(&self, oid: u32, name: &str) -> Result<i16, SqlError> {
+        let relation = self.relation_by_oid(oid).map_or("", Relation::name);
+        self.column_names(oid)
+            .into_iter()
+            .find(|(_, own)| *own == name)
+            .map(|(number, _)| number)
+            .ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::UNDEFINED_COLUMN,
+                    format!("column \"{name}\" of relation \"{relation}\" does not exist"),
+                )
+            })
+    }
+}

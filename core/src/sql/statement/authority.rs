@@ -1,0 +1,143 @@
+//! The role of a running statement, and the authorization of its plan.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::context::{ExecContext, SessionFacts};
+use crate::auth::audit::AuditRecord;
+use crate::auth::principal::Principal;
+use crate::base::error::{SqlError, sqlstate};
+use crate::bug;
+use crate::row::eval::SessionInfo;
+use crate::sql::catalog::authorize::{Authority, Operation, Requirement};
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::plan::RowCheck;
+
+/// Most roles for which a plan keeps its result.
+const ROLES_MAX: usize = 16;
+
+/// What a plan needs to run.
+#[derive(Debug, Default)]
+pub(crate) struct PlanAccess {
+    pub(crate) requirements: BTreeSet<Requirement>,
+    /// The plan depends on the policies of this role.
+    pub(crate) role: Option<u32>,
+    pub(crate) has_policies: bool,
+    pub(crate) checks: Vec<RowCheck>,
+    /// The roles that were authorized with the catalog of the plan. Another catalog has another plan.
+    authorized: RefCell<Vec<u32>>,
+}
+
+impl PlanAccess {
+    pub(crate) fn is_for(&self, role: u32) -> bool {
+        self.role.is_none_or(|own| own == role)
+    }
+
+    pub(crate) fn is_authorized(&self, role: u32) -> bool {
+        !self.has_policies && self.authorized.borrow().contains(&role)
+    }
+}
+
+impl ExecContext {
+    pub(crate) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
+        Authority { catalog, database: self.facts.database.oid, role: self.facts.user.oid }
+    }
+
+    /// Authorizes the current role. A denial is audited here, because a routine may catch the error.
+    pub(crate) fn authorize(
+        &self,
+        catalog: &Catalog,
+        operation: Operation,
+        oid: u32,
+    ) -> Result<(), SqlError> {
+        self.authority(catalog)
+            .authorize(operation, oid)
+            .map_err(|error| self.denied(error.message))
+    }
+
+    pub(crate) fn denied(&self, message: impl Into<String>) -> SqlError {
+        let error = SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message);
+        self.audit("denied", &error.message);
+        error
+    }
+
+    pub(crate) fn audit(&self, event: &'static str, detail: &str) {
+        self.services.config.node_services.audit(AuditRecord::new(
+            event,
+            &self.facts.settings.roles().login.name,
+            &self.facts.database.name,
+            detail,
+        ));
+    }
+
+    /// Authorizes all operations of a plan that was made with this version of the catalog.
+    pub(crate) fn authorize_plan(&self, access: &PlanAccess, version: u64) -> Result<(), SqlError> {
+        let (role, is_shared) = (
+            self.facts.user.oid,
+            !self.open.has_own_catalog() && self.open.txn.catalog_version() == version,
+        );
+        let is_known = is_shared
+            && bug!(
+                self.services.config.faults,
+                81,
+                !access.authorized.borrow().is_empty(),
+                access.authorized.borrow().contains(&role)
+            );
+        if !is_known && !access.requirements.is_empty() {
+            let catalog = self.catalog()?;
+            for needed in &access.requirements {
+                let authority =
+                    Authority { role: needed.role.unwrap_or(role), ..self.authority(&catalog) };
+                authority
+                    .authorize(needed.operation, needed.object)
+                    .map_err(|error| self.denied(error.message))?;
+            }
+            if !access.is_for(role) {
+                return Err(self.denied("the plan has the policies of another role"));
+            }
+            if is_shared
+                && catalog.version() == version
+                && access.authorized.borrow().len() < ROLES_MAX
+            {
+                access.authorized.borrow_mut().push(role);
+            }
+        }
+        if access.has_policies && self.settings().show("row_security")? == "off" {
+            return Err(self.denied("query would be affected by row-level security policy"));
+        }
+        Ok(())
+    }
+
+    /// Continues as the owner of the code that will run. That code cannot change the role.
+    pub(crate) fn become_owner(&mut self, catalog: &Catalog, owner: u32) {
+        self.nesting.has_fixed_role = true;
+        self.facts.set_user(
+            catalog
+                .security
+                .roles
+                .get(&owner)
+                .cloned()
+                .unwrap_or_else(|| Rc::new(Principal::plain(owner, ""))),
+        );
+    }
+
+    /// A context for the expressions of a table or view that another role may own.
+    pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
+        let mut child = self.child(Rc::from([]));
+        child.become_owner(catalog, owner);
+        child
+    }
+}
+
+impl SessionFacts {
+    pub(super) fn set_user(&mut self, user: Rc<Principal>) {
+        self.info = Rc::new(SessionInfo {
+            user: user.name.clone(),
+            session_user: self.settings.roles().session.name.clone(),
+            database: self.database.name.clone(),
+            backend_pid: self.info.backend_pid,
+        });
+        self.user = user;
+    }
+}

@@ -1,0 +1,107 @@
+//! SET ROLE and SET SESSION AUTHORIZATION. The roles are stored with the settings, so a rollback restores them.
+
+use std::rc::Rc;
+
+use super::{Scope, Settings, SettingsView};
+use crate::auth::principal::Principal;
+use crate::base::error::{SqlError, sqlstate};
+use crate::sql::catalog::authorize::{Authority, Reach};
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::statement::setting_table::find;
+
+/// The roles of a session.
+#[derive(Clone, Debug)]
+pub(crate) struct SessionRoles {
+    pub(crate) login: Rc<Principal>,
+    pub(crate) session: Rc<Principal>,
+    pub(crate) current: Rc<Principal>,
+}
+
+impl SessionRoles {
+    pub(super) fn of(login: Rc<Principal>) -> Self {
+        Self { session: Rc::clone(&login), current: Rc::clone(&login), login }
+    }
+}
+
+/// Whether a parameter names a role.
+pub(crate) fn is_role(name: &str) -> bool {
+    name.eq_ignore_ascii_case("role") || name.eq_ignore_ascii_case("session_authorization")
+}
+
+impl Settings {
+    pub(crate) fn roles(&self) -> &SessionRoles {
+        &self.now.roles
+    }
+
+    pub(crate) fn log_in(&mut self, login: Rc<Principal>) {
+        self.store_roles(&SessionRoles::of(login), Scope::Session);
+    }
+
+    pub(super) fn store_roles(&mut self, roles: &SessionRoles, scope: Scope) {
+        let role =
+            if roles.current.oid == roles.session.oid { "none" } else { &roles.current.name };
+        let texts = [
+            ("role", role),
+            ("session_authorization", &roles.session.name),
+            ("is_superuser", if roles.current.superuser { "on" } else { "off" }),
+        ];
+        self.store(scope, |values| {
+            values.roles = roles.clone();
+            for (at, text) in texts.iter().filter_map(|(name, text)| Some((find(name)?, *text))) {
+                values.known[at] = Some(text.into());
+            }
+        });
+    }
+
+    /// Sets or resets one of the two parameters. Fails with 42501 if the session may not become that role.
+    pub(crate) fn set_role(
+        &mut self,
+        (name, value): (&str, Option<&str>),
+        catalog: &Catalog,
+        scope: Scope,
+        in_block: bool,
+    ) -> Result<(), SqlError> {
+        let (mut roles, is_session) = (self.roles().clone(), !name.eq_ignore_ascii_case("role"));
+        roles.current = Rc::clone(if is_session { &roles.login } else { &roles.session });
+        if let Some(value) = value.filter(|value| *value != "none") {
+            let Some(wanted) = catalog.principal(value) else {
+                let message = format!("role \"{value}\" does not exist");
+                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+            };
+            let authority = Authority { catalog, database: 0, role: roles.current.oid };
+            if !(if is_session {
+                authority.has(|own| own.oid == wanted.oid)
+            } else {
+                authority.reaches(wanted.oid, Reach::SetRole)
+            }) {
+                let message =
+                    format!("permission denied to set {} \"{value}\"", name.replace('_', " "));
+                return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+            }
+            roles.current = Rc::clone(wanted);
+        }
+        if is_session {
+            roles.session = Rc::clone(&roles.current);
+        }
+        self.save_for_rollback(in_block);
+        self.store_roles(&roles, scope);
+        Ok(())
+    }
+}
+
+impl SettingsView {
+    pub(crate) fn roles(&self) -> &SessionRoles {
+        &self.now.roles
+    }
+
+    pub(crate) fn with_role(
+        &self,
+        name: &str,
+        value: Option<&str>,
+        catalog: &Catalog,
+    ) -> Result<Self, SqlError> {
+        let mut settings = Settings::of(&self.now, &self.initial);
+        settings.set_role((name, value), catalog, Scope::Session, false)?;
+        Ok(settings.view(self.modes))
+    }
+}

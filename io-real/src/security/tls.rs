@@ -1,0 +1,376 @@
+//! TLS for clients, peers and operators.
+//!
+//! # Invariants
+//!
+//! - Sessions are never resumed, so each connection is checked against the present certificates.
+//! - Files that cannot be used leave the loaded ones in effect.
+//! - A connection of the peer port ends when the files change, or when its certificate is denied or expires.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use pgwire::api::auth::sasl::scram::ScramServerAuth;
+use prometheus_client::metrics::gauge::Gauge;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig, SupportedCipherSuite};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+use super::certificates::{Certified, files_of};
+use super::{Fallible, read_named, read_secret};
+use crate::config::host_of;
+use crate::ports::{AnyStream, ByteStream};
+
+/// The ALPN name of the SQL port.
+pub const SQL_PROTOCOL: &[u8] = b"postgresql";
+/// The ALPN name of the peer port.
+pub const PEER_PROTOCOL: &[u8] = b"h2";
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+const DAY_SECONDS: i64 = 86_400;
+const WARNING_DAYS: i64 = 30;
+
+/// Where the certificates are, and what is accepted.
+#[derive(Clone, Debug, Default)]
+pub struct TlsFiles {
+    /// The own certificate, followed by intermediate ones.
+    pub certificate: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
+    /// The trusted authorities.
+    pub authority: PathBuf,
+    /// Names from the IANA registry. A version of TLS without any keeps all of its suites.
+    pub cipher_suites: Vec<String>,
+    /// SQL clients log in with certificates instead of passwords.
+    pub client_auth: bool,
+}
+
+impl TlsFiles {
+    /// The files of an identity in a folder of certificates.
+    pub fn of(folder: &Path, identity: &str) -> Self {
+        let [certificate, key] = files_of(folder, identity);
+        Self { certificate, key, authority: folder.join("ca.crt"), ..Self::default() }
+    }
+
+    fn read(&self) -> Fallible<[String; 3]> {
+        Ok([read_named(&self.certificate)?, read_secret(&self.key)?, read_named(&self.authority)?])
+    }
+
+    fn provider(&self, key: &PrivateKeyDer<'_>) -> Fallible<Arc<CryptoProvider>> {
+        let mut provider = ring::default_provider();
+        let algorithm = provider.key_provider.load_private_key(key.clone_key())?.algorithm();
+        let name_of =
+            |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
+        let usable: Vec<_> = provider
+            .cipher_suites
+            .iter()
+            .filter(|suite| suite.usable_for_signature_algorithm(algorithm))
+            .map(name_of)
+            .collect();
+        if let Some(name) = self.cipher_suites.iter().find(|name| !usable.contains(name)) {
+            return Err(format!(
+                "cipher suite {name} is not one of those for this key: {}",
+                usable.join(", ")
+            )
+            .into());
+        }
+        let chosen: Vec<_> = provider
+            .cipher_suites
+            .iter()
+            .copied()
+            .filter(|suite| self.cipher_suites.contains(&name_of(suite)))
+            .collect();
+        provider.cipher_suites.retain(|suite| {
+            chosen.contains(suite) || chosen.iter().all(|other| other.version() != suite.version())
+        });
+        Ok(Arc::new(provider))
+    }
+}
+
+/// What one version of the files yields.
+struct Credentials {
+    texts: [String; 3],
+    own: Certified,
+    sql: Arc<ServerConfig>,
+    peers: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    binding: Option<Arc<ScramServerAuth>>,
+}
+
+fn chain_of(pem: &str) -> Fallible<Vec<CertificateDer<'static>>> {
+    Ok(CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>()?)
+}
+
+impl Credentials {
+    fn new(files: &TlsFiles, texts: [String; 3]) -> Fallible<Self> {
+        let [certificate, key, authority] = &texts;
+        // The parser's error may quote the key.
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+            .map_err(|_| "its key is not in PEM format")?;
+        let (chain, provider) = (chain_of(certificate)?, files.provider(&key)?);
+        let mut own = Certified::of(chain.first().ok_or("the file has no certificate")?)?;
+        let (mut roots, mut trusted_until) = (RootCertStore::empty(), 0);
+        for root in chain_of(authority)? {
+            trusted_until = Certified::of(&root)?.expires.max(trusted_until);
+            roots.add(root)?;
+        }
+        own.expires = own.expires.min(trusted_until);
+        let roots = Arc::new(roots);
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
+                .build()?;
+        if !own.cluster.is_empty() {
+            verifier.verify_client_cert(
+                &chain[0],
+                &chain[1..],
+                rustls::pki_types::UnixTime::now(),
+            )?;
+        }
+        if own.expires < unix_seconds() {
+            return Err("the certificate or its authority has expired".into());
+        }
+        let server = |protocol: &[u8], verifier| -> Fallible<_> {
+            let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(verifier)
+                .with_single_cert(chain.clone(), key.clone_key())?;
+            config.alpn_protocols = vec![protocol.to_vec()];
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            Ok(Arc::new(config))
+        };
+        let peers = server(PEER_PROTOCOL, Arc::clone(&verifier))?;
+        let sql = server(
+            SQL_PROTOCOL,
+            if files.client_auth { verifier } else { WebPkiClientVerifier::no_client_auth() },
+        )?;
+        let mut client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, key)?;
+        client.resumption = rustls::client::Resumption::disabled();
+        let mut scram = ScramServerAuth::new();
+        let binding =
+            scram.configure_certificate(certificate.as_bytes()).ok().map(|()| Arc::new(scram));
+        Ok(Self { texts, own, sql, peers, client: Arc::new(client), binding })
+    }
+}
+
+fn unix_seconds() -> i64 {
+    jiff::Timestamp::now().as_second()
+}
+
+/// Adds a remedy to the errors that the usual recipes for OpenSSL cause.
+fn explained(error: impl ToString) -> String {
+    let text = error.to_string();
+    let remedies = [
+        ("CaUsedAsEndEntity", "the certificate needs basicConstraints=CA:FALSE"),
+        ("UnsupportedCertVersion", "the certificate needs extensions, such as subjectAltName"),
+        ("InvalidContentType", "the other side does not use TLS"),
+        ("UnknownIssuer", "another authority has signed it"),
+    ];
+    remedies
+        .iter()
+        .find(|(name, _)| text.contains(name))
+        .map_or_else(|| text.clone(), |(_, remedy)| format!("{text}: {remedy}"))
+}
+
+/// The certificates of a node or a command.
+pub struct Tls {
+    files: TlsFiles,
+    credentials: Mutex<Arc<Credentials>>,
+    denied: Mutex<Vec<String>>,
+    /// Counts the changes of the two fields before.
+    generation: AtomicU64,
+    /// The time of the last check of the files, in seconds since 1970.
+    checked: AtomicI64,
+}
+
+/// The other end of a connection, as the handshake has verified it.
+pub struct Verified {
+    /// Such as `node/1`.
+    pub identity: String,
+    expires: i64,
+    generation: u64,
+    tls: Arc<Tls>,
+}
+
+impl Verified {
+    /// Fails if the connection needs a new handshake.
+    pub fn check(&self) -> io::Result<()> {
+        if self.generation != self.tls.generation.load(Ordering::Acquire)
+            || self.expires < self.tls.checked.load(Ordering::Relaxed)
+        {
+            return Err(io::Error::other("certificates have changed or expired"));
+        }
+        Ok(())
+    }
+}
+
+/// What a login needs from the handshake of an SQL client.
+#[derive(Default)]
+pub struct Handshake {
+    /// SCRAM that is bound to the server's certificate.
+    pub binding: Option<Arc<ScramServerAuth>>,
+    /// The identity in the client's certificate.
+    pub identity: Option<String>,
+}
+
+impl Tls {
+    /// Reads and checks the files.
+    pub fn load(files: TlsFiles) -> Fallible<Arc<Self>> {
+        let credentials = Credentials::new(&files, files.read()?)
+            .map_err(|error| format!("{}: {}", files.certificate.display(), explained(error)))?;
+        Ok(Arc::new(Self {
+            files,
+            credentials: Mutex::new(Arc::new(credentials)),
+            denied: Mutex::default(),
+            generation: AtomicU64::new(0),
+            checked: AtomicI64::new(0),
+        }))
+    }
+
+    fn current(&self) -> Arc<Credentials> {
+        Arc::clone(&self.credentials.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The identity in the own certificate.
+    pub fn identity(&self) -> String {
+        self.current().own.identity.clone()
+    }
+
+    /// Replaces the identities that are refused.
+    pub fn deny(&self, identities: &[String]) {
+        let mut denied = self.denied.lock().unwrap_or_else(PoisonError::into_inner);
+        if *denied != identities {
+            *denied = identities.to_vec();
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    fn reload(&self) -> Fallible<()> {
+        let (old, texts) = (self.current(), self.files.read()?);
+        if texts == old.texts {
+            return Ok(());
+        }
+        let new = Credentials::new(&self.files, texts)?;
+        if old.own.cluster != new.own.cluster
+            || (!old.own.cluster.is_empty() && old.own.identity != new.own.identity)
+        {
+            return Err("the new certificate has another identity".into());
+        }
+        *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        self.generation.fetch_add(1, Ordering::Release);
+        tracing::info!("certificates reloaded");
+        Ok(())
+    }
+
+    /// Starts a thread that loads changed files, and sets `expiry` to the remaining seconds.
+    pub fn watch(self: Arc<Self>, expiry: Gauge) -> io::Result<()> {
+        let (mut logged, mut warned_days) = (None, i64::MAX);
+        let run = move || loop {
+            let problem = self.reload().err().map(explained);
+            if problem.is_some() && problem != logged {
+                tracing::warn!(reason = problem, "new certificates refused: the old ones stay");
+            }
+            logged = problem;
+            self.checked.store(unix_seconds(), Ordering::Relaxed);
+            let left = self.current().own.expires - unix_seconds();
+            expiry.set(left);
+            let days = left / DAY_SECONDS;
+            if days < WARNING_DAYS && days != warned_days {
+                tracing::warn!(days, "the certificate expires soon: renew it");
+                warned_days = days;
+            }
+            thread::sleep(CHECK_EVERY);
+        };
+        thread::Builder::new().name("certificates".into()).spawn(run).map(drop)
+    }
+
+    fn verified(self: &Arc<Self>, state: &CommonState, generation: u64) -> Fallible<Verified> {
+        let certificate =
+            state.peer_certificates().and_then(<[_]>::first).ok_or("no certificate")?;
+        let Certified { cluster, identity, expires } = Certified::of(certificate)?;
+        let ours = &self.current().own.cluster;
+        if !cluster.is_empty() && !ours.is_empty() && cluster != *ours {
+            return Err(format!("the certificate belongs to cluster {cluster}, not {ours}").into());
+        }
+        if self.denied.lock().unwrap_or_else(PoisonError::into_inner).contains(&identity) {
+            return Err(format!("{identity} is in security.denied_identities").into());
+        }
+        Ok(Verified { identity, expires, generation, tls: Arc::clone(self) })
+    }
+
+    /// Performs the handshake with an SQL client. One that has sent no SSLRequest must use ALPN.
+    pub async fn accept_client(
+        self: &Arc<Self>,
+        stream: AnyStream,
+        needs_alpn: bool,
+    ) -> Fallible<(AnyStream, Handshake)> {
+        let credentials = self.current();
+        let stream = TlsAcceptor::from(Arc::clone(&credentials.sql))
+            .accept(stream)
+            .await
+            .map_err(explained)?;
+        let (_, state) = stream.get_ref();
+        if needs_alpn && state.alpn_protocol().is_none() {
+            return Err("direct TLS needs the ALPN name postgresql".into());
+        }
+        let identity =
+            if self.files.client_auth { Some(self.verified(state, 0)?.identity) } else { None };
+        Ok((
+            Box::new(TlsStream::from(stream)),
+            Handshake { binding: credentials.binding.clone(), identity },
+        ))
+    }
+
+    /// Performs the handshake on the peer port.
+    pub async fn accept_peer(
+        self: &Arc<Self>,
+        stream: AnyStream,
+    ) -> Fallible<(AnyStream, Verified)> {
+        let generation = self.generation.load(Ordering::Acquire);
+        let stream = TlsAcceptor::from(Arc::clone(&self.current().peers))
+            .accept(stream)
+            .await
+            .map_err(explained)?;
+        let peer = self.verified(stream.get_ref().1, generation)?;
+        Ok((Box::new(TlsStream::from(stream)), peer))
+    }
+
+    /// Performs the handshake with a node. Its certificate must contain the host of `address`.
+    pub async fn connect(
+        self: &Arc<Self>,
+        stream: AnyStream,
+        address: &str,
+        protocol: &[u8],
+    ) -> Fallible<(AnyStream, Verified)> {
+        let generation = self.generation.load(Ordering::Acquire);
+        let name = ServerName::try_from(host_of(address).to_owned())?;
+        let connector = TlsConnector::from(Arc::clone(&self.current().client));
+        let stream = connector
+            .with_alpn(vec![protocol.to_vec()])
+            .connect(name, stream)
+            .await
+            .map_err(explained)?;
+        let peer = self.verified(stream.get_ref().1, generation)?;
+        if protocol == PEER_PROTOCOL && !peer.identity.starts_with("node/") {
+            return Err(format!("{} is not a node", peer.identity).into());
+        }
+        Ok((Box::new(TlsStream::from(stream)), peer))
+    }
+}
+
+impl ByteStream for TlsStream<AnyStream> {
+    fn peer_name(&self) -> String {
+        self.get_ref().0.peer_name()
+    }
+
+    fn is_reset(&self) -> bool {
+        self.get_ref().0.is_reset()
+    }
+}

@@ -1,0 +1,7 @@
+#!/usr/bin/env bash
+# Runs all tests of scripts/security.py.
+set -euo pipefail
+
+for name in three_nodes earlier_states client_certificates secrets limits; do
+    scripts/security.py "$name"
+done

@@ -57,6 +57,7 @@ def context(node, identity=None, protocol="postgresql"):
 
 def connect(port, tls=None):
     plain = socket.create_connection(("127.0.0.1", int(str(port).split(":")[-1])))
+    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain
 
 
@@ -107,6 +108,7 @@ def three_nodes():
         command("cert", "client", "old", "--certs", certs, "--days", 0)
         peer = lambda identity: lambda: connect(one.peer, context(one, identity, "h2")).recv(1)
         logs(one, "does not use TLS", lambda: command("status", "--peer-addr", one.peer, code=1))
+        assert "needs --certs" in command("status", "--peer-addr", one.peer, code=1)
         logs(one, "another authority", peer(other / "client-postgres"))
         logs(one, "no certificates", peer(None))
         logs(one, "neither a node nor", peer(certs / "client-ann"))
@@ -200,6 +202,7 @@ def secrets():
             found = {re.sub(r"[-\d]", "", file.name) for file, data in files.items() if b"canary" in data}
             assert not found if is_encrypted else found - {"MANIFEST"} == {"segment.log", ".sst", ".rows"}, found
             if is_encrypted:
+                assert "--unencrypted" in command("backup", "full", backup[0], "--url", node.url, code=1)
                 assert "is encrypted" in command("verify", backup[0], code=1)
                 command("verify", *backup)
                 rotate(node)

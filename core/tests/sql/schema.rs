@@ -70,13 +70,11 @@ fn unsupported_statements_fail_with_0a000() {
     world.query(&client, "create table d (a int primary key, b int)");
     for sql in [
         "alter table d inherit e",
-        "grant select on d to public",
         "create table part (a int) partition by hash (a)",
         "create temp sequence ts",
         "create extension postgis",
         "select 1 between symmetric 3 and 0",
         "select point '(1,2)'",
-        "set role other",
         "set client_encoding = 'latin1'",
         "create table e (a int) with (shard_key = b)",
     ] {

@@ -90,6 +90,7 @@ impl Target {
                 Err(format!("{path} is encrypted: use --key-file").into())
             }
             None => Ok(file),
+            Some(_) if !file.starts_with(SEALED) => Err(format!("{path} is not encrypted").into()),
             Some(keys) => Ok(keys
                 .unseal(path, &file)
                 .ok_or_else(|| format!("{path} is damaged, or none of the keys has encrypted it"))?

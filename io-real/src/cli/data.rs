@@ -30,6 +30,14 @@ struct Cluster {
 
 impl Cluster {
     async fn connect(&self, database: Option<&str>) -> Fallible<Client> {
+        let mode = std::env::var("PGSSLMODE").unwrap_or_default();
+        let is_wanted = |word| {
+            self.url.contains(&format!("sslmode={word}"))
+                || (self.certificates.certs.is_none() && mode.starts_with(word))
+        };
+        if ["require", "verify"].into_iter().any(is_wanted) {
+            return Err("use --certs DIR instead of sslmode: it verifies the node".into());
+        }
         let mut config: Config = self.url.parse()?;
         if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
             config.password(password);
@@ -54,7 +62,9 @@ impl Cluster {
             tokio::spawn(connection);
             return Ok(client);
         }
-        let (client, connection) = config.connect(NoTls).await?;
+        let (client, connection) = config.connect(NoTls).await.inspect_err(|_| {
+            eprintln!("shardforge: cannot log in: check --url, --certs and PGPASSWORD")
+        })?;
         tokio::spawn(connection);
         Ok(client)
     }
@@ -101,6 +111,9 @@ pub(super) struct Backup {
     /// The file with the keys of an encrypted backup.
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// Allows a backup without --key-file of a node that encrypts its files.
+    #[arg(long, conflicts_with = "key_file")]
+    unencrypted: bool,
 }
 
 impl Backup {
@@ -110,6 +123,12 @@ impl Backup {
                 self.cluster.connect(None).await?,
                 Target::open(&self.target, true, self.key_file.as_deref())?,
             );
+            let key_path: String =
+                client.query_one("SHOW security.encryption_key_path", &[]).await?.try_get(0)?;
+            if !key_path.is_empty() && self.key_file.is_none() && !self.unencrypted {
+                return Err("the node encrypts its files: use --key-file or --unencrypted".into());
+            }
+            rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
             let base = match self.extent {
                 Extent::Full => Vec::new(),
                 Extent::Incremental => target.chain(None).await?,

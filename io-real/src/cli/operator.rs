@@ -176,7 +176,9 @@ fn settings_and_alarms(out: &mut String, status: &ClusterStatus) {
 }
 
 fn failed(network: &Tcp, error: &AdminError) -> Exit {
-    let may_need_tls = network.0.is_none() && matches!(error, AdminError::Unreachable(_));
+    let may_need_tls = network.0.is_none()
+        && (matches!(error, AdminError::Unreachable(_))
+            || error.to_string().contains("h2 protocol"));
     fail(
         Exit::Error,
         format!("{error}{}", if may_need_tls { " (a node with TLS needs --certs)" } else { "" }),

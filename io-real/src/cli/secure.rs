@@ -13,11 +13,14 @@ use crate::security::tls::{Tls, TlsFiles};
 use crate::security::{Fallible, audit};
 use crate::tcp::Tcp;
 
+/// Marks a data directory whose node has had a certificate. A new authority would cut it off.
+const USED_TLS: &str = "used-tls";
+
 #[derive(Debug, Args)]
 pub(super) struct Certificates {
     /// Use TLS, with ca.crt and the client's certificate from this folder
     #[arg(long, value_name = "DIR")]
-    certs: Option<PathBuf>,
+    pub(super) certs: Option<PathBuf>,
 }
 
 impl Certificates {
@@ -142,6 +145,12 @@ pub(super) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
                 "all nodes need the same authority: use --certs DIR (see `shardforge cert`)".into(),
             );
         }
+        let marker = security_directory(&settings.data).join(USED_TLS);
+        if 1 < settings.join.len() && marker.exists() && !usual.authority.exists() {
+            return Err(
+                format!("{} of this node's cluster is missing", usual.authority.display()).into()
+            );
+        }
         certificates::provide(&folder, &identity, &own_hosts(settings))?;
         tracing::info!(sslrootcert = %usual.authority.display(), "certificate created");
     }
@@ -161,5 +170,6 @@ pub(super) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
         return Err(format!("the certificate needs the URI shardforge://CLUSTER/{identity}").into());
     }
     tls.deny(&wanted.denied_identities);
+    std::fs::write(security_directory(&settings.data).join(USED_TLS), "")?;
     Ok(Some(tls))
 }

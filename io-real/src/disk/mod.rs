@@ -19,7 +19,6 @@ mod upgrade;
 pub(crate) use files::tests;
 
 pub use directory::{DataDirectory, DirectoryError};
-#[cfg(feature = "rocksdb")]
 pub(crate) use directory::{make_directory, sync_directory, write_durably};
 pub use files::{LogFiles, LogImage};
 pub use space::watch_space;

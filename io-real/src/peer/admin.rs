@@ -182,6 +182,7 @@ impl From<Status> for AdminError {
             tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::Unknown => {
                 Self::Unreachable(reason_of(&status))
             }
+
             _ => Self::Refused(status.message().to_owned()),
         }
     }

@@ -6,7 +6,8 @@
 //! client-ROLE.crt, client-ROLE.key    shardforge://CLUSTER/client/ROLE; the common name is the role
 //! ```
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -86,7 +87,8 @@ fn parameters(
 fn save(folder: &Path, identity: &str, certificate: &str, key: &KeyPair) -> Fallible<()> {
     let [public, private] = files_of(folder, identity);
     write_durably(&private, key.serialize_pem().as_bytes())?;
-    Ok(write_durably(&public, certificate.as_bytes())?)
+    write_durably(&public, certificate.as_bytes())?;
+    Ok(fs::set_permissions(public, fs::Permissions::from_mode(0o644))?)
 }
 
 /// Creates the authority of a new cluster, and the operator's certificate. Fails if the folder has an authority.
@@ -95,7 +97,7 @@ pub fn create_authority(folder: &Path) -> Fallible<()> {
         return Err(format!("{} already has an authority", folder.display()).into());
     }
     make_directory(folder)?;
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let mut wanted = parameters(&sha256(key.public_key_raw())[..16], "ca", &[], AUTHORITY_DAYS)?;
     wanted.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     wanted.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -117,7 +119,7 @@ pub fn issue(folder: &Path, identity: &str, hosts: &[String], days: u32) -> Fall
     if !hosts.is_empty() {
         wanted.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     save(folder, identity, &wanted.signed_by(&key, &issuer)?.pem(), &key)
 }
 
@@ -130,4 +132,9 @@ pub fn provide(folder: &Path, identity: &str, hosts: &[String]) -> Fallible<()> 
         create_authority(folder)?;
     }
     issue(folder, identity, hosts, VALID_DAYS)
+}
+
+/// The default of rcgen is P-384, whose handshakes take milliseconds on the thread of the node.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

@@ -171,6 +171,7 @@ fn explained(error: impl ToString) -> String {
         ("CaUsedAsEndEntity", "the certificate needs basicConstraints=CA:FALSE"),
         ("UnsupportedCertVersion", "the certificate needs extensions, such as subjectAltName"),
         ("InvalidContentType", "the other side does not use TLS"),
+        ("NoApplicationProtocol", "the port serves another protocol"),
         ("UnknownIssuer", "another authority has signed it"),
     ];
     remedies

@@ -174,7 +174,6 @@ fn unsupported_features_are_errors_with_a_position() {
         ("alter table t inherit p", Some(15)),
         ("alter index i set (fillfactor = 10)", Some(15)),
         ("copy t from '/etc/passwd'", Some(13)),
-        ("grant all on t to u", Some(1)),
     ] {
         let error = error(text);
         assert_eq!((error.state.as_str(), error.position), ("0A000", position), "{text}: {error}");

@@ -8,7 +8,8 @@ PGPORT=$(free_port)
 export PGHOST=127.0.0.1 PGPORT PGUSER=postgres
 "$SHARDFORGE_BIN" start --single-node --insecure --data "$data/node" --sql-addr "$PGHOST:$PGPORT" \
     --peer-addr off --http-addr off 2>"$data/log" &
-trap 'status=$?; kill $!; wait; [[ $status == 0 ]] || tail "$data/log"; rm -rf "$data"' EXIT
+server=$!
+trap 'status=$?; kill $server; wait; [[ $status == 0 ]] || tail "$data/log"; rm -rf "$data"' EXIT
 for _ in $(seq 300); do
     if psql -Xc 'select 1' >/dev/null 2>&1; then break; fi
     sleep 0.1

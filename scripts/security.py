@@ -202,10 +202,10 @@ def secrets():
             found = {re.sub(r"[-\d]", "", file.name) for file, data in files.items() if b"canary" in data}
             assert not found if is_encrypted else found - {"MANIFEST"} == {"segment.log", ".sst", ".rows"}, found
             if is_encrypted:
-                assert "--unencrypted" in command("backup", "full", backup[0], "--url", node.url, code=1)
                 assert "is encrypted" in command("verify", backup[0], code=1)
                 command("verify", *backup)
                 rotate(node)
+                assert "--unencrypted" in command("backup", "full", backup[0], "--url", node.url, code=1)
             else:
                 audit(node)
 

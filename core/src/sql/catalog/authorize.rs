@@ -1,4 +1,4 @@
-//! The one place that decides whether a role may do something with an object: [`Authority::authorize`].
+//! The one place that decides whether a role may do something with an object: `Authority::authorize`.
 //!
 //! # Invariants
 //!

@@ -78,6 +78,8 @@ stage_symbols() {
 }
 
 stage_e2e() {
+    # The tests must also pass on a disk that other files have mostly filled.
+    export SHARDFORGE_STORAGE_DISK_WARN_PERCENT=98 SHARDFORGE_STORAGE_DISK_FULL_PERCENT=99
     cargo test --locked "${server[@]}"
     local script any=no
     for script in scripts/e2e/*.sh; do

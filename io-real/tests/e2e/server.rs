@@ -65,6 +65,8 @@ pub(crate) fn shardforge(directory: &Directory, arguments: &[&str]) -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SHARDFORGE_")) {
         command.env_remove(name);
     }
+    // Other files may have filled most of the disk.
+    command.env("SHARDFORGE_STORAGE_DISK_FULL_PERCENT", "99");
     command
 }
 

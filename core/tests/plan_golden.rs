@@ -183,7 +183,7 @@ impl World {
             }
             statement => {
                 let plan = plan(statement, &[], self)?;
-                let mut lines = explain(&plan);
+                let mut lines = explain(&plan, false);
                 if !plan.fields.is_empty() {
                     let fields: Vec<String> = plan
                         .fields

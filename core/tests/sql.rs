@@ -4,6 +4,8 @@
 
 #[path = "sql/advisory.rs"]
 mod advisory;
+#[path = "sql/analytic.rs"]
+mod analytic;
 #[path = "sql/applications.rs"]
 mod applications;
 #[path = "sql/harness.rs"]
@@ -12,6 +14,8 @@ mod harness;
 mod indexed;
 #[path = "sql/locking.rs"]
 mod locking;
+#[path = "sql/naive.rs"]
+mod naive;
 #[path = "sql/notify.rs"]
 mod notify;
 #[path = "sql/objects.rs"]

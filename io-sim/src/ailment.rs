@@ -10,6 +10,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::node::config::Tuning;
 use shardforge_core::node::input::Input;
 use shardforge_core::recovery::health::DiskSpace;
+use shardforge_core::storage::compute::WorkerRequest;
 use shardforge_core::storage::port::{Family, StorageEffect, StorageError, StorageEvent};
 
 use crate::fault::{Fault, FaultClass, FaultPlan};
@@ -163,6 +164,9 @@ impl Host {
         let kind = |store: ShardId| ailments.damage.get(&store).copied();
         let damaged = |store| StorageError::Damaged { store, what: "checksum mismatch".to_owned() };
         Some(match *effect {
+            StorageEffect::Work(token, WorkerRequest::Append(..)) if is_full => {
+                StorageEvent::Worked(token, Err(StorageError::DiskFull))
+            }
             StorageEffect::Flush(token, _) if is_full => {
                 StorageEvent::Flushed(token, Err(StorageError::DiskFull))
             }

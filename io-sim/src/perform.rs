@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
+use shardforge_core::base::work;
 use shardforge_core::node::effect::{Effect, LogLevel};
 use shardforge_core::node::frame::is_within_bounds;
 use shardforge_core::node::input::{Input, PeerFrame};
-use shardforge_core::storage::port::StorageEffect;
+use shardforge_core::storage::port::{ReadRequest, StorageEffect};
 
 use crate::ailment::Damage;
 use crate::world::{Event, World};
@@ -132,6 +133,19 @@ impl World {
             let written = host.stores.store(store).map_or(0, |store| store.unflushed_count());
             let covered = if self.real_times { written } else { usize::MAX };
             return self.after(slow + flush_time, Event::Flush(id, life, effect, covered));
+        }
+        if matches!(
+            effect,
+            StorageEffect::Work(..) | StorageEffect::Read(_, _, ReadRequest::Block { .. })
+        ) {
+            // Workers take time, but not that of the node. They end in any order.
+            let (Some(event), units) = work::elsewhere(|| host.stores.perform(effect)) else {
+                return;
+            };
+            let took = Duration::from_nanos(
+                100 * units * host.slowness.max(1) + self.disk_rng.between(10_000, 100_000),
+            );
+            return self.after(slow + took, Event::Storage(id, life, event));
         }
         let Some(event) = host.stores.perform(effect) else { return };
         if slow.is_zero() {

@@ -219,6 +219,7 @@ fn bytes_read(reply: &ReadReply) -> usize {
         ReadReply::Versions(found) => found.iter().flatten().map(|v| v.value.len()).sum(),
         ReadReply::VersionRows { rows, .. } => rows.iter().map(|(_, v)| v.value.len()).sum(),
         ReadReply::Changed { .. } => 0,
+        ReadReply::Block(rows, _) => rows.len(),
         ReadReply::Filtered { reply, .. } => bytes_read(reply),
     }
 }

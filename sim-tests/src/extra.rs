@@ -18,6 +18,7 @@ use crate::finding::{Judge, Oracle, Violation};
 use crate::history::{Fate, History, Look, Span};
 use crate::insist::{ATTEMPT, insist};
 use crate::scenario::{CLIENTS, id};
+use crate::workload::analytics::Analyst;
 use crate::workload::backups::Archivist;
 use crate::workload::bulk::{self, Sweeper};
 use crate::workload::driver::{Driver, Work};
@@ -27,13 +28,13 @@ use crate::workload::locks::{self, Counter};
 use crate::workload::notify::{self, Caller, Listener};
 use crate::workload::numbers::{self, Buyer, Importer};
 use crate::workload::references::{self, Relative};
-use crate::workload::roles;
 use crate::workload::roles::Tenant;
 use crate::workload::routines::{self, Treasurer};
 use crate::workload::savepoints::{self, Reverter, SchemaReverter};
 use crate::workload::schema::{self, Builder, Writer};
 use crate::workload::two_phase::Janitor;
 use crate::workload::upserts::{self, Upserter};
+use crate::workload::{analytics, roles};
 
 /// An extra workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -70,6 +71,8 @@ pub enum Extra {
     Backups,
     /// Privileges and policies.
     Roles,
+    /// Column blocks, workers, temporary files and appended batches.
+    Analytics,
 }
 
 /// The extra workloads and faults of a run.
@@ -146,6 +149,14 @@ impl Setting {
         let history = Rc::clone(&self.history);
         Box::new(Driver::new(self.seed, client, work, history, Rc::clone(stop)))
     }
+
+    fn clients<W: Work + Default + 'static>(
+        &self,
+        first: usize,
+        count: usize,
+    ) -> Vec<Box<dyn ClientScript>> {
+        (first..first + count).map(|n| self.client(n, W::default(), &self.stop)).collect()
+    }
 }
 
 /// The number of clients that change the schema of the small tables, and of clients that write to them.
@@ -159,7 +170,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -176,6 +187,7 @@ impl Extra {
         Self::Routines,
         Self::Backups,
         Self::Roles,
+        Self::Analytics,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -194,6 +206,7 @@ impl Extra {
             Self::Routines => Some("routines"),
             Self::Backups => Some("backups"),
             Self::Roles => Some("roles"),
+            Self::Analytics => Some("analytics"),
         }
     }
 
@@ -203,7 +216,9 @@ impl Extra {
             Self::Schema | Self::Shards => 0.5,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
-            Self::Upserts | Self::References | Self::Spills | Self::TwoPhase => 0.25,
+            Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
+                0.25
+            }
         }
     }
 
@@ -229,6 +244,7 @@ impl Extra {
             Self::References => references::schema(),
             Self::Routines => routines::schema(),
             Self::Roles => roles::schema(),
+            Self::Analytics => analytics::schema(),
         }
     }
 
@@ -263,16 +279,13 @@ impl Extra {
                 let cruncher = setting.client(first, Cruncher::default(), stop);
                 (first + 1..first + 3).map(auditor).chain([cruncher]).collect()
             }
-            Self::Spills => {
-                (first..first + 3).map(|n| setting.client(n, Sweeper::default(), stop)).collect()
-            }
+            Self::Spills => setting.clients::<Sweeper>(first, 3),
             Self::TwoPhase => {
                 let (history, stop) = (Rc::clone(&setting.history), Rc::clone(stop));
                 vec![Box::new(Janitor { history, stop, rounds_left: 40 })]
             }
-            Self::Roles => {
-                (first..first + 3).map(|n| setting.client(n, Tenant::default(), stop)).collect()
-            }
+            Self::Roles => setting.clients::<Tenant>(first, 3),
+            Self::Analytics => setting.clients::<Analyst>(first, 4),
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
             Self::Shards => Vec::new(),
             Self::Savepoints => {
@@ -282,9 +295,7 @@ impl Extra {
                 let writers = (first..first + 3).map(|n| setting.client(n, work(n), stop));
                 writers.chain([schema]).collect()
             }
-            Self::Locks => {
-                (first..first + 5).map(|n| setting.client(n, Counter::default(), stop)).collect()
-            }
+            Self::Locks => setting.clients::<Counter>(first, 5),
             Self::Notify => {
                 let caller = |n| setting.client(n, Caller::new(n), stop);
                 let listener = |n| -> Box<dyn ClientScript> {
@@ -351,17 +362,8 @@ impl Extra {
                     history.wrong_answers.join("; ")
                 })
             }
-            Self::Spills => {
-                let mut wrong = history.wrong_answers.clone();
-                for way in bulk::WAYS {
-                    wrong.extend(
-                        insist(world, &[bulk::audit(way)])?
-                            .iter()
-                            .map(|row| format!("at the end {row:?}")),
-                    );
-                }
-                judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))
-            }
+            Self::Spills => check_audits(judge, world, history, bulk::WAYS.map(bulk::audit)),
+            Self::Analytics => check_audits(judge, world, history, analytics::audits()),
             Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
             Self::Routines => check_routines(judge, world, history),
             Self::Shards | Self::TwoPhase => Ok(()),
@@ -414,11 +416,7 @@ fn check_tables(
 
 /// Checks that no audit has a row, and that each committed transfer has written its receipt once.
 fn check_routines(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
-    let mut wrong = history.wrong_answers.clone();
-    for audit in routines::audits() {
-        wrong.extend(insist(world, &[audit])?.iter().map(|row| format!("at the end {row:?}")));
-    }
-    judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))?;
+    check_audits(judge, world, history, routines::audits())?;
     let counts = numbers_by_id(&insist(world, &[routines::RECEIPTS.to_owned()])?);
     for (id, fate) in &history.receipts {
         let count = counts.get(id).copied().unwrap_or(0);
@@ -441,4 +439,18 @@ fn check_large(judge: &Judge, world: &mut World, history: &History) -> Result<()
         Err(what) => seen.disagreements.push(what),
     }
     judge.hear(tables::check(&seen))
+}
+
+/// Checks that no client has had a wrong answer, and that some queries return no rows.
+fn check_audits(
+    judge: &Judge,
+    world: &mut World,
+    history: &History,
+    audits: impl IntoIterator<Item = String>,
+) -> Result<(), Violation> {
+    let mut wrong = history.wrong_answers.clone();
+    for audit in audits {
+        wrong.extend(insist(world, &[audit])?.iter().map(|row| format!("at the end {row:?}")));
+    }
+    judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))
 }

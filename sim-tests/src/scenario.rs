@@ -29,7 +29,7 @@ use crate::workload::driver::{Driver, Work};
 use crate::workload::list_append::Appender;
 use crate::workload::slots::Booker;
 use crate::workload::two_phase::Manager;
-use crate::workload::{backups, bank as bank_work, list_append, slots};
+use crate::workload::{analytics, backups, bank as bank_work, list_append, slots};
 
 /// The number of clients of the standard workloads.
 pub const CLIENTS: usize = 8;
@@ -221,6 +221,9 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
         if extras.contains(&Extra::Shards) {
             let count = Rng::stream(run.seed, "shard count").below(10);
             cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
+        }
+        if extras.contains(&Extra::Analytics) {
+            analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);
         }
         if extras.contains(&Extra::Spills) {
             let size = Rng::stream(run.seed, "spill size").below(3);

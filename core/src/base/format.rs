@@ -37,7 +37,7 @@ macro_rules! formats {
 formats! {
     /// The data directory as a whole. Programs refuse a directory with a newer version, so raise it whenever an
     /// earlier program could not read what this one writes. `io-real` upgrades the files (`disk/upgrade.rs`).
-    DATA_DIRECTORY: "data-directory", version 5, oldest 2;
+    DATA_DIRECTORY: "data-directory", version 6, oldest 2;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.
@@ -57,7 +57,7 @@ formats! {
     /// The members of a group in a log entry: `raft::Membership`.
     MEMBERSHIP: "membership", version 1, oldest 1;
     /// A shard's command in a log entry: `replica::command`.
-    COMMAND: "command", version 4, oldest 2;
+    COMMAND: "command", version 5, oldest 2;
 
     /// The position of the last applied log entry, in a shard's store.
     APPLIED_POSITION: "applied-position", version 1, oldest 1;
@@ -116,11 +116,13 @@ formats! {
     ROLE: "role", version 2, oldest 1;
     /// The privileges and policies of an object.
     PROTECTION: "protection", version 1, oldest 1;
+    /// The statistics of a table.
+    STATISTICS: "statistics", version 1, oldest 1;
 
     /// A chunk of a snapshot: `storage::chunk`. Chunks are sent, and stored until the snapshot is installed.
     SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;
     /// Rows of a backup.
     BACKUP_BLOCK: "backup-block", version 1, oldest 1;
     /// A message between nodes: `node::message`. Nodes whose versions differ by more than this do not communicate.
-    PEER_MESSAGE: "peer-message", version 4, oldest 4;
+    PEER_MESSAGE: "peer-message", version 5, oldest 5;
 }

@@ -44,6 +44,8 @@ pub const TXN_WRITES_MAX: usize = 2_000_000;
 pub const SCAN_ROWS_MAX: usize = 4_096;
 /// Bytes of rows in one response to a scan.
 pub const SCAN_BYTES_MAX: usize = 4 << 20;
+/// Average size of rows above which a column block has fewer rows, in bytes.
+pub const BLOCK_ROW_BYTES: usize = 256;
 /// Versions that a store examines for one request. This takes about one slice of the node's thread.
 pub const VERSIONS_READ_MAX: usize = 1_000;
 /// Versions after which a store pauses the removal of old ones. Other work of its thread runs in between.
@@ -72,8 +74,7 @@ pub const CONNECTIONS_MAX: usize = SESSIONS_MAX + 4_000;
 pub const PREPARED_MAX: usize = 4_096;
 /// Savepoints of a transaction.
 pub const SAVEPOINTS_MAX: usize = 100_000;
-/// Memory of a query, in bytes. A query that needs more fails with SQLSTATE 53200, because it cannot use the disk
-/// yet.
+/// Memory of the operators of a query that cannot spill, in bytes. A query that needs more fails with SQLSTATE 53200.
 pub const QUERY_MEMORY_MAX: usize = 256 << 20;
 /// Memory of the arguments that an expression holds at the same time, in bytes.
 pub const EXPRESSION_MEMORY_MAX: usize = 128 << 20;

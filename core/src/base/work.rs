@@ -73,6 +73,13 @@ pub fn total() -> u64 {
     TOTAL.with(Cell::get)
 }
 
+/// Runs work that belongs to another thread in the server. Returns its units and does not charge them.
+pub fn elsewhere<T>(work: impl FnOnce() -> T) -> (T, u64) {
+    let before = total();
+    let output = work();
+    (output, TOTAL.replace(before).wrapping_sub(before))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

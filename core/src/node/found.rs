@@ -15,6 +15,7 @@ use super::shared::Shared;
 use super::wiring::calls::NodeCalls;
 use crate::base::id::{ClusterId, NodeId};
 use crate::sql::catalog::bootstrap::bootstrap;
+
 use crate::sql::session::instance::Instance;
 use crate::sql::statement::services::InstanceConfig;
 use crate::step::channel::oneshot;
@@ -170,6 +171,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
             }
         }
     }
+    shared.step.spawn_detached(instance.background_task());
     instance.accept();
     shared.serving.set(true);
     shared.outbox.push(Effect::ServiceChanged(true));

@@ -8,6 +8,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -23,9 +24,13 @@ const DEAD_SHARE: u64 = 5;
 const PLACES_MAX: usize = 65_536;
 /// Length of the table and index identifiers at the start of a key.
 const PLACE_BYTES: usize = 8;
+/// Parts of a table whose writes are recorded separately.
+const PARTS_MAX: usize = 8_192;
+/// The first key of a part is cut to this length.
+const PART_KEY_BYTES: usize = 128;
 
 /// The writes of one table or index since it was cleaned.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Place {
     /// Writes up to `due`.
     counted: u64,
@@ -36,6 +41,8 @@ struct Place {
     newest: Timestamp,
     /// Versions that remained after the last cleaning.
     kept: u64,
+    /// The newest write of each part of the table, by its first key. Empty unless column blocks were read.
+    parts: BTreeMap<Vec<u8>, Timestamp>,
 }
 
 impl Place {
@@ -62,6 +69,13 @@ impl Place {
             self.counted = std::mem::take(&mut self.later);
             self.schedule(dead_min);
         }
+    }
+
+    fn part(&mut self, key: &[u8]) -> Option<&mut Timestamp> {
+        self.parts
+            .range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
+            .next_back()
+            .map(|(_, newest)| newest)
     }
 }
 
@@ -114,6 +128,11 @@ impl DeadVersions {
         let (place, mut places) = ((family, u64::from_be_bytes(*head)), self.places.borrow_mut());
         if let Some(known) = places.get_mut(&place) {
             known.written(at, count, self.dead_min.get());
+            if key.len() == PLACE_BYTES {
+                known.parts.clear(); // the keys are not known
+            } else if let Some(newest) = known.part(key) {
+                *newest = at.max(*newest);
+            }
         } else if places.len() < PLACES_MAX {
             places.entry(place).or_default().written(at, count, self.dead_min.get());
         } else {
@@ -163,6 +182,40 @@ impl DeadVersions {
         let place = (task.family, u64::from_be_bytes(*head));
         if let Some(place) = self.places.borrow_mut().get_mut(&place) {
             place.kept = kept;
+        }
+    }
+
+    /// Records the writes to a table before and from a key on separately.
+    pub(super) fn divide(&self, Key(key): &Key) {
+        let mut places = self.places.borrow_mut();
+        let Some(head) = key.first_chunk().filter(|_| places.len() < PLACES_MAX) else {
+            return;
+        };
+        let place = places.entry((Family::Data, u64::from_be_bytes(*head))).or_default();
+        place.parts.entry(Vec::new()).or_insert(place.newest);
+        let key = &key[..key.len().min(PART_KEY_BYTES)];
+        if place.parts.len() < PARTS_MAX
+            && let Some(&mut newest) = place.part(key)
+        {
+            place.parts.insert(key.to_vec(), newest);
+        }
+    }
+
+    /// Returns the first key and the newest write of each part of a key's table. No timestamp is below `floor`.
+    pub(super) fn write_times(&self, key: &Key, floor: Timestamp) -> Vec<(Key, Timestamp)> {
+        let Some(head) = key.0.first_chunk().filter(|_| !self.is_incomplete.get()) else {
+            return vec![(Key::MIN, Timestamp::MAX)];
+        };
+        match self.places.borrow().get(&(Family::Data, u64::from_be_bytes(*head))) {
+            Some(place) if !place.parts.is_empty() => {
+                let mut parts: Vec<_> =
+                    place.parts.iter().map(|(key, at)| (key, floor.max(*at))).collect();
+                parts.dedup_by_key(|(_, at)| *at);
+                parts.into_iter().map(|(key, at)| (key.clone().into(), at)).collect()
+            }
+            place => {
+                vec![(Key::MIN, place.map_or(floor, |place| place.newest.max(floor)))]
+            }
         }
     }
 }

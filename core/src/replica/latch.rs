@@ -13,7 +13,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::rc::Rc;
 
 use super::wait::Event;
@@ -32,6 +31,8 @@ struct Latch {
 struct State {
     next: u64,
     held: BTreeMap<Key, Latch>,
+    /// Latches that also cover a span. Each of them holds a key as well.
+    spans: Vec<(Span, Latch)>,
 }
 
 /// All latches of a replica.
@@ -56,7 +57,7 @@ impl Latches {
         keys.sort_unstable();
         keys.dedup();
         let mut state = self.0.borrow_mut();
-        if let Some(latch) = keys.iter().find_map(|key| state.held.get(key)) {
+        if let Some(latch) = keys.iter().find_map(|key| state.latch_of(key)) {
             return Err(latch.released.clone());
         }
         state.next += 1;
@@ -80,7 +81,7 @@ impl Latches {
         if state.held.is_empty() {
             return None;
         }
-        keys.find_map(|key| state.held.get(key).and_then(|latch| latch.decided_by(at)))
+        keys.find_map(|key| state.latch_of(key).and_then(|latch| latch.decided_by(at)))
     }
 
     /// Like [`Self::decided`], for all keys of a span.
@@ -89,8 +90,7 @@ impl Latches {
         if state.held.is_empty() || span.is_empty() {
             return None;
         }
-        let range = (Bound::Included(&span.start), Bound::Excluded(&span.end));
-        state.held.range(range).find_map(|(_, latch)| latch.decided_by(at))
+        state.latches_in(span).find_map(|latch| latch.decided_by(at))
     }
 
     /// Returns the number of latched keys.
@@ -115,11 +115,20 @@ impl LatchGuard {
     pub fn decide(&self, at: Timestamp) {
         self.latch.decided.set(Some(at));
     }
+
+    /// Also latches all keys of a span. Returns `false` if one of them has a latch.
+    pub fn try_extend(&self, span: &Span) -> bool {
+        let mut state = self.latches.0.borrow_mut();
+        let is_free = state.latches_in(span).next().is_none();
+        state.spans.extend(is_free.then(|| (span.clone(), self.latch.clone())));
+        is_free
+    }
 }
 
 impl Drop for LatchGuard {
     fn drop(&mut self) {
         let mut state = self.latches.0.borrow_mut();
+        state.spans.retain(|(_, latch)| latch.number != self.latch.number);
         for key in &self.keys {
             let freed = state.held.remove(key);
             assert!(
@@ -129,6 +138,23 @@ impl Drop for LatchGuard {
         }
         drop(state);
         self.latch.released.set();
+    }
+}
+
+impl State {
+    fn latch_of(&self, key: &Key) -> Option<&Latch> {
+        self.held.get(key).or_else(|| {
+            self.spans.iter().find(|(span, _)| span.contains(&key.0)).map(|(_, latch)| latch)
+        })
+    }
+
+    fn latches_in(&self, span: &Span) -> impl Iterator<Item = &Latch> {
+        let spans =
+            self.spans.iter().filter(|(other, _)| other.start < span.end && span.start < other.end);
+        self.held
+            .range::<Key, _>(&span.start..&span.end)
+            .map(|(_, latch)| latch)
+            .chain(spans.map(|(_, latch)| latch))
     }
 }
 

@@ -338,6 +338,9 @@ impl Machine {
             SpillChange::Write { writes, .. } => {
                 writes.iter().for_each(|write| newest.removed(&write.key))
             }
+            SpillChange::Append(_, rows) => {
+                load::rows(rows).for_each(|(key, _)| newest.removed(&Key(rows.share(key))))
+            }
             SpillChange::Purge(keys) => keys.iter().for_each(|key| newest.removed(key)),
             SpillChange::Undo(_) | SpillChange::Guard(_) | SpillChange::Abort => {}
         }

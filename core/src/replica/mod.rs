@@ -26,6 +26,7 @@
 //! majority.
 
 pub mod advisory;
+mod block;
 pub mod command;
 pub mod dead;
 pub mod error;

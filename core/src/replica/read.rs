@@ -310,7 +310,7 @@ impl Replica {
         bug!(self.config.faults, 39, None, found.map(|(_, settled)| settled))
     }
 
-    async fn wait_for_span(
+    pub(super) async fn wait_for_span(
         &self,
         term: u64,
         span: &Span,

@@ -227,6 +227,8 @@ impl Replica {
                 self.begin_and_get(read, *catalog_version).await
             }
             RequestBody::Scan(body) => self.scan(body).await,
+            RequestBody::Block(body) => Box::pin(self.read_block(body)).await,
+            RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,
             RequestBody::Commit(body) => self.commit(body).await,
             RequestBody::Spill(body) => Box::pin(self.spill(body)).await,
             RequestBody::Resolve(body) => self.resolve(body).await,

@@ -288,6 +288,10 @@ pub enum RequestBody {
     },
     /// Lets all replicas verify their stores.
     Scrub(ScrubOrder),
+    /// Reads many rows of a table forwards and without locks. Response: `Block`.
+    Block(ScanBody),
+    /// Counts as a read of the span, but returns only when its parts were written. Response: `WriteTimes`.
+    WriteTimes(ScanBody),
 }
 
 impl RequestBody {
@@ -300,33 +304,8 @@ impl RequestBody {
             }
             Self::Ingest(load) => load.rows.len(),
             Self::PublishNotifications(batch) => batch.bytes(),
-            Self::Get(_)
-            | Self::Scan(_)
-            | Self::Spill(_)
-            | Self::PreparedUser(_)
-            | Self::BeginAndGet { .. }
-            | Self::Resolve(_)
-            | Self::Refresh(_)
-            | Self::Release { .. }
-            | Self::ReleaseSince { .. }
-            | Self::Keep { .. }
-            | Self::Timestamp(_)
-            | Self::PlaceFence(_)
-            | Self::CloseTable(_)
-            | Self::Waits { .. }
-            | Self::Blockers { .. }
-            | Self::Link { .. }
-            | Self::Advisory(_)
-            | Self::AdvisoryReported { .. }
-            | Self::Beat(_)
-            | Self::Settle(_)
-            | Self::OldestPrepared
-            | Self::Scrub(_)
-            | Self::ReserveNotifications { .. }
-            | Self::FollowNotifications { .. }
-            | Self::CoordinatorDead { .. }
-            | Self::Horizon(_)
-            | Self::RaiseThreshold { .. } => 0,
+            Self::Spill(SpillBody::Append { rows, .. }) => rows.len(),
+            _ => 0, // all others are small
         }
     }
 }
@@ -533,6 +512,10 @@ pub enum ShardResponse {
     Unsearched(Vec<RefreshSpan>),
     /// To `BeginAndGet`: the timestamp, and the response to the read if it has succeeded.
     Begun(Grant, Option<Box<ShardResponse>>),
+    /// Keys with their versions, possibly tombstones, and the first key that was not read.
+    Block(PackedPairs, Option<Key>),
+    /// The first key of each part of a table, and a timestamp that no write to this part exceeds.
+    WriteTimes(Vec<(Key, Timestamp)>),
 }
 
 impl ShardResponse {

@@ -224,13 +224,9 @@ fn join(list: &mut Vec<SpanReads>, low_water: Timestamp) {
     for entry in list.drain(..) {
         all.span.start = all.span.start.min(entry.span.start);
         all.span.end = all.span.end.max(entry.span.end);
-        if all.reads.reader == entry.reads.reader {
-            all.reads.newest = all.reads.newest.max(entry.reads.newest);
-            all.reads.others = all.reads.others.max(entry.reads.others);
-        } else {
-            all.reads.newest = all.reads.newest.max(entry.reads.newest);
-            all.reads.reader = None;
-        }
+        // The newest reader is kept. Otherwise its own refresh of many spans would push its commit again and again.
+        all.reads.raise(entry.reads.newest, entry.reads.reader);
+        all.reads.others = all.reads.others.max(entry.reads.others);
     }
     list.push(all);
 }

@@ -25,3 +25,4 @@ pub mod text;
 mod type_names;
 pub mod type_table;
 pub mod types;
+pub mod vector;

@@ -235,6 +235,12 @@ pub fn parse_text(
         DataType::Float4 => Datum::Float4(float::parse_f32(text)?),
         DataType::Float8 => Datum::Float8(float::parse_f64(text)?),
         DataType::Numeric { precision } => {
+            if let Some(small) = Numeric::parse_small(
+                text,
+                precision.map(|(digits, scale)| (digits.into(), scale.into())),
+            ) {
+                return Ok(Datum::Numeric(small));
+            }
             let number = Numeric::parse(text)?;
             Datum::Numeric(match precision {
                 Some((precision, scale)) => number.fit(*precision, *scale)?,
@@ -366,6 +372,7 @@ pub fn fit_string(ty: &DataType, text: &str, explicit: bool) -> Result<Text, Sql
     };
     let mut kept = text;
     if let Some(limit) = limit
+        && (limit as usize) < text.len()
         && let Some((at, _)) = text.char_indices().nth(limit as usize)
     {
         if !explicit && text[at..].bytes().any(|byte| byte != b' ') {

@@ -3,6 +3,7 @@
 //! Layer 1. This module does not access disks. The shells do, and return the results.
 
 pub mod chunk;
+pub mod compute;
 pub mod garbage;
 pub mod log;
 pub mod memory;

@@ -19,8 +19,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::compute::WorkerRequest;
 use crate::base::id::{ShardId, Token};
-use crate::base::key::Span;
+use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::storage::packed::PackedPairs;
 use crate::storage::provisional::FilteredRead;
@@ -142,6 +143,15 @@ pub enum ReadRequest {
     },
     /// Reads versions of a table that contains provisional ones. Reply: `Filtered`.
     Filtered(Box<FilteredRead>),
+    /// Like a forward `ScanVersions` of `Data`, on another thread. It may also see later writes. Reply: `Block`.
+    Block {
+        /// Keys without timestamp.
+        span: Span,
+        /// Newer versions are ignored.
+        at: Timestamp,
+        /// Stop after this many keys, or after `limit::BLOCK_ROW_BYTES` for each of them.
+        rows_max: usize,
+    },
 }
 
 /// One version of a key.
@@ -190,6 +200,8 @@ pub enum ReadReply {
         /// The rest of the span, if the limit stopped the search.
         resume: Option<Span>,
     },
+    /// Reply to `Block`: keys without timestamp with their versions, and the first key that was not read.
+    Block(PackedPairs, Option<Key>),
 }
 
 /// Errors of a store.
@@ -316,6 +328,8 @@ pub enum StorageEffect {
     },
     /// Returns the space of deleted rows to the file system. Answered by [`StorageEvent::Done`].
     Compact(Token, ShardId),
+    /// Computes or uses a temporary file, on another thread. Reply: `Worked`.
+    Work(Token, WorkerRequest),
 }
 
 /// Pairs of a snapshot. Over all chunks they are in the order of (family, key).
@@ -345,6 +359,8 @@ pub enum StorageEvent {
     WriteFailed(ShardId, StorageError),
     /// The end of a removal, a verification or a compaction.
     Done(Token, Result<(), StorageError>),
+    /// The end of a `WorkerRequest`, with the bytes that it has read. An error affects only its statement.
+    Worked(Token, Result<Bytes, StorageError>),
 }
 
 impl StorageEvent {
@@ -361,6 +377,7 @@ impl StorageEvent {
             | Self::Staged(token, result)
             | Self::Done(token, result) => (Some(*token), result.as_ref().err()),
             Self::WriteFailed(_, error) => (None, Some(error)),
+            Self::Worked(token, _) => (Some(*token), None),
         }
     }
 }

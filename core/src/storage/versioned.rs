@@ -15,6 +15,7 @@
 
 use bytes::Bytes;
 
+use super::packed::Packer;
 use super::port::{Family, ReadReply, ReadRequest, StorageError, Version};
 use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
@@ -87,6 +88,9 @@ pub trait Readable {
 /// The error of the store.
 pub fn answer(store: &impl Readable, request: &ReadRequest) -> Result<ReadReply, StorageError> {
     match request {
+        ReadRequest::Block { span, at, rows_max } => {
+            scan_block(&mut store.cursor(Family::Data), span, *at, *rows_max)
+        }
         ReadRequest::Filtered(read) => super::provisional::answer(store, read),
         ReadRequest::Get { family, key } => store.get(*family, key).map(ReadReply::Value),
         ReadRequest::Scan { family, span, rows_max, bytes_max } => {
@@ -441,6 +445,41 @@ impl<'a, C: Cursor> Scan<'a, C> {
         }
         Ok(())
     }
+}
+
+fn scan_block(
+    cursor: &mut impl Cursor,
+    span: &Span,
+    at: Timestamp,
+    rows_max: usize,
+) -> Result<ReadReply, StorageError> {
+    let (mut packer, mut skip, mut key, mut value, mut passed) =
+        (Packer::default(), SkipPolicy::default(), Vec::new(), Vec::new(), 0);
+    cursor.seek(&span.start.0);
+    while let Some((found, timestamp)) = current_version(cursor)?
+        && *found < *span.end.0
+    {
+        work::charge(work::VERSION);
+        // A resumed scan may begin among the versions of the key before its span.
+        let is_inside = 0 < passed || *span.start.0 <= *found;
+        if (rows_max <= passed || rows_max * limit::BLOCK_ROW_BYTES <= packer.len()) && key != found
+        {
+            return Ok(ReadReply::Block(packer.take(), Some(found.to_vec().into())));
+        }
+        found.clone_into(&mut key);
+        passed += usize::from(is_inside);
+        if at < timestamp {
+            skip_newer(cursor, &key, at);
+            continue;
+        }
+        if is_inside {
+            value.clear();
+            cursor.copy_value(&mut value);
+            packer.put([&key, &[]], [&value, &[]]);
+        }
+        skip.skip_key(cursor, &key);
+    }
+    Ok(ReadReply::Block(packer.take(), None))
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@
 
 pub mod advisory;
 mod ahead;
+pub(crate) mod block;
 mod buffer;
 mod coordinator;
 pub mod detached;

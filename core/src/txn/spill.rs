@@ -16,13 +16,16 @@ use super::coordinator::{TRIES_MAX, duplicate, pushed_too_often};
 use super::error::TxnError;
 use super::references::Purpose;
 use super::transaction::{State, Transaction, covered, unexpected};
+use super::types::{RowWrite, WriteKind};
 use crate::base::id::{ShardId, TxnId};
 use crate::base::timestamp::Timestamp;
 use crate::base::{limit, work};
+use crate::mvcc::load::LoadPacker;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockMode, LockedKey, RequestBody, ShardResponse, SpillBody,
 };
 use crate::replica::spill::Marker;
+use crate::shard::routing::Route;
 
 /// The error of a transaction whose writes are incomplete.
 pub(super) const WRITES_LOST: TxnError =
@@ -179,5 +182,65 @@ impl Transaction {
             Box::pin(self.ask_spill(shard, SpillBody::DelayReaders { txn })).await?;
         }
         Ok(())
+    }
+
+    /// Stores new rows of one table or index as a batch in each shard that has no keys between them. This needs no lock
+    /// and no read for each key. Returns the rows that must be written in the usual way.
+    pub(crate) async fn append(
+        &self,
+        mut writes: Vec<RowWrite>,
+    ) -> Result<Vec<RowWrite>, TxnError> {
+        self.check_space(|| true)?;
+        self.timestamp().await?;
+        if !writes.is_sorted_by(|a, b| a.key < b.key) {
+            writes.sort_by(|a, b| a.key.cmp(&b.key));
+            if writes.windows(2).any(|pair| pair[0].key == pair[1].key) {
+                return Ok(writes);
+            }
+        }
+        let Some(place) = writes.first().map(|write| write.place) else { return Ok(writes) };
+        self.spill().await?; // earlier writes need earlier timestamps
+        let (map, mut refused) = (self.source.router.cache().map().clone(), BTreeSet::new());
+        for shard in map.route(place, Route::All) {
+            let at = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?.first;
+            let mut packer = LoadPacker::new(at);
+            for write in writes.iter().filter(|write| map.route_row(place, write.hash) == shard) {
+                let (WriteKind::Insert(row) | WriteKind::Put(row)) = &write.kind else {
+                    unreachable!("only new rows are appended")
+                };
+                packer.put(&write.key.0, place.version, write.hash, row);
+            }
+            if packer.is_empty() {
+                continue;
+            }
+            {
+                let level = self.savepoint_count();
+                let state = &mut *self.state.borrow_mut();
+                state.spill.shards.insert(shard);
+                (state.spill.last, state.spill.incomplete) = (at, Some(level));
+                state.write_count += 1;
+            }
+            self.may_lock_in(shard);
+            let response = self
+                .source
+                .ask(
+                    shard,
+                    RequestBody::Spill(SpillBody::Append {
+                        txn: self.as_ref(),
+                        at,
+                        place,
+                        rows: packer.take(),
+                    }),
+                )
+                .await?;
+            self.state.borrow_mut().spill.incomplete = None;
+            if response != ShardResponse::Commit(CommitOutcome::Done(at)) {
+                refused.insert(shard);
+            }
+        }
+        writes.retain(|write| {
+            !refused.is_empty() && refused.contains(&map.route_row(place, write.hash))
+        });
+        Ok(writes)
     }
 }

@@ -197,7 +197,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn check_space(&self, adds_rows: impl FnOnce() -> bool) -> Result<(), TxnError> {
+    pub(super) fn check_space(&self, adds_rows: impl FnOnce() -> bool) -> Result<(), TxnError> {
         match &*self.source.lack_of_space.borrow() {
             Some(reason) if adds_rows() => Err(TxnError::DiskFull(reason.clone())),
             _ => Ok(()),

@@ -17,6 +17,7 @@ use shardforge_core::sql::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
 use shardforge_core::sql::catalog::security::{PolicyCondition, Protection, RowPolicy};
+use shardforge_core::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_core::sql::catalog::store::Described;
 use shardforge_core::sql::parse::ast::{
     ParameterMode, PartitionBound, RoutineOptions, TriggerKind,
@@ -143,4 +144,17 @@ pub(crate) fn role(mut role: Principal) -> Case {
         other => Err(format!("{other:?}")),
     });
     case
+}
+
+pub(crate) fn statistics() -> TableStatistics {
+    let column = ColumnStatistics {
+        column: (1, 23),
+        null_share: 0.25,
+        width: 4.0,
+        distinct: 7.0,
+        common: vec![(Datum::Int4(3), 0.5)],
+        bounds: vec![Datum::Int4(1), Datum::Int4(9)],
+        correlation: -1.0,
+    };
+    TableStatistics { table: 16_384, rows: 100.0, bytes: 900.0, columns: vec![column] }
 }

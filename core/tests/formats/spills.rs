@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use shardforge_core::base::format;
-use shardforge_core::base::id::{ShardId, TableId};
+use shardforge_core::base::id::{IndexId, ShardId, TableId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
+use shardforge_core::mvcc::load::LoadPacker;
 use shardforge_core::replica::command::VersionWrite;
 use shardforge_core::replica::request::LockMode;
 use shardforge_core::replica::spill::{SpillChange, SpillPhase, SpillRecord};
+use shardforge_core::shard::routing::IndexRef;
 use shardforge_core::sql::catalog::two_phase::PreparedTransaction;
 use shardforge_core::txn::detached::DetachedTxn;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
@@ -74,4 +76,13 @@ fn backup_block() -> Case {
     crate::values::case(format::BACKUP_BLOCK, rows, encode, |bytes: &[u8]| {
         block_rows(&Bytes::copy_from_slice(bytes))
     })
+}
+
+pub fn appended() -> SpillChange {
+    let mut packer = LoadPacker::new(AT);
+    packer.put(b"first", 3, 7, b"row");
+    SpillChange::Append(
+        IndexRef { table: TableId(104), version: 3, index: IndexId(0) },
+        packer.take(),
+    )
 }

@@ -255,6 +255,7 @@ fn command_case() -> Case {
             ]);
             let spill = |change| Part::Spill { txn: txn(), at, change };
             command.parts.extend(crate::spills::changes().map(spill));
+            command.parts.extend((5 <= version).then(crate::spills::appended).map(spill));
         }
         command
     };
@@ -489,7 +490,7 @@ fn extension() -> ExtensionDescriptor {
     ExtensionDescriptor { oid: 16_430, database: 5, name, schema }
 }
 
-fn catalog() -> [Case; 13] {
+fn catalog() -> [Case; 14] {
     let (schema, ty, view) = objects();
     let database = DatabaseDescriptor { oid: 16_390, name: "app".to_owned(), owner: 10 };
     let verifier = Verifier {
@@ -537,6 +538,7 @@ fn catalog() -> [Case; 13] {
         types,
         described(objects::routine()),
         described(objects::setting()),
+        described(objects::statistics()),
         described(objects::protection(view.clone())),
         described(view),
         described(comment()),

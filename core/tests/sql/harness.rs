@@ -15,6 +15,7 @@ use shardforge_core::node::input::Input;
 use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::replica::sequencer::Notification;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, DataRows, TransactionStatus};
+use shardforge_core::sql::statement::server::AnalyticSettings;
 use shardforge_core::storage::memory::MemoryStores;
 use shardforge_core::storage::port::{Family, ReadReply, ReadRequest};
 use shardforge_core::storage::versioned::answer;
@@ -194,6 +195,25 @@ impl World {
         client.send(ClientRequest::Query(sql.to_owned()));
         self.run();
         render(&client.take())
+    }
+
+    /// A node on which a few rows take the paths of many: column blocks, workers and, with a small budget, temporary
+    /// files.
+    pub fn analytic(shards: u32, query_bytes: usize, workers: usize) -> Self {
+        let mut config = CoreConfig { initial_shard_count: shards, ..CoreConfig::default() };
+        config.tuning.sql.analytic = AnalyticSettings {
+            workers,
+            query_bytes,
+            large_rows: 2,
+            block_rows: 16,
+            ..AnalyticSettings::default()
+        };
+        Self::with(config)
+    }
+
+    /// Returns the number of temporary files.
+    pub fn temporary_files(&self) -> usize {
+        self.stores.temporary_files()
     }
 }
 

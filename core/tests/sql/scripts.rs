@@ -11,6 +11,7 @@ use crate::harness::{World, row_texts};
 /// Runs a script twice: as usual, and with all writes spilled at once.
 pub fn run(script: &str) {
     run_in(World::new(), script);
+    run_in(World::analytic(1, 64 << 20, 2), script);
     run_in(World::with(CoreConfig { spill_bytes: 1, ..CoreConfig::default() }), script);
 }
 
@@ -283,4 +284,9 @@ fn partitions() {
 #[test]
 fn signatures() {
     run(include_str!("../slt/signatures.slt"));
+}
+
+#[test]
+fn large_tables() {
+    run(include_str!("../slt/large.slt"));
 }

@@ -293,6 +293,8 @@ fn open_stores(
     completions: &Completions,
 ) -> Result<RocksStores, Failure> {
     let config = RocksConfig {
+        workers: settings.tuning.sql.analytic.workers,
+        temporary: Some(directory.path().join("system/temp")),
         block_cache_bytes: settings.block_cache_bytes,
         write_buffer_bytes: settings.write_buffer_bytes,
         write_buffers_max: settings.write_buffers_max,

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use ::config::{Config, ConfigError};
 use shardforge_core::node::config::Tuning;
-use shardforge_core::sql::statement::server::{ConfiguredKey, ServerSettings};
+use shardforge_core::sql::statement::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
 pub use layer::{Complaint, Layer, expand_home};
 
@@ -340,6 +340,18 @@ impl Reading<'_> {
             scrub_every: self.seconds("storage.scrub_interval_sec")?,
             watermarks: (self.value(low)?, self.value(full)?),
             sql: ServerSettings {
+                analytic: AnalyticSettings {
+                    workers: match self.value("sql.workers")? {
+                        0 => std::thread::available_parallelism().map_or(1, usize::from),
+                        count => count,
+                    },
+                    cache_bytes: self.value("storage.column_cache_size")?,
+                    query_bytes: self.value("sql.query_memory_size")?,
+                    total_bytes: self.value("sql.total_memory_size")?,
+                    disk_bytes: self.value("sql.query_disk_size")?,
+                    analyzes: self.value("sql.auto_analyze")?,
+                    ..AnalyticSettings::default()
+                },
                 sessions_max: self.value(connections)?,
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 plans_max: self.value("sql.statement_cache_size")?,

@@ -251,6 +251,7 @@ fn family_of(request: &ReadRequest) -> Family {
         | ReadRequest::ScanVersions { family, .. }
         | ReadRequest::ChangedIn { family, .. } => *family,
         ReadRequest::Filtered(read) => family_of(&read.request),
+        ReadRequest::Block { .. } => Family::Data,
     }
 }
 
@@ -264,9 +265,9 @@ fn asks_for(request: &ReadRequest, family: Family, physical: &[u8]) -> bool {
             ReadRequest::Get { key, .. } => key == physical,
             ReadRequest::Scan { span, .. } => span.contains(physical),
             ReadRequest::VersionsAt { keys, .. } => keys.iter().any(|key| key == logical()),
-            ReadRequest::ScanVersions { span, .. } | ReadRequest::ChangedIn { span, .. } => {
-                span.contains(logical())
-            }
+            ReadRequest::ScanVersions { span, .. }
+            | ReadRequest::Block { span, .. }
+            | ReadRequest::ChangedIn { span, .. } => span.contains(logical()),
         }
 }
 

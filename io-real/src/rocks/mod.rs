@@ -18,6 +18,7 @@ mod behind;
 mod conformance;
 mod encrypted;
 mod options;
+mod pool;
 mod snapshot;
 mod store;
 mod stores;

@@ -5,6 +5,7 @@ use rocksdb::{
     WriteBufferManager,
 };
 use shardforge_core::storage::port::Family;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::security::encryption::DataKeys;
@@ -28,6 +29,10 @@ pub struct RocksConfig {
     pub statistics_every_s: Option<u32>,
     /// Encrypt the files.
     pub keys: Option<Arc<DataKeys>>,
+    /// Threads for analytic queries.
+    pub workers: usize,
+    /// The directory for their temporary files. The default is that of the stores.
+    pub temporary: Option<PathBuf>,
 }
 
 impl Default for RocksConfig {
@@ -36,6 +41,8 @@ impl Default for RocksConfig {
             block_cache_bytes: 256 << 20,
             write_buffer_bytes: 128 << 20,
             background_jobs: 2,
+            workers: 1,
+            temporary: None,
             write_buffers_max: 4,
             compression: true,
             universal_compaction: false,

@@ -36,6 +36,7 @@ pub(super) struct RocksStore {
     /// Counts the verifications. One ends when the next begins.
     pub(super) verifications: Arc<AtomicU64>,
     pub(super) environment: Option<rocksdb::Env>,
+    fills_cache: bool,
 }
 
 /// Converts an error of RocksDB.
@@ -70,6 +71,7 @@ impl RocksStore {
             id,
             path: path.into(),
             broken: Arc::default(),
+            fills_cache: true,
             verifications: Arc::default(),
             db: Arc::new(db),
             environment: shared.environment.clone(),
@@ -85,6 +87,7 @@ impl RocksStore {
             id,
             path: path.into(),
             broken: Arc::default(),
+            fills_cache: true,
             verifications: Arc::default(),
             environment: None,
             db: Arc::new(DB::open(&options, path).unwrap()),
@@ -193,6 +196,11 @@ impl RocksStore {
         }
         is_first
     }
+
+    /// Returns a handle whose scans do not displace the content of the block cache.
+    pub(super) fn uncached(self) -> Self {
+        Self { fills_cache: false, ..self }
+    }
 }
 
 /// A cursor over one column family. `inner` is `None` if the family does not exist.
@@ -219,7 +227,9 @@ impl Readable for RocksStore {
 
     fn cursor(&self, family: Family) -> RocksCursor<'_> {
         let handle = self.family(family).ok();
-        let inner = handle.map(|handle| self.db.raw_iterator_cf_opt(handle, walking()));
+        let mut options = walking();
+        options.fill_cache(self.fills_cache);
+        let inner = handle.map(|handle| self.db.raw_iterator_cf_opt(handle, options));
         RocksCursor { id: self.id, inner }
     }
 

@@ -8,11 +8,12 @@ use std::sync::mpsc::channel;
 use std::thread::{self, JoinHandle};
 
 use shardforge_core::base::id::{ShardId, Token};
-use shardforge_core::storage::port::{StorageEffect, StorageError, StorageEvent};
+use shardforge_core::storage::port::{ReadRequest, StorageEffect, StorageError, StorageEvent};
 use shardforge_core::storage::versioned::answer;
 
 use super::behind::WriteBehind;
 use super::options::{RocksConfig, Shared};
+use super::pool::WorkerPool;
 use super::snapshot::Pinned;
 use super::store::{Report, RocksStore, explain_io};
 use super::worker::{DROPPED, Job, work};
@@ -28,6 +29,7 @@ pub struct RocksStores {
     report: Report,
     behind: WriteBehind,
     worker: Option<JoinHandle<()>>,
+    pool: WorkerPool,
 }
 
 impl RocksStores {
@@ -51,6 +53,11 @@ impl RocksStores {
         let behind = WriteBehind::start(jobs, Arc::clone(&report))?;
         Ok(Self {
             directory: directory.to_owned(),
+            pool: WorkerPool::start(
+                config.workers,
+                config.temporary.clone().unwrap_or_else(|| directory.to_owned()),
+                Arc::clone(&report),
+            )?,
             shared: Shared::new(config),
             stores: BTreeMap::new(),
             snapshots: BTreeMap::new(),
@@ -75,11 +82,8 @@ impl RocksStores {
                 Some(store) => self.behind.write(store, batch),
                 None => ready.push_back(StorageEvent::WriteFailed(id, StorageError::Missing)),
             },
-            StorageEffect::Read(token, id, request) => {
-                let written = self.behind.wait_for(id, &request);
-                let reply = written.and_then(|()| answer(self.store(id)?, &request));
-                ready.push_back(StorageEvent::Read(token, reply));
-            }
+            StorageEffect::Read(token, id, request) => ready.extend(self.read(token, id, request)),
+            StorageEffect::Work(token, request) => self.pool.perform(token, request),
             StorageEffect::Flush(token, id) => match self.store(id).cloned() {
                 Ok(store) => self.behind.then(Job::Flush(token, store)),
                 Err(error) => ready.push_back(StorageEvent::Flushed(token, Err(error))),
@@ -162,6 +166,7 @@ impl RocksStores {
     /// Finishes all queued work and ends the threads.
     fn end_threads(&mut self) {
         // This thread sends the worker its jobs, so the worker ends after it.
+        self.pool.close();
         self.behind.close();
         if let Some(worker) = self.worker.take() {
             let _ = worker.join();
@@ -192,6 +197,19 @@ impl RocksStores {
         if let Err(error) = thread::Builder::new().name("upkeep".into()).spawn(run) {
             (self.report)(StorageEvent::Done(token, Err(explain_io(&error))));
         }
+    }
+
+    fn read(&mut self, token: Token, id: ShardId, request: ReadRequest) -> Option<StorageEvent> {
+        let store = self.behind.wait_for(id, &request).and_then(|()| self.store(id));
+        if let (Ok(store), ReadRequest::Block { .. }) = (&store, &request) {
+            let store = RocksStore::clone(store).uncached();
+            self.pool.run(
+                move || answer(&store, &request),
+                move |reply| StorageEvent::Read(token, reply),
+            );
+            return None;
+        }
+        Some(StorageEvent::Read(token, store.and_then(|store| answer(store, &request))))
     }
 }
 

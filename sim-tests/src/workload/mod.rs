@@ -1,5 +1,6 @@
 //! Workloads: the transactions that simulated clients run.
 
+pub mod analytics;
 pub mod backups;
 pub mod bank;
 pub mod bulk;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::super::message::PeerMessage;
@@ -31,6 +32,8 @@ use crate::replica::request::{
 use crate::sql::statement::server::NodeServices;
 use crate::step::TaskHandle;
 use crate::step::channel::oneshot;
+use crate::storage::compute::WorkerRequest;
+use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 use crate::txn::error::TxnError;
 use crate::txn::ports::{CallError, ShardCalls};
 use crate::txn::router::Repeat;
@@ -263,6 +266,19 @@ impl NodeServices for NodeCalls {
         if let Some(shared) = self.0.upgrade() {
             shared.outbox.push(Effect::Audit(Box::new(record)));
         }
+    }
+
+    fn work(&self, request: WorkerRequest) -> LocalBoxFuture<'static, Result<Bytes, StorageError>> {
+        let reply = self
+            .0
+            .upgrade()
+            .map(|shared| shared.outbox.ask(|token| StorageEffect::Work(token, request)));
+        Box::pin(async move {
+            match reply.ok_or(StorageError::Missing)?.await {
+                Ok(StorageEvent::Worked(_, result)) => result,
+                Ok(_) | Err(_) => Err(StorageError::Missing),
+            }
+        })
     }
 }
 

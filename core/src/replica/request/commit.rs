@@ -8,6 +8,7 @@ use crate::base::id::{ShardId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::shard::routing::IndexRef;
+use crate::storage::packed::PackedPairs;
 
 /// The state of a key that a write requires. Otherwise the commit fails.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -168,5 +169,17 @@ pub enum SpillBody {
     DelayReaders {
         /// The transaction.
         txn: TxnId,
+    },
+    /// Stores new rows as a batch if the span from the first to the last key has no versions. Otherwise the outcome is
+    /// not `Done`, and this request never succeeds later.
+    Append {
+        /// The transaction.
+        txn: TxnRef,
+        /// The timestamp of the batch.
+        at: Timestamp,
+        /// The table or index.
+        place: IndexRef,
+        /// Live versions with ascending keys.
+        rows: PackedPairs,
     },
 }

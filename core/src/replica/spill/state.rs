@@ -22,12 +22,15 @@ use crate::base::format;
 use crate::base::id::{TableId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
+use crate::mvcc::load;
 use crate::mvcc::version::store_key;
 use crate::mvcc::write::put_version;
 use crate::replica::command::VersionWrite;
 use crate::replica::dead::DeadVersions;
 use crate::replica::request::LockMode;
-use crate::storage::port::{Family, WriteBatch};
+use crate::shard::routing::IndexRef;
+use crate::storage::packed::PackedPairs;
+use crate::storage::port::{Family, WriteBatch, WriteOp};
 use crate::storage::provisional::{BatchState, BatchStates};
 
 const RECORD: &[u8] = b"spill/";
@@ -82,6 +85,8 @@ pub enum SpillChange {
     Abort,
     /// Removes the aborted batch at the timestamp, which has these keys.
     Purge(Vec<Key>),
+    /// Like `Write`, for at least one row whose key has no version yet.
+    Append(IndexRef, PackedPairs),
 }
 
 impl SpillChange {
@@ -96,6 +101,7 @@ impl SpillChange {
             }
             Self::Purge(keys) => keys.iter().map(|key| key.0.len() + 4).sum(),
             Self::Undo(_) | Self::Abort => 0,
+            Self::Append(_, rows) => rows.len(),
         }
     }
 }
@@ -151,6 +157,23 @@ impl Spilled {
         (self.record.phase, self.record.guards) = (SpillPhase::Aborted, None);
         self.abort(self.batches.iter().copied().collect(), states, out);
     }
+
+    fn add_batch(
+        &mut self,
+        at: Timestamp,
+        keys: &impl serde::Serialize,
+        states: &mut BatchStates,
+        out: &mut WriteBatch,
+    ) {
+        out.put(Family::Lock, batch_key(at), to_versioned(format::SPILL_KEYS, keys));
+        out.put(
+            Family::Meta,
+            batch_key(at),
+            to_versioned(format::SPILL_BATCH, &(self.record.txn, false)),
+        );
+        self.batches.insert(at);
+        Arc::make_mut(states).insert(at, BatchState::Pending(self.record.txn));
+    }
 }
 
 /// The spilled transactions of a replica.
@@ -162,6 +185,8 @@ pub(in crate::replica) struct Spills {
     /// The last commit of a spilled transaction in each table.
     commits: BTreeMap<TableId, Timestamp>,
     states: BatchStates,
+    /// Counts the batches whose versions were removed. It is not stored.
+    pub(in crate::replica) purges: u64,
 }
 
 impl Spills {
@@ -217,12 +242,7 @@ impl Spills {
         match change {
             SpillChange::Write { writes, tables } => {
                 let keys: Vec<&Key> = writes.iter().map(|write| &write.key).collect();
-                out.put(Family::Lock, batch_key(at), to_versioned(format::SPILL_KEYS, &keys));
-                out.put(
-                    Family::Meta,
-                    batch_key(at),
-                    to_versioned(format::SPILL_BATCH, &(txn, false)),
-                );
+                spilled.add_batch(at, &keys, &mut self.states, out);
                 for (table, version) in tables {
                     spilled.record.tables.entry(table).or_insert(version);
                 }
@@ -230,8 +250,14 @@ impl Spills {
                     *spilled.record.counts.entry(place_of(&key)).or_default() += 1;
                     put_version(out, family_of_key(&key), &key.0, at, value);
                 }
-                spilled.batches.insert(at);
-                Arc::make_mut(&mut self.states).insert(at, BatchState::Pending(txn));
+            }
+            SpillChange::Append(place, rows) => {
+                let keys: Vec<Key> =
+                    load::rows(&rows).map(|(key, _)| Key(rows.share(key))).collect();
+                spilled.add_batch(at, &keys, &mut self.states, out);
+                spilled.record.tables.entry(place.table).or_insert(place.version);
+                *spilled.record.counts.entry(place_of(&keys[0])).or_default() += 1; // no version becomes old
+                out.ops.push(WriteOp::PutPacked(family_of_key(&keys[0]), rows));
             }
             SpillChange::Undo(above) => {
                 let later = spilled.batches.range((Bound::Excluded(above), Bound::Unbounded));
@@ -242,6 +268,7 @@ impl Spills {
             SpillChange::Guard(guards) => spilled.record.guards = Some(guards),
             SpillChange::Abort => spilled.abort_all(&mut self.states, out),
             SpillChange::Purge(keys) => {
+                self.purges += 1;
                 assert!(spilled.aborted.remove(&at), "a batch that is not aborted was purged");
                 for key in keys {
                     out.delete(family_of_key(&key), store_key(&key.0, at));

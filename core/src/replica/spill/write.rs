@@ -7,6 +7,8 @@ use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
+use crate::mvcc::load;
+use crate::mvcc::read::family_of;
 use crate::replica::command::Part;
 use crate::replica::error::ReplicaError;
 use crate::replica::latch::LatchGuard;
@@ -17,6 +19,8 @@ use crate::replica::request::{
 };
 use crate::replica::write::{check_sizes, written};
 use crate::shard::routing::IndexRef;
+use crate::storage::packed::PackedPairs;
+use crate::storage::port::{ReadReply, ReadRequest};
 use crate::storage::provisional::BatchState;
 
 /// The outcome for a transaction that the shard has aborted, or that has lost a lock.
@@ -36,6 +40,9 @@ impl Replica {
         let term = self.enter().await?;
         let outcome = match body {
             SpillBody::Write { batch, kept } => self.write_batch(term, batch, *kept).await?,
+            SpillBody::Append { txn, at, place, rows } => {
+                self.append_batch(term, *txn, *at, *place, rows).await?
+            }
             SpillBody::Undo { txn, above, up_to } => {
                 // B74: spilled batches remain after ROLLBACK TO.
                 let above = bug!(self.config.faults, 74, *up_to, *above);
@@ -213,5 +220,68 @@ impl Replica {
             }
         }
         Ok(None)
+    }
+
+    /// Stores a batch with one latch and one read of the store for all its keys.
+    async fn append_batch(
+        &self,
+        term: u64,
+        txn: TxnRef,
+        at: Timestamp,
+        place: IndexRef,
+        rows: &PackedPairs,
+    ) -> Result<CommitOutcome, ReplicaError> {
+        let keys: Vec<&[u8]> = load::rows(rows).map(|(key, _)| key).collect();
+        let is_valid = load::check(rows, at).is_ok() && keys.is_sorted_by(|a, b| a < b);
+        let (Some(first), Some(last), true) = (keys.first(), keys.last(), is_valid) else {
+            return Err(ReplicaError::Refused("invalid rows in a batch".to_owned()));
+        };
+        let span =
+            Span { start: first.to_vec().into(), end: Span::prefix(last.to_vec().into()).end };
+        self.throttle().await;
+        let latch = self.latch_spill(term, txn.id, &[]).await?;
+        if let Some(outcome) = self.earlier_outcome(txn.id, at)? {
+            return Ok(outcome);
+        }
+        let is_latched = latch.try_extend(&span);
+        let stored = self
+            .pinned(
+                term,
+                ReadRequest::Scan {
+                    family: family_of(place.index),
+                    span,
+                    rows_max: 1,
+                    bytes_max: 1,
+                },
+            )
+            .await?;
+        self.check_fence(place)?;
+        let is_free = {
+            let leader = self.leader.borrow();
+            if txn.start <= leader.closed {
+                return Err(ReplicaError::TooOld);
+            }
+            let is_locked =
+                |key: &&[u8]| leader.locks.is_held_by_other(&Key(rows.share(key)), txn.id);
+            // B84: the batch replaces existing rows.
+            is_latched
+                && bug!(
+                    self.config.faults,
+                    84,
+                    true,
+                    matches!(stored, ReadReply::Pairs { pairs, .. } if pairs.is_empty())
+                )
+                && (leader.locks.is_empty() || !keys.iter().any(is_locked))
+                && self.ports.machine.spills().unfinished().all(|record| record.guards.is_none())
+        };
+        // A refusal is replicated too, as an undo of nothing. So a delayed copy of the request is late.
+        let change = if is_free {
+            latch.decide(at);
+            SpillChange::Append(place, rows.clone())
+        } else {
+            SpillChange::Undo(at)
+        };
+        self.propose(term, Part::Spill { txn: txn.id, at, change }, Tail::latched(latch)).await?;
+        Ok(if is_free { CommitOutcome::Done(at) } else { LOST })
     }
 }

@@ -11,6 +11,8 @@ use crate::row::interval::Interval;
 use crate::row::numeric::{Numeric, Sign};
 use crate::row::record::Record;
 use crate::row::types::DataType;
+use crate::row::vector::column::Vector;
+use crate::row::vector::word::WordKind;
 
 /// Returns the encoded size of a type in bytes, or `None` if it varies.
 pub(super) fn fixed_len(ty: &DataType) -> Option<usize> {
@@ -160,16 +162,13 @@ fn encode_numeric(out: &mut Vec<u8>, number: &Numeric) {
         Sign::PositiveInfinity => 3,
         Sign::NegativeInfinity => 4,
     };
-    let mut body = Vec::with_capacity(5 + number.digits().len() * 2);
-    body.push(sign);
+    put_varint(out, if number.is_finite() { 5 + 2 * number.digits().len() as u64 } else { 1 });
+    out.push(sign);
     if number.is_finite() {
-        body.put_i16_le(number.weight());
-        body.put_u16_le(number.dscale());
-        for digit in number.digits() {
-            body.put_u16_le(*digit);
-        }
+        out.extend_from_slice(&number.weight().to_le_bytes());
+        out.extend_from_slice(&number.dscale().to_le_bytes());
+        number.digits().iter().for_each(|digit| out.extend_from_slice(&digit.to_le_bytes()));
     }
-    put_blob(out, &body);
 }
 
 fn decode_numeric(bytes: &[u8]) -> Result<Numeric, CodecError> {
@@ -300,4 +299,39 @@ fn decode_parts<'t>(
     types
         .map(|ty| if body.u8()? == 0 { Ok(Datum::Null) } else { decode_field(&mut body, ty) })
         .collect()
+}
+
+/// Like [`decode_field`], but appends the value to a vector.
+#[inline]
+pub(super) fn decode_to_vector(
+    reader: &mut Reader<'_>,
+    ty: &DataType,
+    out: &mut Vector,
+) -> Result<(), CodecError> {
+    match ty {
+        DataType::Int4 => out.push_word(WordKind::Int4, i32::from_le_bytes(little(reader)?).into()),
+        DataType::Date => out.push_word(WordKind::Date, i32::from_le_bytes(little(reader)?).into()),
+        DataType::Int8 => out.push_word(WordKind::Int8, i64::from_le_bytes(little(reader)?)),
+        DataType::Text | DataType::Varchar(_) | DataType::Char(_) => {
+            let text = std::str::from_utf8(reader.blob(limit::ROW_BYTES_MAX)?);
+            out.push_text(text.map_err(|_| CodecError::Malformed("text is not UTF-8"))?);
+        }
+        DataType::Numeric { .. } => {
+            let bytes = reader.blob(limit::ROW_BYTES_MAX)?;
+            if let [sign @ (0 | 1), low, high, scale, 0, digits @ ..] = bytes
+                && let Some(word) = Numeric::word_of(
+                    *sign == 1,
+                    i16::from_le_bytes([*low, *high]),
+                    (*scale).into(),
+                    digits.as_chunks().0.iter().map(|digit| u16::from_le_bytes(*digit)),
+                )
+            {
+                out.push_word(WordKind::Decimal(*scale), word);
+            } else {
+                out.push(&Datum::Numeric(decode_numeric(bytes)?));
+            }
+        }
+        _ => out.push(&decode_field(reader, ty)?),
+    }
+    Ok(())
 }

@@ -13,8 +13,9 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
+use crate::row::vector::column::Vector;
 
-use super::field::{decode_field, encode_field, fixed_len, skip_field};
+use super::field::{decode_field, decode_to_vector, encode_field, fixed_len, skip_field};
 
 /// Bits of [`ValueHeader::flags`].
 pub mod flag {
@@ -202,7 +203,12 @@ impl RowDecoder {
     ///
     /// [`CodecError`] if the value is not a row of this table.
     pub fn decode(&self, value: &[u8], out: &mut Vec<Datum>) -> Result<(), CodecError> {
-        self.walk(value, self.width, |_| true, |_, datum| out.push(datum))
+        self.walk(
+            value,
+            self.width,
+            |_| true,
+            |_, field| field.datum().map(|datum| out.push(datum)),
+        )
     }
 
     /// Appends the values of the `wanted` columns and null for all others. `wanted` is in ascending order.
@@ -221,7 +227,9 @@ impl RowDecoder {
         let end = wanted.last().map_or(0, |last| last + 1).min(self.width);
         let mut next = wanted.iter().copied().peekable();
         let is_wanted = |at: usize| next.next_if_eq(&at).is_some();
-        self.walk(value, end, is_wanted, |at, datum| out[base + at] = datum)
+        self.walk(value, end, is_wanted, |at, field| {
+            field.datum().map(|datum| out[base + at] = datum)
+        })
     }
 
     /// Decodes the wanted columns before `end`.
@@ -230,7 +238,7 @@ impl RowDecoder {
         value: &[u8],
         end: usize,
         mut is_wanted: impl FnMut(usize) -> bool,
-        mut take: impl FnMut(usize, Datum),
+        mut take: impl FnMut(usize, StoredField<'_, '_>) -> Result<(), CodecError>,
     ) -> Result<(), CodecError> {
         let (header, body) = ValueHeader::decode(value)?;
         if header.flags & flag::TOMBSTONE != 0 {
@@ -249,18 +257,64 @@ impl RowDecoder {
             let wanted = column.filter(|column| is_wanted(*column));
             if stored <= at {
                 if let Some(column) = wanted {
-                    take(column, self.defaults.get(column).cloned().unwrap_or(Datum::Null));
+                    take(
+                        column,
+                        StoredField::Absent(self.defaults.get(column).unwrap_or(&Datum::Null)),
+                    )?;
                 }
             } else if bitmap[at / 8] & (1 << (at % 8)) != 0 {
                 if let Some(column) = wanted {
-                    take(column, Datum::Null);
+                    take(column, StoredField::Absent(&Datum::Null))?;
                 }
             } else if let Some(column) = wanted {
-                take(column, decode_field(&mut reader, ty)?);
+                take(column, StoredField::Next(&mut reader, ty))?;
             } else {
                 skip_field(&mut reader, *len)?;
             }
         }
         Ok(())
+    }
+
+    /// Decodes rows to a vector for each column. Only the vectors of the `wanted` columns are filled.
+    pub(crate) fn decode_columns(
+        &self,
+        rows: &[&[u8]],
+        wanted: &[bool],
+    ) -> Result<Vec<Vector>, CodecError> {
+        let mut out = vec![Vector::default(); self.width];
+        let Some(last) = wanted.iter().rposition(|is_wanted| *is_wanted) else { return Ok(out) };
+        for row in rows {
+            self.walk(
+                row,
+                last + 1,
+                |at| wanted[at],
+                |at, field| match field {
+                    StoredField::Next(reader, ty) => decode_to_vector(reader, ty, &mut out[at]),
+                    StoredField::Absent(value) => {
+                        out[at].push(value);
+                        Ok(())
+                    }
+                },
+            )?;
+        }
+        Ok(out)
+    }
+}
+
+/// A column of a stored row.
+enum StoredField<'a, 'b> {
+    /// The next bytes of the reader.
+    Next(&'a mut Reader<'b>, &'a DataType),
+    /// NULL or a default, which the row does not contain.
+    Absent(&'a Datum),
+}
+
+impl StoredField<'_, '_> {
+    #[inline]
+    fn datum(self) -> Result<Datum, CodecError> {
+        match self {
+            Self::Next(reader, ty) => decode_field(reader, ty),
+            Self::Absent(value) => Ok(value.clone()),
+        }
     }
 }

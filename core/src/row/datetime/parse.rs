@@ -494,6 +494,12 @@ impl Fields {
 ///
 /// 22007 if the text is not a date, 22008 if it is out of range.
 pub fn parse_date(text: &str, moment: Moment<'_>) -> Result<i32, SqlError> {
+    // The form of dumps needs no general parser.
+    if let [b'1'..=b'9', _, _, _, b'-', _, _, b'-', _, _] = text.as_bytes()
+        && let Ok(date) = text.parse::<jiff::civil::Date>()
+    {
+        return Ok((date.duration_since(jiff::civil::date(2000, 1, 1)).as_hours() / 24) as i32);
+    }
     let fail = |fault| refuse(fault, text, "date");
     let fields = scan(text, moment.style.order).map_err(fail)?;
     let today = moment.zone.to_local(moment.now).div_euclid(DAY);

@@ -6,7 +6,7 @@ use crate::row::float;
 
 impl From<i64> for Numeric {
     fn from(value: i64) -> Self {
-        Self::from(i128::from(value))
+        Self::from_word(value, 0)
     }
 }
 

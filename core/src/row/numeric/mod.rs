@@ -8,6 +8,7 @@ mod convert;
 mod functions;
 mod product;
 mod quotient;
+mod small;
 mod text;
 mod transform;
 mod value;

@@ -8,10 +8,10 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::small::Digits;
 use crate::base::codec::CodecError;
 use crate::base::error::{SqlError, sqlstate};
 
@@ -50,7 +50,7 @@ pub struct Numeric {
     pub(super) weight: i16,
     /// Display scale: the number of decimal digits after the point.
     pub(super) dscale: u16,
-    pub(super) digits: Arc<[u16]>,
+    pub(super) digits: Digits,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,7 +104,7 @@ impl Var {
             sign: if self.negative { Sign::Negative } else { Sign::Positive },
             weight,
             dscale: u16::try_from(self.dscale).unwrap_or(0),
-            digits: self.digits.into(),
+            digits: Digits::new(&self.digits),
         })
     }
 }
@@ -131,7 +131,7 @@ impl Numeric {
     }
 
     fn special(sign: Sign) -> Self {
-        Self { sign, weight: 0, dscale: 0, digits: Arc::default() }
+        Self { sign, weight: 0, dscale: 0, digits: Digits::new(&[]) }
     }
 
     /// Creates a number from the parts of the binary wire format. Removes zeros at both ends.

@@ -49,7 +49,17 @@ impl Binder<'_> {
             }
             depends |= !captures.is_empty();
             rename(&mut bound.fields, &cte.columns, &cte.name.text)?;
-            self.ctes[number] = bound.plan;
+            // No rule moves a condition below a limit.
+            self.ctes[number] = if cte.is_materialized {
+                LogicalPlan::Limit {
+                    input: Box::new(bound.plan),
+                    limit: None,
+                    offset: None,
+                    ties: None,
+                }
+            } else {
+                bound.plan
+            };
             let (fields, state) = (bound.fields, CteState::Complete);
             self.visible_ctes.push(CteEntry { fields, state, ..entry });
         }

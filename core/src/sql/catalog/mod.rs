@@ -20,6 +20,7 @@ pub(crate) mod restore;
 pub mod routine;
 pub mod security;
 pub mod snapshot;
+pub mod statistics;
 pub mod store;
 pub(crate) mod table_access;
 pub mod two_phase;

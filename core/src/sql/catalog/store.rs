@@ -63,6 +63,8 @@ pub enum SystemTable {
     DefaultSettings = 15,
     /// Privileges and policies.
     Protections = 16,
+    /// Statistics of tables, by OID. They do not belong to a version of the catalog.
+    Statistics = 17,
 }
 
 impl SystemTable {
@@ -477,7 +479,7 @@ pub async fn remove(
     Ok(true)
 }
 
-async fn write(
+pub(super) async fn write(
     txn: &Transaction,
     table: SystemTable,
     key: Key,

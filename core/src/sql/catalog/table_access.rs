@@ -45,7 +45,7 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct TableAccess {
     pub(crate) descriptor: Rc<TableDescriptor>,
     encoder: RowEncoder,
-    decoder: RowDecoder,
+    pub(crate) decoder: RowDecoder,
     /// The bound expressions of its descriptor. The executor sets them on the first use.
     pub(crate) rules: OnceCell<RowRules>,
     /// Buffer for encoding a row. The result is copied, so that it uses only the memory it needs.
@@ -365,6 +365,23 @@ impl TableAccess {
         };
         index.columns.iter().map(decode).collect()
     }
+
+    /// Returns a row with the values that an entry of a plain index contains. The others are NULL.
+    pub(crate) fn decode_entry(&self, index: usize, entry: &Found) -> Result<Vec<Datum>, SqlError> {
+        let (table, row_key) = (&self.descriptor, self.row_key_of_entry(&entry.row));
+        let mut row = vec![Datum::Null; table.columns.len()];
+        for (index, key) in [(&table.indexes[index], &entry.key)]
+            .into_iter()
+            .chain(table.primary().zip(Some(&row_key)))
+        {
+            index
+                .columns
+                .iter()
+                .zip(self.key_values(index, key).map_err(corrupted)?)
+                .for_each(|(key, value)| row[usize::from(key.column)] = value);
+        }
+        Ok(row)
+    }
 }
 
 /// Returns the values of columns that are missing in a stored row. Empty if they are all NULL.
@@ -424,7 +441,7 @@ fn checked(key: Vec<u8>, what: &str) -> Result<Key, SqlError> {
     Ok(key.into())
 }
 
-fn corrupted(error: CodecError) -> SqlError {
+pub(crate) fn corrupted(error: CodecError) -> SqlError {
     if error == UNKNOWN_LABEL {
         // The row is newer than the definition of its type. The statement is run again with the new one.
         return TxnError::WrongSchema.into();

@@ -46,7 +46,7 @@ impl BulkBatch {
         if !self.others.is_empty() || !self.unchecked.is_empty() {
             rows.extend(self.unchecked);
             rows.extend(self.others.into_iter().map(|(key, (hash, row))| (key, hash, row)));
-            rows.sort_unstable_by(|(a, ..), (b, ..)| a.cmp(b));
+            rows.sort_by(|(a, ..), (b, ..)| a.cmp(b));
         }
         rows
     }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
 
+use super::columnar::spill::RowStore;
 use super::operators::{BoxOperator, Operator, build};
 use super::run::{Pending, Run, bytes_of};
 use crate::base::error::{SqlError, sqlstate};
@@ -14,14 +15,12 @@ use crate::row::datum::Row;
 /// The state of one common table expression.
 #[derive(Default)]
 struct CteRows {
-    batches: Vec<Rc<Vec<Row>>>,
+    batches: RowStore,
     /// Computes the next batch. `None` before the first and after the last.
     operator: Option<BoxOperator>,
     ended: bool,
-    /// Memory of the batches and of the operator, in bytes.
+    /// The memory that the operator has charged.
     bytes: usize,
-    /// Memory of the batches in bytes.
-    row_bytes: usize,
 }
 
 /// The common table expressions of a plan.
@@ -62,14 +61,16 @@ impl Ctes {
 impl Run {
     /// Returns a batch of a common table expression, or `None` after the last one. Computes it if no reader has needed
     /// it before.
-    async fn cte_batch(&self, number: usize, at: usize) -> Result<Option<Rc<Vec<Row>>>, SqlError> {
+    async fn cte_batch(&self, number: usize, at: usize) -> Result<Option<Vec<Row>>, SqlError> {
         loop {
+            let known = self.ctes.all.borrow().get(number).and_then(|cte| cte.batches.batch(at));
+            if let Some(rows) = known {
+                return rows.await.map(Some);
+            }
             let operator = {
                 let mut all = self.ctes.all.borrow_mut();
                 let Some(cte) = all.get_mut(number) else { return Err(no_plan()) };
-                if let Some(batch) = cte.batches.get(at) {
-                    return Ok(Some(Rc::clone(batch)));
-                }
+
                 if cte.ended {
                     return Ok(None);
                 }
@@ -81,11 +82,9 @@ impl Run {
             };
             let before = (self.context.memory_bytes(), self.ctes.bytes());
             let batch = operator.next(self).await?;
-            let row_bytes = batch.as_deref().map_or(0, bytes_of);
-            if let Some(rows) = &batch {
-                self.context.charge(row_bytes)?;
-                self.context.tick(rows.len()).await;
-            }
+            let has_more = batch.is_some();
+            let mut store = std::mem::take(&mut self.ctes.all.borrow_mut()[number].batches);
+            store.push(batch.unwrap_or_default(), self).await?;
             // The expressions that this one reads have counted their memory themselves.
             let grown = self.context.memory_bytes().saturating_sub(before.0);
             let grown = grown.saturating_sub(self.ctes.bytes().saturating_sub(before.1));
@@ -93,20 +92,14 @@ impl Run {
             let mut all = self.ctes.all.borrow_mut();
             let cte = &mut all[number];
             cte.bytes += grown;
-            cte.row_bytes += row_bytes;
-            match batch {
-                Some(rows) => {
-                    cte.batches.extend((!rows.is_empty()).then(|| Rc::new(rows)));
-                    cte.operator = Some(operator);
-                }
-                None => {
-                    cte.ended = true;
-                    // Only the rows still need memory.
-                    let freed = cte.bytes.saturating_sub(cte.row_bytes);
-                    cte.bytes -= freed;
-                    self.ctes.bytes.set(self.ctes.bytes().saturating_sub(freed));
-                    self.context.release(freed);
-                }
+            cte.batches = store;
+            if has_more {
+                cte.operator = Some(operator);
+            } else {
+                cte.ended = true;
+                let freed = std::mem::take(&mut cte.bytes);
+                self.ctes.bytes.set(self.ctes.bytes().saturating_sub(freed));
+                self.context.release(freed);
             }
         }
     }
@@ -160,7 +153,7 @@ impl Operator for CteOp {
         Box::pin(async move {
             let batch = run.cte_batch(self.number, self.at).await?;
             self.at += usize::from(batch.is_some());
-            Ok(batch.map(|rows| (*rows).clone()))
+            Ok(batch)
         })
     }
 }

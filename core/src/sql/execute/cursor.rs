@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use super::columnar::spill::buffered;
 use super::dml;
 use super::operators::{BoxOperator, build, collect};
 use super::planned::Planned;
@@ -95,8 +96,8 @@ impl Cursor {
     /// Reads all remaining rows into memory, before a later statement changes them or moves the transaction to
     /// another timestamp.
     pub(crate) async fn finish_reading(&mut self) -> Result<(), SqlError> {
-        if let Some(mut operator) = self.operator.take() {
-            self.held.extend(collect(&mut operator, &self.run).await?);
+        if let Some(operator) = self.operator.take() {
+            self.operator = Some(buffered(operator, &self.run).await?);
         }
         Ok(())
     }

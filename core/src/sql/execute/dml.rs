@@ -4,6 +4,7 @@
 
 use std::rc::Rc;
 
+use super::columnar::spill::buffered;
 use super::conflict;
 use super::find::{RowFinder, WideRow};
 use super::operators::{build, collect};
@@ -89,23 +90,14 @@ pub(super) async fn insert(
         writer.finish().await?;
         return Ok(changed);
     }
-    let mut source = build(&plan.source);
+    let (mut source, mut writer) = (build(&plan.source), writer.for_many_rows());
     if reads(&plan.source, plan.table.id) || !run.plan.ctes.is_empty() {
-        // Read all rows first, so that the statement does not read rows that it inserts.
-        let mut rows = collect(&mut source, run).await?;
+        // The statement must not read its own rows.
+        source = Box::pin(buffered(source, run)).await?;
+    }
+    while let Some(mut rows) = source.next(run).await? {
         for row in &mut rows {
-            if !writer.complete(row).await? {
-                continue;
-            }
-            writer.insert(row).await?;
-            changed.add(returning, row, run).await?;
-        }
-    } else {
-        while let Some(mut rows) = source.next(run).await? {
-            for row in &mut rows {
-                if !writer.complete(row).await? {
-                    continue;
-                }
+            if writer.complete(row).await? {
                 writer.insert(row).await?;
                 changed.add(returning, row, run).await?;
             }
@@ -118,31 +110,9 @@ pub(super) async fn insert(
 /// Whether a plan reads a table.
 pub(super) fn reads(plan: &PhysicalPlan, table: TableId) -> bool {
     match plan {
-        PhysicalPlan::Values { .. } | PhysicalPlan::ViewScan { .. } => false,
-        PhysicalPlan::Work { .. } => false, // the recursive query around it reads the table
         PhysicalPlan::CteScan { .. } => true, // its plan is not visible here, so assume that it does
         PhysicalPlan::Scan(scan) => scan.table.id == table,
-        PhysicalPlan::Filter { input, .. }
-        | PhysicalPlan::Project { input, .. }
-        | PhysicalPlan::Expand { input, .. }
-        | PhysicalPlan::Aggregate { input, .. }
-        | PhysicalPlan::Sort { input, .. }
-        | PhysicalPlan::TopK { input, .. }
-        | PhysicalPlan::Limit { input, .. }
-        | PhysicalPlan::Lock { input, .. }
-        | PhysicalPlan::Distinct { input, .. }
-        | PhysicalPlan::Window { input, .. }
-        | PhysicalPlan::Renew { input, .. } => reads(input, table),
-        PhysicalPlan::Apply { input, subqueries } => {
-            reads(input, table) || subqueries.iter().any(|query| reads(&query.plan, table))
-        }
-        PhysicalPlan::NestedLoop { left, right, .. }
-        | PhysicalPlan::HashJoin { left, right, .. }
-        | PhysicalPlan::Recursive { first: left, step: right, .. }
-        | PhysicalPlan::SetOperation { left, right, .. } => {
-            reads(left, table) || reads(right, table)
-        }
-        PhysicalPlan::Append { inputs } => inputs.iter().any(|input| reads(input, table)),
+        _ => plan.inputs().into_iter().any(|input| reads(input, table)),
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Groups are returned in the order of their first rows.
 
+use super::columnar::adaptive::by_size;
+use super::columnar::group::is_batch_aggregate;
+use super::columnar::pipeline::Pipeline;
 use super::operators::{BoxOperator, Operator};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
@@ -37,15 +40,6 @@ struct Sum {
 }
 
 impl GroupOp {
-    pub(super) fn new(
-        input: BoxOperator,
-        keys: Vec<Expr>,
-        aggregates: Vec<Aggregate>,
-        sets: Vec<Vec<usize>>,
-    ) -> Self {
-        Self { input, keys, aggregates, sets, groups: None }
-    }
-
     /// Returns the key of a row in each grouping set: nulls for the keys that are not in the set, and the set's number.
     fn set_keys(&self, key: Row) -> Vec<Row> {
         if self.sets.is_empty() {
@@ -169,7 +163,7 @@ fn plain_args<'a>(args: &[Expr], row: &'a [Datum]) -> Option<&'a [Datum]> {
     }
 }
 
-fn call_of(aggregate: &Aggregate) -> AggregateCall {
+pub(super) fn call_of(aggregate: &Aggregate) -> AggregateCall {
     AggregateCall {
         kind: aggregate.kind,
         args: aggregate.arg_types.clone(),
@@ -192,4 +186,25 @@ impl Operator for GroupOp {
             Ok((!rows.is_empty()).then_some(rows))
         })
     }
+}
+
+/// Creates the operator for GROUP BY.
+pub(super) fn grouping(
+    mut input: BoxOperator,
+    keys: Vec<Expr>,
+    aggregates: Vec<Aggregate>,
+    sets: Vec<Vec<usize>>,
+) -> BoxOperator {
+    let may_grow = !keys.is_empty() || aggregates.iter().any(|aggregate| aggregate.distinct);
+    let has_choice = sets.is_empty()
+        && aggregates.iter().all(is_batch_aggregate)
+        && (may_grow || input.as_pipeline().is_some());
+    let make = move |input, is_large| -> BoxOperator {
+        if is_large {
+            Box::new(Pipeline::of(input).group(keys, &aggregates))
+        } else {
+            Box::new(GroupOp { input, keys, aggregates, sets, groups: None })
+        }
+    };
+    if has_choice { by_size(input, make) } else { make(input, false) }
 }

@@ -1,8 +1,12 @@
 //! Join operators: nested loop, hash join and index lookup join.
 
+mod merge;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::columnar::adaptive::{measured, resumed};
+use super::columnar::join::{batch_join, is_batch_condition};
+use super::columnar::pipeline::Pipeline;
 use super::operators::{BoxOperator, Operator, build, collect, release, rows_of};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
@@ -13,11 +17,10 @@ use crate::row::datum::Row;
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::IndexColumn;
 use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::plan::{JoinType, Lookup, PhysicalPlan};
+use crate::sql::plan::{JoinMethod, JoinType, Lookup, PhysicalPlan};
 
-/// Maximum cost of index lookups before the whole right side is read instead. A small right side is read quickly.
-/// With a large one, the left side often ends earlier.
-const LOOKUP_COST_MAX: usize = 1_024;
+/// The rows of one batch of look-ups may take so many bytes.
+const FOUND_BYTES_MAX: usize = 16 << 20;
 /// Cost of a lookup that may find several rows, because each needs its own request.
 const SPAN_COST: usize = 4;
 /// Estimated memory of a hash join's key in bytes, beyond its values.
@@ -257,6 +260,9 @@ pub(super) struct HashJoinOp {
     probe: Option<(Probe, Row)>,
     /// Set after the end of the left side: the number of right rows that were checked for a missing match.
     ended: Option<usize>,
+    method: JoinMethod,
+    /// Whether `left` is a pipeline that does the rest of the join.
+    is_replaced: bool,
 }
 
 impl HashJoinOp {
@@ -266,8 +272,16 @@ impl HashJoinOp {
     ///
     /// If `plan` is not a hash join.
     pub(super) fn new(plan: &PhysicalPlan) -> Self {
-        let PhysicalPlan::HashJoin { kind, left, right, left_keys, right_keys, residual, lookup } =
-            plan
+        let PhysicalPlan::HashJoin {
+            kind,
+            left,
+            right,
+            left_keys,
+            right_keys,
+            residual,
+            lookup,
+            method,
+        } = plan
         else {
             unreachable!("only a hash join is built as one");
         };
@@ -284,6 +298,8 @@ impl HashJoinOp {
             residual: residual.clone(),
             lookup,
             lookup_cost: 0,
+            method: *method,
+            is_replaced: false,
             rows: Vec::new(),
             seen: Vec::new(),
             by_key: RowTable::default(),
@@ -296,9 +312,12 @@ impl HashJoinOp {
 
     /// Reads the whole right side, unless this was done before.
     async fn hash(&mut self, run: &Run) -> Result<(), SqlError> {
-        let Some(mut right) = self.right.take() else {
-            return Ok(());
-        };
+        let Some(right) = self.right.take() else { return Ok(()) };
+        let (mut right, is_large) = measured(right, run).await?;
+        if is_large && is_batch_condition(self.shape.kind, self.residual.as_ref()) {
+            self.replace(right);
+            return self.hold(Vec::new(), run).await;
+        }
         let rows = collect(&mut right, run).await?;
         self.hold(rows, run).await
     }
@@ -332,7 +351,7 @@ impl HashJoinOp {
     /// whole right side must be read.
     async fn look_up(&mut self, keys: &[Row], run: &Run) -> Result<bool, SqlError> {
         let Some((lookup, access)) = &self.lookup else { return Ok(false) };
-        let Lookup { scan, index, keys: columns, always } = lookup;
+        let Lookup { scan, index, keys: columns, always, rows_max } = lookup;
         let descriptor = &access.descriptor.indexes[*index];
         let value = |key: &Row, (at, column): (&usize, &IndexColumn)| {
             key_value(&key[*at], &access.descriptor.columns[usize::from(column.column)].ty)
@@ -345,35 +364,59 @@ impl HashJoinOp {
             .collect();
         let whole = descriptor.unique && columns.len() == descriptor.columns.len();
         self.lookup_cost += wanted.len() * if whole { 1 } else { SPAN_COST };
-        if !always && LOOKUP_COST_MAX < self.lookup_cost {
+        if !always && *rows_max < self.lookup_cost {
             self.lookup = None;
             return Ok(false);
         }
         let wanted = wanted.into_iter().collect();
         let mut scanner = Scanner::lookup(scan, access, run, *index, wanted)?;
-        let mut rows = Vec::new();
+        let (mut rows, mut bytes) = (Vec::new(), 0);
         while let Some(batch) = scanner.next_values(run).await? {
             run.context.charge(bytes_of(&batch))?;
+            bytes += bytes_of(&batch);
             rows.extend(batch);
+            if FOUND_BYTES_MAX < bytes {
+                run.context.release(bytes);
+                self.lookup = None;
+                return Ok(false);
+            }
         }
         self.hold(rows, run).await?;
         Ok(true)
+    }
+
+    fn replace(&mut self, right: BoxOperator) {
+        let left = (
+            std::mem::replace(&mut self.left, Box::new(Pipeline::default())),
+            self.shape.left_width,
+            self.left_keys.clone(),
+        );
+        self.left = batch_join(
+            self.shape.kind,
+            self.method,
+            left,
+            (right, self.shape.right_width, self.right_keys.clone()),
+            self.residual.take(),
+        );
+        self.is_replaced = true;
     }
 }
 
 impl HashJoinOp {
     /// Reads the next left rows and finds their right rows. Returns `false` at the end of the left side.
     async fn next_lefts(&mut self, run: &Run) -> Result<bool, SqlError> {
-        if self.lookup.is_none() {
-            self.hash(run).await?;
+        if self.lookup.is_none() && self.right.is_some() {
+            return self.hash(run).await.map(|()| true);
         }
         let Some(lefts) = self.left.next(run).await? else { return Ok(false) };
         let mut keys = Vec::with_capacity(lefts.len());
         for left in &lefts {
             keys.push(run.values(&self.left_keys, left).await?);
         }
-        if !self.look_up(&keys, run).await? {
-            self.hash(run).await?;
+        if self.lookup.is_some() && !self.look_up(&keys, run).await? {
+            self.left =
+                resumed(lefts, std::mem::replace(&mut self.left, Box::new(Pipeline::default())));
+            return Ok(true);
         }
         self.lefts = lefts.into_iter().zip(keys).collect::<Vec<_>>().into_iter();
         Ok(true)
@@ -387,6 +430,9 @@ impl Operator for HashJoinOp {
             loop {
                 if let Some(at) = &mut self.ended {
                     return Ok(self.shape.unmatched(&self.rows, &self.seen, at));
+                }
+                if self.is_replaced {
+                    return self.left.next(run).await;
                 }
                 if self.probe.is_none() {
                     let next = self.lefts.next();
@@ -416,4 +462,43 @@ impl Operator for HashJoinOp {
             }
         })
     }
+}
+
+/// Creates the operator for a join without keys.
+pub(super) fn nested_loop(
+    kind: JoinType,
+    left: &PhysicalPlan,
+    right: &PhysicalPlan,
+    on: Option<Expr>,
+    lateral: &[(usize, Expr)],
+) -> BoxOperator {
+    let (widths, mut left) = ((left.width(), right.width()), build(left));
+    if lateral.is_empty() && left.as_pipeline().is_some() && is_batch_condition(kind, on.as_ref()) {
+        return batch_join(
+            kind,
+            JoinMethod::HashRight,
+            (left, widths.0, Vec::new()),
+            (build(right), widths.1, Vec::new()),
+            on,
+        );
+    }
+    Box::new(NestedLoopOp::new(kind, left, right, on, lateral, widths))
+}
+
+/// Creates the operator for `PhysicalPlan::HashJoin`.
+pub(super) fn keyed_join(plan: &PhysicalPlan) -> BoxOperator {
+    let mut join = HashJoinOp::new(plan);
+    if join.method == JoinMethod::Merge {
+        return Box::new(merge::MergeJoinOp::new(join));
+    }
+    if join.lookup.is_none()
+        && let Some(right) = join.right.take_if(|right| {
+            (join.left.as_pipeline().is_some() || right.as_pipeline().is_some())
+                && is_batch_condition(join.shape.kind, join.residual.as_ref())
+        })
+    {
+        join.replace(right);
+        return join.left;
+    }
+    Box::new(join)
 }

@@ -3,7 +3,9 @@
 //! [`planned`] binds and optimizes a statement, and [`cursor`] runs its plan and returns rows in batches. Only
 //! [`write`] writes rows and their index entries.
 
+pub(crate) mod analyze;
 mod bulk;
+mod columnar;
 mod conflict;
 pub(crate) mod copy;
 mod cte;
@@ -30,6 +32,7 @@ mod routine;
 mod row_table;
 mod rules;
 pub(crate) mod run;
+mod sample;
 mod scan;
 mod set;
 mod sort;

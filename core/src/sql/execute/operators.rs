@@ -3,16 +3,20 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use super::columnar::pipeline::Pipeline;
+use super::columnar::portable::is_portable;
+use super::columnar::scan::block_scan;
 use super::cte::CteOp;
 use super::expand::ExpandOp;
-use super::group::GroupOp;
-use super::join::{HashJoinOp, NestedLoopOp};
+use super::explain::counted;
+use super::group::grouping;
+use super::join::{keyed_join, nested_loop};
 use super::lock::LockOp;
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of};
 use super::scan::Scanner;
-use super::set::{DistinctOp, SetOperationOp};
-use super::sort::{SortOp, TopKOp, order, orders_all};
+use super::set::{distinct_rows, set_operation};
+use super::sort::{order, sorting, top_rows};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
 use crate::base::error::{SqlError, sqlstate};
@@ -20,13 +24,23 @@ use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::{CompareOp, Expr, eval};
 use crate::row::types::DataType;
+use crate::row::vector::fragment::Stage;
 use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::plan::{PhysicalPlan, SortKey, TableScan};
+use crate::sql::plan::{PhysicalPlan, ScanMethod, SortKey, TableScan};
 
 /// An operator of a plan. It returns its rows in batches, which may be empty.
 pub(crate) trait Operator {
     /// Returns the next batch. Returns `None` at the end and in all later calls.
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>>;
+    /// Returns the operator if it is a pipeline that can still get further stages.
+    fn as_pipeline(&mut self) -> Option<&mut Pipeline> {
+        None
+    }
+
+    /// Whether it has read all its input already.
+    fn is_buffered(&self) -> bool {
+        false
+    }
 }
 
 /// An operator of any type.
@@ -36,6 +50,8 @@ pub(crate) type BoxOperator = Box<dyn Operator>;
 pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
     match plan {
         PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
+        PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => block_scan(scan),
+        PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
         PhysicalPlan::Scan(scan) => {
             Box::new(ScanOp { scan: Rc::clone(scan), scanner: None, read: None })
         }
@@ -48,25 +64,17 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             Box::new(ExpandOp::new(build(input), calls.clone(), *ordinality))
         }
         PhysicalPlan::CteScan { number, .. } => Box::new(CteOp::new(*number)),
-        PhysicalPlan::Filter { input, predicate } => {
-            let (input, predicate) = (build(input), predicate.clone());
-            Box::new(FilterOp { volatile: predicate.is_volatile(), input, predicate })
-        }
-        PhysicalPlan::Project { input, exprs } => {
-            let (input, columns) = (build(input), ascending_columns(exprs));
-            Box::new(ProjectOp { input, exprs: exprs.clone(), columns })
-        }
+        PhysicalPlan::Filter { input, predicate } => selection(build(input), predicate.clone()),
+        PhysicalPlan::Project { input, exprs } => projection(build(input), exprs.clone()),
         PhysicalPlan::Apply { input, subqueries } => {
             Box::new(ApplyOp::new(build(input), subqueries))
         }
         PhysicalPlan::NestedLoop { kind, left, right, on, lateral } => {
-            let widths = (left.width(), right.width());
-            Box::new(NestedLoopOp::new(*kind, build(left), right, on.clone(), lateral, widths))
+            nested_loop(*kind, left, right, on.clone(), lateral)
         }
-        PhysicalPlan::HashJoin { .. } => Box::new(HashJoinOp::new(plan)),
+        PhysicalPlan::HashJoin { .. } => keyed_join(plan),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
-            let (keys, aggregates) = (keys.clone(), aggregates.clone());
-            Box::new(GroupOp::new(build(input), keys, aggregates, sets.clone()))
+            grouping(build(input), keys.clone(), aggregates.clone(), sets.clone())
         }
         PhysicalPlan::Window { input, partition, order, calls } => {
             let (partition, order) = (partition.clone(), order.clone());
@@ -77,14 +85,9 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Work { number, .. } => Box::new(WorkOp::new(*number)),
         PhysicalPlan::Renew { input, ctes } => Box::new(RenewOp::new(build(input), ctes.clone())),
-        PhysicalPlan::Sort { input, keys } => Box::new(match &**input {
-            PhysicalPlan::Distinct { input, on: None } if orders_all(keys, input.width()) => {
-                SortOp::new(build(input), keys.clone()).unique()
-            }
-            _ => SortOp::new(build(input), keys.clone()), // equal rows remain
-        }),
+        PhysicalPlan::Sort { input, keys } => sorting(input, keys.clone()),
         PhysicalPlan::TopK { input, keys, limit, offset } => {
-            Box::new(TopKOp::new(build(input), keys.clone(), limit.clone(), offset.clone()))
+            top_rows(input, keys.clone(), limit.clone(), offset.clone())
         }
         PhysicalPlan::Limit { input, limit, offset, ties } => {
             let (limit, offset, ties) = (limit.clone(), offset.clone(), ties.clone());
@@ -93,12 +96,17 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Lock { input, tables, limit, offset } => {
             Box::new(LockOp::new(input, tables, limit.clone(), offset.clone()))
         }
-        PhysicalPlan::Distinct { input, on } => Box::new(DistinctOp::new(build(input), on.clone())),
+        PhysicalPlan::Distinct { input, on } => {
+            distinct_rows(build(input), input.width(), on.clone())
+        }
+        PhysicalPlan::Append { inputs } if plan.reads_blocks() => {
+            Box::new(Pipeline::concatenated(inputs.iter().map(build).map(Pipeline::of)))
+        }
         PhysicalPlan::Append { inputs } => {
             Box::new(AppendOp { inputs: inputs.iter().map(build).collect() })
         }
         PhysicalPlan::SetOperation { intersect, all, left, right } => {
-            Box::new(SetOperationOp::new(*intersect, *all, build(left), build(right)))
+            set_operation((*intersect, *all), [build(left), build(right)], left.width())
         }
     }
 }
@@ -214,7 +222,16 @@ impl Operator for ScanOp {
                 Some(batches) => {
                     Ok(batches.next().inspect(|rows| run.context.release(bytes_of(rows))))
                 }
-                None => scanner.next_values(run).await,
+                None => {
+                    let rows = scanner.next_values(run).await?;
+                    if rows.is_none() && BATCH_ROWS < scanner.decoded.get() {
+                        run.context
+                            .services
+                            .statistics
+                            .observe(self.scan.table.oid, scanner.decoded.get() as f64);
+                    }
+                    Ok(rows)
+                }
             }
         })
     }
@@ -477,4 +494,49 @@ impl Operator for AppendOp {
             Ok(None)
         })
     }
+}
+
+/// Keeps the rows for which a condition is TRUE.
+pub(super) fn selection(mut input: BoxOperator, predicate: Expr) -> BoxOperator {
+    if input.as_pipeline().is_some() {
+        if is_portable(&predicate) {
+            return Box::new(Pipeline::of(input).stage(Stage::Filter(predicate)));
+        }
+        // Workers evaluate the first conditions.
+        if let Expr::And(parts) = &predicate
+            && let count @ 1.. = parts.iter().take_while(|part| is_portable(part)).count()
+        {
+            return selection(
+                Box::new(
+                    parts[..count]
+                        .iter()
+                        .cloned()
+                        .map(Stage::Filter)
+                        .fold(Pipeline::of(input), Pipeline::stage),
+                ),
+                Expr::And(parts[count..].to_vec()),
+            );
+        }
+    }
+    Box::new(FilterOp { volatile: predicate.is_volatile(), input, predicate })
+}
+
+/// Computes new columns.
+pub(super) fn projection(mut input: BoxOperator, exprs: Vec<Expr>) -> BoxOperator {
+    if input.as_pipeline().is_some() && exprs.iter().all(is_portable) {
+        return Box::new(Pipeline::of(input).stage(Stage::Project(exprs)));
+    }
+    Box::new(ProjectOp { input, columns: ascending_columns(&exprs), exprs })
+}
+
+/// Skips some rows and returns some.
+pub(super) fn sliced(input: BoxOperator, counts: (usize, usize)) -> BoxOperator {
+    Box::new(LimitOp {
+        input,
+        limit: None,
+        offset: None,
+        left: Some(counts),
+        ties: None,
+        last: None,
+    })
 }

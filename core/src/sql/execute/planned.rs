@@ -18,8 +18,10 @@ use crate::sql::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
 use crate::sql::catalog::lookup::{CatalogScope, number_of};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use crate::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::optimize;
+use crate::sql::optimize::{DisabledMethods, Planning};
 use crate::sql::parse::NamePrecedence;
 use crate::sql::parse::ast::{self, Statement, TriggerKind};
 use crate::sql::pg_catalog;
@@ -27,7 +29,9 @@ use crate::sql::plan::{Access, ChangeSource, Field, PhysicalPlan, Plan, PlanRoot
 use crate::sql::protocol::FieldDescription;
 use crate::sql::statement::authority::PlanAccess;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::statement::services::Services;
 use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
+use crate::sql::statement::wire::moment_micros;
 
 /// Returns a column that does not belong to a table.
 pub(crate) fn plain(name: &str, ty: DataType) -> Field {
@@ -35,12 +39,14 @@ pub(crate) fn plain(name: &str, ty: DataType) -> Field {
 }
 
 /// The environment in which a statement is planned.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct PlanFacts {
     pub(crate) catalog: Rc<Catalog>,
     pub(crate) database: Rc<DatabaseDescriptor>,
     pub(crate) search_path: Rc<[String]>,
     pub(crate) role: u32,
+    pub(crate) services: Rc<Services>,
+    pub(crate) disabled: DisabledMethods,
 }
 
 impl PlanFacts {
@@ -51,6 +57,8 @@ impl PlanFacts {
             database: Rc::clone(&context.facts.database),
             search_path: Rc::clone(&context.facts.search_path),
             role: context.facts.user.oid,
+            services: Rc::clone(&context.services),
+            disabled: context.facts.disabled,
         })
     }
 
@@ -87,6 +95,8 @@ impl PlanFacts {
             database: Rc::clone(&context.facts.database),
             search_path: Rc::clone(&context.facts.search_path),
             role: context.facts.user.oid,
+            services: Rc::clone(&context.services),
+            disabled: context.facts.disabled,
         })
     }
 
@@ -103,6 +113,37 @@ impl PlanFacts {
             oid: view.oid,
             columns: view.columns.iter().map(column).collect(),
         }
+    }
+
+    fn optimize(&self, bound: bind::BoundStatement, has_policies: bool) -> Plan {
+        // Estimates must not reveal the values of hidden rows.
+        let without_values = |known: Rc<TableStatistics>| {
+            let columns = known
+                .columns
+                .iter()
+                .map(|column| ColumnStatistics {
+                    common: Vec::new(),
+                    bounds: Vec::new(),
+                    ..*column
+                })
+                .collect();
+            Rc::new(TableStatistics { columns, ..*known })
+        };
+        let statistics = &|table: &TableDescriptor| {
+            self.services
+                .statistics
+                .current(table.oid)
+                .map(|known| if has_policies { without_values(known) } else { known })
+        };
+        optimize::optimize(
+            bound,
+            &Planning {
+                statistics,
+                disabled: self.disabled,
+                large_rows: self.services.analytic().large_rows as f64,
+                now: moment_micros(self.services.clock.now().wall),
+            },
+        )
     }
 }
 
@@ -192,6 +233,8 @@ pub(crate) struct Planned {
     pub(crate) row_query: Option<RowQuery>,
     /// The privileges and policies.
     pub(crate) needs: Rc<PlanAccess>,
+    /// The epoch of the statistics and the settings that it was optimized with.
+    pub(crate) tuned_for: (u64, DisabledMethods),
 }
 
 /// Whether the columns of two results have the same types.
@@ -235,7 +278,7 @@ pub(super) fn plan_with(
     };
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
-    let plan = optimize::optimize(bound);
+    let mut plan = facts.optimize(bound, names.needs.borrow().has_policies);
     let is_sequential = is_sequential(&plan, &tables);
     let is_call = matches!(statement, Statement::Call(_));
     let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
@@ -262,7 +305,9 @@ pub(super) fn plan_with(
         catalog_version: facts.catalog.version(),
         search_path: Rc::clone(&facts.search_path),
         calls_writers: names.calls_writers.get(),
-        needs_literals: names.needs_literals.get(),
+        needs_literals: names.needs_literals.get()
+            || plan.root.query_mut().is_some_and(|query| query.reads_blocks()),
+        tuned_for: (facts.services.statistics.epoch(), facts.disabled),
         is_sequential,
         outputs: names.outputs.take(),
         is_call,
@@ -460,6 +505,10 @@ impl DefaultValues {
             row[*ordinal] = self.run.with_catalog(|context| eval(expr, &[], context)).await?;
         }
         Ok(())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.columns.is_empty()
     }
 }
 

@@ -80,7 +80,15 @@ impl Run {
         let rows = vec![Vec::new()];
         let root = PlanRoot::Query(PhysicalPlan::Values { rows, width: 0 });
         let (fields, parameters, ctes) = (Vec::new(), Vec::new(), Vec::new());
-        let plan = Plan { root, fields, parameters, parameter_slots: 0, ctes, changes: Vec::new() };
+        let plan = Plan {
+            root,
+            fields,
+            parameters,
+            parameter_slots: 0,
+            ctes,
+            changes: Vec::new(),
+            needs_order: false,
+        };
         Self::new(&Rc::new(plan), context)
     }
 

@@ -1,5 +1,6 @@
 //! Table scans: read rows by their keys, by ranges of an index, or all of them.
 
+use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -20,7 +21,7 @@ use crate::shard::routing::{IndexRef, Route};
 use crate::sql::catalog::descriptor::IndexDescriptor;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::catalog::table_access::lock_failure;
-use crate::sql::plan::{Access, RangeBound, TableScan};
+use crate::sql::plan::{Access, RangeBound, ScanMethod, TableScan};
 use crate::txn::error::TxnError;
 use crate::txn::types::{Found, GetRequest, LockWait, ScanRequest};
 
@@ -46,6 +47,10 @@ pub(crate) struct Scanner {
     /// Number of requested rows that did not exist or did not satisfy the filter.
     missed: usize,
     steps: VecDeque<Step>,
+    /// The position of the index whose entries contain all needed values.
+    covering: Option<usize>,
+    /// The number of stored rows that it has decoded.
+    pub(super) decoded: Cell<usize>,
 }
 
 /// A part of the scan.
@@ -104,6 +109,8 @@ impl Scanner {
             // If rows will be locked, start with few. A row that changes before it is locked causes another run.
             batch: if scan.row_ids { FIRST_BATCH_TO_LOCK } else { FIRST_BATCH },
             missed: 0,
+            covering: scan.access.index().filter(|_| scan.method == ScanMethod::IndexOnly),
+            decoded: Cell::new(0),
             steps: VecDeque::new(),
         })
     }
@@ -253,6 +260,7 @@ impl Scanner {
     }
 
     fn decode(&self, row: &[u8]) -> Result<Row, SqlError> {
+        self.decoded.update(|count| count + 1);
         match &self.needed {
             None => self.access.decode(row),
             Some(needed) => self.access.decode_some(row, needed),
@@ -274,7 +282,10 @@ impl Scanner {
             if self.left == Some(0) {
                 break;
             }
-            let values = self.decode(&found.row)?;
+            let values = match self.covering {
+                Some(index) => self.access.decode_entry(index, &found)?,
+                None => self.decode(&found.row)?,
+            };
             if run.passes(self.filter.as_ref(), &values).await? {
                 rows.push(OldRow { key: found.key, version: found.version, values });
                 self.left = self.left.map(|left| left - 1);
@@ -414,6 +425,9 @@ impl Scanner {
         entries: Vec<Found>,
         run: &Run,
     ) -> Result<Vec<Found>, SqlError> {
+        if self.covering.is_some() {
+            return Ok(entries);
+        }
         let keys: Vec<_> =
             entries.iter().map(|entry| self.access.row_key_of_entry(&entry.row)).collect();
         if keys.is_empty() {

@@ -1,11 +1,16 @@
 //! DISTINCT, INTERSECT and EXCEPT.
 
+use super::columnar::adaptive::{FEW_ROWS_BYTES, measured, postponed};
+use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::operators::{BoxOperator, Operator, collect};
 use super::row_table::RowTable;
-use super::run::{Pending, Run, row_bytes};
+use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use crate::base::error::SqlError;
-use crate::row::datum::Row;
+use crate::row::aggregate::AggregateKind;
+use crate::row::datum::{Datum, Row};
 use crate::row::eval::Expr;
+use crate::row::types::DataType;
+use crate::sql::plan::Aggregate;
 
 /// DISTINCT. Returns each row once, in the order of the first occurrences. DISTINCT ON returns the first row of each
 /// key.
@@ -13,17 +18,37 @@ pub(super) struct DistinctOp {
     input: BoxOperator,
     on: Option<Vec<Expr>>,
     seen: RowTable<()>,
+    width: usize,
+    /// The rows and bytes of `seen`. It is `None` once `input` is a pipeline that removes the duplicates.
+    size: Option<(usize, usize)>,
 }
 
-impl DistinctOp {
-    pub(super) fn new(input: BoxOperator, on: Option<Vec<Expr>>) -> Self {
-        Self { input, on, seen: RowTable::default() }
+/// Creates the operator for DISTINCT.
+pub(super) fn distinct_rows(
+    mut input: BoxOperator,
+    width: usize,
+    on: Option<Vec<Expr>>,
+) -> BoxOperator {
+    if input.as_pipeline().is_some() {
+        return Box::new(Pipeline::of(input).distinct(width, on, &[]));
     }
+    Box::new(DistinctOp { input, on, seen: RowTable::default(), width, size: Some((0, 0)) })
 }
 
 impl Operator for DistinctOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
+            if let Some((_, bytes)) = self.size.take_if(|(rows, bytes)| {
+                run.context.services.analytic().large_rows <= *rows || FEW_ROWS_BYTES <= *bytes
+            }) {
+                let seen: Vec<Row> =
+                    std::mem::take(&mut self.seen).into_entries().map(|(key, ())| key).collect();
+                let input = std::mem::replace(&mut self.input, Box::new(Pipeline::default()));
+                self.input =
+                    Box::new(Pipeline::of(input).distinct(self.width, self.on.take(), &seen));
+                run.context.release(bytes);
+            }
+            let Some(size) = &mut self.size else { return self.input.next(run).await };
             let Some(rows) = self.input.next(run).await? else {
                 return Ok(None);
             };
@@ -37,6 +62,7 @@ impl Operator for DistinctOp {
                 run.context.pause_if_spent().await;
                 if self.seen.get(&key).is_none() {
                     run.context.charge(row_bytes(&key))?;
+                    *size = (size.0 + 1, size.1 + row_bytes(&key));
                     self.seen.insert_new(key, ());
                     out.push(row);
                 }
@@ -106,6 +132,73 @@ impl Operator for SetOperationOp {
                 }
             }
             Ok(Some(out))
+        })
+    }
+}
+
+/// Creates the operator for INTERSECT or EXCEPT. Many rows are grouped, with a count for each side.
+pub(super) fn set_operation(
+    (intersect, all): (bool, bool),
+    [left, right]: [BoxOperator; 2],
+    width: usize,
+) -> BoxOperator {
+    postponed(async move |run: &Run| {
+        let (right, left) = (measured(right, run).await?, measured(left, run).await?);
+        if !left.1 && !right.1 {
+            return Ok(
+                Box::new(SetOperationOp::new(intersect, all, left.0, right.0)) as BoxOperator
+            );
+        }
+        let tagged = |input, tags: [bool; 2]| {
+            Pipeline::of(input).project(
+                [column_exprs(0..width), tags.map(|tag| Expr::constant(Datum::Bool(tag))).to_vec()]
+                    .concat(),
+            )
+        };
+        let count = |at| Aggregate {
+            kind: AggregateKind::CountStar,
+            name: String::new(),
+            args: Vec::new(),
+            arg_types: Vec::new(),
+            distinct: false,
+            filter: Some(Expr::Column(at)),
+            order_by: Vec::new(),
+            ty: DataType::Int8,
+        };
+        let groups =
+            Pipeline::concatenated([tagged(left.0, [true, false]), tagged(right.0, [false, true])])
+                .group(column_exprs(0..width), &[count(width), count(width + 1)]);
+        Ok(Box::new(RepeatOp { groups, intersect, all, rows: Box::new(std::iter::empty()) }))
+    })
+}
+
+/// Returns each group as often as its two counts require.
+struct RepeatOp {
+    groups: Pipeline,
+    intersect: bool,
+    all: bool,
+    rows: Box<dyn Iterator<Item = Row>>,
+}
+
+impl Operator for RepeatOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            let rows: Vec<Row> = self.rows.by_ref().take(BATCH_ROWS).collect();
+            run.context.tick(rows.len()).await;
+            if rows.is_empty() {
+                let Some(groups) = self.groups.next(run).await? else { return Ok(None) };
+                let (intersect, most) = (self.intersect, if self.all { i64::MAX } else { 1 });
+                self.rows = Box::new(groups.into_iter().flat_map(move |mut row| {
+                    let [right, left] = [row.pop(), row.pop()].map(|count| {
+                        count.and_then(|count| count.as_i64()).unwrap_or(0).min(most) as usize
+                    });
+                    std::iter::repeat_n(
+                        row,
+                        if intersect { left.min(right) } else { left.saturating_sub(right) },
+                    )
+                }));
+            }
+            Ok(Some(rows))
         })
     }
 }

@@ -2,14 +2,16 @@
 
 use std::cmp::Ordering;
 
+use super::columnar::adaptive::{by_size, postponed};
+use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::merge_sort::sorted;
-use super::operators::{BoxOperator, Operator, collect, columns_of, limits};
+use super::operators::{BoxOperator, Operator, build, collect, columns_of, limits, sliced};
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
 use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
-use crate::sql::plan::SortKey;
+use crate::sql::plan::{PhysicalPlan, SortKey};
 
 /// Compares two values of a sort key.
 fn order_by(key: &SortKey, left: &Datum, right: &Datum) -> Ordering {
@@ -118,17 +120,7 @@ impl SortOp {
     async fn sort(&mut self, run: &Run) -> Result<Box<dyn Iterator<Item = Row>>, SqlError> {
         match &self.columns {
             Some(columns) if self.unique => {
-                let (mut held, mut kept) = (Vec::new(), 0);
-                while let Some(rows) = self.input.next(run).await? {
-                    run.context.tick(rows.len()).await;
-                    run.context.charge(bytes_of(&rows))?;
-                    held.extend(rows);
-                    // Remove duplicates early, so that they do not use up the memory.
-                    if 2 * kept + BATCH_ROWS < held.len() {
-                        held = self.made_unique(columns, held, run).await;
-                        kept = held.len();
-                    }
-                }
+                let held = collect(&mut self.input, run).await?;
                 Ok(Box::new(self.made_unique(columns, held, run).await.into_iter()))
             }
             Some(columns) => {
@@ -187,57 +179,46 @@ impl Operator for SortOp {
     }
 }
 
-/// ORDER BY with LIMIT. Its memory depends on the limit, not on the number of rows.
-pub(super) struct TopKOp {
-    input: BoxOperator,
+/// Creates the operator for ORDER BY.
+pub(super) fn sorting(input: &PhysicalPlan, keys: Vec<SortKey>) -> BoxOperator {
+    let (width, (input, is_unique)) = (
+        input.width(),
+        match input {
+            PhysicalPlan::Distinct { input, on: None } if orders_all(&keys, input.width()) => {
+                (&**input, true)
+            }
+            _ => (input, false),
+        },
+    );
+    by_size(build(input), move |input, is_large| match (is_large, is_unique) {
+        (true, true) => Box::new(Pipeline::of(input).group(column_exprs(0..width), &[]).sort(
+            width,
+            &keys,
+            usize::MAX,
+        )),
+        (true, false) => Box::new(Pipeline::of(input).sort(width, &keys, usize::MAX)),
+        (false, true) => Box::new(SortOp::new(input, keys).unique()),
+        (false, false) => Box::new(SortOp::new(input, keys)),
+    })
+}
+
+/// Creates the operator for ORDER BY with LIMIT.
+pub(super) fn top_rows(
+    input: &PhysicalPlan,
     keys: Vec<SortKey>,
     limit: Expr,
     offset: Option<Expr>,
-    done: bool,
-}
-
-impl TopKOp {
-    pub(super) fn new(
-        input: BoxOperator,
-        keys: Vec<SortKey>,
-        limit: Expr,
-        offset: Option<Expr>,
-    ) -> Self {
-        Self { input, keys, limit, offset, done: false }
-    }
-}
-
-impl Operator for TopKOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
-        Box::pin(async move {
-            if std::mem::replace(&mut self.done, true) {
-                return Ok(None);
+) -> BoxOperator {
+    let (width, input) = (input.width(), build(input));
+    postponed(async move |run: &Run| {
+        let (skip, give) = limits(Some(&limit), offset.as_ref(), run).await?;
+        let sorted = by_size(input, move |input, is_large| {
+            if is_large {
+                Box::new(Pipeline::of(input).sort(width, &keys, skip.saturating_add(give)))
+            } else {
+                Box::new(SortOp::new(input, keys))
             }
-            let (skip, give) = limits(Some(&self.limit), self.offset.as_ref(), run).await?;
-            let held_max = skip.saturating_add(give);
-            let mut held: Vec<(Row, Row)> = Vec::new();
-            while let Some(rows) = self.input.next(run).await? {
-                run.context.tick(rows.len()).await;
-                run.context.charge(bytes_of(&rows))?;
-                held.extend(keyed(&self.keys, rows, run).await?);
-                if held_max.saturating_mul(2).saturating_add(BATCH_ROWS) < held.len() {
-                    held = self.cut(held, held_max, run).await;
-                }
-            }
-            let held = self.cut(held, held_max, run).await;
-            Ok(Some(held.into_iter().skip(skip).map(|(_, row)| row).collect()))
-        })
-    }
-}
-
-impl TopKOp {
-    /// Sorts the rows and keeps only the first `held_max`.
-    async fn cut(&self, held: Vec<(Row, Row)>, held_max: usize, run: &Run) -> Vec<(Row, Row)> {
-        let mut held = sort_keyed(&self.keys, held, run).await;
-        if held_max < held.len() {
-            let gone = held.drain(held_max..).map(|(_, row)| row_bytes(&row)).sum();
-            run.context.release(gone);
-        }
-        held
-    }
+        });
+        Ok(sliced(sorted, (skip, give)))
+    })
 }

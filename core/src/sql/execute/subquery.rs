@@ -2,9 +2,11 @@
 //!
 //! A subquery that does not depend on the row runs only once. Others run for each row.
 
+use super::merge_sort::sorted;
 use super::operators::{BoxOperator, Operator, release, rows_of};
 use super::run::{Pending, Run};
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::work;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::dimensions::stacked;
@@ -62,9 +64,21 @@ impl Subqueries {
             };
             let value = if subquery.outer.is_empty() {
                 if self.once[at].is_none() {
-                    self.once[at] = Some(depended_on(subquery, run).await?);
+                    let mut rows = depended_on(subquery, run).await?;
+                    if is_membership(&subquery.kind) {
+                        rows = sorted(rows.into_iter(), Row::cmp, async || {
+                            run.context.pause_if_spent().await
+                        })
+                        .await;
+                    }
+                    self.once[at] = Some(rows);
                 }
-                value(&subquery.kind, &left, self.once[at].as_deref().unwrap_or_default())?
+                let rows = self.once[at].as_deref().unwrap_or_default();
+                value(
+                    &subquery.kind,
+                    &left,
+                    if is_membership(&subquery.kind) { decisive_rows(&left, rows) } else { rows },
+                )?
             } else {
                 for (slot, expr) in &subquery.outer {
                     let values = run.values(std::slice::from_ref(expr), row).await?;
@@ -113,6 +127,7 @@ fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlEr
 fn compared(op: CompareOp, all: bool, left: &Datum, rows: &[Row]) -> Datum {
     let mut unknown = false;
     for row in rows {
+        work::charge(work::COMPARISON);
         let right = row.first().unwrap_or(&Datum::Null);
         match compare(op, left, right) {
             None => unknown = true,
@@ -121,4 +136,22 @@ fn compared(op: CompareOp, all: bool, left: &Datum, rows: &[Row]) -> Datum {
         }
     }
     if unknown { Datum::Null } else { Datum::Bool(all) }
+}
+
+/// Whether the subquery is that of IN or NOT IN.
+fn is_membership(kind: &SubqueryKind) -> bool {
+    matches!(
+        kind,
+        SubqueryKind::Compare { op: CompareOp::Eq, all: false, .. }
+            | SubqueryKind::Compare { op: CompareOp::Ne, all: true, .. }
+    )
+}
+
+/// Returns those of the sorted rows that decide IN: an equal one, or else the last, which is NULL if any is.
+fn decisive_rows<'a>(left: &Datum, rows: &'a [Row]) -> &'a [Row] {
+    match rows.binary_search_by(|row| row.first().cmp(&Some(left))) {
+        _ if matches!(left, Datum::Record(_)) => rows, // any field may be NULL
+        Ok(at) => &rows[at..=at],
+        Err(_) => &rows[rows.len().saturating_sub(1)..],
+    }
 }

@@ -3,12 +3,14 @@
 //! Rows are buffered in the transaction. If this transaction has created or truncated the table, they are written as
 //! a bulk load instead. Index entries are derived from rows only in this module.
 
+pub(super) mod encode;
+mod load;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::bulk::{BulkBatch, BulkEntry};
+use super::bulk::BulkBatch;
 use super::exclusion::note_entry;
 use super::reference::check_early;
 use super::routine::trigger;
@@ -24,14 +26,13 @@ use crate::base::work;
 use crate::bug;
 use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
-use crate::shard::routing::{IndexRef, Route};
+use crate::shard::routing::IndexRef;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
-use crate::sql::statement::bulk_keys::duplicate_key;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::ReplacedRow;
 use crate::txn::error::TxnError;
-use crate::txn::types::{BulkRow, GetRequest, RowWrite, WriteKind};
+use crate::txn::types::{RowWrite, WriteKind};
 
 /// Number of bytes at which the collected writes are passed to the transaction.
 const FLUSH_BYTES: usize = 512 << 10;
@@ -61,6 +62,8 @@ pub(crate) struct TableWriter<'a> {
     writes: Vec<RowWrite>,
     bulk: BTreeMap<IndexId, BulkBatch>,
     bytes: usize,
+    /// For a writer of many new rows: how many batches in a row the shards have refused to append, by index.
+    refusals: Option<BTreeMap<IndexId, u32>>,
 }
 
 impl<'a> TableWriter<'a> {
@@ -89,6 +92,7 @@ impl<'a> TableWriter<'a> {
             bulk,
             bytes: 0,
             assigned: Vec::new(),
+            refusals: None,
         }
     }
 
@@ -114,6 +118,7 @@ impl<'a> TableWriter<'a> {
             bulk,
             bytes: 0,
             assigned: Vec::new(),
+            refusals: None,
         }
     }
 
@@ -246,6 +251,7 @@ impl<'a> TableWriter<'a> {
             self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
         }
         self.insert_unchecked(row).await?;
+
         self.fire_after(TriggerKind::INSERT, None, row).await
     }
 
@@ -253,6 +259,7 @@ impl<'a> TableWriter<'a> {
     pub(crate) async fn insert_unchecked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         let (key, hash) = self.new_key(row)?;
         let bytes = self.access.encode(hash, row)?;
+        self.context.open.count_rows(self.access.descriptor.oid, 1.0, 1.0);
         self.put_new(row, (key, hash), bytes).await
     }
 
@@ -350,6 +357,7 @@ impl<'a> TableWriter<'a> {
     /// Records a changed row for the foreign keys of its table and for those that refer to it.
     fn note_replaced(&self, old: &OldRow, new: Option<&[Datum]>) -> Result<(), SqlError> {
         let table = &self.access.descriptor;
+        self.context.open.count_rows(table.oid, 1.0, if new.is_some() { 0.0 } else { -1.0 });
         if let Some(new) = new.filter(|_| self.refers) {
             self.context.references.borrow_mut().add(table, new, Some(&old.values));
         }
@@ -370,6 +378,9 @@ impl<'a> TableWriter<'a> {
 
     /// Writes the rest. Must be called at the end.
     pub(crate) async fn finish(&mut self) -> Result<(), SqlError> {
+        if self.refusals.is_some() && FLUSH_WRITES < self.writes.len() {
+            Box::pin(self.append()).await?;
+        }
         self.flush_bulk().await?;
         self.flush_writes().await
     }
@@ -470,24 +481,6 @@ impl<'a> TableWriter<'a> {
         self.writes.push(RowWrite { place, hash, key, kind, seen, tag });
     }
 
-    fn bulk_put(
-        &mut self,
-        at: usize,
-        index: IndexId,
-        key: Key,
-        hash: u16,
-        row: Bytes,
-    ) -> Result<(), SqlError> {
-        self.bytes += key.0.len() + row.len() + 64;
-        let batch = self.bulk.entry(index).or_default();
-        if !self.access.is_unique(index) {
-            batch.push((key, hash, row));
-            return Ok(());
-        }
-        let put = batch.put(key, hash, row);
-        put.map_err(|key| duplicate_key(&self.access, at, &key))
-    }
-
     /// Passes the collected writes to the transaction if there are enough. Pauses if the statement has used up its
     /// time slice.
     async fn flush_if_full(&mut self) -> Result<(), SqlError> {
@@ -495,6 +488,9 @@ impl<'a> TableWriter<'a> {
         self.context.pause_if_spent().await;
         if self.refers && !self.context.nesting.holds_writes() {
             check_early(&self.access.descriptor, self.context).await?;
+        }
+        if self.refusals.is_some() {
+            return if self.is_batch_full() { Box::pin(self.append()).await } else { Ok(()) };
         }
         let limit = if self.is_bulk { limit::BULK_BATCH_BYTES } else { FLUSH_BYTES };
         if self.bytes < limit
@@ -517,80 +513,16 @@ impl<'a> TableWriter<'a> {
         }
         submit(writes, self.context).await
     }
-
-    async fn flush_bulk(&mut self) -> Result<(), SqlError> {
-        if self.bulk.is_empty() {
-            return Ok(());
-        }
-        self.bytes = 0;
-        let bulk = std::mem::take(&mut self.bulk);
-        let mut batches = Vec::with_capacity(bulk.len());
-        for (index, batch) in bulk {
-            let batch = batch.into_sorted();
-            self.context.tick(batch.len()).await;
-            batches.push((index, batch));
-        }
-        self.check_bulk(&batches).await?;
-        let mut rows = Vec::with_capacity(batches.iter().map(|(_, batch)| batch.len()).sum());
-        for (index, batch) in batches {
-            let place = self.access.place(index);
-            rows.extend(batch.into_iter().map(|(key, hash, row)| BulkRow {
-                place,
-                hash,
-                key,
-                row,
-            }));
-        }
-        // Rows of a table without an index are never looked up one by one.
-        let add_to_cache = !self.access.descriptor.indexes.is_empty() && !self.tags.is_empty(); // a new index has no tags
-        Ok(self.context.open.txn.ingest(rows.into_iter(), add_to_cache).await?)
-    }
-
-    /// Checks for duplicates among the stored rows. Keys above all earlier ones need no check.
-    async fn check_bulk(&self, batches: &[(IndexId, Vec<BulkEntry>)]) -> Result<(), SqlError> {
-        let table = self.access.descriptor.id;
-        let mut doubtful: BTreeMap<IndexId, Vec<Key>> = BTreeMap::new();
-        {
-            let mut keys = self.context.open.bulk_keys().borrow_mut();
-            for (index, batch) in batches.iter().filter(|(index, _)| self.access.is_unique(*index))
-            {
-                let (Some((first, ..)), Some((last, ..))) = (batch.first(), batch.last()) else {
-                    continue;
-                };
-                if keys.are_larger(table, *index, (first, last)) {
-                    continue;
-                }
-                for (key, ..) in batch {
-                    if !keys.is_larger(table, *index, key) {
-                        doubtful.entry(*index).or_default().push(key.clone());
-                    }
-                }
-            }
-        }
-        for (index, keys) in doubtful {
-            let request = GetRequest {
-                place: self.access.place(index),
-                route: Route::All,
-                keys,
-                lock: LockMode::None,
-                wait: self.context.facts.wait,
-            };
-            let found = self.context.open.txn.get(request).await?;
-            if let Some(found) = found.into_iter().flatten().next() {
-                let indexes = &self.access.descriptor.indexes;
-                let at = indexes.iter().position(|candidate| candidate.id == index);
-                return Err(duplicate_key(&self.access, at.unwrap_or(usize::MAX), &found.key));
-            }
-        }
-        Ok(())
-    }
 }
 
 pub(super) async fn submit(writes: Vec<RowWrite>, context: &ExecContext) -> Result<(), SqlError> {
-    match context.open.txn.write(writes).await {
-        Err(TxnError::Duplicate { tag, key }) => {
-            Err(context.open.bulk_keys().borrow().duplicate(tag, &key))
-        }
-        other => Ok(other?),
+    context.open.txn.write(writes).await.map_err(|error| write_error(error, context))
+}
+
+/// Names the constraint of a duplicate key.
+fn write_error(error: TxnError, context: &ExecContext) -> SqlError {
+    match error {
+        TxnError::Duplicate { tag, key } => context.open.bulk_keys().borrow().duplicate(tag, &key),
+        other => other.into(),
     }
 }

@@ -1,26 +1,19 @@
 //! Index selection: chooses the index that a table's conditions restrict.
 
-use std::cell::OnceCell;
-use std::rc::Rc;
-
-use super::conjuncts;
 use super::lower::Lowering;
-use super::order::{self, Wanted};
+use super::order::{self};
 use crate::row::datum::Datum;
 use crate::row::dimensions::stacked_type;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
-use crate::sql::plan::{Access, RangeBound, TableScan};
+use crate::sql::plan::{Access, RangeBound};
 
 /// Largest number of rows that an IN list looks up by their keys. A longer list leads to a scan.
 const POINTS_MAX: usize = 10_000;
 /// The same for an index that is not unique. Each value is then a request of its own.
 const SPANS_MAX: usize = 1_000;
-/// Score of an index that gives the requested order. Every condition scores at least ten, so the order only
-/// breaks ties.
-const ORDER_SCORE: usize = 5;
 
 /// A condition that compares one column with a value that is the same for all rows.
 struct Restriction {
@@ -42,80 +35,13 @@ enum RestrictionKind {
 }
 
 /// A possible access to a table.
-struct AccessPath {
+pub(super) struct AccessPath {
     /// The access with the highest score is chosen.
-    score: usize,
-    access: Access,
+    pub(super) score: usize,
+    pub(super) access: Access,
     /// Positions of the conditions that the access checks completely.
-    used: Vec<usize>,
-    reverse: bool,
-}
-
-/// Chooses the access to a table from its conditions. Conditions that the access does not check completely
-/// become the scan's filter. The requested order decides between accesses with equal conditions. If `needed`
-/// has one element more than the table has columns, the scan also returns a column that identifies the row.
-pub(super) fn scan(
-    table: Rc<TableDescriptor>,
-    mut conjuncts: Vec<Expr>,
-    mut needed: Vec<bool>,
-    lowering: Lowering<'_>,
-) -> TableScan {
-    let row_ids = table.columns.len() < needed.len();
-    needed.truncate(table.columns.len());
-    let restrictions = restrictions(KeyTypes(&table, &[]), &conjuncts, lowering);
-    let mut best: Option<AccessPath> = None;
-    for (at, index) in table.indexes.iter().enumerate() {
-        let path = match index.options.is_plain() {
-            true => Some(index_access(index, at, &restrictions)),
-            false => computed_access(&table, at, &conjuncts, lowering),
-        };
-        if let Some(path) = path.and_then(|path| ordered(path, &table, lowering.order))
-            && best.as_ref().is_none_or(|known| known.score < path.score)
-        {
-            best = Some(path);
-        }
-    }
-    let (access, reverse) = match best {
-        Some(AccessPath { access, used, reverse, .. }) => {
-            let mut at = 0;
-            conjuncts.retain(|_| {
-                at += 1;
-                !used.contains(&(at - 1))
-            });
-            (access, reverse)
-        }
-        None => (Access::Full, false),
-    };
-    for conjunct in &conjuncts {
-        conjuncts::mark(conjunct, &mut needed);
-    }
-    let filter = conjuncts::join(conjuncts);
-    let (limit, offset, lock, reader) = (None, None, None, OnceCell::new());
-    TableScan { table, access, filter, needed, reverse, limit, offset, lock, row_ids, reader }
-}
-
-/// Selects the scan direction that gives the requested order, and raises the score if there is one. Returns
-/// `None` if the access is no better than a full scan. Without a condition, the primary key costs no more
-/// than a full scan, but another index costs one look-up for each row. So another index is used for its order
-/// only if few rows are needed.
-fn ordered(
-    mut path: AccessPath,
-    table: &TableDescriptor,
-    wanted: Option<Wanted<'_>>,
-) -> Option<AccessPath> {
-    let unrestricted = path.score == 0;
-    if let Some(Wanted { keys, limited }) = wanted {
-        let given = [false, true]
-            .into_iter()
-            .find(|reverse| order::gives(table, &path.access, *reverse, keys));
-        let is_primary = matches!(&path.access, Access::Range { index, .. }
-            if table.indexes.get(*index).is_some_and(|index| index.primary));
-        if let Some(reverse) = given.filter(|_| !unrestricted || limited || is_primary) {
-            path.reverse = reverse;
-            path.score += ORDER_SCORE;
-        }
-    }
-    (0 < path.score).then_some(path)
+    pub(super) used: Vec<usize>,
+    pub(super) reverse: bool,
 }
 
 /// Returns the best access through one index. The primary key is tried first and therefore wins a tie.
@@ -457,4 +383,18 @@ fn computed_access(
         &restrictions(KeyTypes(table, &index.options.expressions), &conjuncts, lowering),
     );
     Some(AccessPath { score: path.score + usize::from(bound.predicate.is_some()), ..path })
+}
+
+/// Returns a way to read the table for each index that may be used.
+pub(super) fn paths(
+    table: &TableDescriptor,
+    conjuncts: &[Expr],
+    lowering: Lowering<'_>,
+) -> Vec<AccessPath> {
+    let restrictions = restrictions(KeyTypes(table, &[]), conjuncts, lowering);
+    let path = |(at, index): (usize, &IndexDescriptor)| match index.options.is_plain() {
+        true => Some(index_access(index, at, &restrictions)),
+        false => computed_access(table, at, conjuncts, lowering),
+    };
+    table.indexes.iter().enumerate().filter_map(path).collect()
 }

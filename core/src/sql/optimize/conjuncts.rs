@@ -1,6 +1,8 @@
 //! Splits conditions at their ANDs, and moves them between operators.
 
 use crate::row::eval::Expr;
+use crate::row::functions;
+use crate::row::types::DataType;
 
 /// Appends the parts of a condition that all have to be true.
 pub(super) fn split(expr: Expr, into: &mut Vec<Expr>) {
@@ -71,7 +73,7 @@ pub(super) fn through(expr: &Expr, exprs: &[Expr]) -> Option<Expr> {
     Some(expr)
 }
 
-fn substitute(expr: &mut Expr, exprs: &[Expr]) {
+pub(super) fn substitute(expr: &mut Expr, exprs: &[Expr]) {
     if let Expr::Column(index) = expr {
         if let Some(source) = exprs.get(*index) {
             *expr = source.clone();
@@ -90,4 +92,51 @@ pub(super) fn mark(expr: &Expr, needed: &mut [bool]) {
             *slot = true;
         }
     }
+}
+
+/// Whether a part of an expression passes a test.
+pub(super) fn contains(expr: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
+    let mut found = false;
+    expr.walk(&mut |part| found |= test(part));
+    found
+}
+
+/// Whether an expression may be evaluated for more rows than the statement asks for: no value of a row makes it
+/// fail.
+pub(super) fn is_harmless(expr: &Expr) -> bool {
+    !expr.is_volatile()
+        && !contains(expr, |part| match part {
+            Expr::Column(_)
+            | Expr::Compare { .. }
+            | Expr::And(_)
+            | Expr::Or(_)
+            | Expr::Not(_)
+            | Expr::IsNull { .. }
+            | Expr::InList { .. }
+            | Expr::Case { .. }
+            | Expr::Coalesce(_)
+            | Expr::IsBool { .. }
+            | Expr::AnyAll { .. }
+            | Expr::Like { escape: None, .. }
+            | Expr::Cast { from: DataType::Date, to: DataType::Timestamp, .. }
+            | Expr::Cast { to: DataType::Char(None), .. }
+            | Expr::Cast { to: DataType::Text, .. }
+            | Expr::Cast {
+                from: DataType::Int2 | DataType::Int4 | DataType::Int8,
+                to: DataType::Int8 | DataType::Numeric { precision: None },
+                ..
+            } => false,
+            Expr::Call { function, ty: DataType::Numeric { .. }, .. }
+                if matches!(functions::operator_of(*function, 2), Some("+" | "-" | "*")) =>
+            {
+                false
+            }
+            _ => !part.columns().is_empty(),
+        })
+}
+
+/// Adds the columns that some expressions read.
+pub(super) fn marked(exprs: &[Expr], mut needed: Vec<bool>) -> Vec<bool> {
+    exprs.iter().for_each(|expr| mark(expr, &mut needed));
+    needed
 }

@@ -1,19 +1,22 @@
 //! Output of EXPLAIN.
 
+use super::estimate::estimate;
 use super::show::show;
 use crate::row::eval::Expr;
 use crate::row::functions;
 use crate::sql::catalog::descriptor::IndexDescriptor;
 use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::plan::{
-    Access, ChangeSource, ConflictPlan, JoinType, Lookup, MergePlan, PhysicalPlan, Plan, PlanRoot,
-    SetCall, SortKey, Subquery, SubqueryKind, TableScan,
+    Access, ChangeSource, ConflictPlan, Estimate, JoinMethod, JoinType, Lookup, MergePlan,
+    PhysicalPlan, Plan, PlanRoot, ScanMethod, SetCall, SortKey, Subquery, SubqueryKind, TableScan,
 };
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 /// Returns the lines that describe a plan, in PostgreSQL's layout. There are no estimates, because there are
 /// no statistics yet.
-pub fn explain(plan: &Plan) -> Vec<String> {
-    let mut out = Out { lines: Vec::new() };
+pub fn explain(plan: &Plan, costs: bool) -> Vec<String> {
+    let mut out = Out { lines: Vec::new(), costs, annotated: BTreeSet::new() };
     for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
         match root {
             PlanRoot::Merge(MergePlan { source, .. }) => {
@@ -38,7 +41,12 @@ pub fn explain(plan: &Plan) -> Vec<String> {
             }
         }
     }
-    for (number, cte) in plan.ctes.iter().enumerate() {
+    for (number, cte) in plan
+        .ctes
+        .iter()
+        .enumerate()
+        .filter(|(_, cte)| !matches!(cte, PhysicalPlan::Values { rows, .. } if rows.is_empty()))
+    {
         out.detail(0, &format!("CTE {}", number + 1));
         out.plan(cte, 1, &plan_names(cte));
     }
@@ -48,6 +56,10 @@ pub fn explain(plan: &Plan) -> Vec<String> {
 
 struct Out {
     lines: Vec<String>,
+    /// Whether estimates are shown.
+    costs: bool,
+    /// The lines that have their estimates.
+    annotated: BTreeSet<usize>,
 }
 
 impl Out {
@@ -103,13 +115,18 @@ impl Out {
 
     fn scan(&mut self, scan: &TableScan, depth: usize) {
         let names = scan_names(scan);
+        let way = match scan.method {
+            ScanMethod::Rows => "",
+            ScanMethod::IndexOnly => "Only ",
+            ScanMethod::Blocks => "Parallel ",
+        };
         let table = &scan.table.name;
         let index = |at: usize| scan.table.indexes.get(at);
         match &scan.access {
-            Access::Full => self.node(depth, &format!("Seq Scan on {table}")),
+            Access::Full => self.node(depth, &format!("{way}Seq Scan on {table}")),
             Access::Points { index: at, keys } | Access::Prefixes { index: at, prefixes: keys } => {
                 let name = index(*at).map_or("?", |index| &index.name);
-                self.node(depth, &format!("Index Scan using {name} on {table}"));
+                self.node(depth, &format!("Index {way}Scan using {name} on {table}"));
                 let mut columns = key_names(scan, *at);
                 columns.truncate(keys.first().map_or(0, Vec::len));
                 let columns = columns.join(", ");
@@ -128,7 +145,7 @@ impl Out {
             }
             Access::AnyOf { index: at, prefix, array } => {
                 let name = index(*at).map_or("?", |index| &index.name);
-                self.node(depth, &format!("Index Scan using {name} on {table}"));
+                self.node(depth, &format!("Index {way}Scan using {name} on {table}"));
                 let columns = key_names(scan, *at);
                 let mut parts = equalities(prefix, &columns, &names);
                 let next = columns.get(prefix.len()).map_or("?", String::as_str);
@@ -138,7 +155,7 @@ impl Out {
             Access::Range { index: at, prefix, low, high, not_null } => {
                 let name = index(*at).map_or("?", |index| &index.name);
                 let backward = if scan.reverse { " Backward" } else { "" };
-                self.node(depth, &format!("Index Scan{backward} using {name} on {table}"));
+                self.node(depth, &format!("Index {way}Scan{backward} using {name} on {table}"));
                 let columns = key_names(scan, *at);
                 let mut parts = equalities(prefix, &columns, &names);
                 let next = columns.get(prefix.len()).map_or("?", String::as_str);
@@ -167,7 +184,7 @@ impl Out {
         }
     }
 
-    fn plan(&mut self, plan: &PhysicalPlan, depth: usize, names: &[String]) {
+    fn operator(&mut self, plan: &PhysicalPlan, depth: usize, names: &[String]) {
         match plan {
             PhysicalPlan::Values { rows, width } if *width == 0 && rows.len() == 1 => {
                 self.node(depth, "Result");
@@ -217,7 +234,9 @@ impl Out {
             }
             PhysicalPlan::Distinct { input, .. } => self.over("Unique", input, depth),
             PhysicalPlan::Window { input, .. } => self.over("WindowAgg", input, depth),
-            PhysicalPlan::Renew { input, .. } => self.plan(input, depth, names),
+            PhysicalPlan::Renew { input, .. } | PhysicalPlan::Counted { input, .. } => {
+                self.plan(input, depth, names)
+            }
             PhysicalPlan::Work { number, .. } => {
                 self.node(depth, &format!("WorkTable Scan on CTE {}", number + 1));
             }
@@ -289,9 +308,12 @@ impl Out {
                 right_keys,
                 residual,
                 lookup,
+                method,
             } => {
                 let (way, label) = match lookup {
                     Some(_) => ("Lookup", "Join Cond"),
+                    None if *method == JoinMethod::Merge => ("Merge", "Merge Cond"),
+                    None if *method == JoinMethod::HashLeft => ("Hash Left", "Hash Cond"),
                     None => ("Hash", "Hash Cond"),
                 };
                 self.node(depth, &format!("{way}{} Join", join_word(*kind)));
@@ -366,6 +388,32 @@ impl Out {
         names.extend(plan_names(right));
         self.detail(depth, &format!("{label}: {}", show(condition, &names)));
     }
+
+    /// Prints an operator with its estimates and counters.
+    fn plan(&mut self, plan: &PhysicalPlan, depth: usize, names: &[String]) {
+        let line = self.lines.len();
+        let is_first = self.annotated.insert(line);
+        self.operator(plan, depth, names);
+        if is_first && self.costs {
+            let Estimate { rows, cost, columns } = estimate(plan);
+            let width = |at: usize| {
+                columns
+                    .get(at)
+                    .and_then(|column| column.origin.as_ref())
+                    .map_or(8.0, |(table, at)| table.columns[*at].width)
+            };
+            let width = (0..plan.width()).fold(0.0, |sum, at| sum + width(at));
+            self.lines[line] +=
+                &format!("  (cost=0.00..{:.2} rows={rows:.0} width={width:.0})", cost / 100.0);
+        }
+        if is_first && let PhysicalPlan::Counted { actual, .. } = plan {
+            let loops = actual.loops.get();
+            self.lines[line] += &match actual.rows.load(Ordering::Relaxed).checked_div(loops) {
+                Some(rows) => format!(" (actual rows={rows} loops={loops})"),
+                None => " (never executed)".to_owned(),
+            };
+        }
+    }
 }
 
 /// Returns `(column = value)` for each value of a key prefix.
@@ -431,6 +479,7 @@ fn plan_names(plan: &PhysicalPlan) -> Vec<String> {
         | PhysicalPlan::Lock { input, .. }
         | PhysicalPlan::Distinct { input, .. }
         | PhysicalPlan::Renew { input, .. }
+        | PhysicalPlan::Counted { input, .. }
         | PhysicalPlan::Recursive { first: input, .. }
         | PhysicalPlan::Apply { input, .. } => plan_names(input),
         PhysicalPlan::Window { input, calls, .. } => {
@@ -445,7 +494,9 @@ fn plan_names(plan: &PhysicalPlan) -> Vec<String> {
         PhysicalPlan::NestedLoop { left, right, .. }
         | PhysicalPlan::HashJoin { left, right, .. } => {
             let mut names = plan_names(left);
+            names.extend((names.len()..left.width()).map(|at| format!("#{at}")));
             names.extend(plan_names(right));
+            names.truncate(plan.width());
             names
         }
         PhysicalPlan::Aggregate { input, keys, aggregates, .. } => {

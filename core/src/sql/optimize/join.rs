@@ -1,6 +1,6 @@
 //! Chooses join methods: a hash join if there is an equality, otherwise a nested loop.
 //!
-//! There are no statistics. So a hash join whose right side has an index on the join keys starts with index
+//! For small tables, a hash join whose right side has an index on the join keys starts with index
 //! look-ups, and reads the whole right side only after many left rows. An inner join swaps its sides if
 //! conditions restrict the right side to few rows and the left side can be looked up.
 
@@ -8,14 +8,18 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use super::access::column_of;
+use super::lower::fold;
 use super::{conjuncts, order};
 use crate::row::eval::{CompareOp, Expr};
 use crate::sql::plan::{
-    Access, JoinType, LogicalPlan, Lookup, PhysicalPlan, ScanSource, TableScan,
+    Access, JoinMethod, JoinType, LogicalPlan, Lookup, PhysicalPlan, ScanMethod, ScanSource,
+    TableScan,
 };
 
 /// Up to this number, constant rows count as few.
 const FEW_ROWS: usize = 100;
+/// Without statistics, a join reads its whole right side after so many look-ups.
+const LOOKUPS_MAX: usize = 1_024;
 
 /// A join input after lowering.
 pub(super) struct Side {
@@ -31,6 +35,11 @@ pub(super) fn table_of(
     conjuncts: &[Expr],
     needed: &[bool],
 ) -> Option<TableScan> {
+    if let LogicalPlan::Filter { input, predicate } = plan {
+        let mut needed = needed.to_vec();
+        conjuncts::mark(predicate, &mut needed); // The inner condition may be a policy, so it comes first.
+        return table_of(input, &[&[fold(predicate.clone())], conjuncts].concat(), &needed);
+    }
     let LogicalPlan::Scan { source: ScanSource::Table(table), row_ids } = plan else { return None };
     Some(TableScan {
         table: Rc::clone(table),
@@ -43,6 +52,8 @@ pub(super) fn table_of(
         lock: None,
         row_ids: *row_ids,
         reader: OnceCell::new(),
+        method: ScanMethod::Rows,
+        estimate: Rc::default(),
     })
 }
 
@@ -93,6 +104,7 @@ pub(super) fn join(
             right_keys: left_keys,
             residual: residual.map(|residual| conjuncts::renamed(residual, &swapped)),
             lookup: Some(Box::new(lookup)),
+            method: JoinMethod::HashRight,
         };
         let exprs = (0..left_width + right_width).map(|at| Expr::Column(swapped(at))).collect();
         return PhysicalPlan::Project { input: Box::new(join), exprs };
@@ -107,12 +119,21 @@ pub(super) fn join(
         _ => None,
     };
     let (left, right) = (Box::new(left.plan), Box::new(right.plan));
-    PhysicalPlan::HashJoin { kind, left, right, left_keys, right_keys, residual, lookup }
+    PhysicalPlan::HashJoin {
+        kind,
+        left,
+        right,
+        left_keys,
+        right_keys,
+        residual,
+        lookup,
+        method: JoinMethod::HashRight,
+    }
 }
 
 /// Returns the index whose first columns are join keys. A unique index with all columns is preferred, then
 /// the one with the most. Returns `None` if there is none.
-fn lookup(table: Option<&TableScan>, keys: &[Expr], always: bool) -> Option<Lookup> {
+pub(super) fn lookup(table: Option<&TableScan>, keys: &[Expr], always: bool) -> Option<Lookup> {
     let scan = table?;
     let place = |column: u16| {
         let column = usize::from(column);
@@ -133,7 +154,7 @@ fn lookup(table: Option<&TableScan>, keys: &[Expr], always: bool) -> Option<Look
         }
     }
     let (_, index, keys) = best?;
-    Some(Lookup { scan: scan.clone(), index, keys, always })
+    Some(Lookup { scan: scan.clone(), index, keys, always, rows_max: LOOKUPS_MAX })
 }
 
 /// Whether a plan probably returns few rows, because of an equality or a limit.
@@ -151,6 +172,7 @@ fn is_short(plan: &PhysicalPlan) -> bool {
         | PhysicalPlan::Lock { input, .. }
         | PhysicalPlan::Window { input, .. }
         | PhysicalPlan::Renew { input, .. }
+        | PhysicalPlan::Counted { input, .. }
         | PhysicalPlan::Distinct { input, .. } => is_short(input),
         PhysicalPlan::TopK { .. } | PhysicalPlan::Limit { limit: Some(_), .. } => true,
         PhysicalPlan::Limit { input, .. } => is_short(input),

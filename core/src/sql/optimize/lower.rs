@@ -1,10 +1,14 @@
 //! Converts logical to physical operators and moves conditions towards the scans.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
+use super::factor::factored;
+use super::join_order::reordered;
 use super::order::{self, Wanted};
-use super::{access, conjuncts, ends, join, lock, semi_join};
+use super::{Planning, conjuncts, decorrelate, ends, join, lock};
 use crate::row::datetime::Zone;
+use crate::row::datum::Datum;
 use crate::row::eval::{EvalContext, Expr, const_fold};
 use crate::row::types::DataType;
 use crate::sql::bind::SLOT_BASE;
@@ -23,6 +27,9 @@ pub(super) struct Lowering<'a> {
     pub(super) slots: &'a [DataType],
     /// The order in which the next operator's rows are needed.
     pub(super) order: Option<Wanted<'a>>,
+    pub(super) planning: &'a Planning<'a>,
+    /// Becomes `Plan::needs_order`.
+    pub(super) needs_order: &'a Cell<bool>,
 }
 
 impl<'a> Lowering<'a> {
@@ -47,16 +54,22 @@ impl<'a> Lowering<'a> {
         conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
-        with_stack(|| self.lower_level(plan, conjuncts, needed))
+        with_stack(|| {
+            let is_join = matches!(plan, LogicalPlan::Join { .. });
+            is_join
+                .then(|| reordered(self, &plan, &conjuncts, &needed))
+                .flatten()
+                .unwrap_or_else(|| self.lower_level(plan, conjuncts, needed))
+        })
     }
 
     /// Returns the same properties with another requested order. The order applies to one plan only. An
     /// operator passes it to its input if it keeps the input's order.
-    fn wanting<'b>(self, order: Option<Wanted<'b>>) -> Lowering<'b>
+    pub(super) fn wanting<'b>(self, order: Option<Wanted<'b>>) -> Lowering<'b>
     where
         'a: 'b,
     {
-        Lowering { parameters: self.parameters, slots: self.slots, order }
+        Lowering { order, ..self }
     }
 
     fn lower_level(
@@ -73,7 +86,7 @@ impl<'a> Lowering<'a> {
             }
             LogicalPlan::Scan { source, .. } => match source {
                 ScanSource::Table(table) => {
-                    let scan = access::scan(table, conjuncts, needed, self);
+                    let scan = super::scan::scan(table, conjuncts, needed, self);
                     PhysicalPlan::Scan(Rc::new(scan))
                 }
                 ScanSource::View { schema, name, width } => {
@@ -93,7 +106,7 @@ impl<'a> Lowering<'a> {
             LogicalPlan::Sort { input, keys } => {
                 let keys = fold_keys(keys);
                 let input = plain.sort_input(*input, conjuncts, needed, &keys, false);
-                if order::is_given(&input, &keys) {
+                if self.is_sorted(&input, &keys) {
                     return input;
                 }
                 PhysicalPlan::Sort { input: Box::new(input), keys }
@@ -106,6 +119,7 @@ impl<'a> Lowering<'a> {
                 filtered(PhysicalPlan::Distinct { input, on }, conjuncts)
             }
             LogicalPlan::Limit { input, limit, offset, ties: None } => {
+                let needed = conjuncts::marked(&conjuncts, needed);
                 filtered(plain.limited(*input, limit, offset, needed), conjuncts)
             }
             LogicalPlan::Window { input, partition, order, calls } => {
@@ -129,12 +143,12 @@ impl<'a> Lowering<'a> {
             LogicalPlan::Work { number, width } => {
                 filtered(PhysicalPlan::Work { number, width }, conjuncts)
             }
-            other => filtered(plain.blocking(other), conjuncts),
+            other => plain.push_down(other, conjuncts, needed),
         }
     }
 
     /// Lowers operators through which conditions cannot move.
-    fn blocking(self, plan: LogicalPlan) -> PhysicalPlan {
+    pub(super) fn blocking(self, plan: LogicalPlan) -> PhysicalPlan {
         match plan {
             LogicalPlan::Aggregate { input, keys, mut aggregates, sets } => {
                 let mut needed = vec![false; input.width()];
@@ -168,10 +182,7 @@ impl<'a> Lowering<'a> {
             LogicalPlan::Renew { input, ctes } => {
                 PhysicalPlan::Renew { input: Box::new(self.whole(*input)), ctes }
             }
-            LogicalPlan::Append { inputs } => {
-                let inputs = inputs.into_iter().map(|input| self.whole(input)).collect();
-                PhysicalPlan::Append { inputs }
-            }
+
             LogicalPlan::SetOperation { intersect, all, left, right } => {
                 let (left, right) = (Box::new(self.whole(*left)), Box::new(self.whole(*right)));
                 PhysicalPlan::SetOperation { intersect, all, left, right }
@@ -188,7 +199,7 @@ impl<'a> Lowering<'a> {
         conjuncts: Vec<Expr>,
         needed: &[bool],
     ) -> PhysicalPlan {
-        let exprs: Vec<Expr> = exprs.into_iter().map(fold).collect();
+        let mut exprs: Vec<Expr> = exprs.into_iter().map(fold).collect();
         let (mut below, mut above) = (Vec::new(), Vec::new());
         for conjunct in conjuncts {
             match conjuncts::through(&conjunct, &exprs) {
@@ -201,9 +212,11 @@ impl<'a> Lowering<'a> {
         for conjunct in &above {
             conjuncts::mark(conjunct, &mut read);
         }
-        for (expr, read) in exprs.iter().zip(&read) {
-            if *read {
+        for (expr, read) in exprs.iter_mut().zip(&read) {
+            if *read || expr.is_volatile() {
                 conjuncts::mark(expr, &mut inner);
+            } else {
+                *expr = Expr::constant(Datum::Null);
             }
         }
         for conjunct in &below {
@@ -246,7 +259,7 @@ impl<'a> Lowering<'a> {
             (LogicalPlan::Sort { input, keys }, Some(limit)) => {
                 let keys = fold_keys(keys);
                 let input = self.sort_input(*input, Vec::new(), needed, &keys, true);
-                if order::is_given(&input, &keys) {
+                if self.is_sorted(&input, &keys) {
                     return first_rows(input, Some(limit), offset);
                 }
                 PhysicalPlan::TopK { input: Box::new(input), keys, limit, offset }
@@ -259,7 +272,7 @@ impl<'a> Lowering<'a> {
                         let keys = fold_keys(keys);
                         let input =
                             self.sort_input(*input, Vec::new(), needed, &keys, limit.is_some());
-                        if order::is_given(&input, &keys) {
+                        if self.is_sorted(&input, &keys) {
                             input
                         } else {
                             PhysicalPlan::Sort { input: Box::new(input), keys }
@@ -269,7 +282,10 @@ impl<'a> Lowering<'a> {
                 };
                 lock::rows(input, tables, limit, offset)
             }
-            (input, limit) => first_rows(self.lower(input, Vec::new(), needed), limit, offset),
+            (input, limit) => {
+                let order = limit.as_ref().map(|_| Wanted::FIRST_ROWS);
+                first_rows(self.wanting(order).lower(input, Vec::new(), needed), limit, offset)
+            }
         }
     }
 
@@ -281,7 +297,7 @@ impl<'a> Lowering<'a> {
         needed: Vec<bool>,
     ) -> PhysicalPlan {
         let (input, subqueries) =
-            match semi_join::rewrite(input, subqueries, &mut conjuncts, &needed) {
+            match decorrelate::rewrite(self, (input, subqueries), &mut conjuncts, &needed) {
                 Ok(join) => return self.lower(join, conjuncts, needed),
                 Err(unchanged) => unchanged,
             };
@@ -364,7 +380,17 @@ impl<'a> Lowering<'a> {
             }
             other => other, // contains no expression
         };
-        Subquery { kind, plan: self.whole(plan), outer }
+        let is_test = matches!(kind, SubqueryKind::Exists);
+        let needed = vec![!is_test; plan.width()];
+        Subquery {
+            kind,
+            plan: self.wanting(is_test.then_some(Wanted::FIRST_ROWS)).lower(
+                plan,
+                Vec::new(),
+                needed,
+            ),
+            outer,
+        }
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -397,7 +423,7 @@ impl<'a> Lowering<'a> {
             matches!(kind, JoinType::Inner | JoinType::Left | JoinType::Semi | JoinType::Anti);
         let left_takes_where = matches!(kind, JoinType::Left | JoinType::Semi | JoinType::Anti);
         let (mut to_left, mut to_right, mut on) = (Vec::new(), Vec::new(), Vec::new());
-        for mut pair in pairs {
+        for mut pair in factored(pairs) {
             let constant = pair.columns().is_empty();
             if !constant && left_takes_on && conjuncts::reads_only(&pair, 0..left_width) {
                 to_left.push(pair);
@@ -437,10 +463,18 @@ impl<'a> Lowering<'a> {
         );
         let left = self.wanting(order).lower(left, to_left, read);
         let right = self.wanting(None).lower(right, to_right, right_read);
-        let ordered = order.is_some_and(|o| o.limited && order::is_given(&left, o.keys));
+        let ordered = order
+            .is_some_and(|o| o.limited && !o.keys.is_empty() && order::is_given(&left, o.keys));
         let left = join::Side { plan: left, table: tables.0 };
         let right = join::Side { plan: right, table: tables.1 };
         filtered(join::join(kind, left, right, on, lateral, ordered), kept)
+    }
+
+    /// Whether a sort can be omitted. The plan then relies on the order.
+    pub(super) fn is_sorted(self, plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
+        let is_given = order::is_given(plan, keys);
+        self.needs_order.set(self.needs_order.get() || is_given);
+        is_given
     }
 }
 
@@ -457,7 +491,7 @@ fn projected(input: PhysicalPlan, exprs: Vec<Expr>) -> PhysicalPlan {
 }
 
 /// Returns the rows for which all conjuncts are true.
-fn filtered(input: PhysicalPlan, conjuncts: Vec<Expr>) -> PhysicalPlan {
+pub(super) fn filtered(input: PhysicalPlan, conjuncts: Vec<Expr>) -> PhysicalPlan {
     match conjuncts::join(conjuncts) {
         Some(predicate) => PhysicalPlan::Filter { input: Box::new(input), predicate },
         None => input,

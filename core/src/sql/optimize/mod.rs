@@ -1,19 +1,29 @@
 //! Optimizer: converts logical to physical plans. Also the output of EXPLAIN.
 //!
-//! Each rule has a file of its own. There are no statistics yet: an index is used if a condition restricts
-//! its key, and a hash join if there is an equality. No rule changes which rows a plan returns or their
+//! Each rule has a file of its own. Large tables are planned by cost, from their statistics. For small ones an index
+//! is used if a condition restricts its key, and a hash join if there is an equality.
+//! No rule changes which rows a plan returns or their
 //! requested order.
 
 mod access;
 mod conjuncts;
+mod decorrelate;
 mod ends;
+mod estimate;
 mod explain;
+mod factor;
+mod inline;
 mod join;
+mod join_graph;
+mod join_order;
 mod lock;
 mod lower;
 mod order;
+mod planning;
+mod push_down;
 mod renumber;
-mod semi_join;
+mod scan;
+mod selectivity;
 mod show;
 mod statement;
 
@@ -21,4 +31,5 @@ mod statement;
 mod tests;
 
 pub use explain::explain;
+pub use planning::{DisabledMethods, Planning};
 pub use statement::{optimize, plan};

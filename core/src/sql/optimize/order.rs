@@ -10,7 +10,7 @@
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{IndexColumn, TableDescriptor};
-use crate::sql::plan::{Access, JoinType, PhysicalPlan, SortKey, TableScan};
+use crate::sql::plan::{Access, JoinMethod, JoinType, PhysicalPlan, SortKey, TableScan};
 
 use super::conjuncts;
 
@@ -61,12 +61,14 @@ pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
         | PhysicalPlan::Lock { input, .. }
         | PhysicalPlan::Limit { input, .. }
         | PhysicalPlan::Distinct { input, .. }
-        | PhysicalPlan::Renew { input, .. } => is_given(input, keys),
+        | PhysicalPlan::Renew { input, .. }
+        | PhysicalPlan::Counted { input, .. } => is_given(input, keys),
         PhysicalPlan::Apply { input, .. }
         | PhysicalPlan::Expand { input, .. }
         | PhysicalPlan::Window { input, .. } => {
             reads_first(keys, input.width()) && is_given(input, keys)
         }
+        PhysicalPlan::HashJoin { method: JoinMethod::HashLeft, .. } => false,
         PhysicalPlan::NestedLoop { kind, left, .. } | PhysicalPlan::HashJoin { kind, left, .. } => {
             keeps_left_order(*kind) && reads_first(keys, left.width()) && is_given(left, keys)
         }
@@ -156,4 +158,9 @@ pub(super) fn is_like_key(ty: &DataType) -> bool {
         DataType::Array(element) => is_like_key(element),
         _ => true, // guaranteed by `row::codec`
     }
+}
+
+impl Wanted<'_> {
+    /// Few rows in any order.
+    pub(super) const FIRST_ROWS: Self = Self { keys: &[], limited: true };
 }

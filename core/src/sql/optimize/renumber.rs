@@ -111,7 +111,7 @@ impl Renumber {
                 self.exprs(calls.iter_mut().flat_map(|call| &mut call.args));
             }
             PhysicalPlan::CteScan { .. } | PhysicalPlan::Work { .. } => {}
-            PhysicalPlan::Renew { input, .. } => self.plan(input),
+
             PhysicalPlan::Window { input, partition, order, calls } => {
                 self.plan(input);
                 self.window(partition, order, calls);
@@ -160,13 +160,12 @@ impl Renumber {
                 self.plan(input);
                 self.exprs(on.iter_mut().flatten());
             }
-            PhysicalPlan::Append { inputs } => {
-                inputs.iter_mut().for_each(|input| self.plan(input));
-            }
-            PhysicalPlan::Recursive { first: left, step: right, .. }
-            | PhysicalPlan::SetOperation { left, right, .. } => {
-                self.plan(left);
-                self.plan(right);
+            PhysicalPlan::Append { .. }
+            | PhysicalPlan::Recursive { .. }
+            | PhysicalPlan::SetOperation { .. }
+            | PhysicalPlan::Renew { .. }
+            | PhysicalPlan::Counted { .. } => {
+                plan.inputs_mut().into_iter().for_each(|input| self.plan(input))
             }
         }
     }

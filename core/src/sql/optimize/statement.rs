@@ -1,7 +1,10 @@
 //! Entry point of the optimizer.
 
-use super::access;
+use std::cell::Cell;
+
+use super::Planning;
 use super::conjuncts;
+use super::inline::inline_ctes;
 use super::lower::{Lowering, fold};
 use super::renumber::Renumber;
 use crate::base::error::SqlError;
@@ -11,7 +14,7 @@ use crate::sql::bind::{self, BoundRoot, BoundStatement, Names};
 use crate::sql::parse::ast::Statement;
 use crate::sql::plan::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource, MergePlan,
-    ModifySource, Plan, PlanRoot, UpdatePlan,
+    ModifySource, Plan, PlanRoot, TableScan, UpdatePlan,
 };
 
 /// Binds and optimizes a query, INSERT, UPDATE or DELETE.
@@ -24,13 +27,23 @@ pub fn plan(
     hints: &[Option<DataType>],
     names: &dyn Names,
 ) -> Result<Plan, SqlError> {
-    Ok(optimize(bind::bind(statement, hints, names)?))
+    Ok(optimize(bind::bind(statement, hints, names)?, &Planning::default()))
 }
 
 /// Converts a bound statement into a plan that the executor can run.
-pub fn optimize(bound: BoundStatement) -> Plan {
-    let BoundStatement { root, fields, parameters, slot_types, ctes, changes } = bound;
-    let lowering = Lowering { parameters: &parameters, slots: &slot_types, order: None };
+pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
+    let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes } = bound;
+    if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice()) {
+        inline_ctes(query, &mut ctes, planning);
+    }
+    let needs_order = &Cell::new(false);
+    let lowering = Lowering {
+        parameters: &parameters,
+        slots: &slot_types,
+        order: None,
+        planning,
+        needs_order,
+    };
     let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).collect();
     let lower = |root| match root {
         BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
@@ -58,7 +71,15 @@ pub fn optimize(bound: BoundStatement) -> Plan {
     let (root, changes) =
         (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
     let parameter_slots = parameters.len() + slot_types.len();
-    let mut plan = Plan { root, fields, parameters, parameter_slots, ctes, changes };
+    let mut plan = Plan {
+        root,
+        fields,
+        parameters,
+        parameter_slots,
+        ctes,
+        changes,
+        needs_order: needs_order.get(),
+    };
     if !slot_types.is_empty() {
         renumber(&mut plan);
     }
@@ -104,8 +125,9 @@ fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
         all.into_iter().partition(|conjunct| conjuncts::reads_only(conjunct, 0..width));
     let condition = conjuncts::join(below.clone());
     // The whole row and all its index entries are written again.
-    let needed = vec![true; width];
-    let scan = access::scan(table, below, needed, lowering);
+    let needed = vec![true; width + 1]; // the scan must find the versions, as for row ids
+
+    let scan = TableScan { row_ids: false, ..super::scan::scan(table, below, needed, lowering) };
     let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery)).collect();
     ModifySource { scan, condition, subqueries, filter: conjuncts::join(above) }
 }

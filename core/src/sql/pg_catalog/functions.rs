@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::cluster::UTF8;
 use super::partitions::partition_key_text;
+use super::statistics::relation_size;
 use super::{advisory, comments, definition, names, paths, references, views};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
@@ -32,9 +33,7 @@ pub(crate) fn call(
     let oid = |at: usize| args.get(at).and_then(Datum::as_i64).and_then(|n| u32::try_from(n).ok());
     let text = |at: usize| args.get(at).and_then(Datum::as_str).unwrap_or_default();
     Ok(match name {
-        "\0routine" | "\0domain" => {
-            return context.result_of(|| Need::Routine(oid(0).unwrap_or(0), args[1..].to_vec()));
-        }
+        "\0routine" | "\0domain" => return routine(context, oid(0).unwrap_or(0), &args[1..]),
         "\0sequence" | "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => {
             return sequence_call(context, name, args);
         }
@@ -93,6 +92,7 @@ pub(crate) fn call(
             None if name.starts_with("pg_get_function") || name == "pg_get_triggerdef" => {
                 return super::routines::definition(context, name, args);
             }
+            None if is_size(name) => return relation_size(context, name, &args[0]),
             None if name.contains("advisory") => return advisory::call(context, name, args),
             None => return super::privileges::call(context, name, args),
         },
@@ -130,13 +130,8 @@ fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
         "pg_export_snapshot" => Datum::text(&format!("{:016X}", context.open.txn.read_timestamp().0)),
         "pg_column_is_updatable" => Datum::Bool(true),
         _ if name.ends_with("_is_visible") => Datum::Bool(true),
-        // Sizes and statistics are not recorded yet.
-        "pg_relation_size"
-        | "pg_total_relation_size"
-        | "pg_table_size"
-        | "pg_indexes_size"
-        | "pg_database_size"
-        | "pg_tablespace_size"
+        // These counters are not recorded yet.
+         "pg_tablespace_size"
         | "pg_stat_get_numscans"
         | "pg_stat_get_live_tuples"
         | "pg_stat_get_dead_tuples" => Datum::Int8(0),
@@ -439,4 +434,12 @@ fn of_table(
         .table_by_oid(oid.unwrap_or(0))
         .and_then(|table| value(table))
         .unwrap_or(Datum::Null))
+}
+
+fn routine(context: &ExecContext, oid: u32, args: &[Datum]) -> Outcome {
+    context.result_of(|| Need::Routine(oid, args.to_vec()))
+}
+
+fn is_size(name: &str) -> bool {
+    name.ends_with("_size") && name != "pg_column_size"
 }

@@ -23,6 +23,7 @@ mod routines;
 mod rows;
 mod security;
 mod session;
+mod statistics;
 mod system;
 mod types;
 mod views;

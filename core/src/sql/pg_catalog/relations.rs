@@ -6,6 +6,7 @@ use super::fixed::{BTREE, operator_class};
 use super::line::Line;
 use super::partitions::bound_text;
 use super::rows::Source;
+use super::statistics::rows_and_pages;
 use super::{ACCESS_METHODS, definition, system};
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
@@ -23,6 +24,7 @@ const HEAP: u32 = 2;
 
 pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
     let line = |relation: &Relation| {
+        let (rows, pages) = rows_and_pages(source.context, relation);
         let line = source
             .line()
             .oid("oid", relation.oid())
@@ -31,7 +33,8 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
             .oid("relfilenode", relation.oid())
             .text("relpersistence", if is_temporary(relation.schema()) { "t" } else { "p" })
             .text("relreplident", "d")
-            .set("reltuples", Datum::Float4(-1.0))
+            .set("reltuples", Datum::Float4(rows as f32))
+            .int4("relpages", pages as i32)
             .bool("relispopulated", true);
         match relation {
             Relation::Table(table) => table_class(source, line, table),
@@ -434,6 +437,15 @@ pub(super) fn table_statistics(source: &Source<'_>) -> Vec<Row> {
             .oid("relid", table.oid)
             .text("schemaname", &table.schema)
             .text("relname", &table.name)
+            .int8(
+                "n_live_tup",
+                source
+                    .context
+                    .services
+                    .statistics
+                    .current(table.oid)
+                    .map_or(0, |known| known.rows as i64),
+            )
             .done()
     };
     source.catalog.tables(source.database).map(line).collect()

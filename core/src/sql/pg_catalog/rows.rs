@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::line::Line;
+use super::statistics::column_statistics;
 use super::views::{View, view};
 use super::{
     activity, cluster, comments, fixed, information, references, relations, security, session,
@@ -108,6 +109,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_range") => types::ranges(source),
         (_, "pg_matviews") => relations::materialized_views(source),
         (_, "pg_db_role_setting") => cluster::default_settings(source),
+        (_, "pg_stats") => column_statistics(source).await?,
         (_, "pg_cursors") => session::cursors(source),
         (_, "pg_prepared_statements") => session::prepared_statements(source),
         (_, "pg_prepared_xacts") => session::prepared_transactions(source).await?,

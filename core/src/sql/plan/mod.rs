@@ -8,10 +8,14 @@ mod logical;
 mod parts;
 mod physical;
 mod statement;
+mod walk;
 mod window;
 
 pub use logical::{LogicalPlan, ScanSource};
-pub use physical::{Access, Lookup, PhysicalPlan, RangeBound, TableScan};
+pub use physical::{
+    Access, ActualRows, ColumnEstimate, Estimate, JoinMethod, Lookup, PhysicalPlan, RangeBound,
+    ScanMethod, TableScan,
+};
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,
     LockedTable, MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowCheck, RowLock,

@@ -1,12 +1,15 @@
 //! Physical plan nodes.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use super::{Aggregate, JoinType, LockedTable, RowLock, SetCall, SortKey, Subquery, WindowCall};
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::catalog::statistics::TableStatistics;
 use crate::sql::catalog::table_access::TableAccess;
 
 /// One end of a range of keys.
@@ -88,6 +91,10 @@ pub struct TableScan {
     pub row_ids: bool,
     /// The table's codec for rows and keys, cached by the first scan.
     pub(crate) reader: OnceCell<Rc<TableAccess>>,
+    /// How the rows are read.
+    pub method: ScanMethod,
+    /// What the optimizer expects.
+    pub estimate: Rc<Estimate>,
 }
 
 /// How a join reads only the matching rows of its right side, through an index.
@@ -103,6 +110,8 @@ pub struct Lookup {
     /// Whether to use the index for any number of left rows. If false, the join reads the whole right side
     /// once there are many.
     pub always: bool,
+    /// The number of keys and rows after which the join reads the whole right side instead.
+    pub rows_max: usize,
 }
 
 /// A tree of operators that the executor runs.
@@ -196,6 +205,8 @@ pub enum PhysicalPlan {
         residual: Option<Expr>,
         /// Index for looking up right rows. Always `None` if the join returns right rows without a match.
         lookup: Option<Box<Lookup>>,
+        /// How matching rows are found.
+        method: JoinMethod,
     },
     /// Returns one row for each group: the keys, then the aggregates.
     Aggregate {
@@ -307,6 +318,13 @@ pub enum PhysicalPlan {
         /// The numbers of the expressions.
         ctes: Range<usize>,
     },
+    /// Counts rows for EXPLAIN ANALYZE.
+    Counted {
+        /// The operator.
+        input: Box<PhysicalPlan>,
+        /// Its counters.
+        actual: ActualRows,
+    },
 }
 
 impl PhysicalPlan {
@@ -328,6 +346,7 @@ impl PhysicalPlan {
             | Self::Limit { input, .. }
             | Self::Lock { input, .. }
             | Self::Distinct { input, .. }
+            | Self::Counted { input, .. }
             | Self::Renew { input, .. } => input.width(),
             Self::Project { exprs, .. } => exprs.len(),
             Self::Apply { input, subqueries } => input.width() + subqueries.len(),
@@ -343,6 +362,71 @@ impl PhysicalPlan {
             Self::Recursive { first, .. } => first.width(),
             Self::Append { inputs } => inputs.first().map_or(0, Self::width),
             Self::SetOperation { left, .. } => left.width(),
+        }
+    }
+}
+
+/// How a scan reads its rows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum ScanMethod {
+    /// Row by row.
+    Rows,
+    /// From the keys of a secondary index alone.
+    IndexOnly,
+    /// In column blocks, on worker threads. The scan reads the whole table forwards.
+    Blocks,
+}
+
+/// How a join with equal keys finds matching rows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum JoinMethod {
+    /// In a hash table of the right side.
+    HashRight,
+    /// In a hash table of the left side. Only for semi and anti joins.
+    HashLeft,
+    /// Both sides are sorted by the keys. Not for right and full joins.
+    Merge,
+}
+
+/// What an operator has done.
+#[derive(Clone, Debug, Default)]
+pub struct ActualRows {
+    /// The rows that it has returned in all runs.
+    pub rows: Arc<AtomicU64>,
+    /// The number of its runs.
+    pub loops: Rc<Cell<u64>>,
+}
+
+/// What the optimizer expects of the values of a column.
+#[derive(Clone, Debug, Default)]
+pub struct ColumnEstimate {
+    /// The number of distinct values before any condition.
+    pub distinct: Option<f64>,
+    /// The rows of the table that it comes from.
+    pub table_rows: f64,
+    /// The statistics of that table, and the position of the column in them.
+    pub origin: Option<(Rc<TableStatistics>, usize)>,
+}
+
+/// What the optimizer expects of an operator.
+#[derive(Clone, Debug, Default)]
+pub struct Estimate {
+    /// The number of rows.
+    pub rows: f64,
+    /// The time for all rows, with the inputs. The unit is about 10 ns.
+    pub cost: f64,
+    /// The first columns. Nothing is known about the others.
+    pub columns: Vec<ColumnEstimate>,
+}
+impl Access {
+    /// Returns the position of the index that it reads.
+    pub fn index(&self) -> Option<usize> {
+        match self {
+            Self::Full => None,
+            Self::Points { index, .. }
+            | Self::Prefixes { index, .. }
+            | Self::AnyOf { index, .. }
+            | Self::Range { index, .. } => Some(*index),
         }
     }
 }

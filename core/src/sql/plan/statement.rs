@@ -58,6 +58,8 @@ pub struct Plan {
     pub ctes: Vec<PhysicalPlan>,
     /// The statements in WITH that change rows, with the numbers of their results.
     pub changes: Vec<(usize, PlanRoot)>,
+    /// Whether a sort was omitted because rows arrive in order. A join that spills must then restore their order.
+    pub needs_order: bool,
 }
 
 /// The operation of a statement.
@@ -233,6 +235,19 @@ impl PlanRoot {
             Self::Update(update) => Some(update.source.table()),
             Self::Delete(delete) => Some(delete.source.table()),
             Self::Merge(merge) => Some(&merge.source.table),
+        }
+    }
+
+    /// Returns the query that finds its rows, unless that is a single scan.
+    pub(crate) fn query_mut(&mut self) -> Option<&mut PhysicalPlan> {
+        match self {
+            Self::Query(plan) | Self::Insert(InsertPlan { source: plan, .. }) => Some(plan),
+            Self::Merge(MergePlan { source, .. })
+            | Self::Update(UpdatePlan { source: ChangeSource::Join(source), .. })
+            | Self::Delete(DeletePlan { source: ChangeSource::Join(source), .. }) => {
+                Some(&mut source.plan)
+            }
+            Self::Update(_) | Self::Delete(_) => None,
         }
     }
 }

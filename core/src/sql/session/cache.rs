@@ -74,6 +74,7 @@ impl Session {
             .filter(|entry| entry.database == self.database.oid)
             .filter(|entry| *entry.path == *self.settings.hot().search_path)
             .and_then(|entry| entry.prepared.clone())
+            .filter(|prepared| !prepared.needs_literals())
             .and_then(|prepared| {
                 let types = &prepared.parameters;
                 let parameters = values(sql, scratch.literals(), types)?;

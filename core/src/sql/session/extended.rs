@@ -204,7 +204,14 @@ impl Session {
     /// Returns the environment in which statements are planned.
     pub(super) fn plan_facts(&self, catalog: Rc<Catalog>) -> PlanFacts {
         let database = Rc::clone(&self.database);
-        PlanFacts { catalog, database, role: self.role().oid, search_path: self.search_path() }
+        PlanFacts {
+            catalog,
+            database,
+            role: self.role().oid,
+            search_path: self.search_path(),
+            services: Rc::clone(&self.services),
+            disabled: self.settings.hot().disabled,
+        }
     }
 
     /// Returns the parameter types that a client has declared by their OIDs.
@@ -248,6 +255,8 @@ impl Session {
             if let Some(plan) = slot.borrow().as_ref()
                 && plan.catalog_version == version
                 && plan.search_path == path
+                && plan.tuned_for
+                    == (self.services.statistics.epoch(), self.settings.hot().disabled)
                 && plan.needs.is_for(self.role().oid)
             {
                 return Ok(Rc::clone(plan));

@@ -12,6 +12,7 @@ use super::session::Session;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::SessionId;
 use crate::base::limit;
+use crate::sql::execute::analyze::keep_statistics;
 use crate::sql::protocol::ClientRequest;
 use crate::sql::statement::activity::Activity;
 use crate::sql::statement::services::{ClientInfo, InstanceConfig, Services};
@@ -171,5 +172,10 @@ impl Instance {
         if let Some(client) = self.services.clients.borrow_mut().get_mut(&process) {
             client.application = application.to_owned();
         }
+    }
+
+    /// Returns the task that keeps the statistics of tables current. It never ends.
+    pub fn background_task(&self) -> impl Future<Output = ()> + use<> {
+        keep_statistics(Rc::clone(&self.services))
     }
 }

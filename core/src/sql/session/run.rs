@@ -265,6 +265,8 @@ impl Session {
                 objects: Rc::clone(&self.objects),
                 zone: Rc::clone(&self.settings.hot().zone),
                 style: self.settings.hot().style,
+                disabled: self.settings.hot().disabled,
+                work_bytes: self.settings.hot().work_bytes,
                 settings: self.settings_view(),
                 wait,
             },

@@ -120,7 +120,10 @@ impl Session {
             self.commit_block().await?;
         }
         // Others have no plan. Their texts, such as those of savepoints, would displace plans from the cache.
-        if !several && matches!(runner, Runner::Block | Runner::Plan) {
+        if !several
+            && !request.prepared.needs_literals()
+            && matches!(runner, Runner::Block | Runner::Plan)
+        {
             self.remember_statement(sql);
         }
         self.complete(completion);

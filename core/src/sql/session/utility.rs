@@ -222,7 +222,7 @@ impl Session {
             Statement::Explain(wanted) => {
                 let context = self.context(open, &request.parameters);
                 let plan = self.plan_once(&wanted.statement, open).await?;
-                let lines = explain::explain(wanted, &plan, &context).await?;
+                let lines = explain::explain(wanted, plan, &context).await?;
                 let rows = lines.into_iter().map(|line| vec![Datum::text(&line)]).collect();
                 self.send_table(&text_fields(&["QUERY PLAN"]), rows, formats)?;
                 "EXPLAIN".to_owned()

@@ -29,6 +29,7 @@ use crate::sql::catalog::authorize::Reach;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor};
 use crate::sql::catalog::security::SIGNAL_BACKEND;
 use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::optimize::DisabledMethods;
 use crate::sql::parse::ast::Setting;
 use crate::sql::protocol::NoticeSeverity;
 use crate::txn::advisory::AdvisoryLocks;
@@ -56,6 +57,9 @@ pub(crate) struct SessionFacts {
     pub(crate) advisory: Rc<AdvisoryLocks>,
     pub(crate) listener: Rc<Listener>,
     pub(crate) objects: Rc<SessionObjects>,
+    pub(crate) disabled: DisabledMethods,
+    /// `work_mem` in bytes, if it is not the default.
+    pub(crate) work_bytes: Option<usize>,
 }
 
 /// Something that an expression needs and that requires waiting.
@@ -102,6 +106,11 @@ pub(crate) struct ExecContext {
     pub(crate) nesting: Nesting,
     /// Number of side effects that the current pass of the evaluation has reached.
     effects_seen: Cell<usize>,
+    /// Memory that operators which can spill have reserved, in bytes.
+    pub(crate) reserved_bytes: Cell<usize>,
+    /// Bytes written to temporary files, and those of them that were removed.
+    pub(crate) temporary_bytes: Cell<usize>,
+    pub(crate) removed_bytes: Cell<usize>,
 }
 
 impl std::fmt::Debug for ExecContext {
@@ -131,6 +140,9 @@ impl ExecContext {
             settings,
             setting_changes: RefCell::default(),
             memory_bytes: Cell::new(0),
+            reserved_bytes: Cell::new(0),
+            temporary_bytes: Cell::new(0),
+            removed_bytes: Cell::new(0),
             need: RefCell::default(),
             effects_had: RefCell::default(),
             effects_seen: Cell::new(0),

@@ -4,6 +4,7 @@ pub(crate) mod activity;
 pub(crate) mod advisory;
 pub(crate) mod authority;
 pub(crate) mod bulk_keys;
+pub(crate) mod column_cache;
 pub(crate) mod context;
 pub(crate) mod modes;
 pub(crate) mod nesting;

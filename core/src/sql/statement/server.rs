@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use crate::auth::audit::AuditRecord;
 use crate::base::error::SqlError;
+use crate::row::vector::batch::VECTOR_ROWS;
+use crate::storage::compute::WorkerRequest;
+use crate::storage::port::StorageError;
 
 /// A key of the configuration file.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -35,6 +39,8 @@ pub struct ServerSettings {
     pub login_timeout: Duration,
     /// Most sessions that have logged in.
     pub sessions_max: usize,
+    /// Limits of analytic queries.
+    pub analytic: AnalyticSettings,
 }
 
 impl Default for ServerSettings {
@@ -42,6 +48,7 @@ impl Default for ServerSettings {
         Self {
             statement_timeout: Duration::ZERO,
             plans_max: 4_096,
+            analytic: AnalyticSettings::default(),
             sessions_max: 1_000,
             login_timeout: Duration::from_secs(10),
             keys: Vec::new(),
@@ -61,4 +68,42 @@ pub trait NodeServices {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>>;
     /// Appends a record to the audit log.
     fn audit(&self, record: AuditRecord);
+    /// Starts a request on another thread at once. The future returns its reply.
+    fn work(&self, request: WorkerRequest) -> LocalBoxFuture<'static, Result<Bytes, StorageError>>;
+}
+
+/// Limits of analytic queries. Tests use small values, so that small tables take the paths of large ones.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct AnalyticSettings {
+    /// The number of worker threads.
+    pub workers: usize,
+    /// Size of the column cache in bytes.
+    pub cache_bytes: usize,
+    /// Memory of a query's operators above which they spill, in bytes.
+    pub query_bytes: usize,
+    /// The same for all queries of the node together.
+    pub total_bytes: usize,
+    /// Limit of a query's temporary files, in bytes.
+    pub disk_bytes: usize,
+    /// The number of rows from which on an operator works on column batches.
+    pub large_rows: usize,
+    /// Rows in a column block.
+    pub block_rows: usize,
+    /// Whether changed tables are analyzed in the background.
+    pub analyzes: bool,
+}
+
+impl Default for AnalyticSettings {
+    fn default() -> Self {
+        Self {
+            workers: 2,
+            cache_bytes: 64 << 20,
+            query_bytes: 128 << 20,
+            total_bytes: 512 << 20,
+            disk_bytes: 512 << 20,
+            large_rows: 2_000,
+            block_rows: VECTOR_ROWS,
+            analyzes: true,
+        }
+    }
 }

@@ -5,14 +5,20 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use futures_util::future::LocalBoxFuture;
+
 use super::activity::Activity;
-use super::server::{NodeServices, ServerSettings};
+use super::column_cache::ColumnCache;
+use super::server::{AnalyticSettings, NodeServices, ServerSettings};
 use crate::base::buggify::Faults;
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::rng::SecretRng;
 use crate::sql::catalog::cache::CatalogCache;
 use crate::sql::catalog::numbers::Numbers;
+use crate::sql::catalog::statistics::StatisticsCache;
 use crate::step::StepHandle;
+use crate::storage::compute::{ComputeJob, WorkerRequest};
 use crate::txn::notify::Notifier;
 use crate::txn::source::TxnSource;
 
@@ -61,6 +67,12 @@ pub(crate) struct Services {
     rowids: Cell<u64>,
     /// The current settings.
     pub(crate) server: Rc<RefCell<ServerSettings>>,
+    pub(crate) statistics: Rc<StatisticsCache>,
+    pub(crate) columns: RefCell<ColumnCache>,
+    /// Memory that operators which can spill have reserved, in bytes.
+    pub(crate) reserved_bytes: Cell<usize>,
+    /// The number of the last temporary file.
+    pub(crate) last_file: Cell<u64>,
 }
 
 impl Services {
@@ -76,6 +88,10 @@ impl Services {
             clock,
             catalog: CatalogCache::default(),
             numbers: Numbers::default(),
+            statistics: Rc::default(),
+            columns: RefCell::default(),
+            reserved_bytes: Cell::new(0),
+            last_file: Cell::new(0),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
             rowids,
@@ -90,11 +106,34 @@ impl Services {
     /// Returns a new row id for a table without a primary key. It is unique in the cluster, and ids of one node are
     /// ascending.
     pub(crate) fn next_rowid(&self) -> (i64, i64) {
+        self.next_rowids(1)
+    }
+
+    /// Returns the first of so many row ids. The others have the following second parts.
+    pub(crate) fn next_rowids(&self, count: usize) -> (i64, i64) {
         let counter = self.rowids.get();
-        self.rowids.set(counter + 1);
+        self.rowids.set(counter + count as u64);
         let incarnation = self.config.incarnation.0 & 0xffff_ffff;
         let high = (u64::from(self.config.node.0) << 32 | incarnation) as i64;
         (high, counter as i64)
+    }
+
+    pub(crate) fn analytic(&self) -> AnalyticSettings {
+        self.server.borrow().analytic
+    }
+
+    /// Starts a job on a worker thread at once. Dropping the future cancels it, unless it has begun.
+    pub(crate) fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, SqlError> + Send + 'static,
+    ) -> LocalBoxFuture<'static, Result<T, SqlError>> {
+        let (job, output) = ComputeJob::new(job);
+        let reply = self.config.node_services.work(WorkerRequest::Compute(job));
+        Box::pin(async move {
+            reply.await.ok().and_then(|_| output.into_result()).unwrap_or_else(|| {
+                Err(SqlError::new(sqlstate::INTERNAL_ERROR, "a worker thread failed"))
+            })
+        })
     }
 }
 

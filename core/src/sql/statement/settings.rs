@@ -24,6 +24,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::Zone;
 use crate::row::style::TextStyle;
 use crate::sql::error::CANT_CHANGE_RUNTIME_PARAM;
+use crate::sql::optimize::DisabledMethods;
 
 /// Maximum number of custom parameters (such as `myapp.user`) in one session.
 const CUSTOM_MAX: usize = 256;
@@ -89,6 +90,9 @@ pub(crate) struct Hot {
     pub(crate) style: TextStyle,
     /// The lowest severity of notices to send: 0 notice, 1 warning, 2 error.
     pub(crate) messages: u8,
+    pub(crate) disabled: DisabledMethods,
+    /// `work_mem` in bytes, if it is not the default.
+    pub(crate) work_bytes: Option<usize>,
 }
 
 /// How long a changed value is valid.
@@ -480,6 +484,18 @@ impl Hot {
             idle_timeout: ms("idle_session_timeout"),
             transaction_timeout: ms("transaction_timeout"),
             retries: text("transaction_retry") == "on",
+            disabled: DisabledMethods {
+                hash_join: text("enable_hashjoin") == "off",
+                merge_join: text("enable_mergejoin") == "off",
+                nested_loop: text("enable_nestloop") == "off",
+                index_scan: text("enable_indexscan") == "off",
+                full_scan: text("enable_seqscan") == "off",
+            },
+            work_bytes: text("work_mem")
+                .parse::<usize>()
+                .ok()
+                .filter(|kib| *kib != 4_096)
+                .map(|kib| kib << 10),
             modes: Modes {
                 level: level_of(text("default_transaction_isolation")),
                 read_only: text("default_transaction_read_only") == "on",

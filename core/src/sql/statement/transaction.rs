@@ -26,6 +26,7 @@ use crate::txn::types::{Isolation, TxnOptions};
 mod savepoint;
 
 use savepoint::SavedState;
+use smallvec::SmallVec;
 
 /// An open transaction. The session shares it with the running statement.
 pub(crate) struct OpenTransaction {
@@ -62,6 +63,8 @@ pub(crate) struct OpenTransaction {
     notifications: RefCell<PendingNotifications>,
     constraint_modes: RefCell<ConstraintModes>,
     deferred: RefCell<PendingReferences>,
+    /// For the statistics: the OID of each changed table, its changed rows, and its growth in rows.
+    pub(crate) changed_rows: RefCell<SmallVec<[(u32, f64, f64); 4]>>,
 }
 
 impl std::fmt::Debug for OpenTransaction {
@@ -96,6 +99,7 @@ impl OpenTransaction {
             statements: Cell::new(0),
             changed_catalog: Cell::new(false),
             new_tables: RefCell::default(),
+            changed_rows: RefCell::default(),
             fenced: RefCell::default(),
             bulk_keys: RefCell::default(),
             undo_numbers: RefCell::default(),
@@ -334,6 +338,15 @@ impl OpenTransaction {
         self.catalog.replace(Some(Rc::new(earlier)));
         Ok(())
     }
+
+    /// Counts changed rows of a table for its statistics.
+    pub(crate) fn count_rows(&self, table: u32, changed: f64, added: f64) {
+        let mut tables = self.changed_rows.borrow_mut();
+        match tables.iter_mut().rfind(|(oid, ..)| *oid == table) {
+            Some(own) => *own = (table, own.1 + changed, own.2 + added),
+            None => tables.push((table, changed, added)),
+        }
+    }
 }
 
 impl OpenTransaction {
@@ -348,6 +361,11 @@ impl OpenTransaction {
             false => self.txn.rollback().await,
         };
         self.forget_numbers(services);
+        if result.is_ok() {
+            self.changed_rows.borrow().iter().for_each(|(table, changed, added)| {
+                services.statistics.count(*table, *changed, *added)
+            });
+        }
         if !matches!(result, Ok(()) | Err(TxnError::Unknown)) {
             self.publish_fenced(services).await;
         }

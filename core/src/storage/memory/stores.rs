@@ -10,6 +10,7 @@ use crate::base::codec::CodecError;
 use crate::base::id::{ShardId, Token};
 use crate::base::rng::Rng;
 use crate::storage::chunk::ChunkInstaller;
+use crate::storage::compute::WorkerRequest;
 use crate::storage::garbage::collect;
 use crate::storage::port::{
     Collected, Collection, Family, SnapshotPairs, StorageEffect, StorageError, StorageEvent,
@@ -24,6 +25,7 @@ pub struct MemoryStores {
     /// Snapshots that are being received, by store and token.
     staged: BTreeMap<(ShardId, Token), Arrival>,
     faults: Faults,
+    temporary: BTreeMap<u64, Vec<Bytes>>,
 }
 
 /// The chunks of a snapshot that are not installed yet.
@@ -43,6 +45,9 @@ impl MemoryStores {
     /// it must perform effects in the order in which they were emitted.
     pub fn perform(&mut self, effect: StorageEffect) -> Option<StorageEvent> {
         match effect {
+            StorageEffect::Work(token, request) => {
+                Some(StorageEvent::Worked(token, self.work(request)))
+            }
             StorageEffect::Open(token, id) => {
                 let held = !self.stores.entry(id).or_default().is_empty();
                 Some(StorageEvent::Opened(token, Ok(held)))
@@ -114,6 +119,7 @@ impl MemoryStores {
         self.stores.values_mut().for_each(|store| store.crash(rng));
         self.snapshots.clear();
         self.staged.clear();
+        self.temporary.clear();
     }
 
     /// The shards that have a store.
@@ -178,6 +184,30 @@ impl MemoryStores {
             self.staged.insert((id, arrival), Arrival { chunks, installer: Some(installer) });
         }
         Ok(left)
+    }
+
+    fn work(&mut self, request: WorkerRequest) -> Result<Bytes, StorageError> {
+        match request {
+            WorkerRequest::Compute(job) => job.run(),
+            WorkerRequest::Append(file, piece) => {
+                self.temporary.entry(file).or_default().push(piece)
+            }
+            WorkerRequest::Read(file, piece) => {
+                return self
+                    .temporary
+                    .get(&file)
+                    .and_then(|pieces| pieces.get(piece))
+                    .cloned()
+                    .ok_or(StorageError::Missing);
+            }
+            WorkerRequest::Remove(file) => drop(self.temporary.remove(&file)),
+        }
+        Ok(Bytes::new())
+    }
+
+    /// Returns the number of temporary files.
+    pub fn temporary_files(&self) -> usize {
+        self.temporary.len()
     }
 }
 

@@ -137,8 +137,20 @@ pub(crate) fn fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fiel
 }
 
 fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>, SqlError> {
-    let mut fields = Vec::with_capacity(8);
+    let mut fields = Vec::with_capacity(16);
     let mut at = 0;
+    if options.delimiter.is_ascii()
+        && memchr::memchr2(b'\\', 0, record).is_none()
+        && let Ok(line) = std::str::from_utf8(record)
+    {
+        for end in memchr::memchr_iter(options.delimiter, record).chain([record.len()]) {
+            fields.push(
+                Some(&line[at..end]).filter(|field| *field != options.null).map(Cow::Borrowed),
+            );
+            at = end + 1;
+        }
+        return Ok(fields);
+    }
     loop {
         let start = at;
         let mut plain = true;

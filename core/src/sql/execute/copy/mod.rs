@@ -2,5 +2,6 @@
 
 mod binary;
 pub(crate) mod format;
+mod parallel;
 pub(crate) mod read;
 pub(crate) mod write;

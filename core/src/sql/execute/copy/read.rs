@@ -4,12 +4,11 @@ use std::rc::Rc;
 
 use super::binary::RowReader;
 use super::format::{self, Fields, Splitter};
+use super::parallel::{ParallelRecords, field_value};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::binary::read_binary;
-use crate::row::datetime::{Moment, Zone};
+use crate::row::datetime::Moment;
 use crate::row::datum::Datum;
-use crate::row::text::parse_text;
-use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::planned::PlanFacts;
@@ -35,6 +34,8 @@ pub(crate) struct CopyIn<'a> {
     writer: TableWriter<'a>,
     skip_header: bool,
     rows: u64,
+    /// Set if workers can convert the records.
+    parallel: Option<ParallelRecords>,
 }
 
 impl<'a> CopyIn<'a> {
@@ -61,10 +62,12 @@ impl<'a> CopyIn<'a> {
             context,
         )
         .await?;
-        let writer = TableWriter::new(context, access);
+        let writer = TableWriter::new(context, access).for_many_rows();
         let (splitter, skip_header) = (Splitter::new(options.clone()), options.header);
         let binary = (options.format == CopyFormat::Binary).then(RowReader::default);
         let options = options.clone();
+        let parallel = (writer.accepts_encoded() && defaults.is_empty())
+            .then(|| ParallelRecords::new(&table, &columns, &options, context));
         Ok(Self {
             context,
             table,
@@ -76,6 +79,7 @@ impl<'a> CopyIn<'a> {
             writer,
             skip_header,
             rows: 0,
+            parallel,
         })
     }
 
@@ -124,15 +128,55 @@ impl<'a> CopyIn<'a> {
                 continue;
             }
             let line = self.splitter.line();
-            let shown = || String::from_utf8_lossy(&record[..record.len().min(100)]).into_owned();
-            let fields = format::fields(&record, &self.options)
-                .map_err(|error| in_line(error, &self.table.name, line, None))?;
-            let mut row = self.row(fields, line, &shown).await?;
-            if !self.writer.complete(&mut row).await? {
-                continue;
+            match &mut self.parallel {
+                Some(parallel)
+                    if self.context.services.analytic().large_rows as u64 <= self.rows =>
+                {
+                    if parallel.push(line, &record) {
+                        Box::pin(self.write_converted(false)).await?;
+                    }
+                }
+                _ => Box::pin(self.insert_record(line, &record)).await?,
             }
-            let inserted = self.writer.insert(&row).await;
-            inserted.map_err(|error| in_line(error, &self.table.name, line, Some(&shown())))?;
+        }
+        if at_end {
+            Box::pin(self.write_converted(true)).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts a job for the collected records, and writes the results of earlier jobs.
+    async fn write_converted(&mut self, at_end: bool) -> Result<(), SqlError> {
+        while let Some(job) =
+            self.parallel.as_mut().and_then(|parallel| parallel.next_job(self.context, at_end))
+        {
+            match job.await? {
+                (records, Some(rows)) => {
+                    self.writer.put_encoded(rows).await?;
+                    let count = records.iter().count();
+                    self.rows += count as u64;
+                    self.context.open.count_rows(self.table.oid, count as f64, count as f64);
+                }
+                (records, None) => {
+                    for (line, record) in records.iter() {
+                        self.insert_record(line, record).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn insert_record(&mut self, line: u64, record: &[u8]) -> Result<(), SqlError> {
+        let shown = || String::from_utf8_lossy(&record[..record.len().min(100)]).into_owned();
+        let fields = format::fields(record, &self.options)
+            .map_err(|error| in_line(error, &self.table.name, line, None))?;
+        let mut row = self.row(fields, line, &shown).await?;
+        if self.writer.complete(&mut row).await? {
+            self.writer
+                .insert(&row)
+                .await
+                .map_err(|error| in_line(error, &self.table.name, line, Some(&shown())))?;
             self.rows += 1;
         }
         Ok(())
@@ -181,12 +225,17 @@ impl<'a> CopyIn<'a> {
             let column = &self.table.columns[self.columns[fields.len()]].name;
             return Err(bad(format!("missing data for column \"{column}\"")));
         }
-        let zone = &self.context.facts.zone;
+        let facts = &self.context.facts;
+        let moment = Moment {
+            now: moment_micros(self.context.open.began),
+            zone: &facts.zone,
+            style: facts.style,
+        };
         let mut row = vec![Datum::Null; self.table.columns.len()];
         for (field, ordinal) in fields.into_iter().zip(&self.columns) {
             let Some(text) = field else { continue };
             let column = &self.table.columns[*ordinal];
-            let value = self.value(&column.ty, &text, zone);
+            let value = field_value(&column.ty, &text, &moment);
             row[*ordinal] = value.map_err(|error| {
                 let place = format!("{line}, column {}: \"{text}\"", column.name);
                 with_context(error, format!("COPY {}, line {place}", self.table.name))
@@ -194,26 +243,6 @@ impl<'a> CopyIn<'a> {
         }
         self.defaults.fill(&mut row).await?;
         Ok(row)
-    }
-
-    fn value(&self, ty: &DataType, text: &str, zone: &Zone) -> Result<Datum, SqlError> {
-        // A fast path for integers, the most common type.
-        match ty {
-            DataType::Int4 => {
-                if let Ok(value) = text.parse::<i32>() {
-                    return Ok(Datum::Int4(value));
-                }
-            }
-            DataType::Int8 => {
-                if let Ok(value) = text.parse::<i64>() {
-                    return Ok(Datum::Int8(value));
-                }
-            }
-            _ => {} // parsed below
-        }
-        let style = self.context.facts.style;
-        let moment = Moment { now: moment_micros(self.context.open.began), zone, style };
-        parse_text(ty, text, &moment)
     }
 }
 

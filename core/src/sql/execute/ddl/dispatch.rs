@@ -12,13 +12,13 @@ use crate::base::error::SqlError;
 use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
+use crate::sql::execute::analyze::analyze;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::routine::anonymous;
 use crate::sql::execute::{cursor, planned};
 use crate::sql::parse::ast::{
     Expr, ObjectKind, ObjectStatement, Query, SecurityStatement, SelectItem, Statement, Vacuum,
 };
-use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::error::TxnError;
 
@@ -130,9 +130,9 @@ async fn vacuum(
         if context.authority(&*context.open.catalog().await?).is_superuser() {
             context.open.txn.vacuum().await?;
         }
-    } else {
-        let message = "ANALYZE has no effect: the optimizer does not use statistics";
-        context.notice(NoticeSeverity::Notice, SqlError::new(crate::sql::error::SUCCESS, message));
+    }
+    if vacuum.analyze {
+        Box::pin(analyze(vacuum, context)).await?;
     }
     Ok(tag.to_owned())
 }

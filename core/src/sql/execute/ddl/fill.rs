@@ -2,10 +2,13 @@
 //!
 //! Rows are read in batches and written as a bulk load, so the memory used does not depend on the table's size.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
+use crate::base::key::Span;
 use crate::base::limit;
 use crate::replica::request::LockMode;
 use crate::row::datum::{Datum, Row};
@@ -17,7 +20,9 @@ use crate::sql::execute::exclusion::check_entries;
 use crate::sql::execute::rules;
 use crate::sql::execute::run::evaluated;
 use crate::sql::execute::write::TableWriter;
+use crate::sql::execute::write::encode::BatchEncoder;
 use crate::sql::statement::context::ExecContext;
+use crate::txn::block::StoredBlock;
 use crate::txn::types::{Found, ScanRequest};
 
 /// What to do with the rows of a table.
@@ -66,8 +71,11 @@ pub(super) async fn table(
     };
     let wanted: Vec<usize> =
         wanted.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+    let mut is_plain =
+        filling.values.is_none() && filling.checks.is_empty() && BatchEncoder::supports(new);
     let mut rows = Rows::new(&source);
     while let Some(batch) = rows.next(context).await? {
+        let is_first = std::mem::take(&mut is_plain);
         for found in batch {
             let row = match &filling.values {
                 // The stored form is valid for both descriptors.
@@ -94,6 +102,11 @@ pub(super) async fn table(
                 (false, _) => fill_entries(&mut writer, filling, &row, &found).await,
             };
             written.map_err(|error| could_not_create(error, new))?;
+        }
+        if is_first {
+            Box::pin(fill_by_workers(context, &mut rows, (new, filling, &wanted), &mut writer))
+                .await
+                .map_err(|error| could_not_create(error, new))?;
         }
     }
     writer.finish().await.map_err(|error| could_not_create(error, new))?;
@@ -213,5 +226,59 @@ impl<'a> Rows<'a> {
         self.left = batch.resume;
         context.tick(batch.rows.len()).await;
         Ok(Some(batch.rows))
+    }
+}
+
+/// Writes the remaining rows or their entries, which workers read and encode. Stops before a block with an invalid
+/// row.
+async fn fill_by_workers(
+    context: &ExecContext,
+    rows: &mut Rows<'_>,
+    (new, filling, wanted): (&TableDescriptor, &Filling, &[usize]),
+    writer: &mut TableWriter<'_>,
+) -> Result<(), SqlError> {
+    let (txn, place) = (&context.open.txn, rows.access.rows());
+    let rewrites = place.table != new.id;
+    let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
+        return Ok(());
+    };
+    txn.write_times(place, &span).await?;
+    let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
+    let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
+    let encode = Arc::new(move |block: StoredBlock| {
+        let mut encoder = BatchEncoder::new(&table, indexes.iter().copied());
+        for pair in block.keyed_rows() {
+            let (key, stored) = pair.ok()?;
+            let row = encoder
+                .access
+                .decode_some(stored, &wanted)
+                .ok()
+                .filter(|row| !not_null.iter().any(|at| row[*at].is_null()))?;
+            if rewrites {
+                encoder.add_row(&row, Some(stored), (0, 0))
+            } else {
+                encoder.add_entries(&row, &key.to_vec().into())
+            }?;
+        }
+        Some(encoder.finish())
+    });
+    let mut jobs = VecDeque::new();
+    loop {
+        while jobs.len() < 3 && !span.is_empty() {
+            let (block, encode) = (
+                txn.read_block(place, span.clone(), limit::SCAN_ROWS_MAX).await?,
+                Arc::clone(&encode),
+            );
+            jobs.push_back((
+                std::mem::replace(&mut span.start, block.end.clone()),
+                context.services.compute(move || Ok(encode(block))),
+            ));
+        }
+        let Some((start, job)) = jobs.pop_front() else { return Ok(()) };
+        let Some(encoded) = job.await? else {
+            rows.left = Some(Span { start, ..span });
+            return Ok(());
+        };
+        writer.put_encoded(encoded).await?;
     }
 }

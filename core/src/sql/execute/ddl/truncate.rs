@@ -54,6 +54,8 @@ pub(super) async fn truncate(
         new.id = TableId(context.new_number().await?);
         new.version += 1;
         context.open.made_table(new.id);
+        let rows = context.services.statistics.current(oid).map_or(0.0, |known| known.rows);
+        context.open.count_rows(oid, rows, -rows);
         alter::replace(context, &locked, &new).await?;
         if !restart_identity {
             continue;

@@ -14,7 +14,7 @@ use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::run::{Run, row_bytes};
 use crate::sql::execute::scan::{Scanner, key_value};
 use crate::sql::execute::write::OldRow;
-use crate::sql::plan::{Access, TableScan};
+use crate::sql::plan::{Access, ScanMethod, TableScan};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{ForeignKeyId, encoded};
 use crate::sql::statement::wire::text_of;
@@ -30,6 +30,8 @@ fn full_scan(table: &Rc<TableDescriptor>) -> TableScan {
         limit: None,
         offset: None,
         lock: None,
+        method: ScanMethod::Rows,
+        estimate: Rc::default(),
         row_ids: false,
         reader: OnceCell::new(),
     }

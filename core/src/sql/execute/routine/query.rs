@@ -108,6 +108,7 @@ impl CallFrame {
         if let Some(SitePlan { planned, catalog, used }) = plans.borrow().get(&site)
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && planned.search_path == facts.search_path
+            && planned.tuned_for == (facts.services.statistics.epoch(), facts.disabled)
             && planned.needs.is_for(facts.role)
             && used.iter().all(|at| planned.parameters[*at] == self.slots[*at].ty)
         {

@@ -59,12 +59,17 @@ impl Lower<'_> {
         let position = start(with_token.0.span);
         let mut ctes = Vec::with_capacity(cte_tables.len());
         for table in cte_tables {
-            // A common table expression is always computed once.
-            let sp::Cte { alias, query, from, materialized: _, closing_paren_token: _ } = table;
+            let sp::Cte { alias, query, from, materialized, closing_paren_token: _ } = table;
             refuse!(position; from.is_some() => "WITH … FROM");
             let alias = self.alias(alias)?;
             let query = self.query(*query)?;
-            ctes.push(Cte { name: alias.name, columns: alias.columns, recursive, query });
+            ctes.push(Cte {
+                name: alias.name,
+                columns: alias.columns,
+                recursive,
+                query,
+                is_materialized: materialized == Some(sp::CteAsMaterialized::Materialized),
+            });
         }
         Ok(ctes)
     }

@@ -6,6 +6,7 @@
 //! * `ROWS FROM (f(), g())` becomes the call of a function whose arguments are the calls.
 //! * `f() AS (a integer)` gets a name: `f() AS name(a integer)`.
 //! * `EXCLUDE TIES` and the other exclusions at the end of a window are removed. `window` reads them from the text.
+//! * A SELECT list before `ON CONFLICT` gets `WHERE TRUE`. sqlparser would take `ON` for the name of a column.
 //! * `LIKE ALL` becomes `~~ ALL`.
 //! * `OVERRIDING … VALUE` in INSERT is removed. The caller finds it with [`overriding`].
 //! * `inet '10.0.0.1'`, with a type that sqlparser does not have, becomes `CAST('10.0.0.1' AS inet)`.
@@ -66,6 +67,7 @@ impl Rewritten {
         let (mut at, mut last, mut operands) = (0, None, Vec::new());
         while let Some(token) = tokens.get(at) {
             let word = keyword(token);
+            out.end_select_list(tokens, at);
             if let Some(end) = first_operand(tokens, at) {
                 operands.push(end);
                 out.push_select(token, at);
@@ -155,6 +157,50 @@ impl Rewritten {
         match count.checked_sub(1) {
             Some(last) => self.ends.get(last).or(self.ends.last()).copied().unwrap_or(0),
             None => 0,
+        }
+    }
+
+    fn end_select_list(&mut self, tokens: &[TokenWithSpan], at: usize) {
+        use Keyword::{
+            CONFLICT, FETCH, FOR, FROM, GROUP, HAVING, LIMIT, OFFSET, ON, ORDER, SELECT, VALUES,
+            WHERE,
+        };
+        if keyword(&tokens[at]) != Some(ON)
+            || tokens.get(at + 1).and_then(keyword) != Some(CONFLICT)
+        {
+            return;
+        }
+        let mut depth = 0;
+        let outside = tokens[..at].iter().rev().filter(|token| {
+            depth +=
+                i32::from(token.token == Token::RParen) - i32::from(token.token == Token::LParen);
+            depth <= 0
+        });
+        let clause = outside.filter_map(keyword).find(|word| {
+            matches!(
+                word,
+                SELECT
+                    | FROM
+                    | WHERE
+                    | GROUP
+                    | HAVING
+                    | ORDER
+                    | LIMIT
+                    | OFFSET
+                    | FETCH
+                    | FOR
+                    | VALUES
+                    | ON
+                    | Keyword::INSERT
+                    | Keyword::UNION
+                    | Keyword::EXCEPT
+                    | Keyword::INTERSECT
+            )
+        });
+        if clause == Some(SELECT) {
+            for word in ["WHERE", "TRUE"] {
+                self.push(TokenWithSpan::new(Token::make_keyword(word), tokens[at].span), at);
+            }
         }
     }
 }

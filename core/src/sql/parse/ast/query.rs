@@ -32,6 +32,8 @@ pub struct Cte {
     pub recursive: bool,
     /// The query.
     pub query: Query,
+    /// Whether MATERIALIZED is given. Conditions of the outer query then stay outside.
+    pub is_materialized: bool,
 }
 
 /// A query without WITH, ORDER BY and the following clauses.

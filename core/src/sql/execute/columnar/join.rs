@@ -1,0 +1,172 @@
+//! Hash joins of pipelines. If the build side is over budget, both sides are partitioned and joined part by part.
+//!
+//! # Source
+//!
+//! Kitsuregawa, Tanaka and Moto-Oka, "Application of Hash to Data Base Machine and Its Architecture" (1983).
+
+use std::sync::Arc;
+
+use super::pipeline::{BatchSource, Pipeline};
+use super::portable::is_portable;
+use super::portable::specialize;
+use super::sort::collected;
+use super::spill::{MemoryShare, Partitioner, Spool};
+use crate::row::eval::Expr;
+use crate::row::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
+use crate::row::vector::fragment::Stage;
+use crate::row::vector::join::{JoinSpec, JoinTable, ProbeOutput};
+use crate::sql::execute::operators::{BoxOperator, selection};
+use crate::sql::execute::run::{Pending, Run};
+use crate::sql::plan::{JoinMethod, JoinType};
+
+/// A part that is still too large after so many divisions consists of few keys.
+const LEVELS_MAX: u32 = 3;
+
+/// An input of a join: its rows, their width, and its keys.
+pub(in super::super) type JoinInput = (BoxOperator, usize, Vec<Expr>);
+
+fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usize) -> usize) {
+    let mut open: Vec<_> = condition.iter_mut().collect();
+    while let Some(part) = open.pop() {
+        match part {
+            Expr::Column(at) => *at = place(*at),
+            _ => open.extend(part.children_mut()),
+        }
+    }
+}
+
+/// Whether [`batch_join`] supports a condition.
+pub(in super::super) fn is_batch_condition(kind: JoinType, residual: Option<&Expr>) -> bool {
+    kind == JoinType::Inner || residual.is_none_or(is_portable)
+}
+
+/// Joins two inputs on worker threads.
+pub(in super::super) fn batch_join(
+    kind: JoinType,
+    method: JoinMethod,
+    left: JoinInput,
+    right: JoinInput,
+    mut residual: Option<Expr>,
+) -> BoxOperator {
+    let above = residual.take_if(|_| kind == JoinType::Inner);
+    let joined = Box::new(Pipeline::default().then(async move |_, run: &Run| {
+        let (mut probe, mut build) = (left, right);
+        let (output, remainder) = match kind {
+            JoinType::Inner => (ProbeOutput::Pairs, None),
+            JoinType::Left => (ProbeOutput::PairsOrNulls, None),
+            JoinType::Right => (ProbeOutput::Pairs, Some(false)),
+            JoinType::Full => (ProbeOutput::PairsOrNulls, Some(false)),
+            JoinType::Semi | JoinType::Anti if method == JoinMethod::HashLeft => {
+                renumber_columns(&mut residual, |at| {
+                    at.checked_sub(probe.1).unwrap_or(at + build.1)
+                });
+                std::mem::swap(&mut probe, &mut build);
+                (ProbeOutput::Nothing, Some(kind == JoinType::Semi))
+            }
+            JoinType::Semi | JoinType::Anti => (ProbeOutput::Rows(kind == JoinType::Semi), None),
+        };
+        let spec = JoinSpec {
+            keys: probe.2.len(),
+            widths: (probe.1, build.1),
+            residual,
+            output,
+            remainder,
+        };
+        let [probe, build] =
+            [probe, build].map(|(rows, width, keys)| Pipeline::of(rows).with_keys(width, keys));
+        let keeps_order = run.plan.needs_order && remainder.is_none();
+        Ok(hash_join(probe, build, spec, (0, keeps_order)))
+    }));
+    match above {
+        Some(condition) => selection(joined, condition),
+        None => joined,
+    }
+}
+
+/// The build rows that a join returns at its end.
+struct Remainder {
+    table: Arc<JoinTable>,
+    next: usize,
+}
+
+impl BatchSource for Remainder {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+        Box::pin(async move {
+            run.context.tick(VECTOR_ROWS / 64).await;
+            self.next += VECTOR_ROWS;
+            Ok(self.table.remainder(self.next - VECTOR_ROWS).map(|batch| vec![batch]))
+        })
+    }
+}
+
+fn hash_join(
+    probe: Pipeline,
+    mut build: Pipeline,
+    mut spec: JoinSpec,
+    (level, keeps_order): (u32, bool),
+) -> Pipeline {
+    probe.then(async move |mut probe: Pipeline, run: &Run| {
+        let (mut rows, mut memory) = (BatchBuilder::default(), MemoryShare::default());
+        while let Some(batches) = build.batches(run).await? {
+            rows = collected(rows, batches, run).await?;
+            if memory.resize(rows.size_bytes() + rows.rows() * JoinTable::ROW_OVERHEAD, run)?
+                && 0 < spec.keys
+                && level < LEVELS_MAX
+            {
+                let (mut partitioner, rows) =
+                    (Partitioner::new(spec.keys, level, false), rows.finish());
+                for piece in rows.pieces(VECTOR_ROWS) {
+                    partitioner.add(vec![piece], run).await?;
+                }
+                drop((rows, memory));
+                let builds = partitioner.finish(build, run).await?;
+                let probes =
+                    Partitioner::new(spec.keys, level, keeps_order).finish(probe, run).await?;
+                return Ok(join_parts(probes.into_iter().zip(builds), spec, (level, keeps_order)));
+            }
+        }
+        if rows.rows() == 0
+            && !matches!(spec.output, ProbeOutput::PairsOrNulls | ProbeOutput::Rows(false))
+        {
+            return Ok(Pipeline::default());
+        }
+        if let Some(residual) = &mut spec.residual {
+            specialize(residual, &mut probe.fragment, run).await;
+        }
+        let has_remainder = spec.remainder.is_some();
+        let table =
+            run.context.services.compute(move || Ok(Arc::new(JoinTable::new(spec, rows)))).await?;
+        probe.fragment.stages.push(Stage::Probe(Arc::clone(&table)));
+        if has_remainder {
+            probe = Pipeline::concatenated([probe, Pipeline::new(Remainder { table, next: 0 })]);
+        }
+        probe.memory.push(memory);
+        Ok(probe)
+    })
+}
+
+fn join_parts(
+    parts: impl Iterator<Item = (Spool, Spool)>,
+    mut spec: JoinSpec,
+    (level, keeps_order): (u32, bool),
+) -> Pipeline {
+    let width =
+        spec.widths.0 + if matches!(spec.output, ProbeOutput::Rows(_)) { 0 } else { spec.widths.1 };
+    if keeps_order {
+        spec.widths.0 += 1;
+        renumber_columns(&mut spec.residual, |at| at + 1);
+    }
+    let joined = Pipeline::concatenated(
+        parts.filter(|(probe, _)| !probe.is_empty() || spec.remainder.is_some()).map(
+            |(probe, build)| {
+                hash_join(
+                    Pipeline::new(probe),
+                    Pipeline::new(build),
+                    spec.clone(),
+                    (level + 1, false),
+                )
+            },
+        ),
+    );
+    if keeps_order { joined.in_first_order(width) } else { joined }
+}

@@ -1,0 +1,170 @@
+//! Reads a table in large blocks, and finds out which blocks have changed.
+
+use super::error::TxnError;
+use super::transaction::{Transaction, unexpected};
+use super::types::{LockWait, ScanRequest};
+use crate::base::codec::CodecError;
+use crate::base::id::ShardId;
+use crate::base::key::{Key, Span};
+use crate::base::timestamp::Timestamp;
+use crate::mvcc::version::{self, VersionHeader};
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse, Wait};
+use crate::shard::routing::{IndexRef, Route};
+use crate::storage::packed::{PackedPairs, Packer};
+
+/// The stored rows of a span, from all shards.
+#[derive(Debug)]
+pub(crate) struct StoredBlock {
+    parts: Vec<PackedPairs>,
+    /// The end of the span. Parts may contain rows beyond it.
+    pub(crate) end: Key,
+}
+
+impl StoredBlock {
+    /// Returns the live rows in key order.
+    pub(crate) fn rows(&self) -> Result<Vec<&[u8]>, CodecError> {
+        self.keyed_rows().map(|pair| Ok(pair?.1)).collect()
+    }
+
+    /// The same with their keys.
+    pub(crate) fn keyed_rows(&self) -> impl Iterator<Item = Result<(&[u8], &[u8]), CodecError>> {
+        let mut pairs: Vec<_> = self
+            .parts
+            .iter()
+            .flat_map(PackedPairs::iter)
+            .filter(|(_, value)| !version::is_tombstone(value))
+            .collect();
+        if 1 < self.parts.len() {
+            pairs.retain(|(key, _)| **key < *self.end.0);
+            pairs.sort_by_key(|(key, _)| *key);
+        }
+        pairs.into_iter().map(|(key, value)| Ok((key, version::split(value)?.1)))
+    }
+}
+
+/// When the parts of a table were written, as a reader at one timestamp finds it.
+#[derive(Debug, Default)]
+pub(crate) struct WriteTimes {
+    /// The timestamp of the reader.
+    pub(crate) at: Timestamp,
+    shards: Vec<Vec<(Key, Timestamp)>>,
+}
+
+impl WriteTimes {
+    /// Whether the span has the same rows at `other` as at the reader's timestamp.
+    pub(crate) fn is_unchanged(&self, start: &Key, end: &Key, other: Timestamp) -> bool {
+        // A transaction may commit at the timestamp at which it has read a block. So equal timestamps count as a change.
+        self.shards.iter().all(|parts| {
+            let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
+            parts[first..]
+                .iter()
+                .take_while(|(key, _)| key < end)
+                .all(|(_, written)| *written < self.at.min(other))
+        })
+    }
+}
+
+impl Transaction {
+    async fn ask_shards(
+        &self,
+        place: IndexRef,
+        span: &Span,
+        rows_max: usize,
+        request: fn(ScanBody) -> RequestBody,
+    ) -> Result<Vec<(ShardId, ShardResponse)>, TxnError> {
+        let (at, shards) =
+            (self.timestamp().await?, self.source.router.cache().map().route(place, Route::All));
+        let body = ScanBody {
+            txn: self.as_ref(),
+            place,
+            span: span.clone(),
+            at,
+            reverse: false,
+            rows_max: rows_max.div_ceil(shards.len()) as u32,
+            lock: LockMode::None,
+            wait: Wait::No,
+        };
+        let mut responses = Vec::new();
+        for shard in shards {
+            responses.push((shard, self.source.ask(shard, request(body.clone())).await?));
+        }
+        Ok(responses)
+    }
+
+    /// Returns when the parts of a span were written. The whole span counts as read.
+    pub(crate) async fn write_times(
+        &self,
+        place: IndexRef,
+        span: &Span,
+    ) -> Result<WriteTimes, TxnError> {
+        let mut times = WriteTimes { at: self.timestamp().await?, shards: Vec::new() };
+        for (shard, response) in self.ask_shards(place, span, 0, RequestBody::WriteTimes).await? {
+            let ShardResponse::WriteTimes(parts) = response else {
+                return Err(unexpected(&response));
+            };
+            times.shards.push(parts);
+            if !self.options.read_only {
+                self.state.borrow_mut().reads.note(shard, place, span.clone(), times.at);
+            }
+        }
+        Ok(times)
+    }
+
+    /// Whether the transaction has written a key of the span, or may have.
+    pub(crate) fn may_have_written(&self, span: &Span) -> bool {
+        let state = self.state.borrow();
+        state.buffer.touches(span) || !state.spill.shards.is_empty()
+    }
+
+    /// Reads about `rows_max` rows from the start of a span, with the transaction's own writes. The commit does not
+    /// check this read, unless [`Self::write_times`] has covered it.
+    pub(crate) async fn read_block(
+        &self,
+        place: IndexRef,
+        span: Span,
+        rows_max: usize,
+    ) -> Result<StoredBlock, TxnError> {
+        let mut block = StoredBlock { parts: Vec::new(), end: span.end.clone() };
+        for (_, response) in self.ask_shards(place, &span, rows_max, RequestBody::Block).await? {
+            let ShardResponse::Block(rows, resume) = response else {
+                return Err(unexpected(&response));
+            };
+            block.parts.push(rows);
+            if let Some(resume) = resume {
+                block.end = resume.min(block.end);
+            }
+        }
+        let span = Span { end: block.end.clone(), ..span };
+        if !self.state.borrow().buffer.touches(&span) {
+            return Ok(block);
+        }
+        let (mut rest, mut packer, header) = (
+            Some(span),
+            Packer::default(),
+            version::encode(
+                VersionHeader { tombstone: false, schema: place.version, hash: 0 },
+                &[],
+            ),
+        );
+        while let Some(span) = rest {
+            let batch = self
+                .scan(ScanRequest {
+                    place,
+                    route: Route::All,
+                    span,
+                    reverse: false,
+                    rows_max,
+                    lock: LockMode::None,
+                    wait: LockWait::Forever,
+                })
+                .await?;
+            batch
+                .rows
+                .iter()
+                .for_each(|found| packer.put([&found.key.0, &[]], [&header, &found.row]));
+            rest = batch.resume;
+            self.source.router.clock().pause().await;
+        }
+        Ok(StoredBlock { parts: vec![packer.take()], ..block })
+    }
+}

@@ -1,0 +1,172 @@
+//! Analytic queries: random queries against a naive interpreter, statistics, plans, and limits.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::harness::World;
+use crate::naive::Generator;
+
+const QUERIES_PER_SEED: usize = 50;
+const SETTINGS: [&str; 8] =
+    ["", "", "", "hashjoin nestloop", "hashjoin mergejoin", "nestloop", "indexscan", "seqscan"];
+/// The random queries must reach all of these.
+const SHAPES: [&str; 16] = [
+    "Parallel Seq Scan",
+    "Index Only Scan",
+    "Hash Join",
+    "Hash Left Join",
+    "Hash Right Join",
+    "Hash Full Join",
+    "Hash Semi Join",
+    "Hash Anti Join",
+    "Hash Left Semi Join",
+    "Hash Left Anti Join",
+    "Merge Join",
+    "Lookup Join",
+    "Nested Loop",
+    "Top-N Sort",
+    "SubPlan",
+    "Temporary Files",
+];
+
+fn check_seed(seed: u64, missing: &mut BTreeSet<&str>) {
+    let mut random = Generator::new(seed);
+    let (shards, budget) =
+        (if seed.is_multiple_of(5) { 16 } else { 1 }, [300, 4_000, 64 << 20][seed as usize % 3]);
+    let mut world = if seed % 7 == 6 {
+        World::new()
+    } else {
+        World::analytic(shards, budget, 1 + seed as usize % 4)
+    };
+    let client = world.client();
+    let mut ask = |sql: &str| {
+        let answer = world.query(&client, sql);
+        assert!(!answer.contains("ERROR"), "seed {seed}: {sql}\n{answer}");
+        assert_eq!(world.temporary_files(), 0, "seed {seed}: {sql}");
+        answer
+    };
+    for _ in 0..4 {
+        ask(&random.create_table(!seed.is_multiple_of(4)));
+    }
+    for number in 0..QUERIES_PER_SEED {
+        match number {
+            5 => drop(ask("ANALYZE")),
+            30 => drop(ask("BEGIN")),
+            40 => drop(ask("COMMIT")),
+            _ if number % 3 == 0 => drop(ask(&random.change())),
+            _ => {}
+        }
+        let settings = random
+            .rng
+            .pick(&SETTINGS)
+            .unwrap()
+            .split_whitespace()
+            .fold("RESET ALL".to_owned(), |sql, name| format!("{sql}; SET enable_{name} = off"));
+        ask(&settings);
+        let query = random.query(2);
+        let answer = ask(&query.sql);
+        let mut actual: Vec<&str> =
+            answer.lines().take_while(|line| !line.starts_with("SELECT")).collect();
+        assert!(answer.contains("SELECT"), "seed {seed}: no answer to {}", query.sql);
+        let mut expected: Vec<String> = query
+            .rows
+            .iter()
+            .map(|row| {
+                row.iter()
+                    .zip(&query.columns)
+                    .map(|(value, (_, kind))| value.map_or(String::new(), |value| kind.show(value)))
+                    .collect::<Vec<_>>()
+                    .join("|")
+            })
+            .collect();
+        if !query.sql.ends_with(' ') {
+            actual.sort_unstable();
+            expected.sort_unstable();
+        }
+        if actual != expected || !missing.is_empty() {
+            let plan = ask(&format!("EXPLAIN (ANALYZE, COSTS OFF) {}", query.sql));
+            assert_eq!(actual, expected, "seed {seed}: {settings}; {}\n{plan}", query.sql);
+            missing.retain(|shape| !plan.contains(shape));
+        }
+    }
+}
+
+/// 2,000 queries. `QUERY_SEEDS=0..2000` makes it 100,000.
+#[test]
+fn random_queries_equal_the_naive_interpreter() {
+    let seeds = std::env::var("QUERY_SEEDS").unwrap_or("0..40".to_owned());
+    let ((first, end), mut missing) = (seeds.split_once("..").unwrap(), BTreeSet::from(SHAPES));
+    // The stack has the size of that of the server's thread.
+    stacker::grow(64 << 20, || {
+        (first.parse().unwrap()..end.parse().unwrap())
+            .for_each(|seed| check_seed(seed, &mut missing))
+    });
+    assert_eq!(missing, BTreeSet::new());
+}
+
+#[test]
+fn results_do_not_depend_on_workers_or_spilling() {
+    let answers = [(1, 64 << 20), (8, 64 << 20), (3, 500)].map(|(workers, budget)| { let mut world = World::analytic(1, budget, workers); let client = world.client(); world.query(&client, "CREATE TYPE e AS ENUM ('b', 'a'); CREATE TABLE t (id int PRIMARY KEY, k int, f float8); INSERT INTO t SELECT g, g * 7 % 97, 1.0 / g FROM generate_series(1, 600) g; ANALYZE");
+ ["SELECT k, sum(f), stddev(f), array_agg(id) FROM t GROUP BY k ORDER BY k", "SELECT DISTINCT ON (k) k, id FROM t ORDER BY k, f", "SELECT a.id, b.id FROM t a LEFT JOIN t b ON a.k = b.k + 90 ORDER BY a.id",
+ "SELECT t, ARRAY[ROW(k, 'x')], ARRAY[[k], [id]], int4range(0, k), 'a'::e, jsonb_build_array(k), k * interval '1 day', 10.0 ^ k FROM t ORDER BY k, id"].map(|sql| world.query(&client, sql)).concat() });
+    assert!(!answers[0].contains("ERROR"), "{}", answers[0]);
+    assert_eq!(answers[0], answers[1]);
+    assert_eq!(answers[0], answers[2]);
+}
+
+#[test]
+fn changed_tables_are_analyzed_in_the_background() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "CREATE TABLE t (id int PRIMARY KEY)");
+    for rows in [100, 300] {
+        world.query(
+            &client,
+            &format!("INSERT INTO t SELECT generate_series(1, {rows}) ON CONFLICT DO NOTHING"),
+        );
+        world.advance(Duration::from_secs(10));
+        assert_eq!(world.query(&client, "SELECT reltuples, n_distinct FROM pg_class, pg_stats WHERE relname = 't' AND tablename = 't'"), format!("{rows}|-1\nSELECT 1\n"));
+    }
+}
+
+#[test]
+fn a_reader_of_cached_blocks_is_serializable() {
+    let mut world = World::analytic(1, 1 << 20, 2);
+    let [first, second] = [world.client(), world.client()];
+    world.query(&first, "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT g, 1 FROM generate_series(1, 100) g; ANALYZE");
+    let sum = "SELECT sum(v) FROM t";
+    world.query(&first, sum);
+    for client in [&first, &second] {
+        world.query(client, "BEGIN ISOLATION LEVEL SERIALIZABLE");
+        assert!(world.query(client, sum).starts_with("100\n"));
+    }
+    world.query(&first, "UPDATE t SET v = 0 WHERE id = 1; COMMIT");
+    assert!(world.query(&first, sum).starts_with("99\n"));
+    assert!(world.query(&second, sum).starts_with("100\n"));
+    assert!(world.query(&second, "UPDATE t SET v = 0 WHERE id = 99; COMMIT").contains("40001"));
+}
+
+/// The plans of `sql/plans.sql`. `UPDATE=1` records them.
+#[test]
+fn plans_with_statistics() {
+    let mut world = World::new();
+    let client = world.client();
+    let actual: String = include_str!("plans.sql")
+        .lines()
+        .map(|sql| format!("> {sql}\n{}\n", world.query(&client, sql)))
+        .collect();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sql/plans.txt");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &actual).unwrap();
+    }
+    assert_eq!(actual, std::fs::read_to_string(path).unwrap());
+}
+
+#[test]
+fn a_block_is_stale_after_its_reader_has_committed_at_the_same_timestamp() {
+    let mut world = World::analytic(1, 1 << 20, 2);
+    let client = world.client();
+    world.query(&client, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 100); ANALYZE");
+    world.query(&client, "BEGIN; SELECT count(*) FROM t; INSERT INTO t VALUES (0); COMMIT");
+    assert_eq!(world.query(&client, "SELECT count(*) FROM t"), "101\nSELECT 1\n");
+}

@@ -1,0 +1,109 @@
+//! Analytic workload: compares column blocks with rows, beside small changes and loads that collide.
+//!
+//! Its runs use very small limits, so the scans of all other workloads read cached blocks too, and operators spill.
+
+use std::time::Duration;
+
+use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::rng::Rng;
+use shardforge_core::node::CoreConfig;
+use shardforge_core::sql::statement::server::AnalyticSettings;
+use shardforge_io_sim::Rows;
+
+use super::driver::Work;
+use crate::history::{Fate, History, Span};
+
+const ROWS: u64 = 60;
+const LOADED: u64 = 12;
+
+/// Creates the tables, and analyzes those of the standard workloads too.
+pub fn schema() -> Vec<String> {
+    vec!["CREATE TABLE IF NOT EXISTS facts (id int PRIMARY KEY, amount int)".to_owned(), format!("INSERT INTO facts SELECT g, 0 FROM generate_series(1, {ROWS}) g ON CONFLICT DO NOTHING"), "CREATE TABLE IF NOT EXISTS loads (id int PRIMARY KEY, batch bigint, note text); CREATE INDEX IF NOT EXISTS loads_batch ON loads (batch)".to_owned(), "ANALYZE facts, accounts, lists".to_owned()]
+}
+
+/// Returns queries that must return no rows.
+pub fn audits() -> [String; 4] {
+    [format!("SELECT count(*), sum(amount) FROM facts HAVING count(*) <> {ROWS} OR sum(amount) <> 0"),
+ // A backward scan reads rows.
+ "SELECT * FROM (SELECT * FROM facts ORDER BY id DESC) a FULL JOIN facts b USING (id) WHERE a.amount IS DISTINCT FROM b.amount".to_owned(),
+ format!("SELECT batch, count(*) FROM loads GROUP BY batch HAVING count(DISTINCT id) <> {LOADED} OR batch < 0 ORDER BY 1"), "SELECT p FROM unnest(shardforge_check_table('loads'::regclass)) p".to_owned()]
+}
+
+/// A client that runs all kinds of transactions of this workload.
+#[derive(Debug, Default)]
+pub struct Analyst {
+    statements: Vec<String>,
+    found: Rows,
+    loads: u64,
+}
+
+impl Work for Analyst {
+    fn begin(&mut self, rng: &mut Rng) -> bool {
+        let audit = audits()[[0, 0, 0, 1, 1, 2][rng.below(6) as usize]].clone();
+        let [from, to] = [-1, 1].map(|amount| {
+            format!(
+                "UPDATE facts SET amount = amount + {amount} WHERE id = {}",
+                rng.between(1, ROWS)
+            )
+        });
+        let (first, batch) = (rng.below(4 * LOADED * (self.loads + 2)), rng.below(1 << 60));
+        let load = |sign| {
+            format!(
+                "INSERT INTO loads SELECT {first} + g, {sign}{batch}, repeat('x', 100) FROM generate_series(1, {LOADED}) g"
+            )
+        };
+        self.statements = match rng.below(20) {
+            0..=2 => {
+                self.loads += 1;
+                vec![load('+')]
+            }
+            3 => vec!["SAVEPOINT s".to_owned(), load('-'), "ROLLBACK TO s".to_owned(), from, to],
+            4 => vec![from, to, audit],
+            5..=10 => vec![from, to],
+            _ => vec![audit],
+        };
+        self.statements.len() == 1 && rng.chance(0.7)
+    }
+
+    fn statement(&mut self, step: usize, rows: &Rows, _: &str) -> Option<String> {
+        self.found.extend_from_slice(rows);
+        self.statements.get(step).cloned()
+    }
+
+    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+        let found = std::mem::take(&mut self.found);
+        if fate == Fate::Committed && !found.is_empty() {
+            history
+                .wrong_answers
+                .push(format!("{span:?}: {:?} returned {found:?}", self.statements));
+        }
+    }
+
+    fn allows(&self, error: &SqlError) -> bool {
+        error.state == sqlstate::UNIQUE_VIOLATION
+    }
+
+    fn cancel_after(&self) -> Option<Duration> {
+        (self.loads % 5 == 4).then_some(Duration::from_millis(3))
+    }
+
+    fn pause_max(&self) -> Option<Duration> {
+        Some(Duration::from_millis(200))
+    }
+}
+
+/// Draws small limits. Beside large tables the blocks and budgets are larger, so that the run stays short.
+pub fn configure(seed: u64, has_large_tables: bool, config: &mut CoreConfig) {
+    let (mut rng, factor) =
+        (Rng::stream(seed, "analytic limits"), if has_large_tables { 200 } else { 1 });
+    let mut draw = |choices: [usize; 3]| choices[rng.below(3) as usize];
+    config.spill_bytes = draw([600, 1_000, 1_500]);
+    config.tuning.sql.analytic = AnalyticSettings {
+        workers: draw([1, 2, 8]),
+        cache_bytes: draw([4_000, 1 << 20, 1 << 20]),
+        query_bytes: factor * draw([1_500, 6_000, 1 << 20]),
+        block_rows: factor * draw([8, 16, 20]),
+        large_rows: 2,
+        ..AnalyticSettings::default()
+    };
+}

@@ -6,3 +6,4 @@ pub mod chaos;
 pub mod cluster;
 pub mod compare;
 pub mod tpcb;
+pub mod tpch;

@@ -1,6 +1,6 @@
 //! Reads for column blocks: large pieces of a table, and the times at which they were last written.
 //!
-//! A node that has read a span at one timestamp may use the rows at another if the span was last written before both.
+//! A node that has read a span at one timestamp may use the rows at a later one if the span was last written before both.
 
 use super::error::ReplicaError;
 use super::replica::Replica;

@@ -51,16 +51,24 @@ pub(crate) struct WriteTimes {
 }
 
 impl WriteTimes {
-    /// Whether the span has the same rows at `other` as at the reader's timestamp.
+    /// Whether the span has the same rows at `other` as at the reader's timestamp. This is never certain for a later
+    /// timestamp, because the shards may have accepted further writes since they answered.
     pub(crate) fn is_unchanged(&self, start: &Key, end: &Key, other: Timestamp) -> bool {
-        // A transaction may commit at the timestamp at which it has read a block. So equal timestamps count as a change.
-        self.shards.iter().all(|parts| {
+        self.unchanged_since(start, end).is_some_and(|since| (since..=self.at).contains(&other))
+    }
+
+    /// Returns the earliest timestamp at which the span certainly had the rows that the reader finds.
+    pub(crate) fn unchanged_since(&self, start: &Key, end: &Key) -> Option<Timestamp> {
+        let parts = self.shards.iter().flat_map(|parts| {
             let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
-            parts[first..]
-                .iter()
-                .take_while(|(key, _)| key < end)
-                .all(|(_, written)| *written < self.at.min(other))
-        })
+            parts[first..].iter().take_while(|(key, _)| key < end)
+        });
+        // A transaction may commit at the timestamp at which it has read a block. So equal timestamps count as a change.
+        parts
+            .map(|(_, written)| *written)
+            .max()
+            .filter(|written| *written < self.at)
+            .map(Timestamp::next)
     }
 }
 

@@ -170,3 +170,17 @@ fn a_block_is_stale_after_its_reader_has_committed_at_the_same_timestamp() {
     world.query(&client, "BEGIN; SELECT count(*) FROM t; INSERT INTO t VALUES (0); COMMIT");
     assert_eq!(world.query(&client, "SELECT count(*) FROM t"), "101\nSELECT 1\n");
 }
+
+#[test]
+fn a_slow_scan_does_not_use_the_blocks_of_a_later_state() {
+    let mut world = World::analytic(1, 1 << 20, 2);
+    let [slow, other] = [world.client(), world.client()];
+    world.query(&slow, "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT g, 1 FROM generate_series(1, 200) g; ANALYZE");
+    world.query(&slow, "BEGIN; DECLARE c CURSOR FOR SELECT v FROM t; FETCH 1 FROM c");
+    world.query(&other, "UPDATE t SET v = 7 WHERE id = 200");
+    assert_eq!(world.query(&other, "SELECT sum(v) FROM t"), "206\nSELECT 1\n");
+    assert_eq!(
+        world.query(&slow, "MOVE 198 IN c; FETCH 1 FROM c; COMMIT"),
+        "MOVE 198\n1\nFETCH 1\nCOMMIT\n"
+    );
+}

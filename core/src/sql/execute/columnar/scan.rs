@@ -114,7 +114,7 @@ impl BlockScan {
     /// Whether the committed rows of a span at `at` are those that this transaction reads.
     fn is_current(&self, span: &Span, at: Timestamp, run: &Run) -> bool {
         // B82: a cached block is used although it was written after it was read.
-        let at = bug!(run.context.services.config.faults, 82, Timestamp::MAX, at);
+        let at = bug!(run.context.services.config.faults, 82, self.times.at, at);
         self.times.is_unchanged(&span.start, &span.end, at)
             && !run.context.open.txn.may_have_written(span)
     }
@@ -147,7 +147,9 @@ impl BlockScan {
             start: std::mem::replace(&mut self.rest.start, stored.end.clone()),
             end: stored.end.clone(),
         };
-        let (at, decoder) = (self.times.at, Arc::clone(&self.decoder));
+        // With the earliest timestamp, the block also serves readers that began before this one.
+        let at = self.times.unchanged_since(&span.start, &span.end).unwrap_or(self.times.at);
+        let decoder = Arc::clone(&self.decoder);
         let mut columns = next
             .filter(|old| old.span == span && self.is_current(&span, old.at, run))
             .map_or_else(|| vec![None; decoder.width()], |old| old.columns.clone());

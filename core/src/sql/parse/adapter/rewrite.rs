@@ -7,6 +7,7 @@
 //! * `f() AS (a integer)` gets a name: `f() AS name(a integer)`.
 //! * `EXCLUDE TIES` and the other exclusions at the end of a window are removed. `window` reads them from the text.
 //! * A SELECT list before `ON CONFLICT` gets `WHERE TRUE`. sqlparser would take `ON` for the name of a column.
+//! * An offset of a frame that begins with a string gets parentheses. sqlparser would take the string for an interval.
 //! * `LIKE ALL` becomes `~~ ALL`.
 //! * `OVERRIDING … VALUE` in INSERT is removed. The caller finds it with [`overriding`].
 //! * `inet '10.0.0.1'`, with a type that sqlparser does not have, becomes `CAST('10.0.0.1' AS inet)`.
@@ -43,6 +44,25 @@ pub(super) fn overriding(tokens: &[TokenWithSpan], at: usize) -> Option<Overridi
     }
 }
 
+/// Returns the number of tokens of a frame's offset that is a string, possibly with a cast. `last` is the word before it.
+fn quoted_offset(last: Option<Keyword>, tokens: &[TokenWithSpan]) -> Option<usize> {
+    use Keyword::{AND, BETWEEN, FOLLOWING, GROUPS, PRECEDING, RANGE, ROWS};
+    if !matches!(
+        (last?, &tokens[0].token),
+        (ROWS | RANGE | GROUPS | BETWEEN | AND, Token::SingleQuotedString(_))
+    ) {
+        return None;
+    }
+    // The longest type has two words: `double precision`.
+    let count = tokens
+        .iter()
+        .take(5)
+        .position(|token| matches!(keyword(token), Some(PRECEDING | FOLLOWING)))?;
+    let is_word = |token: &TokenWithSpan| matches!(token.token, Token::Word(_));
+    (count == 1 || tokens[1].token == Token::DoubleColon && tokens[2..count].iter().all(is_word))
+        .then_some(count)
+}
+
 /// The name of the function that replaces `ROWS FROM`. Users cannot write it.
 pub(super) const ROWS_FROM: &str = "\0rows from";
 /// The name before a list of columns that has none. Users cannot write it.
@@ -61,9 +81,8 @@ pub(super) struct Rewritten {
 impl Rewritten {
     /// Rewrites tokens. An error is the index of a token that cannot follow `TABLE` or `ONLY`.
     pub(super) fn new(tokens: &[TokenWithSpan]) -> Result<Self, usize> {
-        let room = tokens.len();
-        let mut out = Self { tokens: Vec::with_capacity(room), ends: Vec::with_capacity(room) };
-        let mut places = TablePlaces::new();
+        let (len, mut places) = (tokens.len(), TablePlaces::new());
+        let mut out = Self { tokens: Vec::with_capacity(len), ends: Vec::with_capacity(len) };
         let (mut at, mut last, mut operands) = (0, None, Vec::new());
         while let Some(token) = tokens.get(at) {
             let word = keyword(token);
@@ -92,6 +111,9 @@ impl Rewritten {
             } else if let Some((name, text)) = typed_string(tokens, at) {
                 out.push_cast(name, text, at + 2);
                 at += 2;
+            } else if let Some(count) = quoted_offset(last, &tokens[at..]) {
+                out.push_enclosed(&tokens[at..at + count], at);
+                at += count;
             } else if let Some((operator, count)) =
                 like_all(&tokens[at..]).or_else(|| quantified_operator(&tokens[at..]))
             {
@@ -141,6 +163,14 @@ impl Rewritten {
             .map(|token| TokenWithSpan::new(token, at.span));
         all.iter().for_each(|token| self.push(token.clone(), end));
         all
+    }
+
+    /// Appends tokens in parentheses. `start` is the number of original tokens before them.
+    fn push_enclosed(&mut self, tokens: &[TokenWithSpan], start: usize) {
+        let [first, last] = [0, tokens.len() - 1].map(|at| tokens[at].span);
+        self.push(TokenWithSpan::new(Token::LParen, first), start);
+        (start + 1..).zip(tokens).for_each(|(end, token)| self.push(token.clone(), end));
+        self.push(TokenWithSpan::new(Token::RParen, last), start + tokens.len());
     }
 
     fn push_cast(&mut self, name: &TokenWithSpan, text: &TokenWithSpan, end: usize) {

@@ -16,6 +16,8 @@ mod indexed;
 mod locking;
 #[path = "sql/naive.rs"]
 mod naive;
+#[path = "sql/naive_window.rs"]
+mod naive_window;
 #[path = "sql/notify.rs"]
 mod notify;
 #[path = "sql/objects.rs"]

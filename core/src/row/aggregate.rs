@@ -8,6 +8,7 @@
 //! PostgreSQL 15: `pg_aggregate`, `numeric.c`, `float.c` (Youngs and Cramer's sums).
 
 mod concat;
+mod moving;
 mod ordered;
 mod pairs;
 mod resolve;
@@ -23,6 +24,8 @@ use super::numeric::Numeric;
 use super::types::DataType;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
+use moving::{exact_number, widest_after};
+use ordered::{MostFrequent, Percentiles};
 use pairs::PairSums;
 use resolve::is_integer;
 
@@ -109,6 +112,14 @@ pub enum AggregateKind {
     },
 }
 
+impl AggregateKind {
+    /// Whether the result contains the arguments of all rows, in their order.
+    pub fn keeps_arguments(self) -> bool {
+        use AggregateKind::{ArrayAgg, JsonAgg, JsonObjectAgg, StringAgg};
+        matches!(self, StringAgg | ArrayAgg | JsonAgg { .. } | JsonObjectAgg { .. })
+    }
+}
+
 /// The aggregate for a call: its kind, the types to which its arguments are cast, and its result type.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct AggregateCall {
@@ -133,6 +144,8 @@ enum State {
         count: i64,
         sum: Numeric,
         squares: Numeric,
+        /// The number of values that have the scale of the sum.
+        widest: u64,
     },
     Float {
         count: i64,
@@ -151,12 +164,8 @@ enum State {
         bytes: usize,
     },
     Pairs(PairSums),
-    /// Sorted values, and the direct argument.
-    Sorted {
-        items: Vec<Datum>,
-        bytes: usize,
-        fraction: Datum,
-    },
+    Percentile(Box<Percentiles>),
+    Mode(Box<MostFrequent>),
     /// The number and the sum of intervals.
     Intervals {
         count: i64,
@@ -184,7 +193,7 @@ impl Accumulator {
                 State::Int { count: 0, sum: 0 }
             }
             Kind::SumNumeric | Kind::AvgNumeric | Kind::SpreadNumeric { .. } => {
-                State::Numeric { count: 0, sum: zero(), squares: zero() }
+                State::Numeric { count: 0, sum: zero(), squares: zero(), widest: 0 }
             }
             Kind::SumFloat8 | Kind::AvgFloat | Kind::SpreadFloat { .. } => {
                 State::Float { count: 0, sum: 0.0, spread: 0.0 }
@@ -203,13 +212,19 @@ impl Accumulator {
                 State::Text { text: None }
             }
             Kind::Pairs(_) => State::Pairs(PairSums::default()),
-            Kind::Percentile { .. } | Kind::Mode => {
-                State::Sorted { items: Vec::new(), bytes: 0, fraction: Datum::Null }
-            }
+            Kind::Percentile { .. } => State::Percentile(Box::default()),
+            Kind::Mode => State::Mode(Box::default()),
             Kind::ArrayAgg => State::Items { items: Vec::new(), bytes: 0 },
         };
         let element = call.args.first().cloned().unwrap_or(DataType::Unknown);
         Self { kind: call.kind, element, state }
+    }
+
+    /// Declares the number of values other than NULL that follow. A percentile then keeps only those that it needs.
+    pub fn expect_values(&mut self, count: usize) {
+        if let State::Percentile(values) = &mut self.state {
+            values.expected = Some(count);
+        }
     }
 
     /// Adds the arguments of one row.
@@ -219,14 +234,7 @@ impl Accumulator {
     /// 22003 if a sum overflows, 54000 if a string or array grows too large.
     pub fn update(&mut self, args: &[Datum]) -> Result<(), SqlError> {
         let value = args.first().unwrap_or(&Datum::Null);
-        let counts_null = matches!(
-            self.kind,
-            AggregateKind::CountStar
-                | AggregateKind::ArrayAgg
-                | AggregateKind::JsonAgg { .. }
-                | AggregateKind::JsonObjectAgg { .. }
-        );
-        if value.is_null() && !counts_null {
+        if self.ignores(value) {
             return Ok(());
         }
         let kind = self.kind;
@@ -236,12 +244,10 @@ impl Accumulator {
                 *count += 1;
                 *sum += i128::from(value.as_i64().unwrap_or(0));
             }
-            State::Numeric { count, sum, squares } => {
-                let number = match value {
-                    Datum::Numeric(number) => number.clone(),
-                    _ => Numeric::from(value.as_i64().unwrap_or(0)), // the variance of integers
-                };
+            State::Numeric { count, sum, squares, widest } => {
+                let number = exact_number(value);
                 *count += 1;
+                *widest = widest_after((sum, *widest), (&number, 1));
                 // The addition copies the sum.
                 work::charge_bytes((sum.digits().len() + number.digits().len()) * 4);
                 *sum = sum.add(&number)?;
@@ -270,37 +276,22 @@ impl Accumulator {
                 }
             }
             State::Text { text } => concat::add(kind, text, args)?,
-            State::Items { items, bytes } | State::Sorted { items, bytes, .. } => {
+            State::Percentile(values) => values.add(value, args.get(1).unwrap_or(&Datum::Null))?,
+            State::Mode(values) => values.add(value),
+            State::Items { items, bytes } => {
                 *bytes += value.size_bytes();
                 check_array(*bytes)?;
                 items.push(value.clone());
             }
         }
-        if let (State::Sorted { fraction, .. }, Some(own)) = (&mut self.state, args.get(1)) {
-            fraction.clone_from(own);
-        }
         Ok(())
     }
 
-    /// Whether rows can be removed from the result.
-    pub fn can_remove(&self) -> bool {
-        matches!(self.state, State::Count(_) | State::Int { .. })
-    }
-
-    /// Removes the arguments of one row. Changes nothing unless [`Accumulator::can_remove`] is true.
-    pub fn remove(&mut self, args: &[Datum]) {
-        let value = args.first().unwrap_or(&Datum::Null);
-        if value.is_null() && self.kind != AggregateKind::CountStar {
-            return;
-        }
-        match &mut self.state {
-            State::Count(count) => *count -= 1,
-            State::Int { count, sum } => {
-                *count -= 1;
-                *sum -= i128::from(value.as_i64().unwrap_or(0));
-            }
-            _ => {} // cannot be removed
-        }
+    /// Whether a row with this first argument does not count.
+    fn ignores(&self, value: &Datum) -> bool {
+        use AggregateKind::{ArrayAgg, CountStar, JsonAgg, JsonObjectAgg};
+        value.is_null()
+            && !matches!(self.kind, CountStar | ArrayAgg | JsonAgg { .. } | JsonObjectAgg { .. })
     }
 
     /// Returns the approximate memory size in bytes, for memory limits.
@@ -311,13 +302,15 @@ impl Accumulator {
             | State::Float { .. }
             | State::Float4(_)
             | State::Pairs(_)
+            | State::Mode(_)
             | State::Intervals { .. } => 0,
             State::Numeric { sum, squares, .. } => {
                 (sum.digits().len() + squares.digits().len()) * 2
             }
             State::Datum(datum) => datum.size_bytes(),
             State::Text { text } => text.as_ref().map_or(0, String::capacity),
-            State::Items { bytes, .. } | State::Sorted { bytes, .. } => *bytes,
+            State::Items { bytes, .. } => *bytes,
+            State::Percentile(values) => values.bytes,
         };
         size_of::<Self>() + heap
     }
@@ -337,9 +330,10 @@ impl Accumulator {
                 *sum += other;
             }
             (
-                State::Numeric { count, sum, squares },
-                State::Numeric { count: more, sum: other, squares: other_squares },
+                State::Numeric { count, sum, squares, widest },
+                State::Numeric { count: more, sum: other, squares: other_squares, widest: wide },
             ) => {
+                *widest = widest_after((sum, *widest), (&other, wide));
                 *count += more;
                 *sum = sum.add(&other)?;
                 *squares = squares.add(&other_squares)?;
@@ -375,7 +369,8 @@ impl Accumulator {
             }
             (State::Text { .. }, State::Text { .. })
             | (State::Pairs(_), State::Pairs(_))
-            | (State::Sorted { .. }, State::Sorted { .. })
+            | (State::Percentile(_), State::Percentile(_))
+            | (State::Mode(_), State::Mode(_))
             | (State::Intervals { .. }, State::Intervals { .. }) => {
                 return Err(SqlError::unsupported("merging partial results of this aggregate"));
             }
@@ -406,7 +401,7 @@ impl Accumulator {
                 Kind::SumBigint => Datum::Numeric(Numeric::from(*sum)),
                 _ => Datum::Numeric(Numeric::from(*sum).div(&Numeric::from(*count))?),
             },
-            State::Numeric { count, sum, squares } => match self.kind {
+            State::Numeric { count, sum, squares, .. } => match self.kind {
                 Kind::SumNumeric => Datum::Numeric(sum.clone()),
                 Kind::SpreadNumeric { population, root } => {
                     spread_numeric(*count, sum, squares, population, root)?
@@ -436,12 +431,10 @@ impl Accumulator {
                 Kind::Pairs(statistic) => sums.finish(statistic),
                 _ => Datum::Null, // no other kind has this state
             },
-            State::Sorted { items, fraction, .. } => match self.kind {
-                Kind::Percentile { interpolate } => {
-                    ordered::percentile(items, fraction, interpolate, &self.element)?
-                }
-                _ => ordered::mode(items),
-            },
+            State::Percentile(values) => {
+                values.finish(self.kind == Kind::Percentile { interpolate: true }, &self.element)?
+            }
+            State::Mode(values) => values.best.0.clone(),
             State::Text { text } => match self.kind {
                 Kind::JsonAgg { binary, .. } => concat::finish(text.as_deref(), "]", binary)?,
                 Kind::JsonObjectAgg { binary } => concat::finish(text.as_deref(), " }", binary)?,

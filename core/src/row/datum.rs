@@ -160,9 +160,10 @@ impl TryFrom<ArrayParts> for Array {
 }
 
 /// An SQL value.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub enum Datum {
     /// Null, for any type.
+    #[default]
     Null,
     /// `boolean`.
     Bool(bool),

@@ -106,12 +106,45 @@ fn random_queries_equal_the_naive_interpreter() {
 
 #[test]
 fn results_do_not_depend_on_workers_or_spilling() {
-    let answers = [(1, 64 << 20), (8, 64 << 20), (3, 500)].map(|(workers, budget)| { let mut world = World::analytic(1, budget, workers); let client = world.client(); world.query(&client, "CREATE TYPE e AS ENUM ('b', 'a'); CREATE TABLE t (id int PRIMARY KEY, k int, f float8); INSERT INTO t SELECT g, g * 7 % 97, 1.0 / g FROM generate_series(1, 600) g; ANALYZE");
- ["SELECT k, sum(f), stddev(f), array_agg(id) FROM t GROUP BY k ORDER BY k", "SELECT DISTINCT ON (k) k, id FROM t ORDER BY k, f", "SELECT a.id, b.id FROM t a LEFT JOIN t b ON a.k = b.k + 90 ORDER BY a.id",
- "SELECT t, ARRAY[ROW(k, 'x')], ARRAY[[k], [id]], int4range(0, k), 'a'::e, jsonb_build_array(k), k * interval '1 day', 10.0 ^ k FROM t ORDER BY k, id"].map(|sql| world.query(&client, sql)).concat() });
+    const STATEMENTS: [&str; 6] = [
+        "CREATE TYPE e AS ENUM ('b', 'a'); CREATE TABLE t (id int PRIMARY KEY, k int, f float8); \
+         INSERT INTO t SELECT g, g * 7 % 97, 1.0 / g FROM generate_series(1, 600) g; ANALYZE",
+        "SELECT k, sum(f), stddev(f) FROM t GROUP BY k ORDER BY k",
+        "SELECT k, sum(f), array_agg(id) FROM t GROUP BY k ORDER BY k",
+        "SELECT DISTINCT ON (k) k, id FROM t ORDER BY k, f",
+        "SELECT a.id, b.id FROM t a LEFT JOIN t b ON a.k = b.k + 90 ORDER BY a.id",
+        "SELECT t, ARRAY[ROW(k, 'x')], ARRAY[[k], [id]], int4range(0, k), 'a'::e, \
+         jsonb_build_array(k), k * interval '1 day', 10.0 ^ k FROM t ORDER BY k, id",
+    ];
+    let answers = [(1, 64 << 20), (8, 64 << 20), (3, 500)].map(|(workers, budget)| {
+        let mut world = World::analytic(1, budget, workers);
+        let client = world.client();
+        STATEMENTS.map(|sql| world.query(&client, sql)).concat()
+    });
     assert!(!answers[0].contains("ERROR"), "{}", answers[0]);
     assert_eq!(answers[0], answers[1]);
     assert_eq!(answers[0], answers[2]);
+}
+
+/// The rows of each query take 300 MB, which is more than `limit::QUERY_MEMORY_MAX` and the budget together.
+#[test]
+fn operators_handle_more_rows_than_fit_into_memory() {
+    const WIDE: &str = "WITH w AS NOT MATERIALIZED \
+        (SELECT g, repeat('x', 10000) || g AS t FROM generate_series(1, 30000) g)";
+    let mut world = World::analytic(1, 4 << 20, 2);
+    let client = world.client();
+    for sql in [
+        "SELECT count(t) FROM (SELECT lag(t, 1, '') OVER () AS t FROM w) s",
+        "SELECT count(t) FROM (SELECT t FROM w GROUP BY ROLLUP (t)) s",
+        "SELECT sum(cardinality(a)) FROM (SELECT array_agg(t) AS a FROM w GROUP BY g % 99) s",
+        "SELECT right(percentile_disc(1) WITHIN GROUP (ORDER BY t), 4)::int + 20001 FROM w",
+        "SELECT count(t) FROM generate_series(1, 2) a LEFT JOIN w ON a * 30000 <= g + 30000 AND a = 1",
+        "SELECT count(t) FROM generate_series(0, 1) a LEFT JOIN w ON a = g / 40000",
+        "SELECT count(t) FROM generate_series(1, 1) a, LATERAL (SELECT repeat('x', 10000) || g AS t FROM generate_series(a, 30000) g) s",
+    ] {
+        assert_eq!(world.query(&client, &format!("{WIDE} {sql}")), "30000\nSELECT 1\n", "{sql}");
+        assert_eq!(world.temporary_files(), 0, "{sql}");
+    }
 }
 
 #[test]

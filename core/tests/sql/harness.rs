@@ -204,6 +204,7 @@ impl World {
         config.tuning.sql.analytic = AnalyticSettings {
             workers,
             query_bytes,
+            disk_bytes: 2 << 30,
             large_rows: 2,
             block_rows: 16,
             ..AnalyticSettings::default()

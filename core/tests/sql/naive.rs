@@ -21,8 +21,8 @@ pub enum Kind {
 }
 
 pub type Value = Option<i64>;
-type Function<T> = Rc<dyn Fn(&[Value]) -> Option<T>>;
-type Columns = [(String, Kind)];
+pub type Function<T> = Rc<dyn Fn(&[Value]) -> Option<T>>;
+pub type Columns = [(String, Kind)];
 
 impl Kind {
     pub fn show(self, value: i64) -> String {
@@ -33,7 +33,7 @@ impl Kind {
         }
     }
 
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         ["bigint", "numeric", "text", "float8"][self as usize]
     }
 
@@ -64,7 +64,7 @@ fn any_of(truths: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     truths.max_by_key(|truth| truth.map_or(1, |truth| 2 * u8::from(truth))).unwrap_or(Some(false))
 }
 
-fn joined(parts: impl IntoIterator<Item = String>) -> String {
+pub fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join(", ")
 }
 
@@ -76,14 +76,12 @@ fn pairs<'a>(
     right.rows.iter().map(move |other| [row, other].concat()).filter(|pair| on(pair) == Some(true))
 }
 
-type Summary = Rc<dyn Fn(&[Vec<Value>]) -> Value>;
-
 impl Generator {
     pub fn new(seed: u64) -> Self {
         Self { rng: Rng::stream(seed, "queries"), tables: Vec::new(), aliases: 0 }
     }
 
-    fn pick<T: Clone>(&mut self, all: &[T]) -> T {
+    pub fn pick<T: Clone>(&mut self, all: &[T]) -> T {
         self.rng.pick(all).unwrap().clone()
     }
 
@@ -160,7 +158,12 @@ impl Generator {
     }
 
     /// Returns a column from position `first` on, or a constant if none has the kind.
-    fn column(&mut self, columns: &Columns, first: usize, kind: Kind) -> (String, Function<i64>) {
+    pub fn column(
+        &mut self,
+        columns: &Columns,
+        first: usize,
+        kind: Kind,
+    ) -> (String, Function<i64>) {
         let fitting: Vec<usize> =
             (first..columns.len()).filter(|at| columns[*at].1 == kind).collect();
         if let Some(&at) = self.rng.pick(&fitting) {
@@ -198,7 +201,7 @@ impl Generator {
         }
     }
 
-    fn condition(&mut self, columns: &Columns, depth: u32) -> (String, Function<bool>) {
+    pub fn condition(&mut self, columns: &Columns, depth: u32) -> (String, Function<bool>) {
         let kind = self.pick(columns).1;
         let (a, left) = self.scalar(columns, kind);
         match self.rng.below(if depth == 0 { 6 } else { 10 }) {
@@ -264,6 +267,15 @@ impl Generator {
             0 => self.condition(columns, 1),
             1 => both(equal, self.link(columns, width)),
             2 | 3 => both(equal, self.condition(columns, 1)),
+            4 => {
+                let (key, value) = self.column(columns, width, kind);
+                let [(a, low), (b, high)] = [0; 2].map(|_| self.scalar(&columns[..width], kind));
+                let above = value.clone();
+                both(
+                    (format!("{a} <= {key}"), Rc::new(move |row| Some(low(row)? <= above(row)?))),
+                    (format!("{key} < {b}"), Rc::new(move |row| Some(value(row)? < high(row)?))),
+                )
+            }
             _ => equal,
         }
     }
@@ -329,41 +341,6 @@ impl Generator {
         left
     }
 
-    fn aggregate(&mut self, columns: &Columns) -> (String, Kind, Summary) {
-        let kind = self.pick(columns).1;
-        let (arg, value) = self.column(columns, 0, kind);
-        let (name, is_distinct) = (
-            self.pick(&["count", "min", "max", if kind == Kind::Word { "count" } else { "sum" }]),
-            self.rng.chance(0.2),
-        );
-        let filter = self.rng.chance(0.15).then(|| self.condition(columns, 0));
-        let result = if name == "count" { Kind::Integer } else { kind };
-        let sql = format!(
-            "({name}({}{arg}){})::{}",
-            if is_distinct { "DISTINCT " } else { "" },
-            filter.as_ref().map_or(String::new(), |(sql, _)| format!(" FILTER (WHERE {sql})")),
-            result.name()
-        );
-        let summary = move |rows: &[Vec<Value>]| {
-            let mut values: Vec<i64> = rows
-                .iter()
-                .filter(|row| filter.as_ref().is_none_or(|(_, test)| test(row) == Some(true)))
-                .filter_map(|row| value(row))
-                .collect();
-            values.sort_unstable();
-            if is_distinct {
-                values.dedup();
-            }
-            match name {
-                "count" => Some(values.len() as i64),
-                "min" => values.first().copied(),
-                "max" => values.pop(),
-                _ => values.into_iter().reduce(|a, b| a + b),
-            }
-        };
-        (sql, result, Rc::new(summary))
-    }
-
     fn subquery(&mut self, outer: &Columns, depth: u32) -> (String, Function<bool>) {
         let inner = self.source(depth);
         let (columns, width) = ([outer, &inner.columns].concat(), outer.len());
@@ -420,7 +397,13 @@ impl Generator {
         let Relation { mut sql, columns, mut rows } = self.joins(depth);
         for word in ["WHERE", "AND", "AND"].into_iter().take(self.pick(&[0, 0, 1, 1, 1, 2, 3])) {
             let (condition, test) = if 0 < depth && self.rng.chance(0.5) {
-                self.subquery(&columns, depth - 1)
+                let (subquery, other) =
+                    (self.subquery(&columns, depth - 1), self.condition(&columns, 0));
+                match self.rng.below(6) {
+                    0 => either(subquery, other),
+                    1 => only_if(other, subquery),
+                    _ => subquery,
+                }
             } else {
                 self.condition(&columns, 2)
             };
@@ -511,18 +494,8 @@ impl Generator {
                     format!("WITH w AS ({}) SELECT * FROM w UNION ALL SELECT * FROM w", query.sql);
                 query.rows.extend_from_within(..);
             }
-            4 => {
-                let name = format!("v{}", query.columns.len());
-                query.sql = format!(
-                    "SELECT *, count(*) OVER (PARTITION BY v0) AS {name} FROM ({}) w",
-                    query.sql
-                );
-                query.columns.push((name, Kind::Integer));
-                let firsts: Vec<Value> = query.rows.iter().map(|row| row[0]).collect();
-                for row in &mut query.rows {
-                    row.push(Some(firsts.iter().filter(|first| **first == row[0]).count() as i64));
-                }
-            }
+            4..=6 => query = self.windowed(query),
+            7 => query = self.grouping_sets(query),
             _ => {}
         }
         if self.rng.chance(0.4) {
@@ -563,6 +536,10 @@ type Condition = (String, Function<bool>);
 
 fn either((a, left): Condition, (b, right): Condition) -> Condition {
     (format!("({a} OR {b})"), Rc::new(move |row| any_of([left(row), right(row)].into_iter())))
+}
+
+fn only_if((a, test): Condition, (b, value): Condition) -> Condition {
+    (format!("CASE WHEN {a} THEN {b} END"), Rc::new(move |row| test(row)?.then(|| value(row))?))
 }
 
 fn both((a, left): Condition, (b, right): Condition) -> Condition {

@@ -18,3 +18,6 @@ EXPLAIN (ANALYZE, TIMING OFF) SELECT (SELECT count(*) FROM sale s WHERE s.custom
 EXPLAIN (ANALYZE, TIMING OFF) WITH t AS (SELECT customer, sum(amount) FROM sale GROUP BY 1) SELECT * FROM t WHERE customer = 5
 EXPLAIN SELECT (SELECT count(*) FROM sale b WHERE b.customer = a.customer) FROM sale a ORDER BY id DESC LIMIT 10
 EXPLAIN SELECT (SELECT amount FROM sale WHERE state = name ORDER BY id LIMIT 1) FROM region
+EXPLAIN (ANALYZE, TIMING OFF) SELECT count(s.amount) FROM region r LEFT JOIN sale s ON s.id BETWEEN r.id * 100 AND r.id * 100 + 2
+EXPLAIN (ANALYZE, TIMING OFF) SELECT count(*) FROM customer WHERE id NOT IN (SELECT amount FROM sale)
+EXPLAIN (ANALYZE, TIMING OFF) SELECT count(*) FROM customer c WHERE region = 1 OR EXISTS (SELECT 1 FROM sale WHERE amount = c.id)

@@ -287,6 +287,12 @@ fn signatures() {
 }
 
 #[test]
+fn moving_frames() {
+    run(include_str!("../slt/moving.slt"));
+    run_in(World::analytic(1, 300, 2), include_str!("../slt/moving.slt"));
+}
+
+#[test]
 fn large_tables() {
     run(include_str!("../slt/large.slt"));
 }

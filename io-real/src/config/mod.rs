@@ -349,6 +349,7 @@ impl Reading<'_> {
                     query_bytes: self.value("sql.query_memory_size")?,
                     total_bytes: self.value("sql.total_memory_size")?,
                     disk_bytes: self.value("sql.query_disk_size")?,
+                    shared_disk_bytes: self.value("sql.total_disk_size")?,
                     analyzes: self.value("sql.auto_analyze")?,
                     ..AnalyticSettings::default()
                 },

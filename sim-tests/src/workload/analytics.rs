@@ -18,15 +18,57 @@ const LOADED: u64 = 12;
 
 /// Creates the tables, and analyzes those of the standard workloads too.
 pub fn schema() -> Vec<String> {
-    vec!["CREATE TABLE IF NOT EXISTS facts (id int PRIMARY KEY, amount int)".to_owned(), format!("INSERT INTO facts SELECT g, 0 FROM generate_series(1, {ROWS}) g ON CONFLICT DO NOTHING"), "CREATE TABLE IF NOT EXISTS loads (id int PRIMARY KEY, batch bigint, note text); CREATE INDEX IF NOT EXISTS loads_batch ON loads (batch)".to_owned(), "ANALYZE facts, accounts, lists".to_owned()]
+    let fill = format!("SELECT g, 0 FROM generate_series(1, {ROWS}) g ON CONFLICT DO NOTHING");
+    vec![
+        "CREATE TABLE IF NOT EXISTS facts (id int PRIMARY KEY, amount int)".to_owned(),
+        format!("INSERT INTO facts {fill}"),
+        "CREATE TABLE IF NOT EXISTS loads (id int PRIMARY KEY, batch bigint, note text); \
+         CREATE INDEX IF NOT EXISTS loads_batch ON loads (batch)"
+            .to_owned(),
+        "ANALYZE facts, accounts, lists".to_owned(),
+    ]
 }
 
 /// Returns queries that must return no rows.
-pub fn audits() -> [String; 4] {
-    [format!("SELECT count(*), sum(amount) FROM facts HAVING count(*) <> {ROWS} OR sum(amount) <> 0"),
- // A backward scan reads rows.
- "SELECT * FROM (SELECT * FROM facts ORDER BY id DESC) a FULL JOIN facts b USING (id) WHERE a.amount IS DISTINCT FROM b.amount".to_owned(),
- format!("SELECT batch, count(*) FROM loads GROUP BY batch HAVING count(DISTINCT id) <> {LOADED} OR batch < 0 ORDER BY 1"), "SELECT p FROM unnest(shardforge_check_table('loads'::regclass)) p".to_owned()]
+pub fn audits() -> [String; 10] {
+    [
+        format!(
+            "SELECT count(*), sum(amount) FROM facts HAVING count(*) <> {ROWS} OR sum(amount) <> 0"
+        ),
+        // A backward scan reads rows.
+        "SELECT * FROM (SELECT * FROM facts ORDER BY id DESC) a FULL JOIN facts b USING (id) \
+         WHERE a.amount IS DISTINCT FROM b.amount"
+            .to_owned(),
+        format!(
+            "SELECT batch, count(*) FROM loads GROUP BY batch \
+             HAVING count(DISTINCT id) <> {LOADED} OR batch < 0 ORDER BY 1"
+        ),
+        "SELECT * FROM (SELECT id, rank() OVER w AS place, sum(amount) OVER w AS head, \
+         sum(amount) OVER (w RANGE BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING) AS tail \
+         FROM facts WINDOW w AS (ORDER BY id)) s WHERE place <> id OR head + coalesce(tail, 0) <> 0"
+            .to_owned(),
+        format!(
+            "SELECT id % 2 FROM facts GROUP BY ROLLUP (id % 2) \
+             HAVING (array_agg(id ORDER BY id DESC))[1] <> {ROWS} - coalesce(id % 2, 0) \
+             OR id % 2 IS NULL AND sum(amount) <> 0"
+        ),
+        format!(
+            "SELECT count(*) FROM facts a LEFT JOIN facts b ON a.id + {ROWS} - 3 < b.id \
+             HAVING count(*) <> {ROWS} + 1 OR count(b.id) <> 3"
+        ),
+        "SELECT * FROM facts WHERE amount NOT IN (SELECT amount FROM facts)".to_owned(),
+        format!(
+            "SELECT count(*) FROM facts \
+             HAVING percentile_disc(0.5) WITHIN GROUP (ORDER BY id) <> {ROWS} / 2"
+        ),
+        format!(
+            "SELECT a.id FROM facts a, LATERAL (SELECT sum(amount) AS total FROM facts WHERE id <= a.id) s \
+             WHERE a.id = {ROWS} AND CASE WHEN total = 0 THEN false ELSE (SELECT true FROM facts) END \
+             UNION ALL SELECT a.id FROM facts a LEFT JOIN facts b ON b.id BETWEEN a.id AND a.id + 0 \
+             WHERE a.id = 7 AND a.amount IS DISTINCT FROM b.amount"
+        ),
+        "SELECT p FROM unnest(shardforge_check_table('loads'::regclass)) p".to_owned(),
+    ]
 }
 
 /// A client that runs all kinds of transactions of this workload.
@@ -39,7 +81,8 @@ pub struct Analyst {
 
 impl Work for Analyst {
     fn begin(&mut self, rng: &mut Rng) -> bool {
-        let audit = audits()[[0, 0, 0, 1, 1, 2][rng.below(6) as usize]].clone();
+        let audit =
+            audits()[[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8][rng.below(13) as usize]].clone();
         let [from, to] = [-1, 1].map(|amount| {
             format!(
                 "UPDATE facts SET amount = amount + {amount} WHERE id = {}",
@@ -103,6 +146,7 @@ pub fn configure(seed: u64, has_large_tables: bool, config: &mut CoreConfig) {
         cache_bytes: draw([4_000, 1 << 20, 1 << 20]),
         query_bytes: factor * draw([1_500, 6_000, 1 << 20]),
         block_rows: factor * draw([8, 16, 20]),
+        shared_disk_bytes: factor * draw([4_000, 1 << 20, 1 << 20]),
         large_rows: 2,
         ..AnalyticSettings::default()
     };

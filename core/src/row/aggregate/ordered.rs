@@ -1,50 +1,91 @@
 //! Percentiles and the most frequent value of sorted values.
 
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::work;
+use crate::row::bounds::check_array;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
 use crate::row::functions::{self, FunctionId};
 use crate::row::types::DataType;
 
-/// Returns the percentile for a fraction, or an array of them for an array of fractions. `items` are sorted.
-pub(super) fn percentile(
-    items: &[Datum],
-    fraction: &Datum,
-    interpolate: bool,
-    element: &DataType,
-) -> Result<Datum, SqlError> {
-    if items.is_empty() {
-        return Ok(Datum::Null);
-    }
-    match fraction {
-        Datum::Float8(fraction) => one(items, *fraction, interpolate),
-        Datum::Array(fractions) => {
-            let mut values = Vec::with_capacity(fractions.items.len());
-            for fraction in &fractions.items {
-                values.push(match fraction {
-                    Datum::Float8(fraction) => one(items, *fraction, interpolate)?,
-                    _ => Datum::Null, // a null fraction
-                });
-            }
-            Ok(Datum::array(element.clone(), values))
+/// The sorted values of a percentile, and its direct argument.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Percentiles {
+    /// The number of all values, if it was declared before the first.
+    pub(super) expected: Option<usize>,
+    /// The positions that the result needs. `None` means all.
+    wanted: Option<BTreeSet<usize>>,
+    /// The values at these positions.
+    kept: Vec<(usize, Datum)>,
+    pub(super) bytes: usize,
+    count: usize,
+    /// A fraction, or an array of them.
+    fraction: Datum,
+}
+
+/// Returns the positions that a percentile of `count` values needs: the discrete one, and the neighbours of the
+/// continuous one.
+fn positions(fraction: f64, count: usize) -> [usize; 3] {
+    let last = count.saturating_sub(1);
+    let place = fraction * last as f64;
+    [(fraction * count as f64).ceil() - 1.0, place.floor(), place.ceil()]
+        .map(|at| last.min(at as usize))
+}
+
+impl Percentiles {
+    pub(super) fn add(&mut self, value: &Datum, fraction: &Datum) -> Result<(), SqlError> {
+        if self.count == 0 {
+            self.fraction = fraction.clone();
+            let fractions = match fraction {
+                Datum::Array(fractions) => &fractions.items[..],
+                one => std::slice::from_ref(one),
+            };
+            self.wanted = self.expected.map(|count| {
+                fractions.iter().flat_map(|own| positions(super::float(own), count)).collect()
+            });
         }
-        _ => Ok(Datum::Null), // a null fraction
+        if self.wanted.as_ref().is_none_or(|wanted| wanted.contains(&self.count)) {
+            self.bytes += value.size_bytes();
+            check_array(self.bytes)?;
+            self.kept.push((self.count, value.clone()));
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    /// Returns the percentile for a fraction, or an array of them for an array of fractions.
+    pub(super) fn finish(&self, interpolate: bool, element: &DataType) -> Result<Datum, SqlError> {
+        assert!(self.expected.is_none_or(|count| count == self.count), "wrong number of values");
+        let of = |fraction: &Datum| match fraction {
+            Datum::Float8(fraction) => percentile(self, *fraction, interpolate),
+            _ => Ok(Datum::Null), // a null fraction, or no values
+        };
+        match &self.fraction {
+            Datum::Array(all) => Ok(Datum::array(
+                element.clone(),
+                all.items.iter().map(of).collect::<Result<_, _>>()?,
+            )),
+            one => of(one),
+        }
     }
 }
 
-fn one(items: &[Datum], fraction: f64, interpolate: bool) -> Result<Datum, SqlError> {
+fn percentile(values: &Percentiles, fraction: f64, interpolate: bool) -> Result<Datum, SqlError> {
     if !(0.0..=1.0).contains(&fraction) {
         let message = format!("percentile value {fraction} is not between 0 and 1");
         return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
     }
-    let value = |at: f64| items[(at as usize).min(items.len() - 1)].clone();
+    let Percentiles { kept, count, .. } = values;
+    let value = |at: usize| kept[kept.partition_point(|(own, _)| *own < at)].1.clone();
+    let [discrete, low, high] = positions(fraction, *count).map(value);
     if !interpolate {
-        return Ok(value(((fraction * items.len() as f64).ceil() - 1.0).max(0.0)));
+        return Ok(discrete);
     }
-    let place = fraction * (items.len() - 1) as f64;
-    let (low, high) = (value(place.floor()), value(place.ceil()));
+    let place = fraction * (count - 1) as f64;
     let part = place - place.floor();
     match (&low, &high) {
         _ if part == 0.0 => Ok(low),
@@ -67,18 +108,22 @@ pub(super) fn interval_call(id: u32, left: &Datum, right: &Datum) -> Result<Datu
     }
 }
 
-/// Returns the most frequent of the sorted values, and the first one of several.
-pub(super) fn mode(items: &[Datum]) -> Datum {
-    let (mut best, mut best_count, mut start) = (0, 0, 0);
-    for at in 1..=items.len() {
-        work::charge(work::ROW);
-        if items.get(at) == items.get(start) {
-            continue;
+/// The most frequent of sorted values, and the first one of several.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct MostFrequent {
+    /// The result so far and the last value, each with its number of rows.
+    pub(super) best: (Datum, u64),
+    last: (Datum, u64),
+}
+
+impl MostFrequent {
+    pub(super) fn add(&mut self, value: &Datum) {
+        if self.last.0 != *value {
+            self.last = (value.clone(), 0);
         }
-        if best_count < at - start {
-            (best, best_count) = (start, at - start);
+        self.last.1 += 1;
+        if self.best.1 < self.last.1 {
+            self.best.clone_from(&self.last);
         }
-        start = at;
     }
-    items.get(best).cloned().unwrap_or(Datum::Null)
 }

@@ -111,7 +111,7 @@ impl FromIterator<Datum> for Vector {
 }
 
 impl Vector {
-    pub(super) fn repeated(value: Datum, len: usize) -> Self {
+    pub(crate) fn repeated(value: Datum, len: usize) -> Self {
         Self { len, data: VectorData::Same(value), nulls: NullBitmap::default() }
     }
 

@@ -40,6 +40,13 @@ pub struct JoinSpec {
     pub remainder: Option<bool>,
 }
 
+impl JoinSpec {
+    /// Returns the number of columns of the rows that a probe returns.
+    pub fn output_width(&self) -> usize {
+        self.widths.0 + if matches!(self.output, ProbeOutput::Rows(_)) { 0 } else { self.widths.1 }
+    }
+}
+
 /// The build side of a join.
 #[derive(Debug)]
 pub struct JoinTable {

@@ -1,6 +1,7 @@
 //! Binds aggregate functions and GROUP BY.
 
-use super::binder::{AGGREGATE_BASE, Binder, GROUPING_BASE, SLOT_BASE, Typed, WINDOW_BASE, apply};
+use super::apply::apply;
+use super::binder::{AGGREGATE_BASE, Binder, GROUPING_BASE, SLOT_BASE, Typed, WINDOW_BASE};
 use super::coerce::cast_to;
 use super::grouping::{GroupKeys, grouping_value};
 use super::registry::{Choice, choose_function};
@@ -32,7 +33,18 @@ impl Binder<'_> {
             let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
             return Err(super::call::no_function(&name, &types, position));
         }
+        let written: Vec<Expr> =
+            args.iter().filter(|_| call.distinct).map(|arg| arg.expr.clone()).collect();
         let (resolved, args) = self.resolved_aggregate(call, args, position)?;
+        // PostgreSQL removes duplicates by sorting, and applications rely on that order.
+        if resolved.kind.keeps_arguments() && !written.iter().any(Expr::is_volatile) {
+            let varying = written.into_iter().filter(|expr| !expr.columns().is_empty());
+            order_by.extend(varying.map(|expr| SortKey {
+                expr,
+                descending: false,
+                nulls_first: false,
+            }));
+        }
         let AggregateCall { kind, args: arg_types, returns: ty } = resolved;
         if let (true, Some(key), Some(value)) =
             (is_ordered_set(&name), order_by.first_mut(), args.first())

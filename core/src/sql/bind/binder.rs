@@ -1,5 +1,6 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
+use super::apply::apply;
 use super::statement::BoundRoot;
 use super::target::TargetPart;
 use crate::base::error::{SqlError, sqlstate};
@@ -299,55 +300,6 @@ impl<'a> Binder<'a> {
         exprs: &mut [&mut Expr],
     ) -> LogicalPlan {
         apply(input, &mut self.level().subqueries, exprs)
-    }
-}
-
-/// Adds an operator to the plan that computes those of the `pending` subqueries that `exprs` contain.
-pub(super) fn apply(
-    input: LogicalPlan,
-    pending: &mut [Option<Subquery<LogicalPlan>>],
-    exprs: &mut [&mut Expr],
-) -> LogicalPlan {
-    let mut applied = Applied { width: input.width(), numbers: Vec::new(), subqueries: Vec::new() };
-    for expr in exprs.iter_mut() {
-        applied.place(expr, pending);
-    }
-    let subqueries = applied.subqueries;
-    if subqueries.is_empty() {
-        return input;
-    }
-    LogicalPlan::Apply { input: Box::new(input), subqueries }
-}
-
-/// Subqueries whose values become columns after the first `width` columns.
-struct Applied {
-    width: usize,
-    numbers: Vec<usize>,
-    subqueries: Vec<Subquery<LogicalPlan>>,
-}
-
-impl Applied {
-    /// Replaces the subqueries in an expression by columns, and takes them from the level.
-    fn place(&mut self, expr: &mut Expr, pending: &mut [Option<Subquery<LogicalPlan>>]) {
-        let Expr::Subquery(number) = expr else {
-            for child in expr.children_mut() {
-                self.place(child, pending);
-            }
-            return;
-        };
-        if !self.numbers.contains(number)
-            && let Some(mut subquery) = pending.get_mut(*number).and_then(Option::take)
-        {
-            // A subquery in the left operand of a comparison is computed first.
-            if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
-                self.place(left, pending);
-            }
-            self.numbers.push(*number);
-            self.subqueries.push(subquery);
-        }
-        if let Some(at) = self.numbers.iter().position(|known| known == number) {
-            *expr = Expr::Column(self.width + at);
-        }
     }
 }
 

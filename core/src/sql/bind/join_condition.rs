@@ -3,10 +3,11 @@
 //! The subqueries of an inner join are computed for each pair of rows, as in WHERE. In a left join a row without a match
 //! remains, so the subqueries are computed on the right side. Values of the left row are passed as parameters.
 
-use super::binder::{Binder, SLOT_BASE, apply};
+use super::apply::apply;
+use super::binder::{Binder, SLOT_BASE};
 use crate::base::error::SqlError;
 use crate::row::eval::Expr;
-use crate::sql::plan::{JoinType, LogicalPlan, SubqueryKind};
+use crate::sql::plan::{JoinType, LogicalPlan, Subquery};
 
 fn holds_subquery(expr: &Expr) -> bool {
     let mut found = false;
@@ -47,15 +48,8 @@ impl Binder<'_> {
                 else {
                     return Ok(join(right, on, lateral)); // never: there is a subquery
                 };
-                for subquery in &mut subqueries {
-                    let mut read: Vec<&mut Expr> =
-                        subquery.outer.iter_mut().map(|(_, value)| value).collect();
-                    if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
-                        read.push(left);
-                    }
-                    for expr in read {
-                        self.move_to_right(expr, left_width, &mut lateral);
-                    }
+                for expr in subqueries.iter_mut().flat_map(Subquery::operands) {
+                    self.move_to_right(expr, left_width, &mut lateral);
                 }
                 let right = LogicalPlan::Apply { input: Box::new(right), subqueries };
                 Ok(join(right, on, lateral).trimmed(width))

@@ -8,6 +8,7 @@
 //! * Columns of an outer query are parameters of the subquery (see [`crate::sql::plan::Subquery`]).
 
 mod aggregate;
+mod apply;
 mod arguments;
 mod assign;
 mod binder;

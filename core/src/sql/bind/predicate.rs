@@ -247,7 +247,7 @@ impl Binder<'_> {
         let plan = LogicalPlan::Project { input, exprs: vec![test.expr] };
         let left = Expr::Const(Datum::Bool(true), DataType::Bool);
         let kind = SubqueryKind::Compare { left, op: CompareOp::Eq, all };
-        let expr = self.add_subquery(Subquery { kind, plan, outer });
+        let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None });
         Ok(boolean(expr, position))
     }
 
@@ -285,7 +285,7 @@ impl Binder<'_> {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
         }
         let kind = SubqueryKind::Compare { left: left.expr, op: compare, all };
-        let expr = self.add_subquery(Subquery { kind, plan, outer });
+        let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None });
         Ok(boolean(expr, position))
     }
 
@@ -301,7 +301,7 @@ impl Binder<'_> {
         let (bound, outer) = self.nested_query(query)?;
         if let ExprKind::Exists(_) = &expr.kind {
             let kind = SubqueryKind::Exists;
-            let value = self.add_subquery(Subquery { kind, plan: bound.plan, outer });
+            let value = self.add_subquery(Subquery { kind, plan: bound.plan, outer, guard: None });
             return Ok(boolean(value, position));
         }
         let [field] = bound.fields.as_slice() else {
@@ -314,7 +314,7 @@ impl Binder<'_> {
             }
             _ => (SubqueryKind::Scalar, field.ty.clone()),
         };
-        let value = self.add_subquery(Subquery { kind, plan: bound.plan, outer });
+        let value = self.add_subquery(Subquery { kind, plan: bound.plan, outer, guard: None });
         Ok(Typed { expr: value, ty, position })
     }
 }

@@ -1,6 +1,7 @@
 //! Binds SELECT.
 
-use super::binder::{Binder, BoundQuery, Clause, Typed, apply};
+use super::apply::apply;
+use super::binder::{Binder, BoundQuery, Clause, Typed};
 use super::collation::collated;
 use super::grouping::GroupKeys;
 use super::naming;

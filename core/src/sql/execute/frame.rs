@@ -1,11 +1,15 @@
 //! The frame of each row of a partition.
 //!
+//! Both ends of a frame only move forward from one row to the next. So the search for an end continues where the
+//! last one has stopped, and reads a temporary file in order.
+//!
 //! # Source
 //!
 //! PostgreSQL 15, "Window Function Calls"; `nodeWindowAgg.c`.
 
 use std::ops::Range;
 
+use super::columnar::paged::PagedRows;
 use super::run::Run;
 use super::sort::order;
 use crate::base::error::{SqlError, SqlState, sqlstate};
@@ -15,190 +19,208 @@ use crate::row::numeric::Numeric;
 use crate::sql::parse::ast::{FrameExclusion, FrameUnit};
 use crate::sql::plan::{Frame, FrameEnd, SortKey};
 
-/// The sort keys of a partition's rows, and its groups of rows with equal keys.
-pub(super) struct Places<'a> {
-    keys: &'a [Row],
-    order: &'a [SortKey],
-    /// The first row of each group, and the number of rows at the end.
-    starts: Vec<usize>,
-    /// The group of each row.
-    groups: Vec<usize>,
+/// The rows of a frame in up to three ranges. Some may be empty.
+pub(super) type FrameRows = [Range<usize>; 3];
+
+/// The stored rows of a partition. Its methods must be called with ascending row numbers.
+pub(super) struct WindowPartition {
+    pub(super) rows: PagedRows,
+    pub(super) order: Vec<SortKey>,
+    /// The columns with the sort keys. The next one has the number of the row's group of peers.
+    keys: Range<usize>,
+    /// The last result of [`Self::peers`].
+    peers: Range<usize>,
 }
 
-impl<'a> Places<'a> {
-    pub(super) fn new(keys: &'a [Row], by: &'a [SortKey]) -> Self {
-        let (mut starts, mut groups) = (Vec::new(), Vec::with_capacity(keys.len()));
-        for (at, key) in keys.iter().enumerate() {
-            if at == 0 || order(by, &keys[at - 1], key).is_ne() {
-                starts.push(at);
-            }
-            groups.push(starts.len() - 1);
-        }
-        starts.push(keys.len());
-        Self { keys, order: by, starts, groups }
+impl WindowPartition {
+    pub(super) fn new(order: Vec<SortKey>, width: usize) -> Self {
+        Self { rows: PagedRows::default(), keys: width..width + order.len(), order, peers: 0..0 }
+    }
+
+    pub(super) fn reset(&mut self, rows: PagedRows) {
+        (self.rows, self.peers) = (rows, 0..0);
     }
 
     /// Returns the number of the group that contains a row.
-    pub(super) fn group(&self, row: usize) -> usize {
-        self.groups[row]
+    pub(super) async fn group(&mut self, row: usize, run: &Run) -> Result<usize, SqlError> {
+        Ok(count_of(&self.rows.get(row, run).await?[self.keys.end]))
     }
 
     /// Returns the rows whose keys equal those of a row, including the row itself.
-    pub(super) fn peers(&self, row: usize) -> Range<usize> {
-        let group = self.groups[row];
-        self.starts[group]..self.starts[group + 1]
+    pub(super) async fn peers(&mut self, row: usize, run: &Run) -> Result<Range<usize>, SqlError> {
+        if self.order.is_empty() {
+            return Ok(0..self.rows.len());
+        }
+        if self.peers.end <= row {
+            let (group, mut position) = (self.group(row, run).await?, self.peers.end);
+            self.peers.start = self.skip_groups(&mut position, group, run).await?;
+            self.peers.end = self.skip_groups(&mut position, group + 1, run).await?;
+        }
+        Ok(self.peers.clone())
+    }
+
+    /// Moves `position` forward to the first row of a group, or to the end.
+    async fn skip_groups(
+        &mut self,
+        position: &mut usize,
+        group: usize,
+        run: &Run,
+    ) -> Result<usize, SqlError> {
+        let column = self.keys.end;
+        self.rows.skip_while(position, |row| count_of(&row[column]) < group, run).await
     }
 }
 
-/// Computes the frame of each row for one window function.
-pub(super) struct Frames<'a> {
-    pub(super) places: &'a Places<'a>,
-    frame: &'a Frame,
-    /// The offsets of the start and the end. Null if there is none.
-    offsets: [Datum; 2],
-    run: &'a Run,
+fn count_of(value: &Datum) -> usize {
+    value.as_i64().and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
 }
 
-impl<'a> Frames<'a> {
-    pub(super) async fn new(
-        frame: &'a Frame,
-        places: &'a Places<'a>,
-        run: &'a Run,
-    ) -> Result<Self, SqlError> {
+/// The search for one end of the frames.
+#[derive(Default)]
+struct FrameBound {
+    /// Null if there is none.
+    offset: Datum,
+    /// Whether the result is the first row after the bound, instead of the first row at it.
+    is_end: bool,
+    position: usize,
+}
+
+impl FrameBound {
+    /// Returns the first row of a frame, or the first row after it.
+    async fn find(
+        &mut self,
+        (unit, end): (FrameUnit, &FrameEnd),
+        row: usize,
+        partition: &mut WindowPartition,
+        run: &Run,
+    ) -> Result<usize, SqlError> {
+        let (count, own) = (count_of(&self.offset), usize::from(self.is_end));
+        let precedes = matches!(end, FrameEnd::Preceding(_));
+        let shifted = |at: usize| match precedes {
+            true => (at + own).saturating_sub(count),
+            false => (at + own).saturating_add(count),
+        };
+        match (unit, end) {
+            (_, FrameEnd::Unbounded) => Ok(own * partition.rows.len()),
+            (FrameUnit::Rows, _) => Ok(shifted(row).min(partition.rows.len())),
+            (_, FrameEnd::CurrentRow) => {
+                let peers = partition.peers(row, run).await?;
+                Ok(if self.is_end { peers.end } else { peers.start })
+            }
+            (FrameUnit::Groups, _) => {
+                let group = shifted(partition.group(row, run).await?);
+                partition.skip_groups(&mut self.position, group, run).await
+            }
+            (FrameUnit::Range, _) => {
+                let WindowPartition { rows, order: by, keys, .. } = partition;
+                let Some(sort) = by.first() else { return Ok(0) };
+                // In descending order, earlier rows have larger values.
+                let key = &rows.get(row, run).await?[keys.start];
+                let (wanted, is_exact) =
+                    moved(key, &self.offset, precedes != sort.descending, run)?;
+                let wanted = [widened(wanted, key, self.is_end != sort.descending)];
+                // The bound of an inexact value is further from the row than that value.
+                let passes_equal = if is_exact { self.is_end } else { !precedes };
+                let is_before = |row: &Row| {
+                    let order = order(by, &row[keys.clone()], &wanted);
+                    order.is_lt() || passes_equal && order.is_eq()
+                };
+                rows.skip_while(&mut self.position, is_before, run).await
+            }
+        }
+    }
+}
+
+/// Computes the frame of each row of one partition, for one window function.
+#[derive(Default)]
+pub(super) struct Frames {
+    start: FrameBound,
+    end: FrameBound,
+}
+
+impl Frames {
+    pub(super) async fn new(frame: &Frame, run: &Run) -> Result<Self, SqlError> {
         let start = offset_of(&frame.start, "starting", frame.unit, run).await?;
         let end = offset_of(&frame.end, "ending", frame.unit, run).await?;
-        Ok(Self { places, frame, offsets: [start, end], run })
-    }
-
-    /// Whether the frames omit no row between their ends.
-    pub(super) fn is_whole(&self) -> bool {
-        self.frame.exclusion == FrameExclusion::Nothing
-    }
-
-    /// Whether the frames of all rows begin with the first row of the partition and omit none.
-    pub(super) fn only_grow(&self) -> bool {
-        self.frame.start == FrameEnd::Unbounded && self.is_whole()
-    }
-
-    /// Returns the rows of a frame in up to three ranges. Some may be empty.
-    pub(super) fn of(&self, row: usize) -> Result<[Range<usize>; 3], SqlError> {
-        let frame = self.ends(row)?;
-        let peers = self.places.peers(row);
-        let (before, after) = match self.frame.exclusion {
-            FrameExclusion::Nothing => return Ok([frame, 0..0, 0..0]),
-            FrameExclusion::CurrentRow => (row, row + 1),
-            FrameExclusion::Group | FrameExclusion::Ties => (peers.start, peers.end),
-        };
-        let own = match self.frame.exclusion {
-            FrameExclusion::Ties if frame.contains(&row) => row..row + 1,
-            _ => 0..0, // the row itself is omitted
-        };
-        let head = frame.start..frame.end.min(before).max(frame.start);
-        let tail = frame.start.max(after).min(frame.end)..frame.end;
-        Ok([head, own, tail])
-    }
-
-    /// Returns the rows between the ends of a frame.
-    fn ends(&self, row: usize) -> Result<Range<usize>, SqlError> {
-        let len = self.places.keys.len();
-        let start = match &self.frame.start {
-            FrameEnd::Unbounded => 0,
-            end => self.bound(row, end, &self.offsets[0], false)?,
-        };
-        let end = match &self.frame.end {
-            FrameEnd::Unbounded => len,
-            end => self.bound(row, end, &self.offsets[1], true)?,
-        };
-        Ok(start.min(len)..end.clamp(start.min(len), len))
-    }
-
-    /// Returns the first row at or after a bound, or with `after` the first row behind it.
-    fn bound(
-        &self,
-        row: usize,
-        end: &FrameEnd,
-        offset: &Datum,
-        after: bool,
-    ) -> Result<usize, SqlError> {
-        let places = self.places;
-        let count = offset.as_i64().and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-        let own = usize::from(after);
-        Ok(match (self.frame.unit, end) {
-            (_, FrameEnd::Unbounded) => 0, // handled by the caller
-            (FrameUnit::Rows, FrameEnd::CurrentRow) => row + own,
-            (FrameUnit::Rows, FrameEnd::Preceding(_)) => (row + own).saturating_sub(count),
-            (FrameUnit::Rows, FrameEnd::Following(_)) => (row + own).saturating_add(count),
-            (_, FrameEnd::CurrentRow) => {
-                let peers = places.peers(row);
-                if after { peers.end } else { peers.start }
-            }
-            (FrameUnit::Groups, FrameEnd::Preceding(_)) => {
-                let group = (places.group(row) + own).checked_sub(count);
-                group.map_or(0, |group| places.starts[group])
-            }
-            (FrameUnit::Groups, FrameEnd::Following(_)) => {
-                let group = (places.group(row) + own).saturating_add(count);
-                places.starts.get(group).copied().unwrap_or(places.keys.len())
-            }
-            (FrameUnit::Range, FrameEnd::Preceding(_)) => {
-                self.in_range(row, offset, true, after)?
-            }
-            (FrameUnit::Range, FrameEnd::Following(_)) => {
-                self.in_range(row, offset, false, after)?
-            }
+        Ok(Self {
+            start: FrameBound { offset: start, is_end: false, position: 0 },
+            end: FrameBound { offset: end, is_end: true, position: 0 },
         })
     }
 
-    fn in_range(
-        &self,
+    /// Returns the frame of a row. It must not precede the row of the last call.
+    pub(super) async fn of(
+        &mut self,
+        frame: &Frame,
         row: usize,
-        offset: &Datum,
-        preceding: bool,
-        after: bool,
-    ) -> Result<usize, SqlError> {
-        let Places { keys, order: by, .. } = self.places;
-        let (Some(key), Some(sort)) = (keys[row].first(), by.first()) else { return Ok(0) };
-        // In descending order, earlier rows have larger values.
-        let wanted = [self.moved(key, offset, preceding != sort.descending)?];
-        let before = |key: &Row| {
-            let order = order(by, key, &wanted);
-            if after { order.is_le() } else { order.is_lt() }
+        partition: &mut WindowPartition,
+        run: &Run,
+    ) -> Result<FrameRows, SqlError> {
+        let start = self.start.find((frame.unit, &frame.start), row, partition, run).await?;
+        let end = self.end.find((frame.unit, &frame.end), row, partition, run).await?.max(start);
+        let omitted = match frame.exclusion {
+            FrameExclusion::Nothing => return Ok([start..end, 0..0, 0..0]),
+            FrameExclusion::CurrentRow => row..row + 1,
+            FrameExclusion::Group | FrameExclusion::Ties => partition.peers(row, run).await?,
         };
-        Ok(keys.partition_point(before))
+        let own = match frame.exclusion {
+            FrameExclusion::Ties if (start..end).contains(&row) => row..row + 1,
+            _ => 0..0, // the row itself is omitted
+        };
+        Ok([start..omitted.start.clamp(start, end), own, omitted.end.clamp(start, end)..end])
     }
+}
 
-    /// Returns a value plus or minus an offset. Integers beyond their range become the largest or smallest.
-    fn moved(&self, key: &Datum, offset: &Datum, minus: bool) -> Result<Datum, SqlError> {
-        if let (Some(value), Some(offset)) = (key.as_i64(), offset.as_i64()) {
-            return Ok(Datum::Int8(match minus {
-                true => value.saturating_sub(offset),
-                false => value.saturating_add(offset),
-            }));
+/// Replaces the NaN that is the difference of two infinities by an infinity. So all numbers are within such a bound.
+fn widened(bound: Datum, key: &Datum, is_upper: bool) -> Datum {
+    let infinity = if is_upper { f64::INFINITY } else { f64::NEG_INFINITY };
+    match (&bound, key) {
+        (Datum::Float8(value), _) if value.is_nan() && key.compare(&bound).is_ne() => {
+            Datum::Float8(infinity)
         }
-        // The functions of the operators `-` and `+`.
-        let (minus_id, plus_id) = match (key, offset) {
-            (Datum::Null, _) => return Ok(Datum::Null),
-            (Datum::Numeric(value), Datum::Numeric(offset)) => {
-                let moved = if minus { value.sub(offset) } else { value.add(offset) };
-                return Ok(Datum::Numeric(moved?));
-            }
-            (Datum::Float4(value), Datum::Float8(offset)) => {
-                let value = f64::from(*value);
-                return Ok(Datum::Float8(if minus { value - offset } else { value + offset }));
-            }
-            (Datum::Float8(value), Datum::Float8(offset)) => {
-                return Ok(Datum::Float8(if minus { value - offset } else { value + offset }));
-            }
-            (Datum::Date(_), _) => (2072, 2071),
-            (Datum::Timestamp(_), _) => (2033, 2032),
-            (Datum::Timestamptz(_), _) => (1190, 1189),
-            _ => (1170, 1169), // intervals
-        };
-        let id = FunctionId(if minus { minus_id } else { plus_id });
-        let Some(def) = functions::by_id(id) else { return Ok(Datum::Null) };
-        let args = [key.clone(), offset.clone()];
-        self.run.with(|context| functions::call(def, &args, context))
+        (Datum::Numeric(value), Datum::Numeric(key))
+            if *value == Numeric::nan() && key != value =>
+        {
+            Datum::Numeric(Numeric::infinity(!is_upper))
+        }
+        _ => bound,
     }
+}
+
+/// Returns a value plus or minus an offset, and whether that is exact. Integers beyond their range become the largest
+/// or smallest.
+fn moved(key: &Datum, offset: &Datum, minus: bool, run: &Run) -> Result<(Datum, bool), SqlError> {
+    let (Some(value), Some(offset)) = (key.as_i64(), offset.as_i64()) else {
+        return Ok((moved_exactly(key, offset, minus, run)?, true));
+    };
+    let offset = if minus { -offset } else { offset }; // it is not negative
+    Ok((Datum::Int8(value.saturating_add(offset)), value.checked_add(offset).is_some()))
+}
+
+fn moved_exactly(key: &Datum, offset: &Datum, minus: bool, run: &Run) -> Result<Datum, SqlError> {
+    let float = |value: f64, offset: f64| {
+        Datum::Float8(if minus { value - offset } else { value + offset })
+    };
+    // The functions of the operators `-` and `+`.
+    let (minus_id, plus_id) = match (key, offset) {
+        (Datum::Null, _) => return Ok(Datum::Null),
+        (Datum::Numeric(value), Datum::Numeric(offset)) => {
+            let moved = if minus { value.sub(offset) } else { value.add(offset) };
+            return Ok(Datum::Numeric(moved?));
+        }
+        (Datum::Float4(value), Datum::Float8(offset)) => {
+            return Ok(float(f64::from(*value), *offset));
+        }
+        (Datum::Float8(value), Datum::Float8(offset)) => return Ok(float(*value, *offset)),
+        (Datum::Date(_), _) => (2072, 2071),
+        (Datum::Timestamp(_), _) => (2033, 2032),
+        (Datum::Timestamptz(_), _) => (1190, 1189),
+        _ => (1170, 1169), // intervals
+    };
+    let id = FunctionId(if minus { minus_id } else { plus_id });
+    let Some(def) = functions::by_id(id) else { return Ok(Datum::Null) };
+    let args = [key.clone(), offset.clone()];
+    run.with(|context| functions::call(def, &args, context))
 }
 
 /// Returns the offset of one end of a frame, or null if it has none.

@@ -195,16 +195,25 @@ pub(super) fn grouping(
     aggregates: Vec<Aggregate>,
     sets: Vec<Vec<usize>>,
 ) -> BoxOperator {
-    let may_grow = !keys.is_empty() || aggregates.iter().any(|aggregate| aggregate.distinct);
-    let has_choice = sets.is_empty()
-        && aggregates.iter().all(is_batch_aggregate)
-        && (may_grow || input.as_pipeline().is_some());
-    let make = move |input, is_large| -> BoxOperator {
-        if is_large {
-            Box::new(Pipeline::of(input).group(keys, &aggregates))
-        } else {
-            Box::new(GroupOp { input, keys, aggregates, sets, groups: None })
+    let may_grow =
+        !keys.is_empty() || aggregates.iter().any(|own| own.distinct || !own.order_by.is_empty());
+    let has_choice =
+        aggregates.iter().all(is_batch_aggregate) && (may_grow || input.as_pipeline().is_some());
+    let make = move |input, is_large: bool| -> BoxOperator {
+        if !is_large {
+            return Box::new(GroupOp { input, keys, aggregates, sets, groups: None });
         }
+        if sets.is_empty() {
+            return Box::new(Pipeline::of(input).group(keys, &aggregates));
+        }
+        let empty = GroupOp {
+            input: Box::new(Pipeline::default()),
+            keys: keys.clone(),
+            aggregates: aggregates.clone(),
+            sets: sets.clone(),
+            groups: None,
+        };
+        Box::new(Pipeline::of(input).group_sets((keys, sets), aggregates, Box::new(empty)))
     };
     if has_choice { by_size(input, make) } else { make(input, false) }
 }

@@ -1,13 +1,15 @@
 //! Join operators: nested loop, hash join and index lookup join.
 
+mod lateral;
 mod merge;
+
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::columnar::adaptive::{measured, resumed};
 use super::columnar::join::{batch_join, is_batch_condition};
 use super::columnar::pipeline::Pipeline;
-use super::operators::{BoxOperator, Operator, build, collect, release, rows_of};
+use super::operators::{BoxOperator, Operator, build, collect, release};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
 use super::scan::{Scanner, key_value};
@@ -77,17 +79,21 @@ impl Shape {
                 }
             }
         }
-        let left = std::mem::take(&mut probe.left);
-        match self.kind {
-            JoinType::Semi if probe.matched => out.push(left),
-            JoinType::Anti if !probe.matched => out.push(left),
-            _ if self.keeps_left() && !probe.matched => {
-                let nulls = std::iter::repeat_n(Datum::Null, self.right_width);
-                out.push(left.into_iter().chain(nulls).collect());
-            }
-            _ => {} // rows without a match are dropped
-        }
+        out.extend(self.completed(std::mem::take(&mut probe.left), probe.matched));
         Ok(true)
+    }
+
+    /// Returns what a left row adds to the result after its pairs.
+    fn completed(self, mut left: Row, has_match: bool) -> Option<Row> {
+        match self.kind {
+            JoinType::Semi => has_match.then_some(left),
+            JoinType::Anti => (!has_match).then_some(left),
+            _ if self.keeps_left() && !has_match => {
+                left.resize(self.left_width + self.right_width, Datum::Null);
+                Some(left)
+            }
+            _ => None, // rows without a match are dropped
+        }
     }
 
     /// Returns the next batch of right rows without a match, starting at `at`. Returns `None` after the last batch.
@@ -147,57 +153,53 @@ pub(super) struct NestedLoopOp {
     left: BoxOperator,
     right: PhysicalPlan,
     on: Option<Expr>,
-    lateral: Vec<(usize, Expr)>,
     /// Left rows that are not joined yet.
     lefts: std::vec::IntoIter<Row>,
     probe: Option<Probe>,
-    /// The rows of the right side. With LATERAL they belong to the current left row.
+    /// The rows of the right side.
     rows: Option<Vec<Row>>,
     seen: Vec<bool>,
     /// Set after the end of the left side: the number of right rows that were checked for a missing match.
     ended: Option<usize>,
+    /// Whether `left` is a pipeline that does the rest of the join.
+    is_replaced: bool,
 }
 
 impl NestedLoopOp {
-    pub(super) fn new(
-        kind: JoinType,
-        left: BoxOperator,
-        right: &PhysicalPlan,
-        on: Option<Expr>,
-        lateral: &[(usize, Expr)],
-        (left_width, right_width): (usize, usize),
-    ) -> Self {
+    fn new(shape: Shape, left: BoxOperator, right: &PhysicalPlan, on: Option<Expr>) -> Self {
         Self {
-            shape: Shape { kind, left_width, right_width },
+            shape,
             left,
             right: right.clone(),
             on,
-            lateral: lateral.to_vec(),
             lefts: Vec::new().into_iter(),
             probe: None,
             rows: None,
             seen: Vec::new(),
             ended: None,
+            is_replaced: false,
         }
     }
 
-    /// Starts the next left row. Returns `false` if the left side has to be read further.
-    async fn next_left(&mut self, run: &Run) -> Result<bool, SqlError> {
-        let Some(left) = self.lefts.next() else { return Ok(false) };
-        if !self.lateral.is_empty() {
-            for (slot, expr) in &self.lateral {
-                let value = run.values(std::slice::from_ref(expr), &left).await?;
-                run.set_param(*slot, value.into_iter().next().unwrap_or(Datum::Null));
-            }
-            release(&self.rows.take().unwrap_or_default(), run);
+    /// Reads the right side. If it has many rows, a pipeline that can spill takes over the join.
+    async fn read_right(&mut self, run: &Run) -> Result<(), SqlError> {
+        let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
+        let (mut right, is_large) = measured(build(&self.right), run).await?;
+        let Shape { kind, left_width, right_width } = self.shape;
+        if is_large && is_batch_condition(kind, self.on.as_ref()) {
+            let rest = std::mem::replace(&mut self.left, Box::new(Pipeline::default()));
+            let left = (resumed(self.lefts.by_ref().collect(), rest), left_width, Vec::new());
+            let right = (right, right_width, Vec::new());
+            self.left = batch_join(kind, JoinMethod::HashRight, left, right, self.on.take());
+            self.is_replaced = true;
+            return Ok(());
         }
-        if self.rows.is_none() {
-            let rows = rows_of(&self.right, usize::MAX, run).await?;
-            self.seen = vec![false; rows.len()];
-            self.rows = Some(rows);
-        }
-        self.probe = Some(Probe::new(left));
-        Ok(true)
+        let rows = collect(&mut right, run).await?;
+        let ctes = run.cte_bytes().saturating_sub(ctes_before);
+        run.context.release_to(before + ctes + bytes_of(&rows));
+        self.seen = vec![false; rows.len()];
+        self.rows = Some(rows);
+        Ok(())
     }
 }
 
@@ -206,11 +208,17 @@ impl Operator for NestedLoopOp {
         Box::pin(async move {
             let mut out = Vec::new();
             loop {
+                if self.is_replaced {
+                    return self.left.next(run).await;
+                }
                 if let Some(at) = &mut self.ended {
                     let rows = self.rows.as_deref().unwrap_or_default();
                     return Ok(self.shape.unmatched(rows, &self.seen, at));
                 }
-                while self.probe.is_some() || self.next_left(run).await? {
+                while self.probe.is_some() || 0 < self.lefts.len() {
+                    if self.probe.is_none() {
+                        self.probe = self.lefts.next().map(Probe::new);
+                    }
                     let (Some(probe), Some(rows)) = (&mut self.probe, &self.rows) else { break };
                     let (candidates, on) = (Candidates::All(rows), self.on.as_ref());
                     let seen = Some(&mut *self.seen);
@@ -224,14 +232,14 @@ impl Operator for NestedLoopOp {
                 }
                 match self.left.next(run).await? {
                     Some(lefts) => self.lefts = lefts.into_iter(),
-                    None => {
-                        if self.rows.is_none() && self.shape.keeps_right() {
-                            let rows = rows_of(&self.right, usize::MAX, run).await?;
-                            self.seen = vec![false; rows.len()];
-                            self.rows = Some(rows);
-                        }
-                        self.ended = Some(0);
-                    }
+                    None => self.ended = Some(0),
+                }
+                let needs_right = match self.ended {
+                    Some(_) => self.shape.keeps_right(),
+                    None => 0 < self.lefts.len(),
+                };
+                if needs_right && self.rows.is_none() {
+                    self.read_right(run).await?;
                 }
             }
         })
@@ -473,7 +481,11 @@ pub(super) fn nested_loop(
     lateral: &[(usize, Expr)],
 ) -> BoxOperator {
     let (widths, mut left) = ((left.width(), right.width()), build(left));
-    if lateral.is_empty() && left.as_pipeline().is_some() && is_batch_condition(kind, on.as_ref()) {
+    let shape = Shape { kind, left_width: widths.0, right_width: widths.1 };
+    if !lateral.is_empty() {
+        return Box::new(lateral::LateralOp::new(shape, (left, right.clone()), on, lateral));
+    }
+    if left.as_pipeline().is_some() && is_batch_condition(kind, on.as_ref()) {
         return batch_join(
             kind,
             JoinMethod::HashRight,
@@ -482,7 +494,7 @@ pub(super) fn nested_loop(
             on,
         );
     }
-    Box::new(NestedLoopOp::new(kind, left, right, on, lateral, widths))
+    Box::new(NestedLoopOp::new(shape, left, right, on))
 }
 
 /// Creates the operator for `PhysicalPlan::HashJoin`.

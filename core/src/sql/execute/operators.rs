@@ -77,8 +77,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             grouping(build(input), keys.clone(), aggregates.clone(), sets.clone())
         }
         PhysicalPlan::Window { input, partition, order, calls } => {
-            let (partition, order) = (partition.clone(), order.clone());
-            Box::new(WindowOp::new(build(input), partition, order, calls.clone()))
+            Box::new(WindowOp::new((build(input), input.width()), partition.clone(), order, calls))
         }
         PhysicalPlan::Recursive { number, all, first, step } => {
             Box::new(RecursiveOp::new(*number, *all, build(first), step))

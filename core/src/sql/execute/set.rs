@@ -6,10 +6,8 @@ use super::operators::{BoxOperator, Operator, collect};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use crate::base::error::SqlError;
-use crate::row::aggregate::AggregateKind;
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::Expr;
-use crate::row::types::DataType;
 use crate::sql::plan::Aggregate;
 
 /// DISTINCT. Returns each row once, in the order of the first occurrences. DISTINCT ON returns the first row of each
@@ -155,16 +153,7 @@ pub(super) fn set_operation(
                     .concat(),
             )
         };
-        let count = |at| Aggregate {
-            kind: AggregateKind::CountStar,
-            name: String::new(),
-            args: Vec::new(),
-            arg_types: Vec::new(),
-            distinct: false,
-            filter: Some(Expr::Column(at)),
-            order_by: Vec::new(),
-            ty: DataType::Int8,
-        };
+        let count = |at| Aggregate { filter: Some(Expr::Column(at)), ..Aggregate::count(None) };
         let groups =
             Pipeline::concatenated([tagged(left.0, [true, false]), tagged(right.0, [false, true])])
                 .group(column_exprs(0..width), &[count(width), count(width + 1)]);

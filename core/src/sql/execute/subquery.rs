@@ -10,7 +10,7 @@ use crate::base::work;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::dimensions::stacked;
-use crate::row::eval::CompareOp;
+use crate::row::eval::{CompareOp, Expr};
 use crate::row::record::compare;
 use crate::sql::plan::{PhysicalPlan, Subquery, SubqueryKind};
 
@@ -55,6 +55,10 @@ impl Subqueries {
     pub(super) async fn append(&mut self, row: &mut Row, run: &Run) -> Result<(), SqlError> {
         for at in 0..self.all.len() {
             let subquery = &self.all[at];
+            if !is_needed(subquery.guard.as_ref(), row, run).await? {
+                row.push(Datum::Null);
+                continue;
+            }
             let left = match &subquery.kind {
                 SubqueryKind::Compare { left, .. } => {
                     let values = run.values(std::slice::from_ref(left), row).await?;
@@ -66,10 +70,10 @@ impl Subqueries {
                 if self.once[at].is_none() {
                     let mut rows = depended_on(subquery, run).await?;
                     if is_membership(&subquery.kind) {
-                        rows = sorted(rows.into_iter(), Row::cmp, async || {
-                            run.context.pause_if_spent().await
-                        })
-                        .await;
+                        let order =
+                            |a: &Row, b: &Row| (has_null(&a[0]), a).cmp(&(has_null(&b[0]), b));
+                        let pause = async || run.context.pause_if_spent().await;
+                        rows = sorted(rows.into_iter(), order, pause).await;
                     }
                     self.once[at] = Some(rows);
                 }
@@ -92,6 +96,15 @@ impl Subqueries {
             row.push(value);
         }
         Ok(())
+    }
+}
+
+/// Whether a row passes the guard of a subquery. A data exception is left to the expression that has the same
+/// condition, which raises it only if it gets that far.
+async fn is_needed(guard: Option<&Expr>, row: &Row, run: &Run) -> Result<bool, SqlError> {
+    match run.passes(guard, row).await {
+        Err(error) if error.state.as_str().starts_with("22") => Ok(false),
+        other => other,
     }
 }
 
@@ -147,11 +160,22 @@ fn is_membership(kind: &SubqueryKind) -> bool {
     )
 }
 
-/// Returns those of the sorted rows that decide IN: an equal one, or else the last, which is NULL if any is.
+/// Whether a value is NULL, or a row with a NULL at any depth.
+fn has_null(value: &Datum) -> bool {
+    match value {
+        Datum::Record(record) => record.values.iter().any(has_null),
+        other => other.is_null(),
+    }
+}
+
+/// Returns those of the rows that decide IN: an equal one, or else those whose comparison may be NULL. The rows must be
+/// sorted, with those that contain NULL at the end.
 fn decisive_rows<'a>(left: &Datum, rows: &'a [Row]) -> &'a [Row] {
-    match rows.binary_search_by(|row| row.first().cmp(&Some(left))) {
-        _ if matches!(left, Datum::Record(_)) => rows, // any field may be NULL
-        Ok(at) => &rows[at..=at],
-        Err(_) => &rows[rows.len().saturating_sub(1)..],
+    let (complete, others) = rows.split_at(rows.partition_point(|row| !has_null(&row[0])));
+    match (left, complete.binary_search_by(|row| row[0].cmp(left))) {
+        (Datum::Record(_), _) if has_null(left) => rows,
+        (_, Ok(at)) => &complete[at..=at],
+        (Datum::Record(_), Err(_)) => others,
+        (_, Err(_)) => &rows[rows.len().saturating_sub(1)..],
     }
 }

@@ -1,7 +1,8 @@
 //! Rewrites subqueries as joins, so that they do not run for each row.
 //!
 //! IN and EXISTS become semi joins, and NOT EXISTS an anti join. An aggregate becomes a left join with the aggregates
-//! of all groups. A correlated subquery stays as it is if its runs together cost less than reading its tables.
+//! of all groups, and so does EXISTS where its value is needed.
+//! A correlated subquery stays as it is if its runs together cost less than reading its tables.
 //!
 //! # Source
 //!
@@ -10,7 +11,7 @@
 use super::conjuncts;
 use super::estimate::{FIRST_ROWS, HASHED_ROW, KEYED_ROW, estimate};
 use super::lower::{Lowering, fold};
-use super::order;
+use super::{not_in, order};
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::sql::plan::{Aggregate, Estimate, JoinType, LogicalPlan, Subquery, SubqueryKind};
@@ -21,11 +22,11 @@ const JOINED_MAX: usize = 16;
 
 type Subqueries = Vec<Subquery<LogicalPlan>>;
 
-/// The right side of a join, its conditions, and the value of the subquery in a joined row.
+/// Joins of one kind, and the value of the subquery in a joined row.
 struct Unnested {
     kind: JoinType,
-    right: LogicalPlan,
-    on: Vec<Expr>,
+    /// The right side of each join, and its conditions.
+    joins: Vec<(LogicalPlan, Vec<Expr>)>,
     value: Expr,
 }
 
@@ -113,35 +114,25 @@ impl Correlation<'_> {
             {
                 (plan.clone(), vec![equal(left.clone(), self.1)])
             }
-            (SubqueryKind::Exists, mut plan) => {
-                // Neither the values nor a positive limit matter.
-                while let LogicalPlan::Project { input, .. }
-                | LogicalPlan::Limit { input, limit: Some(_), offset: None, .. } = plan
-                {
-                    if matches!(plan, LogicalPlan::Limit { limit: Some(limit), .. } if !matches!(fold(limit.clone()), Expr::Const(count, _) if Some(0) < count.as_i64()))
-                    {
-                        return None;
-                    }
-                    plan = input;
-                }
-                let (right, on) = self.separate(plan)?;
+            (SubqueryKind::Exists, plan) => {
+                let (right, on) = self.separate(tested_rows(plan)?)?;
                 (right, on.into_iter().map(|part| self.lifted(part)).collect())
             }
             _ => return None,
         };
         Some(Unnested {
             kind: if truth { JoinType::Semi } else { JoinType::Anti },
-            right,
-            on,
+            joins: vec![(right, on)],
             value: Expr::constant(Datum::Bool(truth)),
         })
     }
 
     fn aggregate(self, subquery: &Subquery<LogicalPlan>) -> Option<Unnested> {
         use crate::row::aggregate::AggregateKind as Kind;
-        let (SubqueryKind::Scalar, LogicalPlan::Project { input, exprs }) =
-            (&subquery.kind, &subquery.plan)
-        else {
+        let counted =
+            (subquery.kind == SubqueryKind::Exists).then(|| as_count(&subquery.plan)).flatten();
+        let scalar = (subquery.kind == SubqueryKind::Scalar).then_some(&subquery.plan);
+        let LogicalPlan::Project { input, exprs } = counted.as_ref().or(scalar)? else {
             return None;
         };
         let LogicalPlan::Aggregate { input, keys, aggregates, sets } = &**input else {
@@ -164,11 +155,11 @@ impl Correlation<'_> {
         let (mut keys, mut on) = (Vec::new(), Vec::new());
         for condition in &conditions {
             let (inner, outer) = self.key(condition)?;
-            on.push(self.lifted(Expr::compare(
-                CompareOp::Eq,
-                outer.clone(),
-                Expr::Column(keys.len()),
-            )));
+            let outer = self.lifted(outer.clone());
+            if subquery.guard.is_some() && !conjuncts::is_harmless(&outer) {
+                return None;
+            }
+            on.push(Expr::compare(CompareOp::Eq, outer, Expr::Column(self.1 + keys.len())));
             keys.push(inner.clone());
         }
         // The join has NULL for a group without rows.
@@ -191,17 +182,60 @@ impl Correlation<'_> {
             &mut value,
             &(keys.len()..).zip(&aggregates).map(result).collect::<Option<Vec<_>>>()?,
         );
+        let right =
+            LogicalPlan::Aggregate { input: Box::new(input), keys, aggregates, sets: Vec::new() };
+        let value = guarded(self.lifted(value), subquery.guard.as_ref());
+        Some(Unnested { kind: JoinType::Left, joins: vec![(right, on)], value })
+    }
+
+    fn not_in(
+        self,
+        lowering: Lowering<'_>,
+        subquery: &Subquery<LogicalPlan>,
+        truth: bool,
+    ) -> Option<Unnested> {
+        let joins = not_in::anti_joins(lowering, subquery, truth, self.1)?;
         Some(Unnested {
-            kind: JoinType::Left,
-            right: LogicalPlan::Aggregate {
-                input: Box::new(input),
-                keys,
-                aggregates,
-                sets: Vec::new(),
-            },
-            on,
-            value: self.lifted(value),
+            kind: JoinType::Anti,
+            joins: joins.map(|(right, on)| (right, vec![on])).into(),
+            value: Expr::constant(Datum::Bool(truth)),
         })
+    }
+}
+
+/// Returns the part of the subquery of EXISTS that decides whether it has rows.
+fn tested_rows(mut plan: &LogicalPlan) -> Option<&LogicalPlan> {
+    let is_positive = |limit: &Expr| matches!(fold(limit.clone()), Expr::Const(count, _) if Some(0) < count.as_i64());
+    loop {
+        plan = match plan {
+            LogicalPlan::Project { input, .. } => input,
+            LogicalPlan::Limit { input, limit: Some(limit), offset: None, .. } => {
+                is_positive(limit).then_some(input)?
+            }
+            _ => return Some(plan),
+        };
+    }
+}
+
+/// Rewrites the subquery of EXISTS as `SELECT 0 < count(*)`.
+fn as_count(plan: &LogicalPlan) -> Option<LogicalPlan> {
+    let input = Box::new(LogicalPlan::Aggregate {
+        input: Box::new(tested_rows(plan)?.clone()),
+        keys: Vec::new(),
+        aggregates: vec![Aggregate::count(None)],
+        sets: Vec::new(),
+    });
+    let has_rows = Expr::compare(CompareOp::Lt, Expr::constant(Datum::Int8(0)), Expr::Column(0));
+    Some(LogicalPlan::Project { input, exprs: vec![has_rows] })
+}
+
+/// Returns an expression that computes a value only for the rows that need it, unless it cannot fail.
+fn guarded(value: Expr, guard: Option<&Expr>) -> Expr {
+    match guard.filter(|_| !conjuncts::is_harmless(&value)) {
+        Some(guard) => {
+            Expr::Case { operand: None, branches: vec![(guard.clone(), value)], otherwise: None }
+        }
+        None => value,
     }
 }
 
@@ -256,39 +290,49 @@ pub(super) fn rewrite(
         let truth = required_truth(conditions, column).filter(|_| !needed[column]);
         let join = truth
             .and_then(|truth| correlation.condition(subquery, truth))
+            .or_else(|| correlation.not_in(lowering, subquery, truth?))
             .or_else(|| correlation.aggregate(subquery))
             .filter(|_| subquery.outer.is_empty() || pays(&subquery.plan));
         joined_width += join
             .as_ref()
             .filter(|join| join.kind == JoinType::Left)
-            .map_or(0, |join| join.right.width());
+            .map_or(0, |join| join.joins[0].0.width());
         joins.push(join);
     }
     if joins.iter().all(Option::is_none) {
         return Err((input, subqueries));
     }
+    Ok(joined(input, subqueries.into_iter().zip(joins), joined_width, conditions))
+}
+
+/// Adds the joins and the remaining subqueries to the input. `joined_width` is the width after all joins.
+fn joined(
+    input: LogicalPlan,
+    subqueries: impl Iterator<Item = (Subquery<LogicalPlan>, Option<Unnested>)>,
+    joined_width: usize,
+    conditions: &mut Vec<Expr>,
+) -> LogicalPlan {
+    let width = input.width();
     let (mut input, mut exprs, mut others): (_, Vec<Expr>, _) =
         (Box::new(input), (0..width).map(Expr::Column).collect(), Vec::new());
-    for (subquery, join) in subqueries.into_iter().zip(joins) {
-        let Some(Unnested { kind, right, on, value }) = join else {
+    for (subquery, join) in subqueries {
+        let Some(Unnested { kind, joins, value }) = join else {
             exprs.push(Expr::Column(joined_width + others.len()));
             others.push(subquery);
             continue;
         };
         conditions.retain(|part| kind == JoinType::Left || !part.columns().contains(&exprs.len()));
-        input = Box::new(LogicalPlan::Join {
-            kind,
-            left: input,
-            right: Box::new(right),
-            on: conjuncts::join(on),
-            lateral: Vec::new(),
-        });
+        for (right, on) in joins {
+            let (right, on) = (Box::new(right), conjuncts::join(on));
+            input =
+                Box::new(LogicalPlan::Join { kind, left: input, right, on, lateral: Vec::new() });
+        }
         exprs.push(value);
     }
     if !others.is_empty() {
         input = Box::new(LogicalPlan::Apply { input, subqueries: others });
     }
-    Ok(LogicalPlan::Project { input, exprs })
+    LogicalPlan::Project { input, exprs }
 }
 
 /// Returns the value that the conditions require of a column, if they do not read it otherwise.

@@ -18,12 +18,14 @@ use super::join::Side;
 use super::join_graph::{GraphRelation, JoinGraph, RelationSet};
 use super::lower::{Lowering, filtered};
 use super::order::Wanted;
+use super::range_join::JoinRange;
 use super::selectivity::Selectivity;
 use super::{conjuncts, join, order};
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::sql::plan::{
     ColumnEstimate, Estimate, JoinMethod, JoinType, LogicalPlan, Lookup, PhysicalPlan, SortKey,
+    TableScan,
 };
 
 const EXHAUSTIVE_MAX: usize = 8;
@@ -39,6 +41,7 @@ enum Strategy {
     HashRight,
     HashLeft,
     LookUp,
+    Range,
 }
 
 #[derive(Debug)]
@@ -131,7 +134,7 @@ impl<'a> JoinPlanner<'a> {
         let (mut own, mut leaves) =
             (Self { graph, lowering, needed, sides, columns, shares, on_shares, keys }, Vec::new());
         for at in 0..own.graph.relations.len() {
-            let side = own.side(at, None);
+            let side = own.side(at, None, Vec::new());
             let Estimate { rows, cost, columns } = estimate(&side.plan);
             own.columns.extend(columns);
             own.columns.resize(
@@ -187,11 +190,13 @@ impl<'a> JoinPlanner<'a> {
         live
     }
 
-    fn side(&self, at: usize, order: Option<Wanted<'_>>) -> Side {
+    /// Plans a relation. The conditions `more` read its own columns.
+    fn side(&self, at: usize, order: Option<Wanted<'_>>, more: Vec<Expr>) -> Side {
         let GraphRelation { plan, columns, filters, .. } = &self.graph.relations[at];
         let filters: Vec<Expr> = filters
             .iter()
             .map(|part| conjuncts::renamed(part.clone(), &|column| column - columns.start))
+            .chain(more)
             .collect();
         let mut needed = self.live_columns(1 << at)[columns.clone()].to_vec();
         filters.iter().for_each(|part| conjuncts::mark(part, &mut needed));
@@ -205,6 +210,26 @@ impl<'a> JoinPlanner<'a> {
     fn dependent(&self, set: RelationSet) -> Option<&GraphRelation<'a>> {
         Some(&self.graph.relations[set.ilog2() as usize])
             .filter(|relation| set.is_power_of_two() && relation.kind != JoinType::Inner)
+    }
+
+    /// Returns the conditions that are checked at the join of two sets, apart from an ON clause.
+    fn due(&self, left: RelationSet, right: RelationSet) -> impl Iterator<Item = &Expr> {
+        let conditions = self.graph.conditions.iter();
+        conditions.filter(move |(set, _)| is_due(*set, left, right)).map(|(_, part)| part)
+    }
+
+    /// Returns the range of an index that a join can read for each left row, if its right side is a table.
+    fn range(&self, left: &JoinTree, right: &JoinTree) -> Option<JoinRange<'_>> {
+        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
+        if right.parts.is_some() || disabled.nested_loop || disabled.index_scan {
+            return None;
+        }
+        let table = &self.sides[at].as_ref()?.table.as_ref()?.table;
+        let conditions: Vec<&Expr> = match self.dependent(right.set) {
+            Some(own) => own.on.iter().collect(),
+            None => self.due(left.set, right.set).collect(),
+        };
+        JoinRange::find(&self.graph, &conditions, (left.set, at), table)
     }
 
     /// Returns the cheapest join of two trees, if they may be joined.
@@ -261,6 +286,13 @@ impl<'a> JoinPlanner<'a> {
                 } else if cost < best.0 || disabled.hash_join && disabled.merge_join {
                     best = (cost, Strategy::LookUp);
                 }
+            }
+        }
+        if !has_keys && let Some(range) = self.range(left, right) {
+            let table_rows = self.columns[self.graph.relations[at].columns.start].table_rows;
+            let cost = range.cost(left.rows, table_rows);
+            if cost < best.0 || disabled.full_scan {
+                best = (cost, Strategy::Range);
             }
         }
         Some(Rc::new(JoinTree {
@@ -341,7 +373,7 @@ impl<'a> JoinPlanner<'a> {
         keys.iter_mut().for_each(|key| {
             conjuncts::shift_down(&mut key.expr, self.graph.relations[at].columns.start)
         });
-        let side = Some(self.side(at, Some(Wanted { keys: &keys, limited: true })))
+        let side = Some(self.side(at, Some(Wanted { keys: &keys, limited: true }), Vec::new()))
             .filter(|side| keys.is_empty() || order::is_given(&side.plan, &keys))?;
         let rows = bounded_rows(leaves[at].rows * (FIRST_ROWS / all_rows).min(1.0));
         leaves[at] = Rc::new(JoinTree {
@@ -385,14 +417,18 @@ impl<'a> JoinPlanner<'a> {
         right: &JoinTree,
         strategy: Strategy,
     ) -> Option<(Side, Vec<usize>)> {
+        let mut lateral = Vec::new();
+        if strategy == Strategy::Range {
+            let at = right.set.ilog2() as usize;
+            let start = self.graph.relations[at].columns.start;
+            let bounds;
+            (lateral, bounds) =
+                self.range(left, right)?.parameters(start, self.lowering).into_iter().unzip();
+            self.sides[at] = Some(self.side(at, None, bounds));
+        }
         let (mut first, mut second) = (self.build(left)?, self.build(right)?);
-        let due: Vec<Expr> = self
-            .graph
-            .conditions
-            .iter()
-            .filter(|(set, _)| is_due(*set, left.set, right.set))
-            .map(|(_, part)| part.clone())
-            .collect();
+        lateral.iter_mut().for_each(|(_, value)| *value = placed(value, &first.1));
+        let due: Vec<Expr> = self.due(left.set, right.set).cloned().collect();
         let (mut kind, on, above) = match self.dependent(right.set) {
             Some(own) => (own.kind, own.on.clone(), due),
             None => (JoinType::Inner, due, Vec::new()),
@@ -410,37 +446,14 @@ impl<'a> JoinPlanner<'a> {
                 left: Box::new(first.0.plan),
                 right: Box::new(second.0.plan),
                 on: conjuncts::join(on),
-                lateral: Vec::new(),
+                lateral,
             }
         } else {
             let [left, right] =
                 [first.0.plan, second.0.plan].map(|plan| Side { plan, table: None });
-            join::join(kind, left, right, on, Vec::new(), true)
+            join::join(kind, left, right, on, lateral, true)
         };
-        if let PhysicalPlan::HashJoin { right_keys, lookup, method, .. } = &mut plan {
-            match strategy {
-                Strategy::LookUp => {
-                    *lookup = join::lookup(second.0.table.as_ref(), right_keys, disabled.hash_join)
-                        .map(|own| {
-                            Box::new(Lookup {
-                                rows_max: own.rows_max.max(
-                                    (4.0 * (right.cost + right.rows * HASHED_ROW) / KEYED_ROW)
-                                        as usize,
-                                ),
-                                ..own
-                            })
-                        })
-                }
-                Strategy::HashLeft if kind != JoinType::Right => *method = JoinMethod::HashLeft,
-                Strategy::HashRight
-                    if !disabled.merge_join
-                        && (disabled.hash_join || MERGED_ROWS <= right.rows) =>
-                {
-                    self.merge(&mut plan)
-                }
-                _ => {}
-            }
-        }
+        self.set_method(&mut plan, strategy, (right, second.0.table.as_ref()));
         layout.truncate(plan.width());
         Some((
             Side {
@@ -449,6 +462,31 @@ impl<'a> JoinPlanner<'a> {
             },
             layout,
         ))
+    }
+
+    /// Makes a hash join use a strategy. The table is that of its right side.
+    fn set_method(
+        &self,
+        plan: &mut PhysicalPlan,
+        strategy: Strategy,
+        (right, table): (&JoinTree, Option<&TableScan>),
+    ) {
+        let PhysicalPlan::HashJoin { kind, right_keys, lookup, method, .. } = plan else { return };
+        let disabled = self.lowering.planning.disabled;
+        match strategy {
+            Strategy::LookUp => {
+                let rows_max = (4.0 * (right.cost + right.rows * HASHED_ROW) / KEYED_ROW) as usize;
+                *lookup = join::lookup(table, right_keys, disabled.hash_join)
+                    .map(|own| Box::new(Lookup { rows_max: own.rows_max.max(rows_max), ..own }));
+            }
+            Strategy::HashLeft if *kind != JoinType::Right => *method = JoinMethod::HashLeft,
+            Strategy::HashRight
+                if !disabled.merge_join && (disabled.hash_join || MERGED_ROWS <= right.rows) =>
+            {
+                self.merge(plan)
+            }
+            Strategy::HashLeft | Strategy::HashRight | Strategy::Range => {}
+        }
     }
 
     /// Makes a hash join a merge join if its inputs are sorted. Sorts them if hash joins are turned off.

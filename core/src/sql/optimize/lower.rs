@@ -1,6 +1,6 @@
 //! Converts logical to physical operators and moves conditions towards the scans.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::factor::factored;
@@ -24,7 +24,7 @@ pub(super) struct Lowering<'a> {
     /// Types of the client's parameters.
     pub(super) parameters: &'a [DataType],
     /// Types of the parameters that pass values of outer rows to subqueries.
-    pub(super) slots: &'a [DataType],
+    pub(super) slots: &'a RefCell<Vec<DataType>>,
     /// The order in which the next operator's rows are needed.
     pub(super) order: Option<Wanted<'a>>,
     pub(super) planning: &'a Planning<'a>,
@@ -36,9 +36,15 @@ impl<'a> Lowering<'a> {
     /// Returns the type of a parameter, or `None` if it is unknown.
     pub(super) fn parameter_type(self, index: usize) -> Option<DataType> {
         match index.checked_sub(SLOT_BASE) {
-            Some(slot) => self.slots.get(slot).cloned(),
+            Some(slot) => self.slots.borrow().get(slot).cloned(),
             None => self.parameters.get(index).cloned(),
         }
+    }
+
+    /// Returns the number of a new parameter.
+    pub(super) fn new_slot(self, ty: DataType) -> usize {
+        self.slots.borrow_mut().push(ty);
+        SLOT_BASE + self.slots.borrow().len() - 1
     }
 
     /// Lowers a plan whose columns are all needed.
@@ -123,7 +129,7 @@ impl<'a> Lowering<'a> {
                 filtered(plain.limited(*input, limit, offset, needed), conjuncts)
             }
             LogicalPlan::Window { input, partition, order, calls } => {
-                plain.window(*input, partition, order, calls, conjuncts)
+                plain.window(*input, partition, order, calls, conjuncts, needed)
             }
             LogicalPlan::Lock { input, tables } => {
                 let input = plain.lower(*input, conjuncts, lock::needed(needed, &tables));
@@ -309,15 +315,10 @@ impl<'a> Lowering<'a> {
             conjuncts::mark(conjunct, &mut inner);
         }
         let plain = self.wanting(None);
-        let subqueries: Vec<_> =
+        let mut subqueries: Vec<_> =
             subqueries.into_iter().map(|subquery| plain.subquery(subquery)).collect();
-        for subquery in &subqueries {
-            for (_, value) in &subquery.outer {
-                conjuncts::mark(value, &mut inner);
-            }
-            if let SubqueryKind::Compare { left, .. } = &subquery.kind {
-                conjuncts::mark(left, &mut inner);
-            }
+        for operand in subqueries.iter_mut().flat_map(Subquery::operands) {
+            conjuncts::mark(operand, &mut inner);
         }
         let order = self.order.filter(|order| order::reads_first(order.keys, width));
         let input = Box::new(self.wanting(order).lower(input, below, inner));
@@ -331,6 +332,7 @@ impl<'a> Lowering<'a> {
         order: Vec<SortKey>,
         mut calls: Vec<WindowCall>,
         conjuncts: Vec<Expr>,
+        mut needed: Vec<bool>,
     ) -> PhysicalPlan {
         // A condition on the partition alone removes whole partitions.
         let is_key = |column: &usize| partition.contains(&Expr::Column(*column));
@@ -339,8 +341,11 @@ impl<'a> Lowering<'a> {
             conjuncts.into_iter().partition(|c| moves(c) && c.columns().iter().all(is_key));
         for expr in calls.iter_mut().flat_map(WindowCall::exprs_mut) {
             *expr = fold(expr.clone());
+            conjuncts::mark(expr, &mut needed);
         }
-        let needed = vec![true; input.width()];
+        let keys = partition.iter().chain(order.iter().map(|key| &key.expr));
+        keys.chain(&below).chain(&above).for_each(|expr| conjuncts::mark(expr, &mut needed));
+        needed.truncate(input.width());
         let input = Box::new(self.lower(input, below, needed));
         filtered(PhysicalPlan::Window { input, partition, order, calls }, above)
     }
@@ -373,7 +378,7 @@ impl<'a> Lowering<'a> {
 
     /// Lowers a subquery in an expression.
     pub(super) fn subquery(self, subquery: Subquery<LogicalPlan>) -> Subquery<PhysicalPlan> {
-        let Subquery { kind, plan, outer } = subquery;
+        let Subquery { kind, plan, outer, guard } = subquery;
         let kind = match kind {
             SubqueryKind::Compare { left, op, all } => {
                 SubqueryKind::Compare { left: fold(left), op, all }
@@ -390,6 +395,7 @@ impl<'a> Lowering<'a> {
                 needed,
             ),
             outer,
+            guard: guard.map(fold),
         }
     }
 

@@ -73,6 +73,7 @@ impl Renumber {
         if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
             self.expr(left);
         }
+        self.exprs(&mut subquery.guard);
         self.captures(&mut subquery.outer);
         self.plan(&mut subquery.plan);
     }

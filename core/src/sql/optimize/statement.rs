@@ -1,6 +1,6 @@
 //! Entry point of the optimizer.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use super::Planning;
 use super::conjuncts;
@@ -36,14 +36,8 @@ pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice()) {
         inline_ctes(query, &mut ctes, planning);
     }
-    let needs_order = &Cell::new(false);
-    let lowering = Lowering {
-        parameters: &parameters,
-        slots: &slot_types,
-        order: None,
-        planning,
-        needs_order,
-    };
+    let (needs_order, slots) = (&Cell::new(false), &RefCell::new(slot_types));
+    let lowering = Lowering { parameters: &parameters, slots, order: None, planning, needs_order };
     let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).collect();
     let lower = |root| match root {
         BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
@@ -70,7 +64,7 @@ pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     };
     let (root, changes) =
         (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
-    let parameter_slots = parameters.len() + slot_types.len();
+    let parameter_slots = parameters.len() + slots.borrow().len();
     let mut plan = Plan {
         root,
         fields,
@@ -80,7 +74,7 @@ pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         changes,
         needs_order: needs_order.get(),
     };
-    if !slot_types.is_empty() {
+    if !slots.borrow().is_empty() {
         renumber(&mut plan);
     }
     plan

@@ -66,6 +66,20 @@ pub struct Aggregate {
 }
 
 impl Aggregate {
+    /// Returns `count` of a value, or `count(*)`.
+    pub fn count(value: Option<Expr>) -> Self {
+        Self {
+            kind: if value.is_some() { AggregateKind::Count } else { AggregateKind::CountStar },
+            name: "count".to_owned(),
+            arg_types: value.iter().map(|_| DataType::Unknown).collect(),
+            args: value.into_iter().collect(),
+            distinct: false,
+            filter: None,
+            order_by: Vec::new(),
+            ty: DataType::Int8,
+        }
+    }
+
     /// Returns the expressions that are computed from each input row.
     pub fn exprs_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
         let keys = self.order_by.iter_mut().map(|key| &mut key.expr);
@@ -103,4 +117,6 @@ pub struct Subquery<P> {
     /// Values of the outer row that the subquery reads as parameters: (parameter, value). If this is empty,
     /// the value is the same for every row, and the subquery runs once.
     pub outer: Vec<(usize, Expr)>,
+    /// A condition on the outer row. Unless it is true, no expression reads the value, and the subquery does not run.
+    pub guard: Option<Expr>,
 }

@@ -111,6 +111,8 @@ pub(crate) struct ExecContext {
     /// Bytes written to temporary files, and those of them that were removed.
     pub(crate) temporary_bytes: Cell<usize>,
     pub(crate) removed_bytes: Cell<usize>,
+    /// The number of its first temporary file.
+    pub(crate) first_file: Cell<u64>,
 }
 
 impl std::fmt::Debug for ExecContext {
@@ -143,6 +145,7 @@ impl ExecContext {
             reserved_bytes: Cell::new(0),
             temporary_bytes: Cell::new(0),
             removed_bytes: Cell::new(0),
+            first_file: Cell::new(u64::MAX),
             need: RefCell::default(),
             effects_had: RefCell::default(),
             effects_seen: Cell::new(0),

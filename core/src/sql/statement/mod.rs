@@ -6,6 +6,7 @@ pub(crate) mod authority;
 pub(crate) mod bulk_keys;
 pub(crate) mod column_cache;
 pub(crate) mod context;
+pub(crate) mod file_space;
 pub(crate) mod modes;
 pub(crate) mod nesting;
 pub(crate) mod notify;

@@ -85,6 +85,8 @@ pub struct AnalyticSettings {
     pub total_bytes: usize,
     /// Limit of a query's temporary files, in bytes.
     pub disk_bytes: usize,
+    /// Size of the temporary files of all queries above which only the oldest query writes, in bytes.
+    pub shared_disk_bytes: usize,
     /// The number of rows from which on an operator works on column batches.
     pub large_rows: usize,
     /// Rows in a column block.
@@ -101,6 +103,7 @@ impl Default for AnalyticSettings {
             query_bytes: 128 << 20,
             total_bytes: 512 << 20,
             disk_bytes: 512 << 20,
+            shared_disk_bytes: 512 << 20,
             large_rows: 2_000,
             block_rows: VECTOR_ROWS,
             analyzes: true,

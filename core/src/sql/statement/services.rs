@@ -9,6 +9,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::activity::Activity;
 use super::column_cache::ColumnCache;
+use super::file_space::FileSpace;
 use super::server::{AnalyticSettings, NodeServices, ServerSettings};
 use crate::base::buggify::Faults;
 use crate::base::error::{SqlError, sqlstate};
@@ -71,8 +72,7 @@ pub(crate) struct Services {
     pub(crate) columns: RefCell<ColumnCache>,
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
-    /// The number of the last temporary file.
-    pub(crate) last_file: Cell<u64>,
+    pub(crate) temporary: FileSpace,
 }
 
 impl Services {
@@ -91,7 +91,7 @@ impl Services {
             statistics: Rc::default(),
             columns: RefCell::default(),
             reserved_bytes: Cell::new(0),
-            last_file: Cell::new(0),
+            temporary: FileSpace::default(),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
             rowids,

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::grouping_sets::RepeatedRows;
 use super::pipeline::{BatchSource, Pipeline, column_exprs};
+use super::sorted_group::{OrderedAggregate, SortedGroupOp};
 use super::spill::{MemoryShare, Partitioner};
 use crate::base::error::SqlError;
 use crate::row::datum::Row;
@@ -15,8 +17,9 @@ use crate::row::vector::fragment::Stage;
 use crate::row::vector::group::{BatchAggregate, GroupTable, RefusedRows};
 use crate::row::vector::keys::KeyTable;
 use crate::sql::execute::group::call_of;
+use crate::sql::execute::operators::BoxOperator;
 use crate::sql::execute::run::{Pending, Run};
-use crate::sql::plan::Aggregate;
+use crate::sql::plan::{Aggregate, SortKey};
 
 #[derive(Clone)]
 struct GroupSpec {
@@ -191,47 +194,83 @@ impl BatchSource for FirstRows {
 
 /// Whether [`Pipeline::group`] supports an aggregate.
 pub(in super::super) fn is_batch_aggregate(aggregate: &Aggregate) -> bool {
-    aggregate.order_by.is_empty() && !aggregate.filter.as_ref().is_some_and(Expr::is_volatile)
+    !aggregate.filter.as_ref().is_some_and(Expr::is_volatile)
+}
+
+/// Returns the expressions that aggregates read, and their columns. Each has its sort keys, arguments and filter.
+fn aggregate_columns(aggregates: &[Aggregate]) -> (Vec<Expr>, Vec<BatchAggregate>) {
+    let mut exprs = Vec::new();
+    let describe = |aggregate: &Aggregate| {
+        let start = exprs.len() + aggregate.order_by.len();
+        let args = start..start + aggregate.args.len();
+        let guarded = |arg: &Expr| match &aggregate.filter {
+            Some(filter) if !matches!(arg, Expr::Column(_)) => Expr::Case {
+                operand: None,
+                branches: vec![(filter.clone(), arg.clone())],
+                otherwise: None,
+            },
+            _ => arg.clone(),
+        };
+        let values = aggregate.order_by.iter().map(|key| &key.expr).chain(&aggregate.args);
+        exprs.extend(values.map(guarded).chain(aggregate.filter.clone()));
+        BatchAggregate {
+            call: call_of(aggregate),
+            filter: aggregate.filter.as_ref().map(|_| args.end),
+            args,
+            distinct: aggregate.distinct,
+        }
+    };
+    let columns = aggregates.iter().map(describe).collect();
+    (exprs, columns)
+}
+
+/// Groups rows that have the columns of [`aggregate_columns`], and then `keys` keys.
+fn grouped(input: Pipeline, keys: usize, aggregates: &[Aggregate]) -> Pipeline {
+    let (exprs, columns) = aggregate_columns(aggregates);
+    // A hash table cannot spill the groups that it has, however they grow.
+    let needs_sort = |aggregate: &Aggregate| {
+        !aggregate.order_by.is_empty() || 0 < keys && aggregate.kind.keeps_arguments()
+    };
+    if aggregates.iter().any(needs_sort) {
+        let width = exprs.len() + keys;
+        let key = |expr| SortKey { expr, descending: false, nulls_first: false };
+        let order: Vec<_> = column_exprs(exprs.len()..width).into_iter().map(key).collect();
+        let input = if keys == 0 { input } else { input.sort(width, &order, usize::MAX) };
+        let ordered = |(spec, own): (_, &Aggregate)| OrderedAggregate::new(spec, &own.order_by);
+        let ordered = columns.into_iter().zip(aggregates).map(ordered).collect();
+        return Pipeline::of(Box::new(SortedGroupOp::new(input, keys, ordered)));
+    }
+    let is_partial = columns.iter().all(BatchAggregate::is_divisible);
+    let input = if is_partial { input.stage(Stage::Group(keys, columns.clone())) } else { input };
+    hash_groups(input, GroupSpec { keys, aggregates: columns, is_partial }, 0)
 }
 
 impl Pipeline {
     /// Returns a row for each group: its keys, and then its aggregates.
     pub(in super::super) fn group(self, keys: Vec<Expr>, aggregates: &[Aggregate]) -> Self {
-        let mut exprs = Vec::new();
-        let describe = |aggregate: &Aggregate| {
-            let args = exprs.len()..exprs.len() + aggregate.args.len();
-            let guarded = |arg: &Expr| match &aggregate.filter {
-                Some(filter) if !matches!(arg, Expr::Column(_)) => Expr::Case {
-                    operand: None,
-                    branches: vec![(filter.clone(), arg.clone())],
-                    otherwise: None,
-                },
-                _ => arg.clone(),
-            };
-            exprs.extend(aggregate.args.iter().map(guarded).chain(aggregate.filter.clone()));
-            BatchAggregate {
-                call: call_of(aggregate),
-                filter: aggregate.filter.as_ref().map(|_| args.end),
-                args,
-                distinct: aggregate.distinct,
-            }
-        };
-        let aggregates: Vec<_> = aggregates.iter().map(describe).collect();
-        let spec = GroupSpec {
-            keys: keys.len(),
-            is_partial: aggregates.iter().all(BatchAggregate::is_divisible),
-            aggregates,
-        };
-        let input = self.project([exprs, keys].concat());
-        hash_groups(
-            if spec.is_partial {
-                input.stage(Stage::Group(spec.keys, spec.aggregates.clone()))
-            } else {
-                input
-            },
-            spec,
-            0,
-        )
+        let count = keys.len();
+        grouped(self.project([aggregate_columns(aggregates).0, keys].concat()), count, aggregates)
+    }
+
+    /// Like [`Self::group`], for each of at least one grouping set. The last column is the number of the set. If there
+    /// are no rows, the result is that of `empty`.
+    pub(in super::super) fn group_sets(
+        self,
+        (keys, sets): (Vec<Expr>, Vec<Vec<usize>>),
+        aggregates: Vec<Aggregate>,
+        empty: BoxOperator,
+    ) -> Self {
+        let count = keys.len();
+        let input = self.project([aggregate_columns(&aggregates).0, keys].concat());
+        Self::default().then(async move |_, run: &Run| {
+            let mut input = input;
+            let Some(first) = input.batches(run).await? else { return Ok(Self::of(empty)) };
+            let rows =
+                RepeatedRows { input, waiting: first.into(), next_set: 0, keys: count, sets };
+            let columns = [0..count, count + 1..count + 1 + aggregates.len(), count..count + 1];
+            Ok(grouped(Self::new(rows), count + 1, &aggregates)
+                .project(columns.map(column_exprs).concat()))
+        })
     }
 
     /// Returns the first row of each key that is not among `seen`, in order. Without `on` the key is the whole row.

@@ -6,11 +6,12 @@
 
 use std::sync::Arc;
 
+use super::chunked_join::chunked_join;
 use super::pipeline::{BatchSource, Pipeline};
 use super::portable::is_portable;
 use super::portable::specialize;
 use super::sort::collected;
-use super::spill::{MemoryShare, Partitioner, Spool};
+use super::spill::{KeptBatch, MemoryShare, Partitioner, Spool};
 use crate::row::eval::Expr;
 use crate::row::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
 use crate::row::vector::fragment::Stage;
@@ -21,11 +22,13 @@ use crate::sql::plan::{JoinMethod, JoinType};
 
 /// A part that is still too large after so many divisions consists of few keys.
 const LEVELS_MAX: u32 = 3;
+/// The level of a join whose build side must not be divided.
+pub(super) const IN_MEMORY: u32 = u32::MAX;
 
 /// An input of a join: its rows, their width, and its keys.
 pub(in super::super) type JoinInput = (BoxOperator, usize, Vec<Expr>);
 
-fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usize) -> usize) {
+pub(super) fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usize) -> usize) {
     let mut open: Vec<_> = condition.iter_mut().collect();
     while let Some(part) = open.pop() {
         match part {
@@ -48,7 +51,7 @@ pub(in super::super) fn batch_join(
     right: JoinInput,
     mut residual: Option<Expr>,
 ) -> BoxOperator {
-    let above = residual.take_if(|_| kind == JoinType::Inner);
+    let above = residual.take_if(|condition| kind == JoinType::Inner && !is_portable(condition));
     let joined = Box::new(Pipeline::default().then(async move |_, run: &Run| {
         let (mut probe, mut build) = (left, right);
         let (output, remainder) = match kind {
@@ -99,7 +102,8 @@ impl BatchSource for Remainder {
     }
 }
 
-fn hash_join(
+/// Joins inputs whose last columns are the keys. `level` is the number of divisions that they have gone through.
+pub(super) fn hash_join(
     probe: Pipeline,
     mut build: Pipeline,
     mut spec: JoinSpec,
@@ -110,16 +114,19 @@ fn hash_join(
         while let Some(batches) = build.batches(run).await? {
             rows = collected(rows, batches, run).await?;
             if memory.resize(rows.size_bytes() + rows.rows() * JoinTable::ROW_OVERHEAD, run)?
-                && 0 < spec.keys
-                && level < LEVELS_MAX
+                && level != IN_MEMORY
             {
-                let (mut partitioner, rows) =
-                    (Partitioner::new(spec.keys, level, false), rows.finish());
-                for piece in rows.pieces(VECTOR_ROWS) {
-                    partitioner.add(vec![piece], run).await?;
+                let rows = rows.finish();
+                let mut first = Pipeline::new(
+                    rows.pieces(VECTOR_ROWS).map(KeptBatch::InMemory).collect::<Spool>(),
+                );
+                first.memory.push(memory);
+                drop(rows);
+                let build = Pipeline::concatenated([first, build]);
+                if spec.keys == 0 || level == LEVELS_MAX {
+                    return chunked_join(probe, build, spec, keeps_order, run).await;
                 }
-                drop((rows, memory));
-                let builds = partitioner.finish(build, run).await?;
+                let builds = Partitioner::new(spec.keys, level, false).finish(build, run).await?;
                 let probes =
                     Partitioner::new(spec.keys, level, keeps_order).finish(probe, run).await?;
                 return Ok(join_parts(probes.into_iter().zip(builds), spec, (level, keeps_order)));
@@ -145,17 +152,21 @@ fn hash_join(
     })
 }
 
-fn join_parts(
-    parts: impl Iterator<Item = (Spool, Spool)>,
-    mut spec: JoinSpec,
-    (level, keeps_order): (u32, bool),
-) -> Pipeline {
-    let width =
-        spec.widths.0 + if matches!(spec.output, ProbeOutput::Rows(_)) { 0 } else { spec.widths.1 };
-    if keeps_order {
+/// Adapts a join to probe rows that have their number as a new first column, if they have one.
+pub(super) fn numbered_spec(mut spec: JoinSpec, has_numbers: bool) -> JoinSpec {
+    if has_numbers {
         spec.widths.0 += 1;
         renumber_columns(&mut spec.residual, |at| at + 1);
     }
+    spec
+}
+
+fn join_parts(
+    parts: impl Iterator<Item = (Spool, Spool)>,
+    spec: JoinSpec,
+    (level, keeps_order): (u32, bool),
+) -> Pipeline {
+    let (width, spec) = (spec.output_width(), numbered_spec(spec, keeps_order));
     let joined = Pipeline::concatenated(
         parts.filter(|(probe, _)| !probe.is_empty() || spec.remainder.is_some()).map(
             |(probe, build)| {

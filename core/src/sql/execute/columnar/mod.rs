@@ -5,10 +5,14 @@
 //! operator whose input turns out to be large (`adaptive`).
 
 pub(super) mod adaptive;
+pub(super) mod chunked_join;
 pub(super) mod group;
+pub(super) mod grouping_sets;
 pub(super) mod join;
+pub(super) mod paged;
 pub(super) mod pipeline;
 pub(super) mod portable;
 pub(super) mod scan;
 pub(super) mod sort;
+pub(super) mod sorted_group;
 pub(super) mod spill;

@@ -139,7 +139,8 @@ async fn sort_all(
     Ok(sorted)
 }
 
-async fn stored_run(
+/// Writes all rows of a pipeline to a file.
+pub(super) async fn stored_run(
     mut input: Pipeline,
     writer: &mut SpoolWriter,
     run: &Run,

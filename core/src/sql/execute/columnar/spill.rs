@@ -1,11 +1,12 @@
 //! Memory budgets and temporary files.
 //!
-//! An operator spills when its query or the node is over budget. It may always keep a small share, so all queries make
-//! progress and none waits for another.
+//! An operator spills when its query or the node is over budget. It may always keep a small share, so no query waits for
+//! memory. It may wait for disk space (`statement::file_space`).
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::pipeline::{BatchSource, Pipeline};
 use crate::base::error::{SqlError, sqlstate};
@@ -26,6 +27,9 @@ const GUARANTEED_SHARE: usize = 32;
 /// The largest usual size of a piece of a temporary file, in bytes.
 const PIECE_BYTES: usize = 128 << 10;
 
+/// Time between two checks whether a statement may write to its temporary files.
+const SPACE_PAUSE: Duration = Duration::from_millis(20);
+
 fn budget(context: &ExecContext) -> usize {
     let settings = context.services.analytic();
     context.facts.work_bytes.unwrap_or(settings.query_bytes).min(settings.total_bytes)
@@ -33,6 +37,11 @@ fn budget(context: &ExecContext) -> usize {
 
 pub(super) fn piece_bytes(run: &Run) -> usize {
     PIECE_BYTES.min(budget(&run.context) / 4)
+}
+
+/// Returns the size of the rows that an operator processes at a time, if it cannot divide them by their keys.
+pub(super) fn chunk_bytes(run: &Run) -> usize {
+    budget(&run.context) / 4
 }
 
 /// Memory of an operator. Dropping it returns the memory to the budgets.
@@ -67,6 +76,16 @@ impl MemoryShare {
             && (budget < context.reserved_bytes.get()
                 || context.services.analytic().total_bytes < context.services.reserved_bytes.get()))
     }
+
+    /// Adds bytes, unless the operator should spill them instead. Returns whether they were added.
+    pub(super) fn try_grow(&mut self, bytes: usize, run: &Run) -> Result<bool, SqlError> {
+        let held = self.bytes;
+        let is_over = self.resize(held + bytes, run)?;
+        if is_over {
+            self.set(held);
+        }
+        Ok(!is_over)
+    }
 }
 
 impl Drop for MemoryShare {
@@ -89,8 +108,9 @@ pub(super) struct TemporaryFile {
 
 impl TemporaryFile {
     fn new(run: &Run) -> Rc<Self> {
-        let last = &run.context.services.last_file;
+        let last = &run.context.services.temporary.last_file;
         last.set(last.get() + 1);
+        run.context.first_file.update(|first| first.min(last.get()));
         Rc::new(Self {
             context: Rc::clone(&run.context),
             number: last.get(),
@@ -101,11 +121,18 @@ impl TemporaryFile {
 
     async fn append(self: &Rc<Self>, batch: ColumnBatch) -> Result<KeptBatch, SqlError> {
         let ExecContext { services, temporary_bytes, removed_bytes, .. } = &*self.context;
-        let mut types = Vec::new();
+        let (mut types, statement) = (Vec::new(), self.context.first_file.get());
+        while !services.temporary.may_grow(
+            statement,
+            services.clock.now().mono,
+            &services.analytic(),
+        ) {
+            services.clock.sleep(SPACE_PAUSE).await;
+        }
         let (bytes, types) = services
             .compute(move || Ok((batch.encode(&mut types).map_err(file_error)?, types)))
             .await?;
-        [temporary_bytes, &self.bytes]
+        [temporary_bytes, &self.bytes, &services.temporary.bytes]
             .iter()
             .for_each(|total| total.set(total.get() + bytes.len()));
         if services.analytic().disk_bytes < temporary_bytes.get() - removed_bytes.get() {
@@ -135,8 +162,14 @@ impl TemporaryFile {
 
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        self.context.removed_bytes.update(|total| total + self.bytes.get());
-        drop(self.context.services.config.node_services.work(WorkerRequest::Remove(self.number)));
+        let ExecContext { services, temporary_bytes, removed_bytes, first_file, .. } =
+            &*self.context;
+        removed_bytes.update(|total| total + self.bytes.get());
+        services.temporary.bytes.update(|total| total - self.bytes.get());
+        if removed_bytes == temporary_bytes {
+            services.temporary.note_end(first_file.get());
+        }
+        drop(services.config.node_services.work(WorkerRequest::Remove(self.number)));
     }
 }
 
@@ -154,6 +187,7 @@ impl KeptBatch {
             Self::Stored(file, piece, types) => (file, piece, types),
         };
         let services = &file.context.services;
+        services.temporary.note_use(file.context.first_file.get(), services.clock.now().mono);
         let bytes = services
             .config
             .node_services
@@ -181,20 +215,30 @@ impl BatchSource for Spool {
 pub(super) struct SpoolWriter(Option<Rc<TemporaryFile>>);
 
 impl SpoolWriter {
+    /// Appends a batch to a spool. Returns the number of bytes that it takes in the file.
     pub(super) async fn write(
         &mut self,
         batch: &ColumnBatch,
         spool: &mut Spool,
         run: &Run,
-    ) -> Result<(), SqlError> {
+    ) -> Result<usize, SqlError> {
+        let size = |own: &Self| own.0.as_ref().map_or(0, |file| file.bytes.get());
+        let before = size(self);
         for piece in batch
             .pieces(VECTOR_ROWS.min(batch.len * piece_bytes(run) * 2 / batch.size_bytes().max(1)))
         {
-            spool.push_back(
-                self.0.get_or_insert_with(|| TemporaryFile::new(run)).append(piece).await?,
-            );
+            spool.push_back(self.write_piece(piece, run).await?);
         }
-        Ok(())
+        Ok(size(self) - before)
+    }
+
+    /// Writes a batch without dividing it.
+    pub(super) async fn write_piece(
+        &mut self,
+        batch: ColumnBatch,
+        run: &Run,
+    ) -> Result<KeptBatch, SqlError> {
+        self.0.get_or_insert_with(|| TemporaryFile::new(run)).append(batch).await
     }
 }
 
@@ -291,16 +335,16 @@ impl RowStore {
         run: &Run,
     ) -> Result<(), SqlError> {
         run.context.tick(rows.len()).await;
-        let held = self.memory.bytes;
         if rows.is_empty() {
             return Ok(());
         }
-        if self.rest.is_empty() && !self.memory.resize(held + bytes_of(&rows), run)? {
+        if self.rest.is_empty() && self.memory.try_grow(bytes_of(&rows), run)? {
             self.first.push(rows);
             return Ok(());
         }
-        self.memory.set(held);
-        Box::pin(self.writer.write(&ColumnBatch::of_rows(&rows), &mut self.rest, run)).await
+        Box::pin(self.writer.write(&ColumnBatch::of_rows(&rows), &mut self.rest, run))
+            .await
+            .map(drop)
     }
 
     /// Returns a batch by its number, if it exists.

@@ -19,7 +19,7 @@ use shardforge_benches::tpch::server::{Fallible, Server, describe};
 use shardforge_benches::tpch::tables;
 
 /// Names for `--only` that are not queries.
-const STEPS: [&str; 4] = ["load", "cursor", "beside", "pgbench"];
+const STEPS: [&str; 6] = ["load", "cursor", "beside", "large", "pgbench", "tpcb"];
 
 #[derive(Parser)]
 #[command(about = "Compares ShardForge with PostgreSQL on TPC-H")]
@@ -51,14 +51,17 @@ struct Arguments {
     /// The `statement_timeout` of queries, in milliseconds.
     #[arg(long, default_value_t = 120_000, value_parser = value_parser!(u64).range(1..))]
     timeout_ms: u64,
-    /// Duration of the measurement of `select 1`, in seconds.
+    /// Duration of the measurement of `select 1` and of TPC-B, in seconds.
     #[arg(long, default_value_t = 5)]
     secs: u64,
     /// The scale factor of `pgbench -i`.
     #[arg(long, default_value_t = 10)]
     pgbench_scale: u32,
+    /// The size of each of the 20 queries of the step `large`, in megabytes.
+    #[arg(long, default_value_t = 100)]
+    large_mb: u32,
     /// What follows the load: q1 to q22, tpch (all 22), count, sum, group, join, top, distinct, simple (these
-    /// six), cursor, beside, pgbench, or load (nothing). All by default.
+    /// six), cursor, beside, large, pgbench, tpcb, or load (nothing). All by default.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Uses the existing tables.
@@ -81,8 +84,8 @@ impl Arguments {
             }
         }
         queries.retain(|query| self.wants(&query.name) || self.wants(group(query)));
-        if queries.is_empty() && self.wants("beside") {
-            return Err("--only: beside needs at least one query".into());
+        if queries.is_empty() && (self.wants("beside") || self.wants("tpcb")) {
+            return Err("--only: beside and tpcb need at least one query".into());
         }
         Ok(queries)
     }
@@ -112,9 +115,15 @@ async fn measure(arguments: &Arguments, node: &Target) -> Fallible<Report> {
     if arguments.wants("beside") && !succeeded.is_empty() {
         run.beside(&succeeded, Duration::from_secs(arguments.secs)).await;
     }
-    // This step is the last one, so that its tables do not add to the memory of the others.
-    if arguments.wants("pgbench") {
+    if arguments.wants("large") {
+        run.large(arguments.large_mb).await;
+    }
+    // These steps are the last ones, so that their tables do not add to the memory of the others.
+    if arguments.wants("pgbench") || arguments.wants("tpcb") {
         run.pgbench(arguments.pgbench_scale).await;
+    }
+    if arguments.wants("tpcb") {
+        run.tpcb(&succeeded, arguments.secs, arguments.reps).await;
     }
     Ok(run.report)
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use super::large;
 use super::memory::peak_during;
 use super::queries::Query;
 use super::report::{QueryTimes, Report, Values};
@@ -76,6 +77,24 @@ impl Run {
     pub async fn pgbench(&mut self, scale: u32) {
         let name = format!("`pgbench -i -s {scale}`");
         self.time(&name, 1, async |server| server.pgbench_init(scale).await).await;
+    }
+
+    /// Measures how much a stream of queries slows down TPC-B. It needs the tables of [`Self::pgbench`].
+    pub async fn tpcb(&mut self, queries: &[Query], secs: u64, reps: u32) {
+        let slowdown = async |server: &Server| {
+            Ok(server.tpcb(&[], secs).await? / server.tpcb(queries, secs).await?)
+        };
+        let name = "TPC-B alone, divided by TPC-B beside queries";
+        let values = self.repeat(name, reps, slowdown).await.into_iter().map(median).collect();
+        self.report.others.push((name.to_owned(), values));
+    }
+
+    /// Measures many queries at the same time, each over `megabytes` of rows.
+    pub async fn large(&mut self, megabytes: u32) {
+        self.peaks_kb.fill(0);
+        let name = format!("{} queries of {megabytes} MB", large::QUERIES);
+        self.time(&name, 1, async |server| large::run(&server.target, megabytes).await).await;
+        self.add_peaks(&name);
     }
 
     async fn query(&mut self, query: &Query, reps: u32) -> QueryTimes {

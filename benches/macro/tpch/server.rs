@@ -1,11 +1,11 @@
 //! Measurements on one server. All times are in milliseconds.
 
-use std::cell::Cell;
 use std::error::Error;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 use std::pin::pin;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use super::queries::{Query, Row};
 use super::tables::TABLES;
 use crate::beside::probe::{Times, connect, probe};
 use crate::compare::target::Target;
-use crate::compare::tools::{self, Sizes};
+use crate::compare::tools::{self, Cell, Sizes};
 
 /// How long the client waits beyond the `statement_timeout`.
 const OVERTIME: Duration = Duration::from_secs(10);
@@ -120,7 +120,7 @@ impl Server {
     /// Returns the latencies of `select 1` while another session repeats the queries for the duration `time`.
     pub async fn beside(&self, queries: &[Query], time: Duration) -> Fallible<Times> {
         let light = timeout(OVERTIME, connect(&self.target)).await??;
-        let ended = Cell::new(false);
+        let ended = std::cell::Cell::new(false);
         let probes = async {
             let times = probe(&light, PROBE_EVERY, time).await?;
             ended.set(true);
@@ -133,6 +133,21 @@ impl Server {
             Fallible::Ok(())
         };
         Ok(tokio::try_join!(probes, stream)?.0)
+    }
+
+    /// Returns the transactions per second of TPC-B with 16 clients, while another session repeats the queries. It
+    /// needs the tables of [`Self::pgbench_init`].
+    pub async fn tpcb(&self, queries: &[Query], secs: u64) -> Fallible<f64> {
+        let cell = Cell::Pgbench { protocol: "prepared".to_owned(), clients: 16, select: false };
+        let sizes = Sizes { secs, scale: 0, tables: 0, rows: 0, tries_max: 10 };
+        let target = self.target.clone();
+        let pgbench =
+            thread::spawn(move || tools::measure(&cell, &target, &sizes, "read committed"));
+        for query in queries.iter().cycle().take_while(|_| !pgbench.is_finished()) {
+            self.query(&query.sql).await?;
+        }
+        let measured = pgbench.join().map_err(|_| "the thread of pgbench has panicked")?;
+        measured.error.map_or(Ok(measured.tps), |error| Err(error.into()))
     }
 
     /// Returns the time of `pgbench -i`. Dropping the tables of an earlier run is not included.

@@ -21,3 +21,4 @@ EXPLAIN SELECT (SELECT amount FROM sale WHERE state = name ORDER BY id LIMIT 1) 
 EXPLAIN (ANALYZE, TIMING OFF) SELECT count(s.amount) FROM region r LEFT JOIN sale s ON s.id BETWEEN r.id * 100 AND r.id * 100 + 2
 EXPLAIN (ANALYZE, TIMING OFF) SELECT count(*) FROM customer WHERE id NOT IN (SELECT amount FROM sale)
 EXPLAIN (ANALYZE, TIMING OFF) SELECT count(*) FROM customer c WHERE region = 1 OR EXISTS (SELECT 1 FROM sale WHERE amount = c.id)
+EXPLAIN (COSTS OFF) SELECT sum(amount) FROM generate_series(0, 2990, 10) g JOIN sale ON g <= customer AND customer < g + 10

@@ -35,6 +35,9 @@ const FEW_LOOKUPS: f64 = 100.0 * KEYED_ROW;
 const MERGED_ROWS: f64 = 5e7;
 /// A semi join hashes its left side only if a right row has at most so many matches.
 const LEFT_MATCHES_MAX: f64 = 16.0;
+/// A nested loop computes both ends of a range for each pair. That costs so many times what its estimate counts. The
+/// cost of reading ranges is divided instead, so that it also competes with the nested loop of the swapped sides.
+const RANGE_TEST: f64 = 10.0;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 enum Strategy {
@@ -290,7 +293,7 @@ impl<'a> JoinPlanner<'a> {
         }
         if !has_keys && let Some(range) = self.range(left, right) {
             let table_rows = self.columns[self.graph.relations[at].columns.start].table_rows;
-            let cost = range.cost(left.rows, table_rows);
+            let cost = range.cost(left.rows, table_rows) / RANGE_TEST;
             if cost < best.0 || disabled.full_scan {
                 best = (cost, Strategy::Range);
             }

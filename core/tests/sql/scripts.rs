@@ -62,6 +62,11 @@ fn copy() {
 }
 
 #[test]
+fn no_text_and_no_name_contains_the_zero_character() {
+    run(include_str!("../slt/zero_character.slt"));
+}
+
+#[test]
 fn psql() {
     run(include_str!("../slt/psql.slt"));
 }

@@ -142,7 +142,7 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     };
     let mut by_oid: Vec<_> = all().collect();
     by_oid.sort_by_key(|def| def.oid);
-    let mut by_name: Vec<_> = all().collect();
+    let mut by_name: Vec<_> = all().filter(|def| !def.is_internal()).collect();
     by_name.sort_by_key(|def| (def.name, def.oid));
     let mut operators: Vec<_> =
         operator_table::OPERATORS.iter().chain(table_types::OPERATORS).collect();
@@ -165,6 +165,13 @@ fn run_of<T>(sorted: &'static [T], name: &str, key: impl Fn(&T) -> &str) -> &'st
 /// Returns all functions with this name.
 pub fn candidates(name: &str) -> &'static [&'static FunctionDef] {
     run_of(&REGISTRY.by_name, name, |def| def.name)
+}
+
+impl FunctionDef {
+    /// Whether only the binder generates calls of the function. No name refers to it.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.name.starts_with('\0')
+    }
 }
 
 /// Returns all operators with this name.

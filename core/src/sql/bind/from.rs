@@ -102,6 +102,7 @@ impl Binder<'_> {
             }
             TableRef::Function(function) => self.table_function(function, left),
             TableRef::Join(join) => self.join(join, lock, left),
+            TableRef::Stored(oid) => Ok((self.stored_query(*oid)?, Vec::new())),
         }
     }
 
@@ -374,7 +375,7 @@ pub(super) fn check_duplicates(
                 TableRef::Table { name, alias: None, .. } => name.position(),
                 TableRef::Query { position, .. } => *position,
                 TableRef::Function(function) => function.position(),
-                TableRef::Join(_) => 0,
+                TableRef::Join(_) | TableRef::Stored(_) => 0,
             };
             let message = format!("table name \"{table}\" specified more than once");
             let error = SqlError::new(sqlstate::DUPLICATE_ALIAS, message);

@@ -146,6 +146,22 @@ impl Binder<'_> {
         Ok(bound.plan)
     }
 
+    /// Binds the query of a materialized view, or the condition of a policy.
+    pub(super) fn stored_query(&mut self, oid: u32) -> Result<LogicalPlan, SqlError> {
+        let view = self.names.scope().and_then(|scope| {
+            let table = scope.catalog.table_by_oid(oid);
+            let materialized = table.and_then(|table| Some(&table.materialized.as_ref()?.view));
+            materialized.or_else(|| scope.catalog.security.condition(oid))
+        });
+        let Some(view) = view else {
+            let message = format!("relation with OID {oid} does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+        };
+        let relation = Relation::UserView(Rc::new(view.clone()));
+        let scope = relation_scope(&relation, &view.name, false);
+        self.scan(&view.name, relation, scope, None)
+    }
+
     /// Returns the definition of a table that the query of a view refers to. Returns `None` for other names.
     pub(super) fn view_table(&self, name: &ObjectName) -> Option<ViewTable> {
         let number = name.name().text.strip_prefix(NUMBERED)?.parse::<usize>().ok()?;

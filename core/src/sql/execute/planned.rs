@@ -15,7 +15,7 @@ use crate::row::types::DataType;
 use crate::sql::bind::{self, Names, ViewColumn};
 use crate::sql::catalog::authorize::Requirement;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
-use crate::sql::catalog::lookup::{CatalogScope, number_of};
+use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
@@ -158,13 +158,6 @@ fn relation_for_binder(relation: &Relation) -> bind::Relation {
 
 impl Names for PlanFacts {
     fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
-        if let Some(oid) = number_of(name) {
-            // The query of a materialized view.
-            let stored = || Some(&self.catalog.table_by_oid(oid)?.materialized.as_ref()?.view);
-            return Some(bind::Relation::UserView(Rc::new(
-                stored().or_else(|| self.catalog.security.condition(oid))?.clone(),
-            )));
-        }
         let schema = self.schema(schema);
         // `pg_catalog` is searched first, unless the statement names a schema.
         if let Some(view) = Self::view(schema.unwrap_or(PG_CATALOG), name) {

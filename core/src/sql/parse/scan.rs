@@ -10,7 +10,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
 use super::syntax::{error_at_end, error_near, scan_error};
-use crate::base::error::SqlError;
+use crate::base::error::{SqlError, sqlstate};
 
 /// The tokens of a query string, without white space and comments.
 pub(super) struct Scan<'a> {
@@ -63,12 +63,22 @@ fn operator_len(text: &str) -> usize {
     if of_its_own { text.len() } else { without_signs.len().max(1) }
 }
 
+/// Fails with 42601 if an escape has produced the zero character. No text value and no name contains it.
+fn check_escapes(text: &str, start: Location) -> Result<(), SqlError> {
+    if !text.contains('\0') {
+        return Ok(());
+    }
+    let error = SqlError::new(sqlstate::SYNTAX_ERROR, "invalid Unicode escape value");
+    Err(error.at(u32::try_from(start.column).unwrap_or(u32::MAX)))
+}
+
 impl<'a> Scan<'a> {
     /// Splits `text` into tokens.
     ///
     /// # Errors
     ///
-    /// 42601 for an unterminated literal, comment or name, and for letters directly after a number.
+    /// 42601 for an unterminated literal, comment or name, for letters directly after a number, and for an escape
+    /// of the zero character.
     pub(super) fn new(text: &'a str) -> Result<Self, SqlError> {
         let mut raw = Vec::with_capacity(text.len() / 3);
         let outcome =
@@ -119,8 +129,45 @@ impl<'a> Scan<'a> {
             let what = "trailing junk after numeric literal";
             return Err(scan_error(what, junk, u32::try_from(position).unwrap_or(u32::MAX)));
         }
+        match &token {
+            Token::UnicodeStringLiteral(text) => check_escapes(text, start)?,
+            Token::Word(word) if glued && word.quote_style.is_some() && self.ends_with_prefix() => {
+                return self.push_escaped_name(&word.value, end, bytes.end);
+            }
+            _ => {} // has no Unicode escapes
+        }
         self.tokens.push(TokenWithSpan { token, span: Span { start, end } });
         self.bytes.push(bytes);
+        Ok(())
+    }
+
+    /// Whether the last two tokens are `U&`.
+    fn ends_with_prefix(&self) -> bool {
+        let count = self.tokens.len();
+        self.text_of(count.saturating_sub(2)..count).eq_ignore_ascii_case("u&")
+    }
+
+    /// Replaces the tokens `U&` by the name `U&"…"`, which sqlparser does not have.
+    fn push_escaped_name(
+        &mut self,
+        escaped: &str,
+        end: Location,
+        end_byte: usize,
+    ) -> Result<(), SqlError> {
+        let first = self.tokens.len() - 2;
+        let (start, start_byte) = (self.tokens[first].span.start, self.bytes[first].start);
+        let literal = format!("U&'{}'", escaped.replace('\'', "''"));
+        let tokens = Tokenizer::new(&PostgreSqlDialect {}, &literal).tokenize().unwrap_or_default();
+        let [Token::UnicodeStringLiteral(name)] = tokens.as_slice() else {
+            let error = SqlError::new(sqlstate::SYNTAX_ERROR, "invalid Unicode escape");
+            return Err(error.at(self.position(first)));
+        };
+        check_escapes(name, start)?;
+        self.tokens.truncate(first);
+        self.bytes.truncate(first);
+        let token = Token::make_word(name, Some('"'));
+        self.tokens.push(TokenWithSpan { token, span: Span { start, end } });
+        self.bytes.push(start_byte..end_byte);
         Ok(())
     }
 

@@ -9,7 +9,6 @@ use crate::row::datum::{Datum, Row};
 use crate::row::functions::{self, Volatility};
 use crate::row::type_table::CASTS;
 use crate::row::types::{CastContext, DataType};
-use crate::sql::catalog::lookup::NUMBERED;
 
 /// The access method `btree`.
 pub(super) const BTREE: u32 = 403;
@@ -230,20 +229,19 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
-    let registered =
-        functions::all().iter().filter(|def| !def.name.starts_with(NUMBERED)).map(|def| {
-            let volatility = match def.volatility {
-                Volatility::Immutable => "i",
-                Volatility::Stable => "s",
-                Volatility::Volatile => "v",
-            };
-            let last = if def.variadic { def.args.last().copied().unwrap_or(0) } else { 0 };
-            line(def.oid, def.name, def.args, def.returns)
-                .oid("provariadic", last)
-                .bool("proisstrict", def.strict)
-                .text("provolatile", volatility)
-                .done()
-        });
+    let registered = functions::all().iter().filter(|def| !def.is_internal()).map(|def| {
+        let volatility = match def.volatility {
+            Volatility::Immutable => "i",
+            Volatility::Stable => "s",
+            Volatility::Volatile => "v",
+        };
+        let last = if def.variadic { def.args.last().copied().unwrap_or(0) } else { 0 };
+        line(def.oid, def.name, def.args, def.returns)
+            .oid("provariadic", last)
+            .bool("proisstrict", def.strict)
+            .text("provolatile", volatility)
+            .done()
+    });
     let of_types = TYPE_FUNCTION_NAMES
         .iter()
         .filter(|(oid, _)| functions::by_id(functions::FunctionId(*oid)).is_none())

@@ -6,9 +6,8 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
 use crate::base::limit;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::{MaterializedView, ViewDescriptor};
-use crate::sql::parse::ast::{CreateView, ObjectName, Query, SelectItem, TableRef};
+use crate::sql::parse::ast::{CreateView, ObjectName, Query};
 use crate::sql::statement::context::ExecContext;
 use std::rc::Rc;
 
@@ -72,11 +71,6 @@ pub(super) async fn refresh(
 
 async fn fill(table: &Rc<TableDescriptor>, context: &Rc<ExecContext>) -> Result<u64, SqlError> {
     let context = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
-    let from = TableRef::Table {
-        only: false,
-        name: names::single(&format!("{NUMBERED}{}", table.oid)),
-        alias: None,
-    };
-    let query = Query::selecting(SelectItem::Star { table: None, position: 0 }, vec![from]);
+    let query = Query::of_stored(table.oid);
     table_as::fill(table, &table_as::plan(&query, context).await?, context).await
 }

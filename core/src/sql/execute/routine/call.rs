@@ -8,13 +8,13 @@ use crate::row::eval::{Expr, eval};
 use crate::row::types::DataType;
 use crate::sql::bind::restricted;
 use crate::sql::catalog::authorize::Operation;
-use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::execute::run::evaluated;
+use crate::sql::parse::ast::{Query, Statement};
 use crate::sql::parse::plpgsql::program::RoutineCode;
-use crate::sql::parse::plpgsql::{parse_plpgsql, parse_sql};
+use crate::sql::parse::plpgsql::{parse_plpgsql, parse_sql, sql_code};
 use crate::sql::statement::context::ExecContext;
 use std::rc::Rc;
 
@@ -59,14 +59,7 @@ pub(in crate::sql::execute) async fn call(
             .await;
     }
     if catalog.routine(oid).is_none() && catalog.security.condition(oid).is_some() {
-        let (text, row) = (
-            format!("EXISTS (SELECT 1 FROM \"{NUMBERED}{oid}\")"),
-            args.into_iter().map(|value| (value, DataType::Text)),
-        );
-        return Ok(Datum::Bool(
-            Box::pin(condition((oid, &text), &vec![""; row.len()], row.collect(), context)).await?
-                == Some(true),
-        ));
+        return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
     }
     let routine = find(&catalog, oid)?;
     context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
@@ -104,6 +97,17 @@ pub(in crate::sql::execute) async fn call(
         .map(|(at, _)| at)
         .collect();
     frame.run(context).await
+}
+
+/// Runs the query of a policy's condition for a row.
+async fn policy_holds(oid: u32, row: Vec<Datum>, context: &ExecContext) -> Result<bool, SqlError> {
+    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), || {
+        let query = Statement::Query(Box::new(Query::of_stored(oid)));
+        Ok(sql_code([query], "", &vec![""; row.len()]))
+    })?;
+    let values = row.into_iter().map(|value| (value, DataType::Text)).collect();
+    let found = CallFrame::new(compiled, values, DataType::Bool, context)?.run(context).await?;
+    Ok(found == Datum::Bool(true))
 }
 
 /// Runs a DO block.

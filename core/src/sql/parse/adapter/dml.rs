@@ -172,7 +172,10 @@ impl Lower<'_> {
     ) -> Result<(ObjectName, Option<TableAlias>), SqlError> {
         match self.table_with_joins(table)? {
             TableRef::Table { name, alias, .. } => Ok((name, alias)),
-            TableRef::Query { .. } | TableRef::Function(_) | TableRef::Join(_) => {
+            TableRef::Query { .. }
+            | TableRef::Function(_)
+            | TableRef::Join(_)
+            | TableRef::Stored(_) => {
                 Err(unsupported("changing something other than a table", position))
             }
         }

@@ -171,6 +171,9 @@ pub enum TableRef {
     Function(FunctionTable),
     /// `left JOIN right`
     Join(Box<Join>),
+    /// The stored query of the materialized view or of the policy's condition with this OID. The parser never produces
+    /// it, so no client can name such a query.
+    Stored(u32),
 }
 
 /// Functions in FROM.
@@ -300,6 +303,11 @@ impl Query {
             having,
             windows,
         })))
+    }
+
+    /// Returns a query for all rows and columns of [`TableRef::Stored`].
+    pub(crate) fn of_stored(oid: u32) -> Self {
+        Self::selecting(SelectItem::Star { table: None, position: 0 }, vec![TableRef::Stored(oid)])
     }
 
     /// Whether the query contains INSERT, UPDATE or DELETE.

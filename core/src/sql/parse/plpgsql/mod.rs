@@ -8,4 +8,4 @@ mod parser;
 pub(crate) mod program;
 mod step;
 
-pub(crate) use parser::{condition_state, parse_plpgsql, parse_sql};
+pub(crate) use parser::{condition_state, parse_plpgsql, parse_sql, sql_code};

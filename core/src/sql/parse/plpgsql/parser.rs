@@ -7,6 +7,7 @@ use super::program::{
 };
 use crate::base::error::{SqlError, SqlState, sqlstate};
 use crate::base::limit;
+use crate::sql::parse::ast::Statement;
 use crate::sql::parse::cursor::Cursor;
 use crate::sql::parse::scan::Scan;
 use crate::sql::parse::syntax::too_complex;
@@ -42,20 +43,27 @@ pub(crate) fn parse_sql(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
+    Ok(sql_code(parse(text)?.into_iter().map(|parsed| parsed.statement), routine, parameters))
+}
+
+/// Returns the code that runs statements, and has the result of the last one.
+pub(crate) fn sql_code(
+    statements: impl IntoIterator<Item = Statement>,
+    routine: &str,
+    parameters: &[&str],
+) -> RoutineCode {
     let scope = parameters.len().checked_sub(1);
-    let sites: Vec<_> = parse(text)?
-        .into_iter()
-        .map(|parsed| CodeSite { statement: parsed.statement, scope })
-        .collect();
+    let sites: Vec<_> =
+        statements.into_iter().map(|statement| CodeSite { statement, scope }).collect();
     let steps = (0..sites.len())
         .map(|at| if at + 1 < sites.len() { CodeStep::Perform(at) } else { CodeStep::Result(at) })
         .collect();
-    Ok(RoutineCode {
+    RoutineCode {
         sites,
         steps,
         precedence: NamePrecedence::Column,
         ..with_parameters(routine, parameters)
-    })
+    }
 }
 
 /// Parses PL/pgSQL. The variable FOUND follows the parameters.

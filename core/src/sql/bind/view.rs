@@ -158,7 +158,9 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
         };
         let relation = Relation::UserView(Rc::new(view.clone()));
-        let scope = relation_scope(&relation, &view.name, false);
+        let mut scope = relation_scope(&relation, &view.name, false);
+        // The columns need no privileges: a policy has none.
+        scope.columns.iter_mut().for_each(|column| column.table_oid = 0);
         self.scan(&view.name, relation, scope, None)
     }
 

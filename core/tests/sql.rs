@@ -8,6 +8,8 @@ mod advisory;
 mod analytic;
 #[path = "sql/applications.rs"]
 mod applications;
+#[path = "sql/budgets.rs"]
+mod budgets;
 #[path = "sql/harness.rs"]
 mod harness;
 #[path = "sql/indexed.rs"]
@@ -22,6 +24,9 @@ mod naive_window;
 mod notify;
 #[path = "sql/objects.rs"]
 mod objects;
+#[cfg(debug_assertions)]
+#[path = "sql/panics.rs"]
+mod panics;
 #[path = "sql/protocol.rs"]
 mod protocol;
 #[path = "sql/references.rs"]

@@ -224,7 +224,9 @@ fn share<J: Send, R: Send>(
     let (jobs, done) = (Mutex::new(jobs.into_iter()), Mutex::new(done));
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
-            scope.spawn(|| {
+            let thread =
+                std::thread::Builder::new().stack_size(shardforge_core::base::stack::THREAD_BYTES);
+            let spawned = thread.spawn_scoped(scope, || {
                 loop {
                     let next = jobs.lock().ok().and_then(|mut jobs| jobs.next());
                     let Some(job) = next else { return };
@@ -234,6 +236,7 @@ fn share<J: Send, R: Send>(
                     }
                 }
             });
+            assert!(spawned.is_ok(), "a thread cannot be started");
         }
     });
 }

@@ -2,10 +2,16 @@
 
 /// Length of a statement's text, in bytes.
 pub const STATEMENT_BYTES_MAX: usize = 1 << 20;
-/// Nesting depth of expressions and subqueries.
+/// Nesting depth of brackets in a text.
 pub const NESTING_MAX: usize = 128;
 /// Operators in a chain such as `1+1+…`. It becomes a tree of this depth, which is processed recursively.
 pub const OPERATOR_CHAIN_MAX: usize = 4_096;
+/// Steps (see `base::budget`) that parsing or planning a statement may take: about 50 ms.
+pub const PLAN_STEPS_MAX: u64 = 2_000_000;
+/// Further steps for each byte of its text.
+pub const PLAN_STEPS_PER_BYTE: u64 = 32;
+/// Units of work (see `base::work`) after which planning leaves constants to the execution: about 1 ms.
+pub const FOLD_UNITS_MAX: u64 = 10_000;
 /// Parameters of a prepared statement.
 pub const PARAMETERS_MAX: usize = 65_535;
 /// Columns of a table or a result.
@@ -76,11 +82,17 @@ pub const PREPARED_MAX: usize = 4_096;
 pub const SAVEPOINTS_MAX: usize = 100_000;
 /// Memory of the operators of a query that cannot spill, in bytes. A query that needs more fails with SQLSTATE 53200.
 pub const QUERY_MEMORY_MAX: usize = 256 << 20;
+/// Memory that a session keeps between its statements, in bytes.
+pub const SESSION_MEMORY_MAX: usize = 256 << 20;
 /// Memory of the arguments that an expression holds at the same time, in bytes.
 pub const EXPRESSION_MEMORY_MAX: usize = 128 << 20;
 /// Units of work (see `base::work`) of one function call, if its cost depends on the values of its arguments. About
 /// 0.1 s.
 pub const CALL_UNITS_MAX: u64 = 1_000_000;
+/// Units of work that one row may take on a worker, or in another place that cannot pause. About 2 s.
+pub const ROW_UNITS_MAX: u64 = 20_000_000;
+/// Length of one row of a result, in bytes.
+pub const REPLY_ROW_BYTES_MAX: usize = 64 << 20;
 /// Transactions that wait for one lock.
 pub const LOCK_WAITERS_MAX: usize = 10_000;
 /// Automatic replays of a transaction.

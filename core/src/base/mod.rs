@@ -3,6 +3,8 @@
 //!
 //! Layer 0. It imports no other module of the core.
 
+pub mod border;
+pub mod budget;
 pub mod buggify;
 pub mod codec;
 pub mod error;
@@ -13,6 +15,7 @@ pub mod limit;
 pub mod map;
 pub mod privilege;
 pub mod rng;
+pub mod stack;
 pub mod time;
 pub mod timestamp;
 pub mod work;

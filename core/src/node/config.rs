@@ -58,6 +58,9 @@ pub struct CoreConfig {
     pub segment_bytes: u64,
     /// Bugs that simulations plant. Empty in production.
     pub faults: Faults,
+    /// Whether a panic in a statement ends only its session. The server sets this. Without it the panic leaves
+    /// `Node::handle`, so that tests, simulations and fuzz targets fail.
+    pub contains_panics: bool,
     /// The first values of the settings that can change.
     pub tuning: Tuning,
     /// Random bytes from the operating system, for cancel keys, salts and UUIDs.
@@ -91,6 +94,7 @@ impl Default for CoreConfig {
             liveness_timeout: Duration::from_secs(1),
             segment_bytes: limit::SEGMENT_BYTES,
             faults: Faults::default(),
+            contains_panics: false,
             tuning: Tuning::default(),
         }
     }

@@ -149,6 +149,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         cluster_secret: record.id.0 as u64,
         seed,
         faults: shared.config.faults.clone(),
+        contains_panics: shared.config.contains_panics,
         server: shared.tuning.borrow().sql.clone(),
         node_services: Rc::new(NodeCalls(Rc::downgrade(shared))),
     };

@@ -21,6 +21,9 @@ use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 /// A follower that lacks more committed entries does not get the leadership.
 const LAG_MAX: u64 = 64;
 
+/// The alarm lasts so long after the last panic of a statement.
+const PANIC_ALARM: std::time::Duration = std::time::Duration::from_secs(600);
+
 type Problems = BTreeMap<Problem, String>;
 
 /// The state of failure detection and recovery.
@@ -84,6 +87,7 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
             .clone()
             .map(|reason| (Problem::InvalidConfiguration, reason)),
     );
+    examine_statements(shared, &mut problems);
     examine_peers(shared, &voters, &mut problems);
     examine_disks(shared, &voters, &mut problems);
     for host in shared.all_hosts() {
@@ -152,6 +156,16 @@ fn examine_peers(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
             problems
                 .insert(Problem::DiskStalled, "the log has not been synced for 20 s".to_owned());
         }
+    }
+}
+
+fn examine_statements(shared: &Shared, problems: &mut Problems) {
+    let Some(instance) = &*shared.instance.borrow() else { return };
+    let (count, last) = instance.services.panics.get();
+    if 0 < count && shared.step.now().mono.since(last) < PANIC_ALARM {
+        let context =
+            format!("a statement has failed with an internal error, {count} since the start");
+        problems.insert(Problem::StatementPanic, context);
     }
 }
 

@@ -14,6 +14,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::effect::{Effect, LogLevel};
+use crate::base::border::PanicSite;
 use crate::base::id::{NodeId, SessionId, ShardId, Token};
 use crate::base::map::FixedMap;
 use crate::sql::protocol::ClientReply;
@@ -78,6 +79,7 @@ impl Outbox {
         &self,
         make: impl FnOnce(Token) -> StorageEffect,
     ) -> oneshot::Receiver<StorageEvent> {
+        PanicSite::Storage.pass();
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner.borrow_mut();
         inner.next_token += 1;

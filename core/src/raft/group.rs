@@ -25,6 +25,7 @@ use super::network::{Network, Peers};
 use super::ports::{ApplyAnswer, Ports, RecoveredLog};
 use super::status::LeaderState;
 use super::types::{CommittedLeader, PositionCell, ProposalCloser, ProposedCommand, TypeConfig};
+use crate::base::border::PanicSite;
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId, ShardId};
 use crate::base::limit;
@@ -377,6 +378,7 @@ impl RaftGroup {
     ///
     /// [`ProposeError`]. After every error except `Unknown` the command never takes effect.
     pub async fn propose(&self, term: u64, command: Bytes) -> Result<Proposed, ProposeError> {
+        PanicSite::Raft.pass();
         if limit::ENTRY_BYTES_MAX < command.len() {
             return Err(ProposeError::TooLarge { bytes: command.len() });
         }

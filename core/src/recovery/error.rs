@@ -75,6 +75,8 @@ pub enum Problem {
     NoQuorum,
     /// The last change of the configuration was refused.
     InvalidConfiguration,
+    /// A statement has panicked recently.
+    StatementPanic,
 }
 
 /// What a node does about a problem.
@@ -115,6 +117,7 @@ impl DatabaseError {
             Problem::Slow | Problem::UnfitLeader(_) | Problem::NoQuorum => ErrorFamily::Consensus,
             Problem::Unreachable(_) => ErrorFamily::Network,
             Problem::InvalidConfiguration => ErrorFamily::Configuration,
+            Problem::StatementPanic => ErrorFamily::Query,
         }
     }
 
@@ -131,6 +134,7 @@ impl DatabaseError {
             | Problem::Diverged(_)
             | Problem::Unreachable(_)
             | Problem::NoQuorum
+            | Problem::StatementPanic
             | Problem::InvalidConfiguration => RecoveryStrategy::Wait,
         }
     }

@@ -24,6 +24,7 @@ use smallvec::SmallVec;
 use super::error::ReplicaError;
 use super::request::{LockMode, LockToken, TxnRef};
 use super::wait::{Answer, Resolver, promise};
+use crate::base::border::PanicSite;
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, NodeId, TxnId};
 use crate::base::key::Key;
@@ -178,6 +179,7 @@ impl LockTable {
         may_wait: bool,
         now: Mono,
     ) -> Result<Acquired, ReplicaError> {
+        PanicSite::RowLock.pass();
         self.now = self.now.max(now);
         if let Some(held) = self.held.get_mut(&txn.id) {
             held.at = self.now;

@@ -21,6 +21,7 @@ use super::request::{
 };
 use super::spill::table_of;
 use super::wait::Event;
+use crate::base::border::PanicSite;
 use crate::base::id::TxnId;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
@@ -70,6 +71,7 @@ impl Replica {
     /// has no version. Returns `None` if it would have to wait or the version is not cached; use [`Self::serve`]
     /// then.
     pub fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
+        PanicSite::Replica.pass();
         self.certain_term(read.shard, read.epoch)?;
         self.check_age(read.at).ok()?;
         if self.config.row_cache_bytes == 0

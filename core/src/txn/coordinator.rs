@@ -19,6 +19,7 @@ use super::router::{Repeat, SendError};
 use super::statement::commit_wait;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
+use crate::base::border::{Critical, PanicSite};
 use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
 use crate::base::time::Mono;
@@ -64,10 +65,11 @@ impl Transaction {
         if self.end_read_only() {
             return Ok(self.read_timestamp());
         }
-        Box::pin(self.commit_in_shards()).await
+        Box::pin(Critical::new(self.commit_in_shards())).await
     }
 
     async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {
+        PanicSite::Commit.pass();
         if !self.state.borrow().spill.shards.is_empty() {
             self.release_savepoint(0);
             Box::pin(self.finish_spill()).await.inspect_err(|_| self.end())?;

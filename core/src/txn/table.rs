@@ -10,6 +10,7 @@ use super::source::TxnSource;
 use super::transaction::Transaction;
 use super::types::LockWait;
 use super::waits::Slices;
+use crate::base::border::critical;
 use crate::base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
 use crate::base::key::Key;
 use crate::base::time::Mono;
@@ -36,7 +37,7 @@ impl Transaction {
     /// Records that the transaction uses a table until it ends. Returns `false` if a schema change has closed the
     /// table; call [`Self::await_table`] then.
     pub fn use_table(&self, table: TableId, what: TableUse) -> bool {
-        self.source.uses.enter(self.id, table, what)
+        critical(|| self.source.uses.enter(self.id, table, what))
     }
 
     /// Returns the tables that the transaction uses, and those that it has closed to others. The last value is `true`
@@ -57,7 +58,7 @@ impl Transaction {
     /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
     pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
         self.queue_for_table(table, LockMode::Shared, wait).await?;
-        self.source.uses.open(table);
+        critical(|| self.source.uses.open(table));
         self.advance(self.read_timestamp()).await.map(|_| ())
     }
 

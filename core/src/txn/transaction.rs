@@ -22,6 +22,7 @@ use super::savepoint::Savepoints;
 use super::source::TxnSource;
 use super::spill::{SpillProgress, WRITES_LOST};
 use super::types::{Isolation, LockWait, TxnOptions};
+use crate::base::border::critical;
 use crate::base::id::{ShardId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
@@ -416,6 +417,10 @@ impl Transaction {
 
     /// Ends the transaction. A separate task releases the locks.
     pub(super) fn end(&self) {
+        critical(|| self.release());
+    }
+
+    fn release(&self) {
         let shards = {
             let mut state = self.state.borrow_mut();
             if state.phase == Phase::Ended {

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use crate::base::border::PanicSite;
 use crate::base::id::{TableId, TxnId};
 use crate::base::map::FixedMap;
 use crate::base::time::Mono;
@@ -50,6 +51,7 @@ impl TableUses {
     /// Records that a transaction uses a table. Returns `false` and records nothing if another transaction has closed
     /// the table for this use. A transaction for which the schema change already waits may go on using the table.
     pub(super) fn enter(&self, txn: TxnId, table: TableId, what: TableUse) -> bool {
+        PanicSite::TableLock.pass();
         let closed = {
             let closed = self.closed.borrow();
             if closed.is_empty() { None } else { closed.get(&table).copied() }

@@ -10,6 +10,7 @@ use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::{NodeId, SessionId, ShardId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::time::{Mono, Now, Wall};
+use shardforge_core::base::work;
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
 use shardforge_core::node::{CoreConfig, Node, Seed};
@@ -43,6 +44,12 @@ pub struct World {
     inputs: Inputs,
     clients: BTreeMap<SessionId, Rc<Received>>,
     is_serving: bool,
+    /// The node's log.
+    pub log: Vec<String>,
+    /// The most units of work for one input. The work of the stores and of workers does not count.
+    pub longest_turn: u64,
+    /// Whether work advances the time.
+    pub is_work_timed: bool,
 }
 
 impl World {
@@ -65,6 +72,9 @@ impl World {
             inputs: Inputs::default(),
             clients: BTreeMap::new(),
             is_serving: false,
+            log: Vec::new(),
+            longest_turn: 0,
+            is_work_timed: false,
         };
         world.inputs.borrow_mut().push_back(Input::Booted(Default::default()));
         for _ in 0..100 {
@@ -113,7 +123,13 @@ impl World {
     }
 
     fn handle(&mut self, input: Input) {
+        let before = work::total();
         let effects: Vec<Effect> = self.node.handle(now_at(self.now), input).collect();
+        let units = work::total() - before;
+        self.longest_turn = self.longest_turn.max(units);
+        if self.is_work_timed {
+            self.now = self.now + Duration::from_nanos(100 * units);
+        }
         let mut inputs = self.inputs.borrow_mut();
         for effect in effects {
             match effect {
@@ -132,7 +148,8 @@ impl World {
                 Effect::CloseClient { session } => self.clients[&session].closed.set(true),
                 Effect::ServiceChanged(is_serving) => self.is_serving = is_serving,
                 Effect::Halt(reason) => panic!("the node halts: {reason:?}"),
-                _ => {} // log lines, and effects that a single node does not need
+                Effect::Log { message, .. } => self.log.push(message),
+                _ => {} // effects that a single node does not need
             }
         }
     }
@@ -210,6 +227,10 @@ impl World {
             ..AnalyticSettings::default()
         };
         Self::with(config)
+    }
+
+    pub fn now(&self) -> Mono {
+        self.now
     }
 
     /// Returns the number of temporary files.

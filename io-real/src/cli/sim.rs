@@ -9,7 +9,6 @@ use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Run};
 
 use super::exit::{Exit, fail};
-use super::start::STACK_BYTES;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Sim {
@@ -88,7 +87,9 @@ impl Sim {
     }
 
     pub(super) fn run(self) -> Exit {
-        let running = thread::Builder::new().stack_size(STACK_BYTES).spawn(move || self.simulate());
+        let running = thread::Builder::new()
+            .stack_size(shardforge_core::base::stack::THREAD_BYTES)
+            .spawn(move || self.simulate());
         match running.map(thread::JoinHandle::join) {
             Ok(Ok(Ok(true))) => Exit::Ok,
             Ok(Ok(Ok(false))) => Exit::Unhealthy,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
+use shardforge_core::base::stack;
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::{DiskImage, Input};
 use shardforge_core::node::{CoreConfig, Node, Seed};
@@ -36,8 +37,6 @@ use crate::security::{Security, psql_line};
 use crate::shell::{self, Parts, Ports, Setting};
 use crate::tcp::Tcp;
 
-/// Stack of the node's thread. The parser and the executor are recursive, with bounded depth.
-pub(super) const STACK_BYTES: usize = 64 << 20;
 /// Time limit for draining. Statements that still run then are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -58,7 +57,7 @@ pub(super) fn run(flags: Start) -> Exit {
     }
     let cell = std::thread::Builder::new()
         .name("cell-0".into())
-        .stack_size(STACK_BYTES)
+        .stack_size(stack::THREAD_BYTES)
         .spawn(move || run_cell(&flags, &settings));
     match cell.map(std::thread::JoinHandle::join) {
         Ok(Ok(exit)) => exit,
@@ -352,6 +351,7 @@ fn core_config(
 
         versions_ttl: Duration::from_secs(settings.gc_ttl_sec),
         tuning: settings.tuning.clone(),
+        contains_panics: true,
         ..CoreConfig::default()
     }
 }

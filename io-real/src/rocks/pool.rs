@@ -111,7 +111,7 @@ impl WorkerPool {
         let spawn = |queue: Arc<JobQueue>| {
             thread::Builder::new()
                 .name("query".into())
-                .stack_size(8 << 20)
+                .stack_size(shardforge_core::base::stack::THREAD_BYTES)
                 .spawn(move || serve(&queue))
         };
         let threads =

@@ -16,6 +16,7 @@ use futures_util::future::LocalBoxFuture;
 use super::super::message::PeerMessage;
 use super::super::shared::Shared;
 use crate::auth::audit::AuditRecord;
+use crate::base::border::{Critical, callback, critical};
 use crate::base::error::SqlError;
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
@@ -199,7 +200,7 @@ impl ShardCalls for NodeCalls {
             return Box::pin(async { Err(CallError::NotSent) });
         };
         if to == shared.me {
-            let serving = begin(&shared, request);
+            let serving = critical(|| begin(&shared, request)).map(Critical::new);
             return Box::pin(async move { serving?.await.map_err(CallError::Refused) });
         }
         let is_allowed = |peer: &mut Peer| peer.breaker.allows(shared.step.now().mono);
@@ -214,7 +215,7 @@ impl ShardCalls for NodeCalls {
         shared.calls.asked.borrow_mut().insert(id, asked);
         let guard = Guard { shared: self.0.clone(), to, id };
         let request = Rc::unwrap_or_clone(request);
-        shared.send(to, &PeerMessage::Request { id, request });
+        critical(|| shared.send(to, &PeerMessage::Request { id, request }));
         Box::pin(async move {
             let _guard = guard;
             match receiver.await {
@@ -236,13 +237,13 @@ impl ShardCalls for NodeCalls {
     fn try_call(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        hosts.get(&request.shard)?.replica.try_serve(request)
+        critical(|| hosts.get(&request.shard)?.replica.try_serve(request))
     }
 
     fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        hosts.get(&read.shard)?.replica.try_read(read)
+        critical(|| hosts.get(&read.shard)?.replica.try_read(read))
     }
 
     fn try_scan(
@@ -252,14 +253,15 @@ impl ShardCalls for NodeCalls {
     ) -> Option<Option<Span>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();
-        hosts.get(&read.shard)?.replica.try_scan(read, visit)
+        let mut visit = |row: RowRef<'_>| callback(|| visit(row));
+        critical(|| hosts.get(&read.shard)?.replica.try_scan(read, &mut visit))
     }
 }
 
 impl NodeServices for NodeCalls {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>> {
         let shared = self.0.upgrade();
-        Box::pin(async move { scrub::check(&*shared.ok_or(TxnError::Ended)?).await })
+        Box::pin(Critical::new(async move { scrub::check(&*shared.ok_or(TxnError::Ended)?).await }))
     }
 
     fn audit(&self, record: AuditRecord) {
@@ -269,10 +271,9 @@ impl NodeServices for NodeCalls {
     }
 
     fn work(&self, request: WorkerRequest) -> LocalBoxFuture<'static, Result<Bytes, StorageError>> {
-        let reply = self
-            .0
-            .upgrade()
-            .map(|shared| shared.outbox.ask(|token| StorageEffect::Work(token, request)));
+        let reply = self.0.upgrade().map(|shared| {
+            critical(|| shared.outbox.ask(|token| StorageEffect::Work(token, request)))
+        });
         Box::pin(async move {
             match reply.ok_or(StorageError::Missing)?.await {
                 Ok(StorageEvent::Worked(_, result)) => result,

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use super::progress::EvalProgress;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::rng::SecretRng;
 use crate::row::datetime::{Moment, Zone};
@@ -11,16 +12,6 @@ use crate::row::text::{OidNames, RenderOptions};
 
 /// Functions that need the catalog, a sequence or a session. `sql` implements them.
 pub trait Catalog: OidNames {
-    /// Computes the result of a call that must happen only once. If the evaluation is repeated because a later call had to
-    /// wait, this returns the first result.
-    ///
-    /// # Errors
-    ///
-    /// Those of `compute`.
-    fn once(&self, compute: &dyn Fn() -> Result<Datum, SqlError>) -> Result<Datum, SqlError> {
-        compute()
-    }
-
     /// Calls a function by name. It is a function without an implementation in the registry (`nextval`,
     /// `format_type`, `pg_get_indexdef`), or `regclassin` or a similar function that converts a name to an
     /// OID.
@@ -82,6 +73,8 @@ pub struct EvalContext<'a> {
     pub catalog: Option<&'a dyn Catalog>,
     /// Subqueries.
     pub subqueries: Option<&'a dyn Subqueries>,
+    /// What earlier passes have completed, if the caller can wait and evaluate again.
+    pub progress: Option<&'a EvalProgress>,
 }
 
 impl<'a> EvalContext<'a> {
@@ -98,6 +91,7 @@ impl<'a> EvalContext<'a> {
             session: None,
             catalog: None,
             subqueries: None,
+            progress: None,
         }
     }
 

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::budget;
 use crate::row::datum::Datum;
 use crate::row::functions::{FunctionDef, FunctionId, Implementation};
 use crate::row::record::RowType;
 use crate::row::types::DataType;
-
-/// Maximum nesting depth of an expression. Evaluating a deeper one fails with 54001.
-pub const EXPR_DEPTH_MAX: usize = 256;
 
 /// A comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Hash, Serialize, Deserialize)]
@@ -92,7 +90,7 @@ impl CompareOp {
 }
 
 /// A scalar expression after binding.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Debug, Eq, PartialEq)]
 pub enum Expr {
     /// A constant and its type.
     Const(Datum, DataType),
@@ -268,6 +266,15 @@ pub enum Expr {
         /// The last index. Without it, the slice ends at the last element.
         high: Option<Box<Expr>>,
     },
+    /// Evaluates operands once, and then an expression that uses them several times.
+    Let {
+        /// The operands. An [`Expr::Local`] in them belongs to the next outer `Let`.
+        values: Vec<Expr>,
+        /// The result.
+        body: Box<Expr>,
+    },
+    /// A value of the innermost [`Expr::Let`] whose body contains this node.
+    Local(usize),
 }
 
 impl Expr {
@@ -301,8 +308,14 @@ impl Expr {
 
     /// Returns the direct operands in the order of evaluation.
     pub fn children(&self) -> Vec<&Self> {
+        budget::step();
         match self {
-            Self::Const(..) | Self::Column(_) | Self::Param(_) | Self::Subquery(_) => Vec::new(),
+            Self::Const(..)
+            | Self::Column(_)
+            | Self::Param(_)
+            | Self::Subquery(_)
+            | Self::Local(_) => Vec::new(),
+            Self::Let { values, body } => values.iter().chain([&**body]).collect(),
             Self::Call { args, .. }
             | Self::And(args)
             | Self::Or(args)
@@ -341,8 +354,14 @@ impl Expr {
 
     /// Returns mutable references to the direct operands, in the order of evaluation.
     pub fn children_mut(&mut self) -> Vec<&mut Self> {
+        budget::step();
         match self {
-            Self::Const(..) | Self::Column(_) | Self::Param(_) | Self::Subquery(_) => Vec::new(),
+            Self::Const(..)
+            | Self::Column(_)
+            | Self::Param(_)
+            | Self::Subquery(_)
+            | Self::Local(_) => Vec::new(),
+            Self::Let { values, body } => values.iter_mut().chain([&mut **body]).collect(),
             Self::Call { args, .. }
             | Self::And(args)
             | Self::Or(args)

@@ -5,29 +5,31 @@ use std::sync::Arc;
 use super::context::EvalContext;
 use super::expr::Expr;
 use super::run::eval;
+use crate::base::{budget, work};
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::dimensions::stacked_type;
 use crate::row::functions::{self, Volatility};
 use crate::row::types::DataType;
 
+/// A value that is this much larger than its operands is not kept in a plan.
+const GROWTH_BYTES_MAX: usize = 1 << 10;
+
 /// Replaces parts of an expression by their value if that is always the same: immutable functions with
 /// constant arguments, and casts that depend only on their operand.
 ///
 /// A part whose evaluation fails is kept, so that the error occurs only if the part is evaluated. Stable
-/// functions are kept, too, because a plan can be used for several statements.
+/// functions are kept, too, because a plan can be used for several statements. So are parts that take long or
+/// have a large value, because planning cannot pause and sessions keep their plans.
 #[must_use]
 pub fn const_fold(mut expr: Expr, context: &EvalContext<'_>) -> Expr {
-    fold(&mut expr, context, 0);
+    fold(&mut expr, context);
     expr
 }
 
-fn fold(expr: &mut Expr, context: &EvalContext<'_>, depth: usize) {
-    if super::expr::EXPR_DEPTH_MAX <= depth {
-        return;
-    }
+fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
     for child in expr.children_mut() {
-        fold(child, context, depth + 1);
+        fold(child, context);
     }
     simplify(expr);
     let constant = |expr: &&Expr| matches!(expr, Expr::Const(..));
@@ -35,7 +37,24 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>, depth: usize) {
     if children.is_empty() || !children.iter().all(constant) || !is_immutable(expr) {
         return;
     }
-    if let (Ok(value), Some(ty)) = (eval(expr, &[], context), result_type(expr)) {
+    // The work and the result of converting a literal are proportional to its text.
+    let is_literal =
+        matches!(&*expr, Expr::Cast { from: DataType::Unknown, to, .. } if to.typmod() == -1);
+    if !is_literal && !budget::may_fold() {
+        return;
+    }
+    let size = |operand: &&Expr| match operand {
+        Expr::Const(value, _) => value.size_bytes(),
+        _ => 0, // excluded above
+    };
+    let (given, began) = (children.iter().map(size).sum::<usize>(), work::total());
+    let result = eval(expr, &[], context);
+    budget::folded(if is_literal { 0 } else { work::total() - began });
+    if let (Ok(value), Some(ty)) = (result, result_type(expr))
+        && let grown = value.size_bytes().saturating_sub(given)
+        && (is_literal || grown <= GROWTH_BYTES_MAX)
+    {
+        budget::build(grown);
         *expr = Expr::Const(value, ty);
     }
 }
@@ -88,16 +107,27 @@ impl Expr {
     /// Whether the value may change between two evaluations in one statement, as for `random()` and
     /// `nextval`. Such an expression has to be evaluated for each row. A subquery is not volatile: if it
     /// reads no outer row, it runs once. Source: PostgreSQL, Function Volatility Categories.
+    ///
+    /// A part of the body of an [`Expr::Let`] that reads its values is volatile, so that it is not moved out of it.
     #[must_use]
     pub fn is_volatile(&self) -> bool {
-        let mut found = false;
-        self.walk(&mut |part| {
-            if let Self::Call { function, .. } = part {
-                found |= functions::by_id(*function)
-                    .is_none_or(|def| def.volatility == Volatility::Volatile);
+        self.varies(false)
+    }
+
+    fn varies(&self, is_in_body: bool) -> bool {
+        match self {
+            Self::Local(_) => !is_in_body,
+            Self::Let { values, body } => {
+                values.iter().any(|value| value.varies(is_in_body)) || body.varies(true)
             }
-        });
-        found
+            Self::Call { function, .. }
+                if functions::by_id(*function)
+                    .is_none_or(|def| def.volatility == Volatility::Volatile) =>
+            {
+                true
+            }
+            _ => self.children().into_iter().any(|child| child.varies(is_in_body)),
+        }
     }
 }
 
@@ -113,7 +143,9 @@ fn is_immutable(expr: &Expr) -> bool {
                     if text.trim_start().starts_with('-'));
             !is_signed_interval && is_immutable_cast(from, to)
         }
-        Expr::Column(_) | Expr::Param(_) | Expr::Subquery(_) | Expr::Const(..) => false,
+        Expr::Column(_) | Expr::Param(_) | Expr::Subquery(_) | Expr::Const(..) | Expr::Local(_) => {
+            false
+        }
         _ => true, // all other expressions are immutable
     }
 }
@@ -193,7 +225,12 @@ fn result_type(expr: &Expr) -> Option<DataType> {
             Expr::Const(_, DataType::Row(ty)) => ty.fields.get(*at).map(|(_, ty)| ty.clone()),
             _ => None, // unknown type
         },
-        Expr::Const(..) | Expr::Column(_) | Expr::Param(_) | Expr::Subquery(_) => None,
+        Expr::Const(..)
+        | Expr::Column(_)
+        | Expr::Param(_)
+        | Expr::Subquery(_)
+        | Expr::Local(_)
+        | Expr::Let { .. } => None,
     }
 }
 

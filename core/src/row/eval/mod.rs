@@ -7,11 +7,14 @@
 //! in [`EvalContext`].
 
 mod cast;
+mod composite;
 mod context;
+mod copy;
 mod expr;
 mod fold;
 mod imply;
 mod pattern;
+mod progress;
 mod regex;
 mod run;
 
@@ -20,8 +23,11 @@ mod tests;
 
 pub use cast::cast;
 pub use context::{Catalog, EvalContext, SessionInfo, Subqueries};
-pub use expr::{CompareOp, EXPR_DEPTH_MAX, Expr};
+pub use expr::{CompareOp, Expr};
 pub use fold::const_fold;
 pub use pattern::like_matches;
+pub use progress::EvalProgress;
+pub(crate) use regex::clear_regex_cache;
 pub use regex::{Matches, Search, with_regex};
+pub(crate) use run::check_row_work;
 pub use run::{eval, eval_filter};

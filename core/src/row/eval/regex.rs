@@ -84,6 +84,11 @@ pub fn with_regex<T>(
     })
 }
 
+/// Drops the compiled expressions of this thread.
+pub(crate) fn clear_regex_cache() {
+    COMPILED.take();
+}
+
 struct Expression {
     pattern: String,
     case_insensitive: bool,

@@ -4,25 +4,23 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::sync::Arc;
 
 use smallvec::SmallVec;
 
 use super::cast::cast;
 use super::context::EvalContext;
-use super::expr::{CompareOp, EXPR_DEPTH_MAX, Expr};
+use super::expr::{CompareOp, Expr};
 use super::pattern;
+use super::progress::{EvalProgress, SMALL_BYTES, check_held};
 use super::regex::with_regex;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::{limit, work};
-use crate::row::bounds::{ArrayBuilder, check_array};
+use crate::base::{limit, stack, work};
 use crate::row::datum::{Array, Datum};
-use crate::row::dimensions::stacked;
 use crate::row::functions::{self, FunctionId};
-use crate::row::record::{Record, compare, fields_bytes};
+use crate::row::record::compare;
 use crate::row::types::DataType;
 
-type Value<'a> = Result<Cow<'a, Datum>, SqlError>;
+pub(super) type Value<'a> = Result<Cow<'a, Datum>, SqlError>;
 /// The result of a condition. `None` is SQL's unknown.
 type Truth = Result<Option<bool>, SqlError>;
 
@@ -30,7 +28,8 @@ type Truth = Result<Option<bool>, SqlError>;
 ///
 /// # Errors
 ///
-/// Those of the functions in the expression; 54001 if it nests too deeply.
+/// Those of the functions in the expression; 54001 if it nests too deeply, 54000 if it takes too long without a
+/// pause. With [`EvalContext::progress`] it also fails to let its caller pause, and continues in the next call.
 pub fn eval(expr: &Expr, row: &[Datum], context: &EvalContext<'_>) -> Result<Datum, SqlError> {
     let run = Run::new(row, context);
     let value = run.value(expr, 0).map(Cow::into_owned);
@@ -58,12 +57,18 @@ pub fn eval_filter(
 const STEPS_PER_UNIT: u64 = 8;
 /// Number of steps for a function call.
 const CALL_STEPS: usize = 3;
-/// Values below this size do not count towards the memory limit.
-const SMALL_BYTES: usize = 4_096;
+/// The stack is checked at every so many levels.
+const CHECKED_LEVELS: usize = 8;
 
-struct Run<'a> {
+pub(super) struct Run<'a> {
     row: &'a [Datum],
     context: &'a EvalContext<'a>,
+    /// The values of the innermost `Let`.
+    locals: &'a [Datum],
+    /// The value of [`work::total`] at which the pass began.
+    began: u64,
+    /// Set if the pass keeps the values of completed nodes.
+    kept: Option<&'a EvalProgress>,
     /// Steps of the evaluation so far.
     steps: Cell<u64>,
     /// Total size in bytes of the arguments whose call has not been executed yet.
@@ -80,7 +85,46 @@ fn boolean(value: Option<bool>) -> Datum {
 
 impl<'a> Run<'a> {
     fn new(row: &'a [Datum], context: &'a EvalContext<'a>) -> Self {
-        Self { row, context, steps: Cell::new(0), held_bytes: Cell::new(0) }
+        let (began, keeps) =
+            context.progress.map_or_else(|| (work::total(), false), EvalProgress::pass);
+        let kept = context.progress.filter(|_| keeps);
+        Self {
+            row,
+            context,
+            locals: &[],
+            began,
+            kept,
+            steps: Cell::new(0),
+            held_bytes: Cell::new(0),
+        }
+    }
+
+    /// Ends the pass if it has used up a slice. Call this before work that may take long.
+    #[inline]
+    fn check_slice(&self) -> Result<(), SqlError> {
+        if work::total().wrapping_sub(self.began) <= work::SLICE_UNITS {
+            return Ok(());
+        }
+        self.interrupt()
+    }
+
+    #[cold]
+    fn interrupt(&self) -> Result<(), SqlError> {
+        match self.context.progress {
+            Some(progress) => progress.interrupt(),
+            None => check_row_work(work::total().wrapping_sub(self.began), limit::ROW_UNITS_MAX),
+        }
+    }
+
+    /// Counts one comparison of a list. The next pass would repeat it, so a long list fails instead of pausing.
+    #[inline]
+    fn step_in_list(&self) -> Result<(), SqlError> {
+        self.step(1);
+        let units_max = match self.context.progress {
+            Some(_) => 2 * limit::CALL_UNITS_MAX,
+            None => limit::ROW_UNITS_MAX,
+        };
+        check_row_work(work::total().wrapping_sub(self.began), units_max)
     }
 
     /// Charges the work for the whole expression. This costs less than charging each part.
@@ -88,7 +132,7 @@ impl<'a> Run<'a> {
         work::charge(work::EXPRESSION + self.steps.get() / STEPS_PER_UNIT);
     }
 
-    fn step(&self, count: usize) {
+    pub(super) fn step(&self, count: usize) {
         self.steps.set(self.steps.get() + count as u64);
     }
 
@@ -111,11 +155,7 @@ impl<'a> Run<'a> {
             return Ok(0);
         }
         self.held_bytes.set(self.held_bytes.get() + bytes);
-        if limit::EXPRESSION_MEMORY_MAX < self.held_bytes.get() {
-            let message = "out of memory";
-            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
-                .detail("The arguments of one expression take too much memory."));
-        }
+        check_held(self.held_bytes.get())?;
         Ok(bytes)
     }
 
@@ -123,11 +163,39 @@ impl<'a> Run<'a> {
     ///
     /// All recursion passes through this function and `truth`. Each of their arms is a single call, which
     /// keeps the stack frames small.
-    fn value(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
+    pub(super) fn value(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
         match expr {
             Expr::Const(datum, _) => Ok(Cow::Borrowed(datum)),
             Expr::Column(index) => self.column(*index),
             Expr::Param(index) => self.param(*index),
+            _ => match self.kept {
+                None => self.computed(expr, depth),
+                Some(progress) => self.kept_value(progress, expr, depth),
+            },
+        }
+    }
+
+    /// Returns the value from an earlier pass, or computes it and keeps it for a later one.
+    #[inline(never)]
+    fn kept_value(&self, progress: &EvalProgress, expr: &'a Expr, depth: usize) -> Value<'a> {
+        let start = match progress.visit() {
+            Ok(value) => return Ok(Cow::Owned(value)),
+            Err(start) => start,
+        };
+        let value = self.computed(expr, depth)?;
+        let bytes = if let Cow::Owned(datum) = &value { datum.size_bytes() } else { 0 };
+        progress.complete(start, Datum::clone(&value), bytes)?;
+        Ok(value)
+    }
+
+    #[inline(always)]
+    fn computed(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
+        match expr {
+            Expr::Const(datum, _) => Ok(Cow::Borrowed(datum)),
+            Expr::Column(index) => self.column(*index),
+            Expr::Param(index) => self.param(*index),
+            Expr::Local(index) => self.local(*index),
+            Expr::Let { values, body } => self.with_locals(values, body, depth),
             Expr::Compare { .. }
             | Expr::And(_)
             | Expr::Or(_)
@@ -162,6 +230,27 @@ impl<'a> Run<'a> {
         params.get(index).map(Cow::Borrowed).ok_or_else(|| missing("parameter", index))
     }
 
+    fn local(&self, index: usize) -> Value<'a> {
+        self.locals.get(index).map(Cow::Borrowed).ok_or_else(|| missing("operand", index))
+    }
+
+    #[inline(never)]
+    fn with_locals(&self, values: &'a [Expr], body: &'a Expr, depth: usize) -> Value<'a> {
+        let (depth, held_before) = (self.deeper(depth)?, self.held_bytes.get());
+        let mut locals = Vec::with_capacity(values.len());
+        for value in values {
+            let value = self.value(value, depth)?.into_owned();
+            self.hold(&value)?;
+            locals.push(value);
+        }
+        let (steps, held_bytes) = (self.steps.clone(), self.held_bytes.clone());
+        let inner = Run { locals: &locals, steps, held_bytes, ..*self };
+        let result = inner.value(body, depth)?.into_owned();
+        self.steps.set(inner.steps.get());
+        self.held_bytes.set(held_before);
+        Ok(Cow::Owned(result))
+    }
+
     fn subquery(&self, number: usize) -> Value<'a> {
         match self.context.subqueries {
             Some(subqueries) => subqueries.value(number, self.row).map(Cow::Owned),
@@ -171,7 +260,7 @@ impl<'a> Run<'a> {
 
     #[inline(never)]
     fn truth_value(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
-        Ok(Cow::Owned(boolean(self.truth(expr, depth)?)))
+        Ok(Cow::Owned(boolean(self.decided(expr, depth)?)))
     }
 
     #[inline(never)]
@@ -185,16 +274,15 @@ impl<'a> Run<'a> {
     ) -> Value<'a> {
         self.step(CALL_STEPS);
         let value = self.value(expr, self.deeper(depth)?)?;
+        self.check_slice()?;
         cast(&value, from, to, explicit, self.context).map(Cow::Owned)
     }
 
-    fn deeper(&self, depth: usize) -> Result<usize, SqlError> {
-        if EXPR_DEPTH_MAX <= depth {
-            return Err(SqlError::new(
-                sqlstate::STATEMENT_TOO_COMPLEX,
-                "stack depth limit exceeded",
-            ));
+    pub(super) fn deeper(&self, depth: usize) -> Result<usize, SqlError> {
+        if depth % CHECKED_LEVELS == CHECKED_LEVELS - 1 {
+            stack::check()?;
         }
+        self.check_slice()?;
         Ok(depth + 1)
     }
 
@@ -219,6 +307,7 @@ impl<'a> Run<'a> {
             }
             values.push(value.into_owned());
         }
+        self.check_slice()?;
         let result = functions::call(def, &values, self.context).map(Cow::Owned);
         self.held_bytes.set(self.held_bytes.get() - held_bytes);
         result
@@ -226,6 +315,14 @@ impl<'a> Run<'a> {
 
     /// Evaluates a boolean expression.
     fn truth(&self, expr: &'a Expr, depth: usize) -> Truth {
+        match self.kept {
+            None => self.decided(expr, depth),
+            Some(_) => self.datum_truth(expr, depth),
+        }
+    }
+
+    #[inline(always)]
+    fn decided(&self, expr: &'a Expr, depth: usize) -> Truth {
         match expr {
             Expr::Compare { op, left, right } => self.compare(*op, left, right, depth),
             Expr::And(parts) => self.all(parts, false, depth),
@@ -322,7 +419,7 @@ impl<'a> Run<'a> {
         let value = self.value(expr, depth)?;
         let mut unknown = value.is_null() && !list.is_empty();
         for item in list {
-            self.step(1);
+            self.step_in_list()?;
             match compare(CompareOp::Eq, &value, &*self.value(item, depth)?) {
                 Some(true) => return Ok(Some(!negated)),
                 Some(false) => {}
@@ -413,7 +510,7 @@ impl<'a> Run<'a> {
             Expr::MinMax { greatest, args } => {
                 let mut best: Option<Cow<'a, Datum>> = None;
                 for arg in args {
-                    self.step(1);
+                    self.step_in_list()?;
                     let value = self.value(arg, depth)?;
                     let better = best.as_ref().is_none_or(|best| {
                         let order = value.compare(best);
@@ -428,58 +525,18 @@ impl<'a> Run<'a> {
             _ => self.value(expr, depth), // the caller passes only the kinds above
         }
     }
+}
 
-    #[inline(never)]
-    fn array(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
-        let depth = self.deeper(depth)?;
-        Ok(Cow::Owned(match expr {
-            Expr::Array { element, items } => {
-                self.step(items.len());
-                let mut collected = ArrayBuilder::default();
-                for item in items {
-                    collected.push(self.value(item, depth)?.into_owned())?;
-                }
-                stacked(element, collected.into_items())?
-            }
-            Expr::Subscript { array, index, base } => {
-                let (array, index) = (self.value(array, depth)?, self.value(index, depth)?);
-                let Datum::Array(array) = &*array else {
-                    return Ok(Cow::Owned(Datum::Null));
-                };
-                array.element_at(index.listed(), *base).cloned().unwrap_or(Datum::Null)
-            }
-            Expr::Slice { array, low, high } => {
-                let array = self.value(array, depth)?;
-                let Datum::Array(array) = &*array else {
-                    return Ok(Cow::Owned(Datum::Null));
-                };
-                let bound = |expr: &'a Option<Box<Expr>>, otherwise: i64| match expr {
-                    None => Ok(Cow::Owned(Datum::Int8(otherwise))),
-                    Some(expr) => self.value(expr, depth),
-                };
-                array
-                    .slice(bound(low, 1)?.listed(), bound(high, i64::MAX)?.listed())
-                    .map_or(Datum::Null, |part| Datum::Array(part.into()))
-            }
-            Expr::Row { ty, items, is_whole } => {
-                self.step(items.len());
-                let mut values = Vec::with_capacity(items.len());
-                for item in items {
-                    values.push(self.value(item, depth)?.into_owned());
-                }
-                check_array(fields_bytes(&values))?;
-                if *is_whole && values.iter().all(Datum::is_null) {
-                    return Ok(Cow::Owned(Datum::Null));
-                }
-                Datum::Record(Arc::new(Record { ty: Arc::clone(ty), values }))
-            }
-            Expr::Field { record, at } => match &*self.value(record, depth)? {
-                Datum::Record(record) => record.values.get(*at).cloned().unwrap_or(Datum::Null),
-                _ => Datum::Null, // null
-            },
-            _ => Datum::Null, // the caller passes only the kinds above
-        }))
+/// Fails with 54000 if a row has taken more work than it may take without a pause.
+#[inline]
+pub(crate) fn check_row_work(units: u64, units_max: u64) -> Result<(), SqlError> {
+    if units <= units_max {
+        return Ok(());
     }
+    Err(SqlError::new(
+        sqlstate::PROGRAM_LIMIT_EXCEEDED,
+        "the values of one row take too long to compute",
+    ))
 }
 
 fn any_all(op: CompareOp, left: &Datum, array: &Datum, all: bool) -> Truth {

@@ -126,11 +126,12 @@ fn distinct_from_treats_nulls_as_equal() {
 #[test]
 fn depth_is_bounded() {
     let mut expr = int(1);
-    for _ in 0..EXPR_DEPTH_MAX + 10 {
+    for _ in 0..50_000 {
         expr = operator("+", expr, int(1));
     }
     let zone = Zone::utc();
-    let error = eval(&expr, &[], &EvalContext::new(&zone)).unwrap_err();
+    let error =
+        crate::base::stack::measured(|| eval(&expr, &[], &EvalContext::new(&zone))).unwrap_err();
     assert_eq!(error.state, sqlstate::STATEMENT_TOO_COMPLEX);
 }
 

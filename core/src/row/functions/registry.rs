@@ -8,6 +8,7 @@ use super::{
     crypto, operator_table, table, table_catalog, table_compare, table_internal, table_lock,
     table_more, table_set, table_types,
 };
+use crate::base::border::PanicSite;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
 use crate::row::compound::Compound;
@@ -201,11 +202,12 @@ pub fn call(
     args: &[Datum],
     context: &EvalContext<'_>,
 ) -> Result<Datum, SqlError> {
-    match context.catalog {
-        Some(catalog)
+    PanicSite::Function.pass();
+    match context.progress {
+        Some(progress)
             if def.volatility == Volatility::Volatile || FunctionId(def.oid).is_routine() =>
         {
-            catalog.once(&|| compute(def, args, context))
+            progress.once(|| compute(def, args, context))
         }
         _ => compute(def, args, context),
     }

@@ -1,9 +1,11 @@
 //! String functions for character codes, quoting, concatenation and formatting.
 
-use super::{Args, Outcome, beyond, check_size, text};
+use super::{Args, Outcome, check_size, text};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
+use crate::row::numeric::Numeric;
+use crate::row::types::DataType;
 
 pub(super) fn ascii(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let first = args.str(0)?.chars().next();
@@ -327,23 +329,29 @@ fn take_number(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Option<u
 }
 
 /// `pg_size_pretty`: a number of bytes in a readable unit.
-pub(super) fn size_pretty(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let bytes = match args.datum(0) {
-        Datum::Numeric(number) => number.to_i128().ok_or_else(|| beyond("bigint out of range"))?,
-        _ => i128::from(args.i64(0)?), // `bigint`
+pub(super) fn size_pretty(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
+    let number = |value: i128| Numeric::from_scaled(value, 0);
+    let shown = |size: Numeric, unit: &str| {
+        text(format!(
+            "{} {unit}",
+            Datum::Numeric(size).to_text(&DataType::NUMERIC, &context.render_options())
+        ))
     };
-    let mut size = bytes;
-    if size.abs() < 10 * 1024 {
-        return text(format!("{size} bytes"));
+    let bytes = match args.datum(0) {
+        Datum::Numeric(bytes) => bytes.clone(),
+        _ => number(args.i64(0)?.into()), // `bigint`
+    };
+    if bytes.abs() < number(10 * 1024) {
+        return shown(bytes, "bytes");
     }
-    size >>= 9;
-    let units = ["kB", "MB", "GB", "TB", "PB"];
-    for (at, unit) in units.iter().enumerate() {
-        if size.abs() < 20 * 1024 - 1 || at == units.len() - 1 {
-            let rounded = (size + if size < 0 { 0 } else { 1 }) >> 1;
-            return text(format!("{rounded} {unit}"));
+    // The size in halves of the unit, so that it can be rounded.
+    let (mut halves, mut unit) = (bytes.div_trunc(&number(512))?, "kB");
+    for larger in ["MB", "GB", "TB", "PB"] {
+        if halves.abs() < number(20 * 1024 - 1) {
+            break;
         }
-        size >>= 10;
+        (halves, unit) = (halves.div_trunc(&number(1024))?, larger);
     }
-    text(format!("{size}"))
+    let away = number(if halves.is_negative() { -1 } else { 1 });
+    shown(halves.add(&away)?.div_trunc(&number(2))?, unit)
 }

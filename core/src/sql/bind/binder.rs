@@ -3,8 +3,8 @@
 use super::apply::apply;
 use super::statement::BoundRoot;
 use super::target::TargetPart;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::bind::names::Names;
@@ -252,13 +252,9 @@ impl<'a> Binder<'a> {
         &mut self,
         bind: impl FnOnce(&mut Self) -> Result<R, SqlError>,
     ) -> Result<(R, Vec<(usize, Expr)>), SqlError> {
-        if limit::NESTING_MAX < self.levels.len() {
-            let message = "stack depth limit exceeded";
-            return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
-        }
         self.levels.push(Level::new());
         let ctes = self.visible_ctes.len();
-        let result = bind(self);
+        let result = budget::bounded(|| bind(self));
         self.visible_ctes.truncate(ctes);
         let level = self.levels.pop();
         let captures = level.map(|level| level.captures).unwrap_or_default();

@@ -116,8 +116,12 @@ pub(super) fn cast_to(
     if let Expr::Const(Datum::Null, _) = expr {
         return Ok(Typed { expr: Expr::Const(Datum::Null, to.clone()), ty: to.clone(), position });
     }
+    let literal = match &expr {
+        Expr::Const(datum, _) => Some(datum.clone()),
+        _ => None, // computed
+    };
     let cast_expr = Expr::Cast {
-        expr: Box::new(expr.clone()),
+        expr: Box::new(expr),
         from: ty.clone(),
         to: to.clone(),
         explicit: explicit || ty == DataType::Unknown && !limits_length(to),
@@ -125,7 +129,7 @@ pub(super) fn cast_to(
     let zone = Zone::default();
     let surroundings = EvalContext::new(&zone);
     let folded = const_fold(cast_expr, &surroundings);
-    if let (Expr::Cast { explicit, .. }, Expr::Const(datum, _)) = (&folded, &expr)
+    if let (Expr::Cast { explicit, .. }, Some(datum)) = (&folded, &literal)
         && is_session_independent(to)
         && ty == DataType::Unknown
         && let Err(error) = cast(datum, &ty, to, *explicit, &surroundings)

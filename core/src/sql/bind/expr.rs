@@ -6,18 +6,21 @@ use super::collation::collated;
 use super::constant;
 use super::scope::Lookup;
 use super::types::{restricted, rules_in};
+use crate::base::border::PanicSite;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
+use crate::base::{budget, limit};
 use crate::row::eval::Expr;
 use crate::row::record::check_nesting;
 use crate::row::types::{CastContext, DataType};
 use crate::sql::parse::ast::{self, ExprKind, Name, TypeName};
-use crate::sql::parse::with_stack;
 
 impl Binder<'_> {
     /// Binds an expression.
     pub(super) fn expr(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
-        let value = with_stack(|| self.expr_level(expr))?;
+        PanicSite::Binder.pass();
+        budget::cover_text(expr.position as usize);
+        budget::build(size_of::<ast::Expr>() + size_of::<Expr>());
+        let value = self.expr_level(expr)?;
         check_nesting(&value.ty).map(|()| value)
     }
 

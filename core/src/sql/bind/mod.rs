@@ -24,6 +24,7 @@ mod from;
 mod grouping;
 mod insert;
 mod join_condition;
+mod local;
 mod merge;
 mod names;
 mod naming;

@@ -3,6 +3,7 @@
 use super::binder::{Binder, SLOT_BASE, Typed};
 use super::coerce::cast_to;
 use super::expr::boolean;
+use super::local::Locals;
 use super::operator::{is_integer, is_textual};
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
@@ -40,7 +41,9 @@ impl Binder<'_> {
             ExprKind::IsNull { operand, negated } => {
                 let operand = self.value(operand)?;
                 if let DataType::Row(_) = operand.ty {
-                    return Ok(self.row_is_null(&operand, *negated, position));
+                    let mut locals = Locals::default();
+                    let test = self.row_is_null(&locals.once(operand), *negated, position);
+                    return Ok(locals.around(test));
                 }
                 let expr = Box::new(operand.expr);
                 Ok(boolean(Expr::IsNull { expr, negated: *negated }, position))
@@ -70,13 +73,14 @@ impl Binder<'_> {
                 Ok(if *negated { not(value) } else { value })
             }
             ExprKind::Between { operand, low, high, negated } => {
-                let value = self.expr(operand)?;
+                let mut locals = Locals::default();
+                let value = locals.small(self.expr(operand)?);
                 let (low, high) = (self.expr(low)?, self.expr(high)?);
                 let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
                 let below = self.compare("<=", CompareOp::Le, value, high, position)?;
                 let both = Expr::And(vec![above.expr, below.expr]);
                 let expr = if *negated { Expr::Not(Box::new(both)) } else { both };
-                Ok(boolean(expr, position))
+                Ok(locals.around(boolean(expr, position)))
             }
             ExprKind::Like { kind, operand, pattern, escape, negated } => {
                 let like = self.like(*kind, [operand, pattern], escape.as_deref(), *negated)?;
@@ -154,12 +158,14 @@ impl Binder<'_> {
         }
         // Values without a common type may still be comparable in pairs, for example date and timestamp.
         // Otherwise the first pair that is not comparable causes the error.
+        let mut locals = Locals::default();
+        let operand = locals.small(operand);
         let mut tests = Vec::with_capacity(items.len());
         for item in items {
             tests.push(self.compare("=", CompareOp::Eq, operand.clone(), item, position)?.expr);
         }
         let any = Expr::Or(tests);
-        Ok(boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position))
+        Ok(locals.around(boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position)))
     }
 
     fn any_all(

@@ -7,6 +7,7 @@
 use super::deparse::stored_type;
 use super::types::with_precision;
 use crate::base::error::SqlError;
+use crate::base::stack;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
@@ -15,7 +16,6 @@ use crate::row::text::RenderOptions;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 use crate::sql::catalog::lookup::NUMBERED;
-use crate::sql::parse::with_stack;
 
 /// Returns the text of an expression over these columns. With `pretty`, only necessary parentheses are printed.
 ///
@@ -55,7 +55,8 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn put(&mut self, expr: &Expr) -> Result<(), SqlError> {
-        with_stack(|| self.level(expr))
+        stack::check()?;
+        self.level(expr)
     }
 
     fn operand(&mut self, expr: &Expr, around: Around) -> Result<(), SqlError> {
@@ -85,7 +86,12 @@ impl Printer<'_> {
                 let name = self.columns.get(*at).map_or("?", |column| column.name.as_str());
                 self.out.push_str(&quote_ident(name));
             }
-            Expr::Param(_) | Expr::Subquery(_) | Expr::Row { .. } | Expr::Field { .. } => {
+            Expr::Let { .. } => self.put(&expr.with_copied_locals()?)?,
+            Expr::Local(_)
+            | Expr::Param(_)
+            | Expr::Subquery(_)
+            | Expr::Row { .. }
+            | Expr::Field { .. } => {
                 return Err(SqlError::unsupported("this kind of expression in the catalog"));
             }
             Expr::Call { args, .. } => self.call(expr, args)?,
@@ -484,6 +490,8 @@ fn is_simple(expr: &Expr, around: Around) -> bool {
         Expr::Or(_) => matches!(around, Around::Or),
         Expr::Not(_) => matches!(around, Around::And | Around::Or),
         Expr::InList { .. } | Expr::AnyAll { .. } => false,
+        Expr::Local(_) => true,
+        Expr::Let { body, .. } => is_simple(body, around),
     }
 }
 

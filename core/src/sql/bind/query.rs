@@ -4,6 +4,7 @@ use super::binder::{Binder, BoundQuery, Clause, Level, Typed};
 use super::scope::{Scope, ScopeColumn};
 use super::select::not_lockable;
 use super::types;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::row::datum::Datum;
@@ -12,8 +13,10 @@ use crate::row::types::{CastContext, DataType};
 use crate::sql::parse::ast::{
     self, ExprKind, Literal, OrderItem, Query, SetBody, SetOperation, SetOperator,
 };
-use crate::sql::parse::with_stack;
 use crate::sql::plan::{Field, LogicalPlan, SortKey};
+
+/// The estimated memory of a query without its expressions: its syntax tree and its plan.
+const QUERY_BYTES: usize = 2 << 10;
 
 impl Binder<'_> {
     /// Binds a query in the innermost level. `targets` are the types for values without a type, for example
@@ -23,7 +26,8 @@ impl Binder<'_> {
         query: &Query,
         targets: Option<&[DataType]>,
     ) -> Result<BoundQuery, SqlError> {
-        with_stack(|| self.query_level(query, targets))
+        budget::build(QUERY_BYTES);
+        self.query_level(query, targets)
     }
 
     fn query_level(
@@ -56,6 +60,7 @@ impl Binder<'_> {
         body: &SetBody,
         targets: Option<&[DataType]>,
     ) -> Result<BoundQuery, SqlError> {
+        budget::build(QUERY_BYTES);
         match body {
             SetBody::Select(select) => {
                 let (bound, _) = self.side(|binder| {

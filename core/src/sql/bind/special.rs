@@ -2,6 +2,7 @@
 
 use super::binder::{Binder, Typed};
 use super::expr::boolean;
+use super::local::Locals;
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
@@ -21,6 +22,8 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let operand = operand.map(|operand| self.value(operand)).transpose()?;
+        let mut locals = Locals::default();
+        let operand = operand.map(|operand| locals.once(operand));
         let mut whens = Vec::with_capacity(branches.len());
         let mut values = Vec::with_capacity(branches.len() + 1);
         for branch in branches {
@@ -43,7 +46,11 @@ impl Binder<'_> {
         let (mut values, ty) = self.unify("CASE", values)?;
         let otherwise = if has_else { values.pop().map(Box::new) } else { None };
         let branches = whens.into_iter().zip(values).collect();
-        Ok(Typed { expr: Expr::Case { operand: None, branches, otherwise }, ty, position })
+        Ok(locals.around(Typed {
+            expr: Expr::Case { operand: None, branches, otherwise },
+            ty,
+            position,
+        }))
     }
 
     /// Casts values to a common type. `what` is the name of the expression for error messages.
@@ -123,6 +130,27 @@ impl Binder<'_> {
 
     /// Binds the condition `left op right`.
     pub(super) fn compare(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        // Only `=` and `<>` of two row constructors use each field once.
+        let is_list = |side: &Typed| matches!(&side.expr, Expr::Row { ty, .. } if ty.oid == 0);
+        let is_single =
+            matches!(compare, CompareOp::Eq | CompareOp::Ne) && is_list(&left) && is_list(&right);
+        if is_single || !matches!((&left.ty, &right.ty), (DataType::Row(_), DataType::Row(_))) {
+            return self.compare_copies(op, compare, left, right, position);
+        }
+        let mut locals = Locals::default();
+        let (left, right) = (locals.once(left), locals.once(right));
+        self.compare_copies(op, compare, left, right, position).map(|test| locals.around(test))
+    }
+
+    /// As [`Self::compare`], for operands that may be copied.
+    fn compare_copies(
         &mut self,
         op: &str,
         compare: CompareOp,

@@ -9,7 +9,6 @@ use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewTable};
 use crate::sql::parse::ast::Name;
-use crate::sql::parse::with_stack;
 use crate::sql::plan::{LogicalPlan, ScanSource};
 use std::rc::Rc;
 
@@ -41,7 +40,7 @@ pub(super) fn both(one: Option<Expr>, other: Option<Expr>) -> Option<Expr> {
 pub(super) fn moved(expr: &mut Expr, place: &dyn Fn(usize) -> usize) {
     match expr {
         Expr::Column(at) => *at = place(*at),
-        _ => expr.children_mut().into_iter().for_each(|part| with_stack(|| moved(part, place))),
+        _ => expr.children_mut().into_iter().for_each(|part| moved(part, place)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The newest catalog snapshot that this node has read, shared by its sessions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::snapshot::Catalog;
@@ -13,6 +13,8 @@ use crate::txn::types::{Isolation, TxnOptions};
 #[derive(Debug, Default)]
 pub struct CatalogCache {
     newest: RefCell<Option<Rc<Catalog>>>,
+    /// The highest version that was cached.
+    version: Cell<u64>,
 }
 
 impl CatalogCache {
@@ -58,10 +60,16 @@ impl CatalogCache {
         Ok(catalog)
     }
 
+    /// Drops the cached snapshot. An older one does not take its place.
+    pub(crate) fn clear(&self) {
+        self.newest.take();
+    }
+
     /// Caches a snapshot if it is newer than the cached one.
     fn offer(&self, catalog: &Rc<Catalog>) {
         let mut newest = self.newest.borrow_mut();
-        if newest.as_ref().is_none_or(|held| held.version() < catalog.version()) {
+        if self.version.get() + u64::from(newest.is_some()) <= catalog.version() {
+            self.version.set(catalog.version());
             *newest = Some(Rc::clone(catalog));
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Each node analyzes the tables that its own sessions have changed, and reads what other nodes have stored.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,14 +147,14 @@ async fn synchronize(services: &Services) -> Result<(), SqlError> {
 pub(crate) async fn keep_statistics(services: Rc<Services>) {
     for check in 0.. {
         if check % CHECKS_PER_LOAD == 0 {
-            let _ = synchronize(&services).await;
+            let _ = services.contained(pin!(synchronize(&services))).await;
         }
         services.clock.sleep(CHECK_EVERY).await;
         let now = services.clock.now().mono;
         while services.analytic().analyzes
             && let Some(oid) = services.statistics.take_due(now)
         {
-            let _ = analyze_changed(&services, oid).await;
+            let _ = services.contained(pin!(analyze_changed(&services, oid))).await;
         }
     }
 }

@@ -12,7 +12,7 @@ use super::operators::{BoxOperator, build, collect};
 use super::planned::Planned;
 use super::point;
 use super::reference;
-use super::run::Run;
+use super::run::{Run, bytes_of};
 use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
@@ -105,6 +105,12 @@ impl Cursor {
     /// Returns the context in which the plan runs.
     pub(crate) fn context(&self) -> &Rc<ExecContext> {
         &self.run.context
+    }
+
+    /// Returns the estimated memory of the operators and of the rows that are not fetched yet.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let (context, rows) = (&self.run.context, self.held.as_slices());
+        context.memory_bytes() + context.reserved_bytes.get() + bytes_of(rows.0) + bytes_of(rows.1)
     }
 
     /// Returns the columns of the result.

@@ -1,16 +1,13 @@
 //! Calls set-returning functions, in FROM and in a select list.
 
 use super::operators::{BoxOperator, Operator};
-use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, row_bytes};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::eval;
 use crate::row::functions::{self, SetRows};
 use crate::sql::plan::SetCall;
-
-/// Memory of rows that one batch may take, in bytes. The rows of a function can be large.
-const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// Returns each input row once for each row of the functions.
 pub(super) struct ExpandOp {
@@ -101,7 +98,7 @@ impl Operator for ExpandOp {
                 if !out.is_empty() {
                     break;
                 }
-                match self.input.next(run).await? {
+                match self.input.pull(run).await? {
                     Some(rows) => self.rows = rows.into_iter(),
                     None => return Ok(None),
                 }

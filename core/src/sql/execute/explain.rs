@@ -13,7 +13,6 @@ use crate::row::datum::Row;
 use crate::row::vector::fragment::Stage;
 use crate::sql::optimize;
 use crate::sql::parse::ast::Explain;
-use crate::sql::parse::with_stack;
 use crate::sql::plan::{ActualRows, PhysicalPlan};
 use crate::sql::statement::context::ExecContext;
 
@@ -50,7 +49,7 @@ fn add_counters(plan: &mut PhysicalPlan) {
     if matches!(plan, PhysicalPlan::Values { width: 0, .. }) {
         return;
     }
-    plan.inputs_mut().into_iter().for_each(|input| with_stack(|| add_counters(input)));
+    plan.inputs_mut().into_iter().for_each(add_counters);
     let input = Box::new(std::mem::replace(plan, PhysicalPlan::Append { inputs: Vec::new() }));
     *plan = PhysicalPlan::Counted { input, actual: ActualRows::default() };
 }
@@ -65,7 +64,7 @@ impl Operator for CountedOp {
         Box::pin(async move {
             self.actual.loops.update(|loops| loops + u64::from(!self.has_begun));
             self.has_begun = true;
-            let rows = self.input.next(run).await?;
+            let rows = self.input.pull(run).await?;
             self.actual.rows.fetch_add(rows.as_ref().map_or(0, Vec::len) as u64, Ordering::Relaxed);
             Ok(rows)
         })

@@ -79,7 +79,7 @@ impl GroupOp {
                 groups.insert_new(key, fresh.clone());
             }
         }
-        while let Some(rows) = self.input.next(run).await? {
+        while let Some(rows) = self.input.pull(run).await? {
             run.context.tick(rows.len()).await;
             for row in &rows {
                 if is_whole {

@@ -209,7 +209,7 @@ impl Operator for NestedLoopOp {
             let mut out = Vec::new();
             loop {
                 if self.is_replaced {
-                    return self.left.next(run).await;
+                    return self.left.pull(run).await;
                 }
                 if let Some(at) = &mut self.ended {
                     let rows = self.rows.as_deref().unwrap_or_default();
@@ -230,7 +230,7 @@ impl Operator for NestedLoopOp {
                 if !out.is_empty() {
                     return Ok(Some(out));
                 }
-                match self.left.next(run).await? {
+                match self.left.pull(run).await? {
                     Some(lefts) => self.lefts = lefts.into_iter(),
                     None => self.ended = Some(0),
                 }
@@ -416,7 +416,7 @@ impl HashJoinOp {
         if self.lookup.is_none() && self.right.is_some() {
             return self.hash(run).await.map(|()| true);
         }
-        let Some(lefts) = self.left.next(run).await? else { return Ok(false) };
+        let Some(lefts) = self.left.pull(run).await? else { return Ok(false) };
         let mut keys = Vec::with_capacity(lefts.len());
         for left in &lefts {
             keys.push(run.values(&self.left_keys, left).await?);
@@ -440,7 +440,7 @@ impl Operator for HashJoinOp {
                     return Ok(self.shape.unmatched(&self.rows, &self.seen, at));
                 }
                 if self.is_replaced {
-                    return self.left.next(run).await;
+                    return self.left.pull(run).await;
                 }
                 if self.probe.is_none() {
                     let next = self.lefts.next();

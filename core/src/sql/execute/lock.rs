@@ -123,7 +123,7 @@ impl LockOp {
         let mut input: BoxOperator = build(&self.input);
         let mut out: Vec<Row> = Vec::new();
         while out.len() < wanted
-            && let Some(rows) = input.next(run).await?
+            && let Some(rows) = input.pull(run).await?
         {
             run.context.tick(rows.len()).await;
             let mut rows = rows.into_iter();

@@ -13,12 +13,13 @@ use super::group::grouping;
 use super::join::{keyed_join, nested_loop};
 use super::lock::LockOp;
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
-use super::run::{BATCH_ROWS, Pending, Run, bytes_of};
+use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, StackChecked, bytes_of, row_bytes};
 use super::scan::Scanner;
 use super::set::{distinct_rows, set_operation};
 use super::sort::{order, sorting, top_rows};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
@@ -40,6 +41,13 @@ pub(crate) trait Operator {
     /// Whether it has read all its input already.
     fn is_buffered(&self) -> bool {
         false
+    }
+}
+
+impl dyn Operator {
+    /// Returns the next batch of an input. Operators use this and not [`Operator::next`], because it checks the stack.
+    pub(crate) fn pull<'a>(&'a mut self, run: &'a Run) -> StackChecked<'a, Option<Vec<Row>>> {
+        StackChecked(self.next(run))
     }
 }
 
@@ -124,7 +132,7 @@ async fn first_rows(
 ) -> Result<Vec<Row>, SqlError> {
     let mut all = Vec::new();
     while all.len() < count
-        && let Some(mut rows) = operator.next(run).await?
+        && let Some(mut rows) = operator.pull(run).await?
     {
         rows.truncate(count - all.len());
         run.context.charge(bytes_of(&rows))?;
@@ -182,9 +190,14 @@ impl Operator for ValuesOp {
                 return Ok(None);
             }
             let count = self.rows.len().min(BATCH_ROWS);
-            let mut rows = Vec::with_capacity(count);
-            for exprs in self.rows.drain(..count) {
-                rows.push(run.values(&exprs, &[]).await?);
+            let (mut rows, mut bytes) = (Vec::with_capacity(count), 0);
+            while let Some(exprs) = self.rows.pop_front() {
+                let row = run.values(&exprs, &[]).await?;
+                bytes += if self.rows.is_empty() { 0 } else { row_bytes(&row) };
+                rows.push(row);
+                if rows.len() == count || BATCH_BYTES_MAX <= bytes {
+                    break;
+                }
             }
             Ok(Some(rows))
         })
@@ -303,7 +316,7 @@ struct FilterOp {
 impl Operator for FilterOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
-            let Some(mut rows) = self.input.next(run).await? else {
+            let Some(mut rows) = self.input.pull(run).await? else {
                 return Ok(None);
             };
             run.context.tick(rows.len()).await;
@@ -327,6 +340,8 @@ struct ProjectOp {
     exprs: Vec<Expr>,
     /// The columns, if all expressions are columns in ascending order. Rows are then changed in place.
     columns: Option<Vec<usize>>,
+    /// Input rows that are left after a batch of large results.
+    rest: Option<Vec<Row>>,
 }
 
 /// Returns the column numbers if all expressions are columns.
@@ -363,9 +378,11 @@ fn keep_columns(rows: &mut [Row], columns: &[usize]) -> bool {
 impl Operator for ProjectOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
-            let Some(mut rows) = self.input.next(run).await? else {
-                return Ok(None);
+            let next = match self.rest.take() {
+                None => self.input.pull(run).await?,
+                rest => rest,
             };
+            let Some(mut rows) = next else { return Ok(None) };
             run.context.tick(rows.len()).await;
             if let Some(columns) = &self.columns
                 && keep_columns(&mut rows, columns)
@@ -376,10 +393,16 @@ impl Operator for ProjectOp {
             let project = |context: &crate::row::eval::EvalContext<'_>, row: &Row| {
                 exprs.iter().map(|expr| eval(expr, row, context)).collect::<Result<Row, _>>()
             };
-            let mut out = Vec::with_capacity(rows.len());
-            for row in &rows {
-                out.push(run.with_catalog(|context| project(context, row)).await?);
+            let (mut out, mut bytes) = (Vec::with_capacity(rows.len()), 0);
+            while out.len() < rows.len() && bytes < BATCH_BYTES_MAX {
+                let row = &rows[out.len()];
+                let values = run.with_catalog(|context| project(context, row)).await?;
+                bytes += row_bytes(&values);
+                out.push(values);
             }
+            // Later operators copy each value of a row, also if several columns share it.
+            budget::check_memory(bytes)?;
+            self.rest = (out.len() < rows.len()).then(|| rows.split_off(out.len()));
             Ok(Some(out))
         })
     }
@@ -401,7 +424,7 @@ impl LimitOp {
     /// Returns the rows after the limit that are equal to the last one in the order.
     async fn tied(&mut self, run: &Run) -> Result<Option<Vec<Row>>, SqlError> {
         let (Some(ties), Some(last)) = (&self.ties, &self.last) else { return Ok(None) };
-        let Some(mut rows) = self.input.next(run).await? else { return Ok(None) };
+        let Some(mut rows) = self.input.pull(run).await? else { return Ok(None) };
         let count = equal_rows(ties, last, &rows, run).await?;
         if count < rows.len() {
             rows.truncate(count);
@@ -439,7 +462,7 @@ impl Operator for LimitOp {
             if give == 0 {
                 return self.tied(run).await;
             }
-            let Some(mut rows) = self.input.next(run).await? else {
+            let Some(mut rows) = self.input.pull(run).await? else {
                 return Ok(None);
             };
             let skipped = skip.min(rows.len());
@@ -485,7 +508,7 @@ impl Operator for AppendOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             while let Some(input) = self.inputs.front_mut() {
-                if let Some(rows) = input.next(run).await? {
+                if let Some(rows) = input.pull(run).await? {
                     return Ok(Some(rows));
                 }
                 self.inputs.pop_front();
@@ -525,7 +548,7 @@ pub(super) fn projection(mut input: BoxOperator, exprs: Vec<Expr>) -> BoxOperato
     if input.as_pipeline().is_some() && exprs.iter().all(is_portable) {
         return Box::new(Pipeline::of(input).stage(Stage::Project(exprs)));
     }
-    Box::new(ProjectOp { input, columns: ascending_columns(&exprs), exprs })
+    Box::new(ProjectOp { input, columns: ascending_columns(&exprs), exprs, rest: None })
 }
 
 /// Skips some rows and returns some.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::point::RowQuery;
 use super::run::Run;
+use crate::base::budget;
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
 use crate::replica::request::TableUse;
@@ -226,6 +227,8 @@ pub(crate) struct Planned {
     pub(crate) row_query: Option<RowQuery>,
     /// The privileges and policies.
     pub(crate) needs: Rc<PlanAccess>,
+    /// The estimated memory of the plan and of its syntax tree.
+    pub(crate) bytes: usize,
     /// The epoch of the statistics and the settings that it was optimized with.
     pub(crate) tuned_for: (u64, DisabledMethods),
 }
@@ -254,6 +257,15 @@ pub(super) type VariableLookup<'a> =
 
 /// Plans a statement of a routine. Its variables are parameters.
 pub(super) fn plan_with(
+    statement: &Statement,
+    hints: &[Option<DataType>],
+    facts: &PlanFacts,
+    variables: VariableLookup<'_>,
+) -> Result<Planned, SqlError> {
+    budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
+}
+
+fn bind_and_optimize(
     statement: &Statement,
     hints: &[Option<DataType>],
     facts: &PlanFacts,
@@ -293,6 +305,7 @@ pub(super) fn plan_with(
     Ok(Planned {
         fields: has_result.then(|| plan.fields.clone().into()),
         described: OnceCell::new(),
+        bytes: budget::built_bytes(),
         needs: Rc::new(names.needs.take()),
         parameters: plan.parameters.clone(),
         catalog_version: facts.catalog.version(),

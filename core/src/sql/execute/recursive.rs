@@ -65,7 +65,7 @@ impl Operator for RecursiveOp {
             loop {
                 let Some(current) = &mut self.current else { return Ok(None) };
                 let before = (run.context.memory_bytes(), run.cte_bytes());
-                let batch = current.next(run).await?;
+                let batch = current.pull(run).await?;
                 let grown = run.context.memory_bytes().saturating_sub(before.0);
                 // Common table expressions keep their rows for the next run.
                 self.own_bytes += grown.saturating_sub(run.cte_bytes().saturating_sub(before.1));

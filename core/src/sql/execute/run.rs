@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use super::cte::Ctes;
 use crate::base::error::SqlError;
-use crate::base::work;
+use crate::base::{stack, work};
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::{EvalContext, Expr, eval, eval_filter};
 use crate::sql::plan::{PhysicalPlan, Plan, PlanRoot};
@@ -21,6 +22,22 @@ pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, SqlError>
 
 /// Number of rows in a batch, if the operator can choose it.
 pub(crate) const BATCH_ROWS: usize = 1_024;
+
+/// Memory of computed rows after which a batch ends, in bytes.
+pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Checks the stack before each poll of a future. All recursion of operators and routines passes through it.
+pub(crate) struct StackChecked<'a, T>(pub(crate) Pending<'a, T>);
+
+impl<T> Future for StackChecked<'_, T> {
+    type Output = Result<T, SqlError>;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
+        stack::check()?;
+        self.0.as_mut().poll(task)
+    }
+}
 
 /// The execution of one plan.
 #[derive(Debug)]
@@ -164,6 +181,7 @@ impl Run {
                     }
                     seen += 1;
                     self.context.end_evaluation();
+                    self.context.progress.begin_pass();
                     work::charge(work::EXPRESSION);
                     if work::is_slice_spent() {
                         break;
@@ -193,6 +211,7 @@ pub(super) fn evaluated_once<T>(
     let now = moment_micros(context.open.began);
     let clock = moment_micros(context.services.clock.now().wall);
     work::charge(work::EXPRESSION);
+    context.progress.begin_pass();
     let result = evaluate(&EvalContext {
         params,
         transaction_time: now,
@@ -204,6 +223,7 @@ pub(super) fn evaluated_once<T>(
         session: Some(&context.facts.info),
         catalog: Some(context),
         subqueries: None,
+        progress: Some(&context.progress),
     });
     context.end_evaluation();
     result
@@ -249,7 +269,16 @@ fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
     Box::pin(async move {
         match need {
             Need::Routine(oid, args) => {
-                super::routine::call(oid, args, context).await.map(|result| context.meet(result))
+                // The values that the caller holds count towards the memory of the routine.
+                let held = context.progress.bytes();
+                context.charge(held)?;
+                let result = super::routine::call(oid, args, context).await;
+                context.release(held);
+                result.map(|result| context.meet(result))
+            }
+            Need::Pause => {
+                context.services.clock.pause().await;
+                Ok(())
             }
             Need::Maintenance(name, argument) => {
                 Box::pin(super::maintenance::call(&name, argument, context))

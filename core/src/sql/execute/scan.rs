@@ -7,6 +7,7 @@ use std::rc::Rc;
 use super::lock::{lock_mode, row_id};
 use super::run::Run;
 use super::write::OldRow;
+use crate::base::border::PanicSite;
 use crate::base::error::SqlError;
 use crate::base::id::IndexId;
 use crate::base::key::{Key, Span};
@@ -260,6 +261,7 @@ impl Scanner {
     }
 
     fn decode(&self, row: &[u8]) -> Result<Row, SqlError> {
+        PanicSite::Decoder.pass();
         self.decoded.update(|count| count + 1);
         match &self.needed {
             None => self.access.decode(row),

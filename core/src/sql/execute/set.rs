@@ -46,8 +46,8 @@ impl Operator for DistinctOp {
                     Box::new(Pipeline::of(input).distinct(self.width, self.on.take(), &seen));
                 run.context.release(bytes);
             }
-            let Some(size) = &mut self.size else { return self.input.next(run).await };
-            let Some(rows) = self.input.next(run).await? else {
+            let Some(size) = &mut self.size else { return self.input.pull(run).await };
+            let Some(rows) = self.input.pull(run).await? else {
                 return Ok(None);
             };
             run.context.tick(rows.len()).await;
@@ -119,7 +119,7 @@ impl Operator for SetOperationOp {
                     }
                 }
             }
-            let Some(rows) = self.left.next(run).await? else {
+            let Some(rows) = self.left.pull(run).await? else {
                 return Ok(None);
             };
             let mut out = Vec::new();

@@ -4,9 +4,9 @@
 
 use super::merge_sort::sorted;
 use super::operators::{BoxOperator, Operator, release, rows_of};
-use super::run::{Pending, Run};
+use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::work;
+use crate::base::{budget, work};
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::dimensions::stacked;
@@ -18,23 +18,31 @@ use crate::sql::plan::{PhysicalPlan, Subquery, SubqueryKind};
 pub(super) struct ApplyOp {
     input: BoxOperator,
     subqueries: Subqueries,
+    /// Input rows that are left after a batch of large results.
+    rest: Option<Vec<Row>>,
 }
 
 impl ApplyOp {
     pub(super) fn new(input: BoxOperator, subqueries: &[Subquery<PhysicalPlan>]) -> Self {
-        Self { input, subqueries: Subqueries::new(subqueries) }
+        Self { input, subqueries: Subqueries::new(subqueries), rest: None }
     }
 }
 
 impl Operator for ApplyOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
-            let Some(mut rows) = self.input.next(run).await? else {
-                return Ok(None);
+            let next = match self.rest.take() {
+                None => self.input.pull(run).await?,
+                rest => rest,
             };
-            for row in &mut rows {
-                self.subqueries.append(row, run).await?;
+            let Some(mut rows) = next else { return Ok(None) };
+            let (mut done, mut bytes) = (0, 0);
+            while done < rows.len() && bytes < BATCH_BYTES_MAX {
+                self.subqueries.append(&mut rows[done], run).await?;
+                bytes += row_bytes(&rows[done]);
+                done += 1;
             }
+            self.rest = (done < rows.len()).then(|| rows.split_off(done));
             Ok(Some(rows))
         })
     }
@@ -53,6 +61,7 @@ impl Subqueries {
 
     /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.
     pub(super) async fn append(&mut self, row: &mut Row, run: &Run) -> Result<(), SqlError> {
+        let mut bytes = 0;
         for at in 0..self.all.len() {
             let subquery = &self.all[at];
             if !is_needed(subquery.guard.as_ref(), row, run).await? {
@@ -93,6 +102,8 @@ impl Subqueries {
                 release(&rows, run);
                 value
             };
+            bytes += value.size_bytes();
+            budget::check_memory(bytes)?;
             row.push(value);
         }
         Ok(())

@@ -74,7 +74,7 @@ impl WindowOp {
                 run.context.tick(1).await;
                 return Ok(Some((values_of(&self.keys, &row, run).await?, row)));
             }
-            match self.input.next(run).await? {
+            match self.input.pull(run).await? {
                 Some(rows) => self.ahead = rows.into_iter(),
                 None => return Ok(None),
             }

@@ -9,7 +9,6 @@ use super::selectivity::Selectivity;
 use crate::row::eval::{CompareOp, Expr};
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::statistics::TableStatistics;
-use crate::sql::parse::with_stack;
 use crate::sql::plan::{ColumnEstimate, Estimate, JoinType, Lookup, PhysicalPlan};
 
 /// Costs for each row: in a column block, in a range of an index, and found by its key.
@@ -109,7 +108,7 @@ fn projected_columns(input: &Estimate, exprs: &[Expr]) -> Vec<ColumnEstimate> {
 
 /// Estimates a plan.
 pub(super) fn estimate(plan: &PhysicalPlan) -> Estimate {
-    let mut inputs = plan.inputs().into_iter().map(|input| with_stack(|| estimate(input)));
+    let mut inputs = plan.inputs().into_iter().map(estimate);
     let mut own = inputs.next().unwrap_or(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
     own.cost += own.rows * PASSED_ROW;
     match plan {

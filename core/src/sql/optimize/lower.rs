@@ -7,12 +7,12 @@ use super::factor::factored;
 use super::join_order::reordered;
 use super::order::{self, Wanted};
 use super::{Planning, conjuncts, decorrelate, ends, join, lock};
+use crate::base::budget;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::{EvalContext, Expr, const_fold};
 use crate::row::types::DataType;
 use crate::sql::bind::SLOT_BASE;
-use crate::sql::parse::with_stack;
 use crate::sql::plan::{
     JoinType, LogicalPlan, PhysicalPlan, ScanSource, SetCall, SortKey, Subquery, SubqueryKind,
     WindowCall,
@@ -60,13 +60,12 @@ impl<'a> Lowering<'a> {
         conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
-        with_stack(|| {
-            let is_join = matches!(plan, LogicalPlan::Join { .. });
-            is_join
-                .then(|| reordered(self, &plan, &conjuncts, &needed))
-                .flatten()
-                .unwrap_or_else(|| self.lower_level(plan, conjuncts, needed))
-        })
+        budget::steps(1 + needed.len() / 64);
+        let is_join = matches!(plan, LogicalPlan::Join { .. });
+        is_join
+            .then(|| reordered(self, &plan, &conjuncts, &needed))
+            .flatten()
+            .unwrap_or_else(|| self.lower_level(plan, conjuncts, needed))
     }
 
     /// Returns the same properties with another requested order. The order applies to one plan only. An

@@ -6,12 +6,12 @@
 //!
 //! PostgreSQL 15, "Row Estimation Examples".
 
+use crate::base::budget;
 use crate::row::datetime::Zone;
 use crate::row::datum::{Datum, date_to_timestamp};
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::eval::{EvalContext, eval, like_matches};
 use crate::sql::catalog::statistics::ColumnStatistics;
-use crate::sql::parse::with_stack;
 use crate::sql::plan::ColumnEstimate;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -150,7 +150,8 @@ impl<'a> Selectivity<'a> {
 
     fn of(self, condition: &Expr) -> f64 {
         let unless = |negated: &bool, share: f64| if *negated { 1.0 - share } else { share };
-        let share = with_stack(|| match condition {
+        budget::step();
+        let share = match condition {
             Expr::And(parts) => self.of_all(parts),
             Expr::Or(parts) => {
                 1.0 - parts.iter().take(LIST_MAX).map(|part| 1.0 - self.of(part)).product::<f64>()
@@ -182,7 +183,7 @@ impl<'a> Selectivity<'a> {
                 .statistics(condition)
                 .map_or(0.5, |column| weighted(column, |value| value.as_bool() == Some(true), 0.5)),
             _ => WIDE,
-        });
+        };
         share.clamp(0.0, 1.0)
     }
 

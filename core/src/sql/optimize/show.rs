@@ -19,6 +19,8 @@ pub(super) fn show(expr: &Expr, names: &[String]) -> String {
         Expr::Column(index) => names.get(*index).cloned().unwrap_or_else(|| format!("#{index}")),
         Expr::Param(index) => format!("${}", index + 1),
         Expr::Subquery(number) => format!("(SubPlan {number})"),
+        Expr::Local(at) => format!("%{}", at + 1),
+        Expr::Let { values, body } => format!("(LET {} IN {})", list(values, ", "), inner(body)),
         Expr::Call { function, args, .. } => {
             let name = functions::by_id(*function).map_or("?", |def| def.name);
             format!("{name}({})", list(args, ", "))

@@ -7,6 +7,8 @@ use super::conjuncts;
 use super::inline::inline_ctes;
 use super::lower::{Lowering, fold};
 use super::renumber::Renumber;
+use crate::base::border::PanicSite;
+use crate::base::budget;
 use crate::base::error::SqlError;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
@@ -27,11 +29,12 @@ pub fn plan(
     hints: &[Option<DataType>],
     names: &dyn Names,
 ) -> Result<Plan, SqlError> {
-    Ok(optimize(bind::bind(statement, hints, names)?, &Planning::default()))
+    budget::bounded(|| Ok(optimize(bind::bind(statement, hints, names)?, &Planning::default())))
 }
 
 /// Converts a bound statement into a plan that the executor can run.
 pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
+    PanicSite::Optimizer.pass();
     let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes } = bound;
     if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice()) {
         inline_ctes(query, &mut ctes, planning);

@@ -1,19 +1,84 @@
 //! Limits that are checked before a text is parsed.
 //!
-//! sqlparser and all functions that visit a syntax tree recurse as deep as the tree is, and so does dropping
-//! it. A text whose tree would overflow the stack must therefore be refused before it is parsed. The check
-//! counts the open brackets and the operators of each chain.
+//! sqlparser recurses as deep as its tree is when it computes a span or drops the tree, and does not check our
+//! stack. So the depth is estimated from the tokens, and a stack of that size is reserved.
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::scan::Scan;
 use super::syntax::too_complex;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
+use crate::base::{budget, limit, stack};
 
 /// Maximum number of operators other than AND and OR in one chain. Each is one level of the tree. AND and OR
 /// may be as many as [`limit::OPERATOR_CHAIN_MAX`], because the tree represents them as flat lists.
 pub(super) const OPERATOR_DEPTH_MAX: usize = limit::OPERATOR_CHAIN_MAX / 16;
+
+/// The highest estimate of [`tree_depth`] that is parsed.
+const TREE_DEPTH_MAX: usize = 8 * limit::OPERATOR_CHAIN_MAX;
+/// The stack that sqlparser may need for one level of its tree.
+const LEVEL_BYTES: usize = 8 << 10;
+
+/// Splits a text into tokens and parses them, within the budget of the statement.
+pub(super) fn parse_tokens<T>(
+    text: &str,
+    parse: impl FnOnce(&Scan<'_>) -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    check_bytes(text)?;
+    budget::bounded(|| {
+        budget::cover_text(text.len());
+        let scan = Scan::new(text)?;
+        budget::steps(scan.tokens.len());
+        stack::with_reserve(tree_depth(&scan.tokens)? * LEVEL_BYTES, || parse(&scan))
+    })
+}
+
+/// Returns an upper bound for the depth of sqlparser's tree. It relies only on brackets, commas and semicolons,
+/// because sqlparser accepts most keywords as names.
+fn tree_depth(tokens: &[TokenWithSpan]) -> Result<usize, SqlError> {
+    /// Operators of the current item of a list, the most of any item, set operations, and the deepest bracket.
+    #[derive(Clone, Copy, Default)]
+    struct Bracket {
+        item: usize,
+        longest: usize,
+        sets: usize,
+        below: usize,
+    }
+    let depth = |bracket: Bracket| bracket.longest + bracket.sets + bracket.below;
+    let (mut outer, mut own, mut deepest) = (Vec::new(), Bracket::default(), 0);
+    for token in tokens {
+        match &token.token {
+            Token::LParen | Token::LBracket | Token::LBrace => outer.push(std::mem::take(&mut own)),
+            Token::RParen | Token::RBracket | Token::RBrace => {
+                let around: Bracket = outer.pop().unwrap_or_default();
+                own = Bracket {
+                    item: around.item + 1,
+                    below: around.below.max(depth(own)),
+                    ..around
+                };
+            }
+            Token::SemiColon if outer.is_empty() => own = Bracket::default(),
+            Token::Comma => own.item = 0,
+            Token::Word(word) => match word.keyword {
+                Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT | Keyword::MINUS => {
+                    own.sets += 1
+                }
+                Keyword::NoKeyword => {}
+                _ => own.item += 1, // it may be an operator
+            },
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {}
+            _ => own.item += 1, // an operator
+        }
+        own.longest = own.longest.max(own.item);
+        deepest = deepest.max(depth(own));
+        if TREE_DEPTH_MAX < deepest {
+            return Err(too_complex(u32::try_from(token.span.start.column).unwrap_or(u32::MAX)));
+        }
+    }
+    // Brackets that are not closed.
+    Ok(deepest.max(depth(own) + outer.into_iter().map(depth).sum::<usize>()).min(TREE_DEPTH_MAX))
+}
 
 /// Returns an error if a text is too long.
 pub(super) fn check_bytes(text: &str) -> Result<(), SqlError> {

@@ -7,6 +7,8 @@ use super::cursor::Cursor;
 use super::limits;
 use super::scan::Scan;
 use super::{adapter, ddl, utility};
+use crate::base::border::PanicSite;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 
 /// A statement and the range of its text.
@@ -25,14 +27,17 @@ pub struct Parsed {
 /// 42601 for syntax errors and 0A000 for PostgreSQL features that are not supported, both with a position.
 /// 54000 for texts that are too long, and 54001 for statements that nest too deeply.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, SqlError> {
-    limits::check_bytes(text)?;
-    let scan = Scan::new(text)?;
+    PanicSite::Parser.pass();
+    limits::parse_tokens(text, statements)
+}
+
+fn statements(scan: &Scan<'_>) -> Result<Vec<Parsed>, SqlError> {
     limits::check_depth(&scan.tokens)?;
     let mut parsed = Vec::new();
     for tokens in scan.statements() {
         let (first, last) = (&scan.bytes[tokens.start], &scan.bytes[tokens.end - 1]);
         let range = first.start..last.end;
-        let mut cursor = Cursor::new(&scan, tokens);
+        let mut cursor = Cursor::new(scan, tokens);
         let statement = statement(&mut cursor)?;
         cursor.expect_end()?;
         parsed.push(Parsed { statement, range });
@@ -58,6 +63,7 @@ pub fn parse_one(text: &str) -> Result<Option<Parsed>, SqlError> {
 
 /// Parses one statement. The caller checks whether tokens are left.
 pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    budget::step();
     let Some(word) = cursor.peek_word() else {
         // "(SELECT …)" is the only statement that does not begin with a word.
         return if cursor.peek_is_open() {

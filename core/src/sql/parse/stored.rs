@@ -13,17 +13,11 @@ use crate::row::functions::quote_ident;
 ///
 /// Those of [`super::parse`].
 pub fn parse_expression(text: &str) -> Result<Expr, SqlError> {
-    expression(&scanned(text)?)
-}
-
-fn scanned(text: &str) -> Result<Scan<'_>, SqlError> {
-    limits::check_bytes(text)?;
-    let scan = Scan::new(text)?;
-    limits::check_depth(&scan.tokens)?;
-    Ok(scan)
+    limits::parse_tokens(text, expression)
 }
 
 fn expression(scan: &Scan<'_>) -> Result<Expr, SqlError> {
+    limits::check_depth(&scan.tokens)?;
     let mut cursor = Cursor::new(scan, 0..scan.tokens.len());
     let expr = cursor.expr()?;
     cursor.expect_end()?;
@@ -37,8 +31,8 @@ fn expression(scan: &Scan<'_>) -> Result<Expr, SqlError> {
 ///
 /// Those of [`super::parse`].
 pub fn with_plain_columns(text: &str, renamed: Option<(&str, &str)>) -> Result<String, SqlError> {
-    let scan = scanned(text)?;
-    let expr = expression(&scan)?;
+    let expr = parse_expression(text)?;
+    let scan = Scan::new(text)?;
     let mut replaced = Vec::new();
     for names in expr.column_references() {
         let (Some(first), Some(last)) = (names.first(), names.last()) else { continue };
@@ -77,7 +71,7 @@ pub(crate) fn replace_names(
     text: &str,
     replace: impl Fn(NameUse, &ObjectName) -> Option<String>,
 ) -> Result<String, SqlError> {
-    let scan = scanned(text)?;
+    let scan = Scan::new(text)?;
     let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
     // For each open parenthesis, whether it follows CAST.
     let (mut out, mut end, mut casts) = (String::new(), 0, Vec::new());

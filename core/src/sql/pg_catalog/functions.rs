@@ -384,10 +384,6 @@ impl OidNames for ExecContext {
 }
 
 impl crate::row::eval::Catalog for ExecContext {
-    fn once(&self, compute: &dyn Fn() -> Outcome) -> Outcome {
-        ExecContext::once(self, compute)
-    }
-
     fn call(
         &self,
         name: &str,

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
+use crate::base::budget;
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
 
@@ -199,6 +200,7 @@ impl LogicalPlan {
 
     /// Returns the number of columns.
     pub fn width(&self) -> usize {
+        budget::step();
         match self {
             Self::Values { width, .. } | Self::Cte { width, .. } | Self::Work { width, .. } => {
                 *width

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::{Aggregate, JoinType, LockedTable, RowLock, SetCall, SortKey, Subquery, WindowCall};
+use crate::base::budget;
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::statistics::TableStatistics;
@@ -330,6 +331,7 @@ pub enum PhysicalPlan {
 impl PhysicalPlan {
     /// Returns the number of columns.
     pub fn width(&self) -> usize {
+        budget::step();
         match self {
             Self::Values { width, .. }
             | Self::ViewScan { width, .. }

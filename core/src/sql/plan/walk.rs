@@ -1,6 +1,7 @@
 //! Traversal of plans.
 
 use super::{Aggregate, LogicalPlan, PhysicalPlan, ScanMethod, Subquery, SubqueryKind, WindowCall};
+use crate::base::budget;
 use crate::row::eval::Expr;
 
 macro_rules! logical_inputs {
@@ -67,11 +68,13 @@ macro_rules! physical_inputs {
 impl LogicalPlan {
     /// Returns the inputs and subqueries.
     pub fn inputs(&self) -> Vec<&Self> {
+        budget::step();
         logical_inputs!(self, iter, as_ref)
     }
 
     /// Like [`Self::inputs`].
     pub fn inputs_mut(&mut self) -> Vec<&mut Self> {
+        budget::step();
         logical_inputs!(self, iter_mut, as_mut)
     }
 
@@ -149,11 +152,13 @@ impl<P> Subquery<P> {
 impl PhysicalPlan {
     /// Returns the inputs and subqueries.
     pub fn inputs(&self) -> Vec<&Self> {
+        budget::step();
         physical_inputs!(self, iter, as_ref)
     }
 
     /// Like [`Self::inputs`].
     pub fn inputs_mut(&mut self) -> Vec<&mut Self> {
+        budget::step();
         physical_inputs!(self, iter_mut, as_mut)
     }
 

@@ -18,6 +18,9 @@ use crate::row::types::DataType;
 use crate::sql::parse::ast::Runner;
 use crate::sql::parse::{self, NormalizedText, TextLiteral, TextLiteralKind};
 
+/// A statement with a larger plan is not cached.
+const PLAN_BYTES_MAX: usize = 256 << 10;
+
 #[derive(Debug)]
 struct Entry {
     database: u32,
@@ -132,7 +135,10 @@ impl Session {
         }
         let hints: Vec<_> = text.literals().iter().map(|literal| type_of(literal.kind)).collect();
         let plan = self.plan(&statement, &hints, self.services.catalog.newest()?).ok()?;
-        if plan.parameters.len() != hints.len() || plan.needs_literals {
+        if plan.parameters.len() != hints.len()
+            || plan.needs_literals
+            || PLAN_BYTES_MAX < plan.bytes
+        {
             return None;
         }
         prepared.parameters = plan.parameters.clone();

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use super::session::{End, Session};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::work;
 use crate::replica::request::TableUse;
-use crate::row::datum::Datum;
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::execute::copy::read::{self, CopyIn};
 use crate::sql::execute::copy::write::CopyOut;
@@ -132,7 +132,15 @@ impl Session {
         let mut count = 0u64;
         while let Started::Rows(rows) = cursor.next(u64::MAX).await? {
             count += rows.len() as u64;
-            let lines = rows.iter().map(|row: &Vec<Datum>| out.row(row)).collect();
+            let mut lines = Vec::with_capacity(rows.len());
+            for row in &rows {
+                lines.push(out.row(row)?);
+                if work::is_slice_spent() {
+                    self.replies.copy_data(std::mem::take(&mut lines));
+                    self.replies.flow().await;
+                    context.pause_if_spent().await;
+                }
+            }
             self.replies.copy_data(lines);
             self.replies.flow().await;
         }

@@ -8,12 +8,12 @@ use super::prepared::{Portal, PortalState, Prepared};
 use super::run::{Completion, Request, describe};
 use super::session::Session;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
+use crate::base::{limit, work};
 use crate::row::datum::Row;
 use crate::sql::execute::cursor::Cursor;
 use crate::sql::parse::ast::{DeclareCursor, Fetch, FetchDirection, Name, Scroll, Statement};
 use crate::sql::protocol::ClientReply;
-use crate::sql::statement::objects::{CursorLine, CursorMemory};
+use crate::sql::statement::objects::{CursorLine, KeptMemory};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{Encoder, Formats};
 
@@ -62,7 +62,7 @@ impl Session {
             is_scrollable: declare.scroll != Scroll::No,
             created: self.services.clock.now().wall,
         });
-        let memory = CursorMemory::new(&self.objects);
+        let memory = KeptMemory::new(&self.objects);
         let mut cursor = Declared::new(source, declare.scroll, memory, line);
         if !self.in_block() {
             cursor.keep().await?;
@@ -73,8 +73,10 @@ impl Session {
             formats: Formats::All(i16::from(declare.binary)),
             state: PortalState::Declared(Box::new(cursor)),
             depth: self.transactions.savepoints.len(),
+            memory: None,
         };
         self.portals.insert(name.clone(), portal);
+        self.account_portal(name)?;
         Ok("DECLARE CURSOR".to_owned())
     }
 
@@ -127,6 +129,7 @@ impl Session {
             portal.state = PortalState::Declared(cursor);
         }
         result?;
+        self.account_portal(name)?;
         let verb = if fetch.is_move { "MOVE" } else { "FETCH" };
         Ok(format!("{verb} {}", output.count))
     }
@@ -195,6 +198,9 @@ impl Session {
         let encoder = Encoder::new(Some(formats), text, Some(&**cursor.context()));
         for row in &rows {
             self.replies.row(fields.len(), |out| encoder.encode(fields, row, out))?;
+            if work::is_slice_spent() {
+                self.flow_guarded().await?;
+            }
         }
         self.flow_guarded().await
     }

@@ -16,7 +16,7 @@ use crate::sql::execute::cursor::{Cursor, Started};
 use crate::sql::execute::run::row_bytes;
 use crate::sql::parse::ast::Scroll;
 use crate::sql::statement::context::ExecContext;
-use crate::sql::statement::objects::{CursorLine, CursorMemory};
+use crate::sql::statement::objects::{CursorLine, KeptMemory};
 
 /// Memory of the passed rows that a cursor without SCROLL keeps, in bytes.
 const HISTORY_BYTES_MAX: usize = 1 << 20;
@@ -36,7 +36,7 @@ pub(super) struct Declared {
     scroll: Scroll,
     /// Whether the passed rows are kept.
     keeps_rows: bool,
-    memory: CursorMemory,
+    memory: KeptMemory,
     /// Whether it remains open after its transaction.
     pub(super) hold: bool,
     /// Whether its transaction has ended.
@@ -48,7 +48,7 @@ impl Declared {
     pub(super) fn new(
         source: Cursor,
         scroll: Scroll,
-        memory: CursorMemory,
+        memory: KeptMemory,
         line: Rc<CursorLine>,
     ) -> Self {
         Self {
@@ -68,6 +68,11 @@ impl Declared {
 
     pub(super) fn context(&self) -> &Rc<ExecContext> {
         &self.context
+    }
+
+    /// Returns the estimated memory of the running query.
+    pub(super) fn source_bytes(&self) -> usize {
+        self.source.as_ref().map_or(0, |source| source.size_bytes())
     }
 
     /// Number of rows that were read.

@@ -29,11 +29,6 @@ use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{self, Formats};
 use crate::txn::types::Isolation;
 
-/// Maximum total length of a session's prepared statements in bytes. Checked only when a long statement is added.
-const PREPARED_BYTES_MAX: usize = 16 << 20;
-/// Shorter statements are not checked. `limit::PREPARED_MAX` limits their number.
-const SHORT_BYTES: usize = 4_096;
-
 impl Prepared {
     /// Creates a statement that has not been planned yet.
     pub(super) fn raw(text: Rc<str>, statement: Rc<Statement>) -> Self {
@@ -42,7 +37,15 @@ impl Prepared {
             Runner::Block | Runner::Session | Runner::Utility | Runner::Schema => Work::Utility,
         };
         let (parameters, fields) = (Vec::new(), None);
-        Self { text, statement: Some(statement), work, parameters, fields, line: None }
+        Self {
+            text,
+            statement: Some(statement),
+            work,
+            parameters,
+            fields,
+            line: None,
+            memory: RefCell::default(),
+        }
     }
 }
 
@@ -52,6 +55,7 @@ pub(super) const RESULT_CHANGED: &str = "cached plan must not change result type
 impl Session {
     /// Completes a message of an extended batch. After an error, all messages up to Sync are skipped.
     pub(super) async fn in_batch(&mut self, result: Result<(), SqlError>) -> Flow {
+        self.services.pause_if_spent().await;
         self.end_running();
         if let Err(error) = result {
             self.skip_to_sync = true;
@@ -88,31 +92,27 @@ impl Session {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_PREPARED_STATEMENT, message));
         }
-        if limit::PREPARED_MAX <= self.statements.len() {
-            let message = "too many prepared statements";
-            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
-        }
-        let held: usize = match sql.len() {
-            0..SHORT_BYTES => 0,
-            _ => self.statements.values().map(|prepared| prepared.text.len()).sum(),
-        };
-        if PREPARED_BYTES_MAX < held + sql.len() {
-            let message = "the prepared statements of the session are too long in total";
-            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
-        }
         self.begin_running(&sql);
         let prepared = self.prepare(&sql, &types).await?;
-        self.add_prepared(name, prepared, false);
+        self.add_prepared(name, prepared, false)?;
         self.replies.push(ClientReply::ParseComplete);
         Ok(())
     }
 
     async fn prepare(&mut self, sql: &str, types: &[u32]) -> Result<Prepared, SqlError> {
         let text: Rc<str> = Rc::from(sql);
-        let Some(parsed) = parse::parse_one(sql)? else {
+        let Some(parsed) = self.parsed(sql, parse::parse_one).await? else {
             let work = Work::Empty;
             let (parameters, fields, line) = (Vec::new(), None, None);
-            return Ok(Prepared { text, statement: None, work, parameters, fields, line });
+            return Ok(Prepared {
+                text,
+                statement: None,
+                work,
+                parameters,
+                fields,
+                line,
+                memory: RefCell::default(),
+            });
         };
         let statement = Rc::new(parsed.statement);
         self.check_failed_block(&statement)?;
@@ -153,9 +153,19 @@ impl Session {
         Ok(prepared)
     }
 
-    /// Adds a prepared statement to the session.
-    pub(super) fn add_prepared(&mut self, name: String, mut prepared: Prepared, from_sql: bool) {
+    /// Adds a prepared statement to the session. Fails if the session has too many or too large ones.
+    pub(super) fn add_prepared(
+        &mut self,
+        name: String,
+        mut prepared: Prepared,
+        from_sql: bool,
+    ) -> Result<(), SqlError> {
         if !name.is_empty() {
+            if limit::PREPARED_MAX <= self.statements.len() {
+                let message = "too many prepared statements";
+                return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
+            }
+            prepared.memory.replace(Some(self.reserve(2 * name.len() + prepared.size_bytes())?));
             prepared.line = Some(self.objects.add_prepared(PreparedLine {
                 name: name.clone(),
                 statement: Rc::clone(&prepared.text),
@@ -165,6 +175,7 @@ impl Session {
             }));
         }
         self.statements.insert(name, Rc::new(prepared));
+        Ok(())
     }
 
     /// Plans a statement outside of a transaction, with the newest cached catalog. After an error it loads the
@@ -270,7 +281,7 @@ impl Session {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, RESULT_CHANGED));
         }
         if !open.has_own_catalog() {
-            *slot.borrow_mut() = Some(Rc::clone(&plan));
+            prepared.keep_plan(Rc::clone(&plan));
         }
         Ok(plan)
     }
@@ -310,8 +321,10 @@ impl Session {
             formats: result_formats,
             state: PortalState::Fresh,
             depth,
+            memory: None,
         };
-        self.portals.insert(portal, fresh);
+        self.portals.insert(portal.clone(), fresh);
+        self.account_portal(&portal)?;
         self.replies.push(ClientReply::BindComplete);
         Ok(())
     }
@@ -417,6 +430,7 @@ impl Session {
                 }
             }
         };
+        self.account_portal(name)?;
         self.complete(completion);
         Ok(())
     }
@@ -473,7 +487,9 @@ impl Session {
             }
             Ok(())
         };
-        Self::guarded(&inbox, expiry, work).await
+        Self::guarded(&inbox, expiry, work).await?;
+        let names: Vec<_> = self.portals.keys().cloned().collect();
+        names.iter().try_for_each(|name| self.account_portal(name))
     }
 
     async fn go_on(

@@ -188,10 +188,26 @@ impl Inbox {
 
 fn size_bytes(request: &ClientRequest) -> usize {
     let held = match request {
-        ClientRequest::Query(sql) => sql.len(),
-        ClientRequest::Parse { sql, parameter_types, .. } => sql.len() + parameter_types.len() * 4,
-        ClientRequest::Bind { parameters, .. } => {
-            parameters.iter().map(|value| 32 + value.as_ref().map_or(0, |v| v.len())).sum()
+        ClientRequest::Query(text)
+        | ClientRequest::DescribeStatement(text)
+        | ClientRequest::DescribePortal(text)
+        | ClientRequest::Execute { portal: text, .. }
+        | ClientRequest::CloseStatement(text)
+        | ClientRequest::ClosePortal(text)
+        | ClientRequest::CopyFail(text) => text.len(),
+        ClientRequest::Parse { name, sql, parameter_types } => {
+            name.len() + sql.len() + parameter_types.len() * 4
+        }
+        ClientRequest::Bind {
+            portal,
+            statement,
+            parameter_formats,
+            parameters,
+            result_formats,
+        } => {
+            let values = parameters.iter().map(|value| 32 + value.as_ref().map_or(0, |v| v.len()));
+            let formats = 2 * (parameter_formats.len() + result_formats.len());
+            portal.len() + statement.len() + formats + values.sum::<usize>()
         }
         ClientRequest::CopyData(bytes) => bytes.len(),
         _ => 0, // all others are small

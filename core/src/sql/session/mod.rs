@@ -12,6 +12,7 @@ mod declared;
 mod extended;
 mod inbox;
 pub mod instance;
+mod memory;
 mod modes;
 mod notify;
 pub mod ports;

@@ -12,7 +12,7 @@ use crate::sql::execute::planned::Planned;
 use crate::sql::parse::ast::Statement;
 use crate::sql::plan::Field;
 use crate::sql::protocol::FieldDescription;
-use crate::sql::statement::objects::PreparedLine;
+use crate::sql::statement::objects::{KeptMemory, PreparedLine};
 use crate::sql::statement::wire::Formats;
 
 /// How a prepared statement is executed.
@@ -41,6 +41,8 @@ pub(super) struct Prepared {
     pub(super) fields: Option<Rc<[Field]>>,
     /// Its line in `pg_prepared_statements`, if it has a name.
     pub(super) line: Option<Rc<PreparedLine>>,
+    /// Its share of the session's memory, if it has a name.
+    pub(super) memory: RefCell<Option<KeptMemory>>,
 }
 
 impl Prepared {
@@ -57,13 +59,6 @@ impl Prepared {
         Some(describe(fields, formats))
     }
 
-    /// Keeps a plan for the next execution.
-    pub(super) fn keep_plan(&self, plan: Rc<Planned>) {
-        if let Work::Planned(slot) = &self.work {
-            *slot.borrow_mut() = Some(plan);
-        }
-    }
-
     /// Whether its plan should be made for each set of literals.
     pub(super) fn needs_literals(&self) -> bool {
         matches!(&self.work, Work::Planned(plan) if plan.borrow().as_ref().is_some_and(|plan| plan.needs_literals))
@@ -78,6 +73,8 @@ pub(super) struct Portal {
     pub(super) state: PortalState,
     /// The number of savepoints when it was created.
     pub(super) depth: usize,
+    /// Its share of the session's memory, if it has a name.
+    pub(super) memory: Option<KeptMemory>,
 }
 
 /// The progress of a portal.

@@ -41,6 +41,18 @@ impl Replies {
         }
     }
 
+    pub(super) fn sink(&self) -> Rc<dyn ReplySink> {
+        Rc::clone(&self.sink)
+    }
+
+    /// Continues with the client's connection after a panic, which may have interrupted a row or a replay.
+    pub(super) fn recover(&mut self, sink: Rc<dyn ReplySink>) {
+        if !Rc::ptr_eq(&self.sink, &sink) {
+            *self = Self::new(sink);
+        }
+        self.rows.truncate(self.row_ends.last().map_or(0, |end| *end as usize));
+    }
+
     pub(super) fn push(&mut self, reply: ClientReply) {
         self.close_rows();
         if self.pending.is_empty() {

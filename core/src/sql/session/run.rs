@@ -8,8 +8,9 @@ use std::rc::Rc;
 use super::prepared::{Prepared, Work};
 use super::session::Session;
 use super::transaction::Block;
+use crate::base::border::Critical;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
+use crate::base::{limit, work};
 use crate::row::datum::Datum;
 use crate::sql::error::{SCHEMA_RETRY, STATEMENT_RETRY};
 use crate::sql::execute::cursor::{Cursor, Started};
@@ -238,7 +239,7 @@ impl Session {
         }
         match self.pending_notifications() {
             None => self.transactions.commit(&services).await,
-            Some(pending) => Box::pin(self.commit_and_notify(pending)).await,
+            Some(pending) => Box::pin(Critical::new(self.commit_and_notify(pending))).await,
         }
     }
 
@@ -324,7 +325,7 @@ impl Session {
             match next? {
                 Started::Rows(rows) => {
                     left -= u64::try_from(rows.len()).unwrap_or(left).min(left);
-                    self.send_batch(cursor, &rows, formats)?;
+                    self.send_batch(cursor, &rows, formats).await?;
                     self.flow_guarded().await?;
                 }
                 Started::Finished(tag) => return Ok(Completion::Tag(tag)),
@@ -333,21 +334,23 @@ impl Session {
         Ok(Completion::Suspended)
     }
 
+    /// Sends the replies if there are many. Waits for a slow client, and pauses if encoding them has taken long.
     pub(super) async fn flow_guarded(&mut self) -> Result<(), SqlError> {
         if !self.replies.is_burst() {
             return Ok(());
         }
         let inbox = Rc::clone(&self.inbox);
         let expiry = self.statement_expiry();
-        let replies = &mut self.replies;
+        let (replies, services) = (&mut self.replies, &self.services);
         let work = async {
             replies.flow().await;
+            services.pause_if_spent().await;
             Ok(())
         };
         Self::guarded(&inbox, expiry, work).await
     }
 
-    fn send_batch(
+    async fn send_batch(
         &mut self,
         cursor: &Cursor,
         rows: &[Vec<Datum>],
@@ -361,6 +364,9 @@ impl Session {
             self.replies.row(fields.len(), |out| encoder.encode(fields, row, out))?;
             if number == 0 {
                 self.replies.make_room(rows.len() - 1);
+            }
+            if work::is_slice_spent() {
+                self.flow_guarded().await?;
             }
         }
         Ok(())

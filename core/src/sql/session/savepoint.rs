@@ -16,6 +16,7 @@ use crate::base::limit;
 use crate::sql::error::INVALID_SAVEPOINT;
 use crate::sql::parse::ast::Name;
 use crate::sql::statement::modes::Modes;
+use crate::sql::statement::objects::KeptMemory;
 use crate::sql::statement::settings::SettingsMark;
 
 /// A savepoint of the session's transaction block.
@@ -24,6 +25,7 @@ pub(super) struct Savepoint {
     name: String,
     settings: SettingsMark,
     modes: Option<Modes>,
+    _memory: KeptMemory,
 }
 
 impl Session {
@@ -33,12 +35,14 @@ impl Session {
             let message = "too many savepoints in one transaction";
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
+        let earlier = self.transactions.savepoints.last().map(|savepoint| &savepoint.settings);
+        let _memory = self.reserve(self.settings.mark().bytes_beyond(earlier))?;
         let services = Rc::clone(&self.services);
         let default = self.default_modes();
         self.transactions.open(&services, default, false).set_savepoint();
         let (settings, modes) = (self.settings.mark(), self.transactions.modes());
         let name = name.text.clone();
-        self.transactions.savepoints.push(Savepoint { name, settings, modes });
+        self.transactions.savepoints.push(Savepoint { name, settings, modes, _memory });
         Ok("SAVEPOINT".to_owned())
     }
 

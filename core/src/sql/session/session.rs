@@ -144,20 +144,23 @@ impl Session {
 
     /// Runs the session until it ends.
     pub(super) async fn run(mut self) {
-        let end = match self.start_up().await {
-            Ok(()) => self.serve().await,
-            Err(end) => end,
-        };
+        let (services, sink) = (Rc::clone(&self.services), self.replies.sink());
+        let served = services.contained(pin!(self.start_and_serve())).await;
+        let end = served.unwrap_or_else(|| {
+            self.instance.plans.take();
+            self.replies.recover(sink);
+            End::Fatal(panicked())
+        });
         if let End::Fatal(error) = end {
             self.audit_denial(&error);
             self.replies.push(ClientReply::Fatal(error));
         }
         self.portals.clear();
-        let services = Rc::clone(&self.services);
         self.transactions.abort(&services, Block::Idle).await;
         if self.temporary.in_use() {
             // Ignore a failure. The next session with this process number removes the tables.
-            let _ = Box::pin(self.drop_temporary()).await;
+            let _ = services.contained(Box::pin(self.drop_temporary()).as_mut()).await;
+            self.transactions.abort(&services, Block::Idle).await;
         }
         self.advisory.close();
         if self.process != 0 {
@@ -167,7 +170,10 @@ impl Session {
         self.replies.close();
     }
 
-    async fn serve(&mut self) -> End {
+    async fn start_and_serve(&mut self) -> End {
+        if let Err(end) = self.start_up().await {
+            return end;
+        }
         loop {
             if let Some(done) = self.run_batch_at_once() {
                 if let Err(error) = done
@@ -341,6 +347,16 @@ impl Session {
         .await
     }
 
+    /// Parses a text. Stops if the statement is cancelled or its timeout expires.
+    pub(super) async fn parsed<T: Send + 'static>(
+        &self,
+        text: &str,
+        parse: fn(&str) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let expiry = self.statement_deadline.and_then(|_| self.statement_expiry());
+        Self::guarded(&self.inbox, expiry, self.services.parsed(text, parse)).await
+    }
+
     /// Returns the timeout of the running statement, if there is one.
     pub(super) fn statement_expiry(&self) -> Option<Expiry> {
         let (statement, transaction) = (self.statement_deadline, self.transaction_deadline());
@@ -459,6 +475,12 @@ fn is_batched(request: &ClientRequest) -> bool {
 
 pub(super) fn violation(what: &str) -> End {
     End::Fatal(SqlError::new(sqlstate::PROTOCOL_VIOLATION, what))
+}
+
+/// The message of the panic is not sent, because it may contain values of other sessions.
+fn panicked() -> SqlError {
+    SqlError::new(sqlstate::INTERNAL_ERROR, "terminating connection due to an internal error")
+        .detail("The open transaction was rolled back. The log of the node has the cause.")
 }
 
 fn timed_out() -> SqlError {

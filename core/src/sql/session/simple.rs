@@ -20,6 +20,7 @@ impl Session {
         self.portals.remove("");
         self.begin_running(sql);
         let result = self.run_script(sql).await;
+        self.services.pause_if_spent().await;
         self.end_running();
         if let Err(error) = result {
             self.fail(error).await?;
@@ -84,13 +85,14 @@ impl Session {
         {
             return result;
         }
-        let mut statements = parse::parse(sql)?.into_iter().peekable();
+        let mut statements = self.parsed(sql, parse::parse).await?.into_iter().peekable();
         if statements.peek().is_none() {
             self.replies.push(ClientReply::EmptyQueryResponse);
             return Ok(());
         }
         let several = 1 < statements.len();
         while let Some(parsed) = statements.next() {
+            self.services.pause_if_spent().await;
             let is_last = statements.peek().is_none();
             self.run_parsed(sql, parsed, several, is_last).await?;
         }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::replay::Journal;
 use super::savepoint::Savepoint;
+use crate::base::border::Critical;
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
 use crate::base::time::Mono;
@@ -150,9 +151,9 @@ impl Transactions {
         self.savepoints.clear();
         let Some(open) = self.open.take() else { return Ok(()) };
         if !self.activity.advisory.is_empty() {
-            return Box::pin(self.commit_locked(services, &open)).await;
+            return Box::pin(Critical::new(self.commit_locked(services, &open))).await;
         }
-        open.commit(services).await
+        Critical::new(open.commit(services)).await
     }
 
     /// Commits in a session with advisory locks. It must still have them, because they may protect what the
@@ -183,7 +184,7 @@ impl Transactions {
             self.modes = None;
         }
         if let Some(open) = self.open.take() {
-            open.abort(services).await;
+            Critical::new(open.abort(services)).await;
             self.activity.advisory.end_transaction().await;
         }
     }

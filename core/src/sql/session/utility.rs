@@ -336,7 +336,7 @@ impl Session {
         let statement = Rc::new(prepare.statement.clone());
         let text = Rc::clone(&request.prepared.text);
         let prepared = self.prepare_statement(text, statement, hints?).await?;
-        self.add_prepared(prepare.name.text.clone(), prepared, true);
+        self.add_prepared(prepare.name.text.clone(), prepared, true)?;
         Ok("PREPARE".to_owned())
     }
 

@@ -15,13 +15,13 @@ use super::temporary::{TemporaryObjects, is_temporary};
 use super::transaction::OpenTransaction;
 use super::volatile::SequenceMemory;
 use crate::auth::principal::Principal;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
 use crate::base::time::Wall;
 use crate::base::work;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
-use crate::row::eval::SessionInfo;
+use crate::row::eval::{EvalProgress, SessionInfo};
 use crate::row::record::{Record, RowType};
 use crate::row::style::TextStyle;
 use crate::row::types::DataType;
@@ -69,6 +69,8 @@ pub(crate) enum Need {
     Values(Rc<SequenceDescriptor>),
     /// A new value for a sequence.
     Set(Rc<SequenceDescriptor>, i64, bool),
+    /// The next time slice.
+    Pause,
     /// A pause of this duration.
     Sleep(std::time::Duration),
     /// A change of advisory locks.
@@ -98,14 +100,11 @@ pub(crate) struct ExecContext {
     setting_changes: RefCell<Vec<Setting>>,
     memory_bytes: Cell<usize>,
     need: RefCell<Option<Need>>,
-    /// The results of the side effects that the current evaluation has completed. If it is repeated, they must not
-    /// happen again.
-    effects_had: RefCell<Vec<Datum>>,
+    /// What the current evaluation has completed.
+    pub(crate) progress: EvalProgress,
     /// The result of the need that was met last.
     met: RefCell<Option<Datum>>,
     pub(crate) nesting: Nesting,
-    /// Number of side effects that the current pass of the evaluation has reached.
-    effects_seen: Cell<usize>,
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
     /// Bytes written to temporary files, and those of them that were removed.
@@ -147,8 +146,7 @@ impl ExecContext {
             removed_bytes: Cell::new(0),
             first_file: Cell::new(u64::MAX),
             need: RefCell::default(),
-            effects_had: RefCell::default(),
-            effects_seen: Cell::new(0),
+            progress: EvalProgress::default(),
             met: RefCell::default(),
             nesting: Nesting::default(),
         }
@@ -195,6 +193,7 @@ impl ExecContext {
             let message = "a statement can call set_config at most 10000 times";
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
+        self.charge(name.len() + value.map_or(0, str::len))?;
         self.open.volatile.forbid_repeat();
         changes.push(change);
         *self.settings.borrow_mut() = changed;
@@ -212,11 +211,7 @@ impl ExecContext {
     /// 53200 if a query exceeds its memory limit.
     pub(crate) fn charge(&self, bytes: usize) -> Result<(), SqlError> {
         let held = self.memory_bytes.get().saturating_add(bytes);
-        if limit::QUERY_MEMORY_MAX < held {
-            let message = "out of memory";
-            let detail = format!("A query can use at most {} bytes.", limit::QUERY_MEMORY_MAX);
-            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message).detail(detail));
-        }
+        budget::check_memory(held)?;
         self.memory_bytes.set(held);
         Ok(())
     }
@@ -273,7 +268,7 @@ impl ExecContext {
 
     /// Returns what an expression needs, if this was the reason for its failure.
     pub(crate) fn take_need(&self) -> Option<Need> {
-        self.need.take()
+        self.need.take().or_else(|| self.progress.take_pause().then_some(Need::Pause))
     }
 
     /// Provides what an expression needs.
@@ -308,7 +303,7 @@ impl ExecContext {
                 ));
                 Ok(())
             }
-            Need::Routine(..) | Need::Maintenance(..) => {
+            Need::Routine(..) | Need::Maintenance(..) | Need::Pause => {
                 Err(SqlError::unsupported("a routine in this place"))
             }
             Need::Sleep(time) => {
@@ -334,9 +329,8 @@ impl ExecContext {
     /// Ends an evaluation. The side effects of the next one are counted anew.
     pub(crate) fn end_evaluation(&self) {
         if self.need.borrow().is_none() {
-            self.effects_had.borrow_mut().clear();
+            self.progress.end();
         }
-        self.effects_seen.set(0);
     }
 
     /// Returns the result of the need that the calling function has asked for, once it is met.
@@ -352,18 +346,6 @@ impl ExecContext {
     /// Returns the result of a need if it is met, and otherwise asks for it.
     pub(crate) fn result_of(&self, need: impl FnOnce() -> Need) -> Result<Datum, SqlError> {
         self.met.take().ok_or_else(|| self.ask(need()))
-    }
-
-    /// Computes the result of a volatile call, or returns the one from an earlier pass of this evaluation.
-    pub(crate) fn once(
-        &self,
-        compute: &dyn Fn() -> Result<Datum, SqlError>,
-    ) -> Result<Datum, SqlError> {
-        let at = self.effects_seen.replace(self.effects_seen.get() + 1);
-        if let Some(result) = self.effects_had.borrow().get(at) {
-            return Ok(result.clone());
-        }
-        compute().inspect(|result| self.effects_had.borrow_mut().push(result.clone()))
     }
 
     /// Creates the context of a routine that this statement calls, or of a statement of this routine.

@@ -29,9 +29,7 @@ pub(crate) struct TriggerEvent {
 
 #[derive(Default)]
 pub(crate) struct Nesting {
-    /// The number of routines around the statement.
-    pub(crate) depth: usize,
-    /// The number of triggers among them.
+    /// The number of triggers around the statement.
     pub(crate) triggers: usize,
     /// The statement must not change anything.
     pub(crate) is_read_only: bool,
@@ -58,7 +56,6 @@ pub(crate) struct Nesting {
 impl Nesting {
     pub(super) fn child(&self) -> Self {
         Self {
-            depth: self.depth,
             has_fixed_role: self.has_fixed_role,
             triggers: self.triggers,
             is_read_only: self.is_read_only || !self.allows_writes.get(),

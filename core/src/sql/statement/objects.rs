@@ -35,8 +35,8 @@ pub(crate) struct CursorLine {
 pub(crate) struct SessionObjects {
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
-    /// Memory of the rows that all cursors hold, in bytes.
-    cursor_bytes: Cell<usize>,
+    /// Memory of all that the session keeps between statements, in bytes.
+    kept_bytes: Cell<usize>,
 }
 
 fn add<T>(list: &RefCell<Vec<Weak<T>>>, line: T) -> Rc<T> {
@@ -71,14 +71,14 @@ impl SessionObjects {
     }
 }
 
-/// Memory of a cursor's rows. It counts towards the maximum of the session until this value is dropped.
+/// Memory that a session keeps. It counts towards the maximum of the session until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct CursorMemory {
+pub(crate) struct KeptMemory {
     objects: Rc<SessionObjects>,
     bytes: usize,
 }
 
-impl CursorMemory {
+impl KeptMemory {
     pub(crate) fn new(objects: &Rc<SessionObjects>) -> Self {
         Self { objects: Rc::clone(objects), bytes: 0 }
     }
@@ -92,17 +92,17 @@ impl CursorMemory {
     ///
     /// # Errors
     ///
-    /// 53200 if the cursors of the session hold too many rows.
+    /// 53200 if the session keeps too much.
     pub(crate) fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
-        let total = self.objects.cursor_bytes.get() + bytes;
-        if limit::QUERY_MEMORY_MAX < total {
+        let total = self.objects.kept_bytes.get() + bytes;
+        if limit::SESSION_MEMORY_MAX < total {
             let detail = format!(
-                "The cursors of a session can hold at most {} bytes of rows.",
-                limit::QUERY_MEMORY_MAX
+                "The prepared statements, portals, cursors and savepoints of a session can use at most {} bytes.",
+                limit::SESSION_MEMORY_MAX
             );
             return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
         }
-        self.objects.cursor_bytes.set(total);
+        self.objects.kept_bytes.set(total);
         self.bytes += bytes;
         Ok(())
     }
@@ -110,12 +110,12 @@ impl CursorMemory {
     /// Subtracts from the memory.
     pub(crate) fn remove(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
-        self.objects.cursor_bytes.set(self.objects.cursor_bytes.get() - bytes);
+        self.objects.kept_bytes.set(self.objects.kept_bytes.get() - bytes);
         self.bytes -= bytes;
     }
 }
 
-impl Drop for CursorMemory {
+impl Drop for KeptMemory {
     fn drop(&mut self) {
         self.remove(self.bytes);
     }

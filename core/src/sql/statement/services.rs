@@ -3,7 +3,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Poll;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -11,10 +14,14 @@ use super::activity::Activity;
 use super::column_cache::ColumnCache;
 use super::file_space::FileSpace;
 use super::server::{AnalyticSettings, NodeServices, ServerSettings};
+use crate::base::border::{self, PanicSite};
 use crate::base::buggify::Faults;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{Incarnation, NodeId};
 use crate::base::rng::SecretRng;
+use crate::base::time::Mono;
+use crate::base::{limit, stack, work};
+use crate::row::eval::clear_regex_cache;
 use crate::sql::catalog::cache::CatalogCache;
 use crate::sql::catalog::numbers::Numbers;
 use crate::sql::catalog::statistics::StatisticsCache;
@@ -22,6 +29,9 @@ use crate::step::StepHandle;
 use crate::storage::compute::{ComputeJob, WorkerRequest};
 use crate::txn::notify::Notifier;
 use crate::txn::source::TxnSource;
+
+/// Parsing a text of this length can take a millisecond.
+const LONG_TEXT_BYTES: usize = 8 << 10;
 
 /// Configuration of a node's SQL server.
 pub struct InstanceConfig {
@@ -35,6 +45,8 @@ pub struct InstanceConfig {
     pub seed: u64,
     /// Planted bugs, for tests of the tests.
     pub faults: Faults,
+    /// Whether a panic in a statement ends only its session.
+    pub contains_panics: bool,
     /// The first settings.
     pub server: ServerSettings,
     /// The node.
@@ -73,6 +85,8 @@ pub(crate) struct Services {
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
     pub(crate) temporary: FileSpace,
+    /// The number of panics in statements, and the time of the last one.
+    pub(crate) panics: Cell<(u64, Mono)>,
 }
 
 impl Services {
@@ -92,6 +106,7 @@ impl Services {
             columns: RefCell::default(),
             reserved_bytes: Cell::new(0),
             temporary: FileSpace::default(),
+            panics: Cell::default(),
             rng: RefCell::new(rng),
             clients: RefCell::default(),
             rowids,
@@ -122,18 +137,68 @@ impl Services {
         self.server.borrow().analytic
     }
 
-    /// Starts a job on a worker thread at once. Dropping the future cancels it, unless it has begun.
+    /// Pauses if the task has used up its time slice.
+    #[inline]
+    pub(crate) async fn pause_if_spent(&self) {
+        if work::is_slice_spent() {
+            self.clock.pause().await;
+        }
+    }
+
+    /// Parses a text. The parser cannot pause, so a worker parses a long one.
+    pub(crate) async fn parsed<T: Send + 'static>(
+        &self,
+        text: &str,
+        parse: fn(&str) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        if !(LONG_TEXT_BYTES..=limit::STATEMENT_BYTES_MAX).contains(&text.len()) {
+            return parse(text);
+        }
+        let text = text.to_owned();
+        self.compute(move || parse(&text)).await
+    }
+
+    /// Starts a job on a worker thread at once. Dropping the future cancels it, unless it has begun. A panic of the
+    /// job continues in the task that awaits it.
     pub(crate) fn compute<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> Result<T, SqlError> + Send + 'static,
     ) -> LocalBoxFuture<'static, Result<T, SqlError>> {
-        let (job, output) = ComputeJob::new(job);
+        let contains_panics = self.config.contains_panics;
+        let (job, output) = ComputeJob::new(move || {
+            let job = || {
+                PanicSite::Worker.pass();
+                stack::measured(job)
+            };
+            if contains_panics { border::catch(job) } else { Some(job()) }
+        });
         let reply = self.config.node_services.work(WorkerRequest::Compute(job));
         Box::pin(async move {
-            reply.await.ok().and_then(|_| output.into_result()).unwrap_or_else(|| {
-                Err(SqlError::new(sqlstate::INTERNAL_ERROR, "a worker thread failed"))
-            })
+            match reply.await.ok().and_then(|_| output.into_result()) {
+                Some(Some(result)) => result,
+                Some(None) => std::panic::resume_unwind(Box::new("a job has panicked")),
+                None => Err(SqlError::new(sqlstate::INTERNAL_ERROR, "a worker thread failed")),
+            }
         })
+    }
+
+    /// Runs statements within the border (see `base::border`), and measures their stack from here. Returns `None` after
+    /// a panic. The shared caches are dropped then, because they may be half changed.
+    pub(crate) async fn contained<F: Future>(&self, mut work: Pin<&mut F>) -> Option<F::Output> {
+        let output = poll_fn(|task| {
+            let mut poll = || stack::measured(|| work.as_mut().poll(task));
+            let polled =
+                if self.config.contains_panics { border::catch(poll) } else { Some(poll()) };
+            polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
+        })
+        .await;
+        if output.is_none() {
+            self.panics.set((self.panics.get().0 + 1, self.clock.now().mono));
+            self.catalog.clear();
+            self.columns.take();
+            clear_regex_cache();
+        }
+        output
     }
 }
 

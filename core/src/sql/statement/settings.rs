@@ -9,6 +9,7 @@
 //! PostgreSQL 15, `guc.c`, including its error messages.
 
 pub(crate) mod role;
+mod size;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -177,7 +178,7 @@ impl Settings {
         scope: Scope,
         in_block: bool,
     ) -> Result<(), SqlError> {
-        if VALUE_BYTES_MAX < value.len() {
+        if VALUE_BYTES_MAX < value.len().max(name.len()) {
             let message = format!("value of parameter \"{name}\" is too long");
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }

@@ -4,8 +4,10 @@ use std::rc::Rc;
 
 use bytes::{BufMut, Bytes};
 
+use crate::base::border::PanicSite;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::time::Wall;
+use crate::base::{limit, work};
 use crate::row::binary::{read_binary, read_text};
 use crate::row::datetime::{Moment, Zone};
 use crate::row::datum::Datum;
@@ -81,6 +83,8 @@ impl<'a> Encoder<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), SqlError> {
         let options = RenderOptions { zone: &self.zone, style: self.style, names: self.names };
+        PanicSite::Encoder.pass();
+        let row_start = out.len();
         for (at, (field, value)) in fields.iter().zip(row).enumerate() {
             if value.is_null() {
                 out.put_i32(-1);
@@ -92,14 +96,24 @@ impl<'a> Encoder<'a> {
                 Some(1) => value.write_binary(&field.ty, out),
                 _ => value.render_text(&field.ty, &options, out), // text is the default
             }
-            let Ok(len) = i32::try_from(out.len() - start - 4) else {
-                let message = "a value is too long for a message";
-                return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
-            };
+            check_row_length(out.len() - row_start)?;
+            let len = (out.len() - start - 4) as u32;
             out[start..start + 4].copy_from_slice(&len.to_be_bytes());
         }
+        work::charge_bytes(out.len() - row_start);
         Ok(())
     }
+}
+
+/// Fails with 54000 if a row is too long to be sent.
+#[inline]
+pub(crate) fn check_row_length(bytes: usize) -> Result<(), SqlError> {
+    if limit::REPLY_ROW_BYTES_MAX < bytes {
+        let message =
+            format!("a row of a result is longer than {} bytes", limit::REPLY_ROW_BYTES_MAX);
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    Ok(())
 }
 
 /// Decodes a parameter of a Bind message.

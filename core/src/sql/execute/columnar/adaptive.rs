@@ -22,7 +22,7 @@ impl Operator for Resumed {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             match (self.first.pop_front(), &mut self.rest) {
-                (None, Some(rest)) => rest.next(run).await,
+                (None, Some(rest)) => rest.pull(run).await,
                 (first, _) => Ok(first),
             }
         })
@@ -44,7 +44,7 @@ pub(in super::super) async fn measured(
     }
     let (mut first, mut count, mut bytes) = (VecDeque::new(), 0, 0);
     while count < run.context.services.analytic().large_rows && bytes < FEW_ROWS_BYTES {
-        let Some(rows) = input.next(run).await? else {
+        let Some(rows) = input.pull(run).await? else {
             return Ok((Box::new(Resumed { first, rest: None }), false));
         };
         (count, bytes) = (count + rows.len(), bytes + bytes_of(&rows));
@@ -65,7 +65,7 @@ impl<F: AsyncFnOnce(&Run) -> Result<BoxOperator, SqlError>> Operator for Postpon
                 self.made = Some(make(run).await?);
             }
             match &mut self.made {
-                Some(made) => made.next(run).await,
+                Some(made) => made.pull(run).await,
                 None => Ok(None),
             }
         })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::portable::specialize;
 use super::spill::MemoryShare;
 use crate::base::error::SqlError;
+use crate::base::stack;
 use crate::row::datetime::Zone;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
@@ -155,6 +156,7 @@ impl Pipeline {
         &mut self,
         run: &Run,
     ) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
+        stack::check()?;
         if self.started.is_none() {
             self.start(run).await?;
         }

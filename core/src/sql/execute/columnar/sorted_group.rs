@@ -155,7 +155,7 @@ impl Operator for SortedGroupOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.ahead.len() == 0 {
-                let Some(rows) = self.input.next(run).await? else {
+                let Some(rows) = self.input.pull(run).await? else {
                     return Ok(self.finish_group(run).await?.map(|row| vec![row]));
                 };
                 self.ahead = rows.into_iter();

@@ -6,12 +6,15 @@ use bytes::Bytes;
 
 use super::binary;
 use super::format::put_field;
+use crate::base::error::SqlError;
+use crate::base::work;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::style::TextStyle;
 use crate::row::text::RenderOptions;
 use crate::sql::parse::ast::{CopyFormat, CopyOptions};
 use crate::sql::plan::Field;
+use crate::sql::statement::wire::check_row_length;
 
 /// Converts rows to lines of text.
 #[derive(Debug)]
@@ -54,7 +57,18 @@ impl CopyOut {
     }
 
     /// Returns a row.
-    pub(crate) fn row(&self, row: &[Datum]) -> Bytes {
+    ///
+    /// # Errors
+    ///
+    /// 54000 if it is too long.
+    pub(crate) fn row(&self, row: &[Datum]) -> Result<Bytes, SqlError> {
+        check_row_length(row.iter().map(Datum::size_bytes).sum())?;
+        let encoded = self.encoded(row);
+        work::charge_bytes(encoded.len());
+        Ok(encoded)
+    }
+
+    fn encoded(&self, row: &[Datum]) -> Bytes {
         if self.is_binary() {
             return binary::row(&self.fields, row);
         }

@@ -7,7 +7,6 @@ use crate::sql::bind::{bind_default, bind_new_default, deparse, print};
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{Expr, ExprKind, Literal};
-use crate::sql::parse::with_stack;
 use crate::sql::statement::context::ExecContext;
 
 /// Returns the text of a column's default, or `None` if it is NULL.
@@ -117,5 +116,5 @@ fn mark(expr: &mut BoundExpr) {
     {
         *explicit = true;
     }
-    with_stack(|| expr.children_mut().into_iter().for_each(mark));
+    expr.children_mut().into_iter().for_each(mark);
 }

@@ -109,9 +109,7 @@ impl Search<'_> {
         let mut dependent = self.dependent(target.object);
         dependent.sort_by_key(|(object, _)| std::cmp::Reverse(object.order()));
         for (object, is_part) in dependent {
-            crate::sql::parse::with_stack(|| {
-                self.visit(Target { object, because: Some(target.object), is_part });
-            });
+            self.visit(Target { object, because: Some(target.object), is_part });
         }
         self.open.pop();
         self.found.push(target);

@@ -55,7 +55,7 @@ impl LateralOp {
         // Common table expressions keep their rows for the next run.
         let charged = || run.context.memory_bytes().saturating_sub(run.cte_bytes());
         let before = charged();
-        let rows = open.right.next(run).await?;
+        let rows = open.right.pull(run).await?;
         open.bytes = (open.bytes + charged()).saturating_sub(before);
         let Some(rows) = rows else { return Ok(false) };
         for right in rows {
@@ -77,7 +77,7 @@ impl Operator for LateralOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.open.is_none() && self.lefts.len() == 0 {
-                let Some(lefts) = self.left.next(run).await? else { return Ok(None) };
+                let Some(lefts) = self.left.pull(run).await? else { return Ok(None) };
                 self.lefts = lefts.into_iter();
             }
             let mut out = Vec::new();

@@ -26,7 +26,7 @@ impl SortedInput {
         while self.rows.is_empty()
             && let Some(input) = &mut self.input
         {
-            let Some(rows) = input.next(run).await? else {
+            let Some(rows) = input.pull(run).await? else {
                 self.input = None;
                 break;
             };

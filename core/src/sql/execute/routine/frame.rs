@@ -21,9 +21,6 @@ use std::sync::Arc;
 
 use std::rc::{Rc, Weak};
 
-/// Maximum number of routines that call each other.
-const DEPTH_MAX: usize = 200;
-
 /// The plan of an embedded statement, with the catalog and the types of the variables that it depends on.
 pub(super) struct SitePlan {
     pub(super) planned: Rc<Planned>,
@@ -121,13 +118,8 @@ impl CallFrame {
         returns: DataType,
         caller: &ExecContext,
     ) -> Result<Self, SqlError> {
-        let mut context = caller.child(Rc::from([]));
-        context.nesting.depth += 1;
+        let context = caller.child(Rc::from([]));
         context.nesting.allows_writes.set(true);
-        if DEPTH_MAX < context.nesting.depth {
-            let message = "stack depth limit exceeded";
-            return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
-        }
         context.charge(arguments.iter().map(|(value, _)| value.size_bytes()).sum())?;
         let parameters = arguments.len();
         let mut slots: Vec<_> = arguments

@@ -2,7 +2,6 @@
 
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::work;
 use crate::row::datum::Datum;
 use crate::row::record::RowType;
 use crate::row::types::DataType;
@@ -81,8 +80,7 @@ impl CallFrame {
             values.push(value);
             types.push(Some(ty));
         }
-        for parsed in parse::parse(&text)? {
-            work::charge(parsed.range.len() as u64);
+        for parsed in self.context.services.parsed(&text, parse::parse).await? {
             let plan = |facts: &PlanFacts| {
                 planned::plan(&planned_part(&parsed.statement), &types, facts).map(Rc::new)
             };

@@ -7,10 +7,9 @@ use crate::row::record::{Record, RowType};
 use crate::row::types::DataType;
 use crate::sql::bind::{resolve_reference, rules_of};
 use crate::sql::execute::planned::PlanFacts;
-use crate::sql::execute::run::{Pending, bytes_of, row_bytes};
+use crate::sql::execute::run::{StackChecked, bytes_of, row_bytes};
 use crate::sql::parse::ast::{Statement, TypeReference};
 use crate::sql::parse::plpgsql::program::{AssignTarget, CodeQuery, CodeStep, LoopKind, SiteId};
-use crate::sql::parse::with_stack;
 use std::sync::Arc;
 
 /// What happens after a statement.
@@ -29,9 +28,9 @@ enum Iteration<'a> {
 }
 
 impl CallFrame {
-    /// Runs statements. The stack grows as needed, because blocks and calls nest.
-    pub(super) fn steps<'a>(&'a mut self, steps: &'a [CodeStep]) -> Pending<'a, CodeFlow> {
-        let mut all: Pending<'a, CodeFlow> = Box::pin(async move {
+    /// Runs statements.
+    pub(super) fn steps<'a>(&'a mut self, steps: &'a [CodeStep]) -> StackChecked<'a, CodeFlow> {
+        StackChecked(Box::pin(async move {
             self.context.tick(1).await;
             for step in steps {
                 match self.step(step).await? {
@@ -40,8 +39,7 @@ impl CallFrame {
                 }
             }
             Ok(CodeFlow::Next)
-        });
-        Box::pin(std::future::poll_fn(move |task| with_stack(|| all.as_mut().poll(task))))
+        }))
     }
 
     async fn step(&mut self, step: &CodeStep) -> Result<CodeFlow, SqlError> {

@@ -4,11 +4,12 @@
 use sqlparser::ast as sp;
 use sqlparser::dialect::{Dialect as _, PostgreSqlDialect, Precedence};
 use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::lower::Lower;
 use super::rewrite::{Rewritten, overriding};
 use crate::base::error::SqlError;
-use crate::base::limit;
+use crate::base::{budget, limit};
 use crate::sql::parse::ast::{Assignment, Expr, Query, SelectItem, Statement, TableRef};
 use crate::sql::parse::cursor::Cursor;
 use crate::sql::parse::syntax::{too_complex, unsupported};
@@ -16,6 +17,9 @@ use crate::sql::parse::syntax::{too_complex, unsupported};
 /// Recursion limit of sqlparser, which counts a level for each query, body, table factor and expression. The
 /// nesting of brackets is checked earlier, so this is only a second safeguard.
 const RECURSION_MAX: usize = 3 * limit::NESTING_MAX;
+
+/// sqlparser looks at fewer tokens after a part to find its end.
+const LOOKAHEAD_TOKENS: usize = 8;
 
 /// Parses a query, INSERT, UPDATE or DELETE.
 pub(in crate::sql::parse) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
@@ -47,7 +51,7 @@ pub(in crate::sql::parse) fn query(cursor: &mut Cursor<'_>) -> Result<Query, Sql
 
 /// Parses an expression, up to the first token that cannot belong to it.
 pub(in crate::sql::parse) fn expression(cursor: &mut Cursor<'_>) -> Result<Expr, SqlError> {
-    let parsed = run(cursor, |parser| parser.parse_expr())?;
+    let parsed = run_part(cursor, |parser| parser.parse_expr())?;
     Lower { scan: cursor.scan }.expr(parsed)
 }
 
@@ -55,8 +59,42 @@ pub(in crate::sql::parse) fn expression(cursor: &mut Cursor<'_>) -> Result<Expr,
 /// unless they are in parentheses.
 pub(in crate::sql::parse) fn default_expression(cursor: &mut Cursor<'_>) -> Result<Expr, SqlError> {
     let least = PostgreSqlDialect {}.prec_value(Precedence::Is);
-    let parsed = run(cursor, |parser| parser.parse_subexpr(least))?;
+    let parsed = run_part(cursor, |parser| parser.parse_subexpr(least))?;
     Lower { scan: cursor.scan }.expr(parsed)
+}
+
+/// As [`run`], for a part of which a statement may have many. sqlparser needs a copy of its tokens, so it gets the next
+/// few, and twice as many if the part may reach beyond them.
+fn run_part<T>(
+    cursor: &mut Cursor<'_>,
+    parse: impl Fn(&mut Parser<'_>) -> Result<T, ParserError>,
+) -> Result<T, SqlError> {
+    let mut wanted = 2 * LOOKAHEAD_TOKENS;
+    loop {
+        let (len, is_complete) = window(cursor.rest(), wanted);
+        let mut part = Cursor::new(cursor.scan, cursor.index..cursor.index + len);
+        let parsed = run(&mut part, &parse);
+        if is_complete || parsed.is_ok() && part.index + LOOKAHEAD_TOKENS <= part.end {
+            cursor.index = part.index;
+            return parsed;
+        }
+        wanted = 2 * len;
+    }
+}
+
+/// Returns the length of at least `wanted` tokens that do not end within brackets, and whether no part can be longer.
+fn window(tokens: &[TokenWithSpan], wanted: usize) -> (usize, bool) {
+    let mut depth = 0_usize;
+    for (at, token) in tokens.iter().enumerate() {
+        match token.token {
+            _ if depth == 0 && wanted <= at => return (at, false),
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket if depth == 0 => return (at + 1, true),
+            Token::RParen | Token::RBracket => depth -= 1,
+            _ => {} // no bracket
+        }
+    }
+    (tokens.len(), true)
 }
 
 fn run<T>(
@@ -64,6 +102,7 @@ fn run<T>(
     parse: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
 ) -> Result<T, SqlError> {
     let dialect = PostgreSqlDialect {};
+    budget::steps(cursor.rest().len());
     let mut written = Rewritten::new(cursor.rest())
         .map_err(|wrong| cursor.scan.unexpected((cursor.index + wrong).min(cursor.end)))?;
     let mut parser = Parser::new(&dialect)
@@ -109,7 +148,7 @@ pub(in crate::sql::parse) fn table(cursor: &mut Cursor<'_>) -> Result<TableRef, 
 pub(in crate::sql::parse) fn assignments(
     cursor: &mut Cursor<'_>,
 ) -> Result<Vec<Assignment>, SqlError> {
-    let parsed = run(cursor, |parser| parser.parse_comma_separated(Parser::parse_assignment))?;
+    let parsed = run_part(cursor, |parser| parser.parse_comma_separated(Parser::parse_assignment))?;
     Lower { scan: cursor.scan }.assignments(parsed, 0)
 }
 

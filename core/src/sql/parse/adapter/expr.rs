@@ -5,13 +5,13 @@ use sqlparser::ast as sp;
 use super::lower::{Lower, refuse, start};
 use super::place::{end_of, start_of, start_of_query};
 use super::rewrite::ALL_FIELDS;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::sql::parse::ast::{
     CaseBranch, Expr, ExprKind, LikeKind, Literal, Name, ObjectName, TypeName,
 };
 use crate::sql::parse::cursor::is_reserved;
-use crate::sql::parse::stack::with_stack;
 use crate::sql::parse::syntax::{error_near, unsupported};
 use crate::sql::parse::type_name;
 
@@ -50,7 +50,8 @@ impl Lower<'_> {
 
     /// Converts an expression.
     pub(super) fn expr(self, expr: sp::Expr) -> Result<Expr, SqlError> {
-        with_stack(|| self.expr_level(expr))
+        budget::steps(4);
+        self.expr_level(expr)
     }
 
     fn expr_level(self, expr: sp::Expr) -> Result<Expr, SqlError> {

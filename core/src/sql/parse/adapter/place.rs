@@ -7,9 +7,6 @@ use sqlparser::ast::Spanned;
 
 use super::lower::{end, start};
 
-/// Stack for sqlparser's span of an arbitrary operand.
-const SPAN_STACK_BYTES: usize = 16 << 20;
-
 /// Returns the position at which an expression begins, not counting brackets around it.
 pub(super) fn start_of(expr: &sp::Expr) -> u32 {
     let mut expr = expr;
@@ -52,7 +49,7 @@ pub(super) fn start_of(expr: &sp::Expr) -> u32 {
                 Some(item) => item,
                 None => return 0,
             },
-            other => return start(on_large_stack(|| other.span())),
+            other => return start(other.span()),
         };
     }
 }
@@ -62,7 +59,7 @@ pub(super) fn end_of(expr: &sp::Expr) -> u32 {
     match expr {
         sp::Expr::Identifier(ident) => end(ident.span),
         sp::Expr::Value(value) => end(value.span),
-        other => end(on_large_stack(|| other.span())),
+        other => end(other.span()),
     }
 }
 
@@ -107,8 +104,4 @@ pub(super) fn start_of_table(factor: &sp::TableFactor) -> u32 {
         sp::TableFactor::UNNEST { array_exprs, .. } => array_exprs.first().map_or(0, start_of),
         _ => 0, // not supported, so no position is needed
     }
-}
-
-fn on_large_stack<R>(walk: impl FnOnce() -> R) -> R {
-    stacker::maybe_grow(SPAN_STACK_BYTES, 2 * SPAN_STACK_BYTES, walk)
 }

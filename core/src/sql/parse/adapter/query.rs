@@ -4,17 +4,18 @@ use sqlparser::ast as sp;
 
 use super::lower::{Lower, refuse, start};
 use super::place::start_of;
+use crate::base::budget;
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
     Cte, Expr, ExprKind, Literal, OrderItem, Query, SetBody, SetOperation, SetOperator,
 };
-use crate::sql::parse::stack::with_stack;
 use crate::sql::parse::syntax::unsupported;
 
 impl Lower<'_> {
     /// Converts a query.
     pub(super) fn query(self, query: sp::Query) -> Result<Query, SqlError> {
-        with_stack(|| self.query_level(query))
+        budget::step();
+        self.query_level(query)
     }
 
     fn query_level(self, query: sp::Query) -> Result<Query, SqlError> {

@@ -17,6 +17,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::locking;
 use super::only::{TablePlaces, keyword, name_end, only};
+use crate::base::budget;
 use crate::sql::parse::ast::Overriding;
 
 /// Number of tokens of `OVERRIDING SYSTEM VALUE`.
@@ -202,6 +203,7 @@ impl Rewritten {
         }
         let mut depth = 0;
         let outside = tokens[..at].iter().rev().filter(|token| {
+            budget::step();
             depth +=
                 i32::from(token.token == Token::RParen) - i32::from(token.token == Token::LParen);
             depth <= 0
@@ -425,7 +427,8 @@ pub(super) fn conflict_keys(tokens: &[TokenWithSpan], at: usize) -> Option<usize
     {
         return None;
     }
-    tokens[at..].iter().position(|token| keyword(token) == Some(Keyword::DO))
+    let rest = tokens[at..].iter();
+    rest.inspect(|_| budget::step()).position(|token| keyword(token) == Some(Keyword::DO))
 }
 
 fn selects_fields(tokens: &[TokenWithSpan], at: usize) -> bool {

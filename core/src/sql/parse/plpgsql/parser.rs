@@ -5,13 +5,12 @@ use std::ops::Range;
 use super::program::{
     AssignTarget, CodeBlock, CodeSite, CodeStep, CodeVariable, RoutineCode, SiteId,
 };
+use crate::base::budget;
 use crate::base::error::{SqlError, SqlState, sqlstate};
-use crate::base::limit;
 use crate::sql::parse::ast::Statement;
 use crate::sql::parse::cursor::Cursor;
 use crate::sql::parse::scan::Scan;
-use crate::sql::parse::syntax::too_complex;
-use crate::sql::parse::{NamePrecedence, ddl, limits, parse, with_stack};
+use crate::sql::parse::{NamePrecedence, ddl, limits, parse};
 
 const VARIABLES_MAX: usize = 2_000;
 
@@ -21,7 +20,6 @@ pub(super) struct CodeParser<'a> {
     pub(super) scope: Option<usize>,
     /// The labels of the enclosing blocks and loops, and whether each is a loop.
     pub(super) labels: Vec<(String, bool)>,
-    depth: usize,
 }
 
 fn with_parameters(routine: &str, parameters: &[&str]) -> RoutineCode {
@@ -72,17 +70,18 @@ pub(crate) fn parse_plpgsql(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
-    limits::check_bytes(text)?;
-    let scan = Scan::new(text)?;
+    limits::parse_tokens(text, |scan| parse_body(scan, routine, parameters))
+}
+
+fn parse_body(
+    scan: &Scan<'_>,
+    routine: &str,
+    parameters: &[&str],
+) -> Result<RoutineCode, SqlError> {
     let (cursor, code) =
-        (Cursor::new(&scan, 0..scan.tokens.len()), with_parameters(routine, parameters));
-    let mut parser = CodeParser {
-        cursor,
-        code,
-        scope: parameters.len().checked_sub(1),
-        labels: Vec::new(),
-        depth: 0,
-    };
+        (Cursor::new(scan, 0..scan.tokens.len()), with_parameters(routine, parameters));
+    let mut parser =
+        CodeParser { cursor, code, scope: parameters.len().checked_sub(1), labels: Vec::new() };
     parser.declare("found", routine)?;
     if parser.eat("#") {
         parser.cursor.expect("variable_conflict")?;
@@ -252,20 +251,16 @@ impl CodeParser<'_> {
 
     /// Parses statements up to the word that ends their list.
     pub(super) fn steps(&mut self) -> Result<Vec<CodeStep>, SqlError> {
-        self.depth += 1;
-        if limit::NESTING_MAX < self.depth {
-            return Err(too_complex(self.cursor.position()));
-        }
+        budget::step();
         let mut steps = Vec::new();
         while !self.is_at(&["end", "else", "elsif", "elseif", "when", "exception"]) {
             let scope = self.scope;
             if !self.eat("null") {
-                steps.push(with_stack(|| self.step())?);
+                steps.push(self.step()?);
             }
             self.scope = scope;
             self.expect(";")?;
         }
-        self.depth -= 1;
         Ok(steps)
     }
 

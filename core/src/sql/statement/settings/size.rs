@@ -1,0 +1,29 @@
+//! The memory of the settings that a savepoint keeps.
+
+use std::rc::Rc;
+
+use super::{SettingsMark, Values};
+
+impl SettingsMark {
+    /// Returns the memory that this mark does not share with an earlier one, in bytes.
+    pub(crate) fn bytes_beyond(&self, earlier: Option<&Self>) -> usize {
+        let Some(earlier) = earlier else { return 0 };
+        own_bytes(&self.now, &earlier.now) + own_bytes(&self.after_commit, &earlier.after_commit)
+    }
+}
+
+fn own_bytes(values: &Rc<Values>, earlier: &Rc<Values>) -> usize {
+    if Rc::ptr_eq(values, earlier) {
+        return 0;
+    }
+    let own = |value: &Rc<str>, old: Option<&Rc<str>>| {
+        if old.is_some_and(|old| Rc::ptr_eq(value, old)) { 0 } else { value.len() }
+    };
+    let known = values.known.iter().zip(&earlier.known).map(|(value, old)| {
+        size_of_val(value) + value.as_ref().map_or(0, |value| own(value, old.as_ref()))
+    });
+    let custom = values.custom.iter().map(|(name, value)| {
+        size_of::<(String, Rc<str>)>() + name.len() + own(value, earlier.custom.get(name))
+    });
+    known.chain(custom).sum()
+}

@@ -1,0 +1,256 @@
+//! The limits of a statement's stack, work and memory, and of what a session keeps.
+
+use std::time::Duration;
+
+use shardforge_core::base::{budget, limit, work};
+use shardforge_core::sql::protocol::ClientRequest;
+
+use crate::harness::{Client, World, new_replies};
+
+fn start() -> (World, Client) {
+    let mut world = World::new();
+    let client = world.client();
+    (world, client)
+}
+
+/// Puts `inner` so many times in the place of the `@` in `around`.
+fn nested(around: &str, inner: &str, levels: usize) -> String {
+    (0..levels).fold(inner.to_owned(), |inner, _| around.replace('@', &inner))
+}
+
+fn repeated(item: &str, between: &str, count: usize) -> String {
+    let items: Vec<_> = (0..count).map(|at| item.replace('#', &at.to_string())).collect();
+    items.join(between)
+}
+
+#[track_caller]
+fn assert_fails(world: &mut World, client: &Client, sql: &str, state: &str) {
+    let replies = world.query(client, sql);
+    let shown = |text: &str| text.chars().take(200).collect::<String>();
+    assert!(replies.starts_with(&format!("ERROR {state}")), "{}: {}", shown(sql), shown(&replies));
+}
+
+#[test]
+fn routines_and_subqueries_share_one_stack() {
+    let (mut world, client) = start();
+    let call = nested("(select @)", "r(n + 1)", 100);
+    let create = "create function r(n int) returns int language plpgsql as";
+    world.query(&client, &format!("{create} $$ begin return {call}; end $$"));
+    assert_fails(&mut world, &client, "select r(1)", "54001");
+    let create = create.replace("r(", "depth(");
+    let body = "begin if n = 0 then return 0; end if; return 1 + depth(n - 1); end";
+    world.query(&client, &format!("{create} $$ {body} $$"));
+    assert_fails(&mut world, &client, "select depth(-1)", "54001");
+}
+
+#[test]
+fn a_tree_that_is_deep_without_brackets_is_refused() {
+    let (mut world, client) = start();
+    let chain: String = (1..12_000).map(|at| format!(", c{at} as (table c{})", at - 1)).collect();
+    for sql in [
+        format!("with c0 as (select 1){chain} table c11999"),
+        repeated("select 1,2", " except ", 30_000),
+        format!("select ({}) is true", repeated("select 1,2", " union ", 40_000)),
+        format!("select {}", repeated("t.when", "+", 100_000)),
+        format!("{}select 1", "explain ".repeat(100_000)),
+        format!("do $$ {} {} $$", "begin ".repeat(50_000), "end; ".repeat(50_000)),
+    ] {
+        let replies = world.query(&client, &sql);
+        let is_refused =
+            ["54001", "54000", "42601"].iter().any(|state| replies[6..].starts_with(state));
+        assert!(is_refused, "{}: {replies}", &sql[..60]);
+    }
+    assert_eq!(world.query(&client, "select 1"), "1\nSELECT 1\n");
+}
+
+#[test]
+fn an_operand_is_bound_once_however_often_it_is_used() {
+    let (mut world, client) = start();
+    world.query(&client, "create type pair as (a bool, b int)");
+    for (around, inner, answer) in [
+        ("case @ when 1 then 2 when 2 then 1 end", "n", "1"),
+        ("case @ when 1.0 then 2 when 2::float8 then 1 end", "n", "1"),
+        ("(@ between false and true)", "(n = 1)", "t"),
+        ("((@, 1) in ((false, 1), (true, 1)))", "(n = 1)", "t"),
+        ("((@, 1) < (true, 2))", "(n = 1)", "t"),
+        ("((@, 1)::pair = (true, 1)::pair)", "(n = 1)", "t"),
+        ("(nullif((@, 1)::pair, null) is not null)", "(n = 1)", "t"),
+        ("case (@, 1) when (1, 1) then 2 when (2, 1) then 1 end", "n", "1"),
+    ] {
+        let sql = format!("select {} from (values (1)) v(n)", nested(around, inner, 30));
+        assert_eq!(world.query(&client, &sql), format!("{answer}\nSELECT 1\n"), "{around}");
+    }
+}
+
+#[test]
+fn the_volatile_operand_of_case_is_evaluated_once() {
+    let (mut world, client) = start();
+    world.query(&client, "create sequence s");
+    let sql = "select case nextval('s') when 3 then 'c' when 2 then 'b' when 1 then 'a' end \
+               from generate_series(1, 3)";
+    assert_eq!(world.query(&client, sql), "a\nb\nc\nSELECT 3\n");
+}
+
+#[test]
+fn planning_that_grows_faster_than_its_text_is_stopped() {
+    let (mut world, client) = start();
+    budget::take_peak_bytes();
+    assert_fails(
+        &mut world,
+        &client,
+        &format!("select {}", nested("row((@).*)", "row(1, 2)", 30)),
+        "54000",
+    );
+    assert!(budget::take_peak_bytes() < limit::QUERY_MEMORY_MAX / 2);
+}
+
+#[test]
+fn the_work_for_a_list_is_proportional_to_its_length() {
+    let (mut world, client) = start();
+    for (start, item, between, end, state) in [
+        ("execute x(", "1", ",", ")", "26000"),
+        ("create table nowhere.t(", "c# int default 1", ",", ")", ""),
+        ("create table nowhere.t(c int ", "check (c < #)", " ", ")", ""),
+        (
+            "merge into t using u on true ",
+            "when matched and a = # then update set b = 1",
+            " ",
+            "",
+            "",
+        ),
+    ] {
+        let [short, long] = [1_000, 4_000].map(|count| {
+            let before = work::total();
+            let replies =
+                world.query(&client, &format!("{start}{}{end}", repeated(item, between, count)));
+            assert!(
+                replies.starts_with(&format!("ERROR {state}")) && !replies.contains("ERROR 54"),
+                "{replies}"
+            );
+            work::total() - before
+        });
+        assert!(3 * short < long && long < 5 * short, "{start}: {short} and {long} units");
+    }
+}
+
+#[test]
+fn the_evaluation_of_one_row_pauses_and_meets_its_timeout() {
+    let (mut world, client) = start();
+    world.query(&client, "set statement_timeout = 30");
+    let term = "length(upper(repeat('a', 100000)))";
+    for sql in [
+        format!("select {}", repeated(term, " + ", 250)),
+        format!("select {}", repeated(term, ", ", 1_000)),
+        format!("select 1 where {}", repeated(&format!("{term} = #"), " or ", 1_000)),
+    ] {
+        (world.is_work_timed, world.longest_turn) = (true, 0);
+        let (began, before) = (world.now(), work::total());
+        assert_fails(&mut world, &client, &sql, "57014");
+        assert!(Duration::from_millis(30) <= world.now().since(began));
+        assert!(work::total() - before < 500_000, "{} units", work::total() - before);
+        assert!(world.longest_turn < 50_000, "a turn of {} units", world.longest_turn);
+    }
+}
+
+#[test]
+fn an_evaluation_that_pauses_repeats_no_effect_and_little_work() {
+    let (mut world, client) = start();
+    world.query(&client, "create sequence s");
+    world.query(&client, "create function f(n bigint) returns bigint language sql as 'select n'");
+    let term = "f(nextval('s')) + case when length(repeat('a', 500000 + n)) > 0 then 0 end";
+    let sql =
+        format!("select {}, currval('s') from generate_series(1, 2) n", repeated(term, " + ", 50));
+    let before = work::total();
+    assert_eq!(world.query(&client, &sql), "1275|50\n3775|100\nSELECT 2\n");
+    let once = 2 * 50 * 2 * 500_000 / work::BYTES_PER_UNIT;
+    assert!(work::total() - before < 2 * once, "{} units", work::total() - before);
+}
+
+#[test]
+fn a_row_that_is_too_large_fails_only_its_statement() {
+    let (mut world, client) = start();
+    let wide = |item: &str, count| {
+        format!("select {} from (select repeat('a', 8000000) a) x", repeated(item, ", ", count))
+    };
+    assert_fails(&mut world, &client, &wide("a", 120), "53200");
+    assert_fails(&mut world, &client, &wide("a", 10), "54000");
+    assert_fails(&mut world, &client, &wide("a || '#'", 1_000), "53200");
+    assert_fails(&mut world, &client, &wide("(select a || '#')", 1_000), "53200");
+    assert_fails(&mut world, &client, &format!("copy ({}) to stdout", wide("a", 10)), "54000");
+}
+
+#[test]
+fn a_batch_of_large_values_ends_early() {
+    let (mut world, client) = start();
+    for value in ["repeat('a', 1000000 + n)", "(select repeat('a', 1000000 + n))"] {
+        let before = work::total();
+        let sql = format!(
+            "begin; declare c cursor for select {value} from generate_series(1, 1000) n; move c; end"
+        );
+        assert_eq!(world.query(&client, &sql), "BEGIN\nDECLARE CURSOR\nMOVE 1\nCOMMIT\n");
+        assert!(work::total() - before < 20_000_000 / work::BYTES_PER_UNIT, "{value}");
+    }
+}
+
+#[test]
+fn a_plan_keeps_no_large_constant() {
+    let (mut world, client) = start();
+    let condition = repeated("random()::text = repeat('a', 8000000)", " or ", 10);
+    budget::take_peak_bytes();
+    for at in 0..60 {
+        assert_eq!(
+            world.query(&client, &format!("prepare p{at} as select {condition}")),
+            "PREPARE\n"
+        );
+    }
+    assert!(budget::take_peak_bytes() < 1 << 20);
+    assert_eq!(world.query(&client, "execute p0"), "f\nSELECT 1\n");
+}
+
+#[test]
+fn all_that_a_session_keeps_has_one_budget() {
+    let (mut world, client) = start();
+    let large = bytes::Bytes::from(vec![b'a'; 8_000_000]);
+    let sql = "select $1::text".to_owned();
+    client.send(ClientRequest::Parse { name: "q".into(), sql, parameter_types: Vec::new() });
+    world.query(&client, "begin");
+    let bound = (0..100).take_while(|at| {
+        client.send(ClientRequest::Bind {
+            portal: format!("p{at}"),
+            statement: "q".into(),
+            parameter_formats: Vec::new(),
+            parameters: vec![Some(large.clone())],
+            result_formats: Vec::new(),
+        });
+        client.send(ClientRequest::Sync);
+        !new_replies(&mut world, &client).starts_with("ERROR 53200")
+    });
+    assert_eq!(bound.count(), limit::SESSION_MEMORY_MAX / large.len());
+    world.query(&client, "rollback");
+    let text = "a".repeat(60_000);
+    for step in [
+        format!("savepoint s; set a.b = '{text}'"),
+        "declare c# cursor for select repeat('a', 100000) from generate_series(1, 9); move c#"
+            .to_owned(),
+        format!("prepare p# as select '{text}'"),
+    ] {
+        world.query(&client, "begin");
+        let refused = (0..100).any(|at| {
+            world.query(&client, &step.replace('#', &at.to_string())).contains("ERROR 53200")
+        });
+        assert!(refused, "{}", &step[..30]);
+        world.query(&client, "rollback");
+    }
+    world.query(&client, "discard all");
+    assert_eq!(world.query(&client, &format!("prepare p as select '{text}'")), "PREPARE\n");
+}
+
+#[test]
+fn sizes_beyond_the_range_of_integers_are_printed() {
+    let (mut world, client) = start();
+    let sql = "select pg_size_pretty(-170141183460469231731687303715884105728), pg_size_pretty(1e40), \
+               pg_size_pretty(-10752::bigint), pg_size_pretty(10.5), pg_size_pretty('nan'::numeric)";
+    let sizes =
+        "-151115727451828646838272 PB|8881784197001252323389053 PB|-11 kB|10.5 bytes|NaN PB";
+    assert_eq!(world.query(&client, sql), format!("{sizes}\nSELECT 1\n"));
+}

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests of TLS, the audit log, secrets, limits and encryption, with real nodes.
 
-    SHARDFORGE_BIN=… scripts/security.py three_nodes | earlier_states | client_certificates | secrets | limits [CONNECTIONS]
+    SHARDFORGE_BIN=… scripts/security.py three_nodes | earlier_states | client_certificates | secrets | audit_flood | limits [CONNECTIONS]
 """
 
 import contextlib
@@ -195,6 +195,8 @@ def secrets():
             psql(node, "", "user=ann password='canary wrong'", code=2)
             assert "canary" not in psql(node, "select * from pg_authid")
             command("backup", "full", *backup, "--url", node.url, "--certs", node.certs)
+            command("check", "--url", node.url, "--certs", node.certs)
+            command("status", "--peer-addr", node.peer, "--certs", node.certs)
             assert b"canary" not in urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{node.http}/metrics").read()
             node.stop()
             files = {file: file.read_bytes() for file in node.data.parent.rglob("*") if file.is_file() and file.stat().st_size < 1e8}
@@ -232,13 +234,53 @@ def audit(node):
     node.stop()
     command("audit", "verify", "--data", node.data)
     files = list(node.data.glob("system/audit/*/*"))
-    events = {json.loads(line)["event"] for file in files for line in file.open()}
-    assert {"start", "login", "login failed", "CREATE TABLE", "GRANT", "denied", "backup", "stop"} <= events, events
+    records = audit_records(node)
+    events = {record["event"] for record in records}
+    assert {"start", "login", "login failed", "CREATE TABLE", "GRANT", "denied", "backup", "check", "stop"} <= events, events
+    assert {record["detail"] for record in records if record["event"] == "operator"} == {"GetStatus"}
     file = max(files, key=os.path.getsize)
     lines = file.read_text().splitlines(True)
     for replacement in (lines[2].replace('"time":"2', '"time":"1'), ""):
         file.write_text("".join([*lines[:2], replacement, *lines[3:]]))
         assert f"{file}:3:" in command("audit", "verify", "--data", node.data, code=1)
+
+
+def audit_records(node):
+    return [json.loads(line) for file in sorted(node.data.glob("system/audit/*/audit.jsonl")) for line in file.open()]
+
+
+DENIALS = "do $$ begin for i in 1..%d loop begin execute format('create table pg_catalog.t%%s ()', %s); exception when others then end; end loop; end $$"
+
+
+def audit_flood():
+    """Denials and definitions of an ordinary role fill the queue while the file cannot be written. No grant is lost."""
+    with secure(1, "security.client_auth_required = true\n") as [node]:
+        command("cert", "client", "ann", "--certs", node.certs)
+        run = lambda role, sql: psql(node, sql, f"user={role} sslcert={node.certs}/client-{role}.crt sslkey={node.certs}/client-{role}.key")
+        columns = [f"c{number}" for number in range(1000)]
+        roles = "public, postgres, pg_monitor, pg_checkpoint, pg_read_all_data, pg_write_all_data, pg_read_all_stats, pg_read_all_settings, pg_signal_backend"
+        run("postgres", f"create user ann; create table t (); create table wide ({' int, '.join(columns)} int); alter table wide owner to ann")
+        run("ann", DENIALS % (1000, 0))
+        counts = lambda: [record["count"] for record in audit_records(node) if record["event"] == "denied"]
+        until(lambda: counts()[:1] == [1] and sum(counts()) == 1000)
+        assert len(counts()) < 10, counts()
+
+        file = max(node.data.glob("system/audit/*/audit.jsonl"))
+        file.rename(file.with_name("aside"))
+        file.mkdir()
+        for _ in range(66):
+            run("ann", DENIALS % (250, "i"))
+        run("postgres", "grant select on t to ann;\nrevoke select on t from ann;\n" * 100)
+        assert "timeout" in run("ann", f"set statement_timeout = '3s';\ngrant select ({', '.join(columns)}) on wide to {roles}")
+        file.rmdir()
+        file.with_name("aside").rename(file)
+        assert run("ann", "grant update on wide to public") == ""
+        node.stop()
+        command("audit", "verify", "--data", node.data)
+        records = audit_records(node)
+        changes = [(record["action"], record["grantee"]) for record in records if record.get("object") == "table public.t"]
+        assert changes[1:] == [("grant", "ann"), ("revoke", "ann")] * 100, changes
+        assert records[-2]["detail"] == "UPDATE granted by ann" and any(record["event"] == "lost" for record in records)
 
 
 def is_closed(stream):

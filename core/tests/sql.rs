@@ -8,6 +8,8 @@ mod advisory;
 mod analytic;
 #[path = "sql/applications.rs"]
 mod applications;
+#[path = "sql/audit.rs"]
+mod audit;
 #[path = "sql/budgets.rs"]
 mod budgets;
 #[path = "sql/harness.rs"]

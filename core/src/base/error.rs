@@ -172,6 +172,9 @@ pub struct SqlError {
     pub column: Option<String>,
     /// The constraint that the error is about.
     pub constraint: Option<String>,
+    /// Whether RAISE has created it. A role has then chosen its SQLSTATE and its texts.
+    #[serde(skip)]
+    pub is_raised: bool,
 }
 
 impl SqlError {
@@ -186,6 +189,7 @@ impl SqlError {
             table: None,
             column: None,
             constraint: None,
+            is_raised: false,
         }
     }
 

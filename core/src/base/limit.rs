@@ -93,6 +93,10 @@ pub const CALL_UNITS_MAX: u64 = 1_000_000;
 pub const ROW_UNITS_MAX: u64 = 20_000_000;
 /// Length of one row of a result, in bytes.
 pub const REPLY_ROW_BYTES_MAX: usize = 64 << 20;
+/// Different denials of a session in five seconds. The session then waits for the end of that time.
+pub const AUDITED_DENIALS_MAX: usize = 256;
+/// Records of changes of the catalog that a session of an ordinary role writes in five seconds.
+pub const AUDITED_CHANGES_MAX: usize = 10_000;
 /// Transactions that wait for one lock.
 pub const LOCK_WAITERS_MAX: usize = 10_000;
 /// Automatic replays of a transaction.

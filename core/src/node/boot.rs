@@ -59,6 +59,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         serving: Cell::new(false),
         draining: Cell::new(false),
         halted: Cell::new(false),
+        audit_backlog: Cell::new(false),
         tuning: RefCell::new(config.tuning.clone()),
         recovery: Recovery::new(),
         config,

@@ -110,6 +110,8 @@ pub enum Input {
     },
     /// The free space of the data directory, several times a second while it changes.
     SpaceMeasured(DiskSpace),
+    /// The queue of the audit log has too many records of changes (`true`), or has space for them again.
+    AuditBacklogChanged(bool),
     /// The configuration has changed, or the reason why the new one is invalid.
     Reconfigured(Box<Result<Tuning, String>>),
 }

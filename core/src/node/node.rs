@@ -222,6 +222,7 @@ impl Node {
                 shared.halt(HaltReason::Fenced(format!("{what}: {reason}")));
             }
             Input::SpaceMeasured(space) => shared.recovery.health.borrow_mut().space = space,
+            Input::AuditBacklogChanged(is_full) => shared.audit_backlog.set(is_full),
             Input::Reconfigured(tuning) => monitor::reconfigure(&shared, *tuning),
             Input::OperatorRequested { token, request } => admin::handle(&shared, token, request),
         }

@@ -46,6 +46,8 @@ pub(super) struct Shared {
     pub(super) serving: Cell<bool>,
     pub(super) draining: Cell<bool>,
     pub(super) halted: Cell<bool>,
+    /// The value of the last `Input::AuditBacklogChanged`.
+    pub(super) audit_backlog: Cell<bool>,
     /// The current value of `config.tuning`.
     pub(super) tuning: RefCell<Tuning>,
     pub(super) recovery: Recovery,

@@ -42,6 +42,7 @@ mod buffer;
 mod coordinator;
 pub mod detached;
 mod distributed;
+pub(crate) mod edits;
 pub mod error;
 pub mod export;
 mod horizon;

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use super::ahead::ReadAhead;
 use super::buffer::{Buffer, Share};
+use super::edits::RowEdit;
 use super::error::TxnError;
 use super::reads::Reads;
 use super::references::Purpose;
@@ -114,6 +115,8 @@ pub(super) struct State {
     pub(super) markers: Vec<Share>,
     /// The number of writes so far, including those that were undone.
     pub(super) write_count: u64,
+    /// The changed rows of the catalog, while a statement collects them.
+    pub(super) edits: Option<Vec<RowEdit>>,
     /// A row that has arrived with the timestamp of the current statement.
     pub(super) ahead: Option<Box<ReadAhead>>,
 }

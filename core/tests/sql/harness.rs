@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use shardforge_core::auth::audit::AuditRecord;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::{NodeId, SessionId, ShardId};
@@ -40,6 +41,7 @@ type Inputs = Rc<RefCell<VecDeque<Input>>>;
 pub struct World {
     node: Node,
     stores: MemoryStores,
+    pub audit: Vec<AuditRecord>,
     now: Mono,
     inputs: Inputs,
     clients: BTreeMap<SessionId, Rc<Received>>,
@@ -68,6 +70,7 @@ impl World {
         let mut world = Self {
             node,
             stores: MemoryStores::new(Faults::default()),
+            audit: Vec::new(),
             now: Mono::ZERO,
             inputs: Inputs::default(),
             clients: BTreeMap::new(),
@@ -113,6 +116,11 @@ impl World {
         true
     }
 
+    /// Passes an input to the node on the next run.
+    pub fn input(&self, input: Input) {
+        self.inputs.borrow_mut().push_back(input);
+    }
+
     pub fn advance(&mut self, by: Duration) {
         let until = self.now + by;
         self.run();
@@ -139,6 +147,7 @@ impl World {
                 Effect::Storage(effect) => {
                     inputs.extend(self.stores.perform(effect).map(Input::StorageCompleted));
                 }
+                Effect::Audit(record) => self.audit.push(*record),
                 Effect::AnswerClient { session, replies } => {
                     let client = &self.clients[&session];
                     client.writes.set(client.writes.get() + 1);

@@ -69,6 +69,8 @@ struct EffectHandler<S, L> {
     halted: Option<HaltReason>,
     metrics: Metrics,
     audit: AuditLog,
+    /// The value of the last `Input::AuditBacklogChanged`.
+    audit_backlog: bool,
 }
 
 impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
@@ -93,6 +95,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             queued: VecDeque::new(),
             halted: None,
             audit: AuditLog::default(),
+            audit_backlog: false,
             metrics: metrics.clone(),
         };
         Self { node, clock, handler, metrics, turns: 0 }
@@ -166,6 +169,10 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         let now = clock.now();
         for effect in node.handle(now, input) {
             handler.perform(effect);
+        }
+        // A statement that waits for the queue has a timer, so inputs keep arriving.
+        if handler.audit_backlog {
+            handler.report_audit_backlog();
         }
     }
 
@@ -255,6 +262,13 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
         answered
     }
 
+    fn report_audit_backlog(&mut self) {
+        let backlog = self.audit.has_backlog();
+        if std::mem::replace(&mut self.audit_backlog, backlog) != backlog {
+            self.queued.push_back(Input::AuditBacklogChanged(backlog));
+        }
+    }
+
     fn hand_over_appends(&mut self) {
         if let Some((ticket, writes)) = self.appends.take() {
             self.log.append(ticket, writes);
@@ -298,7 +312,10 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
                 self.serving.send_replace(serving);
             }
             Effect::Log { level, message } => log(level, &message),
-            Effect::Audit(record) => self.audit.append(*record),
+            Effect::Audit(record) => {
+                self.audit.append(*record);
+                self.report_audit_backlog();
+            }
             Effect::Count(event) => self.metrics.count(event),
             Effect::Halt(reason) => self.halted = Some(reason),
         }

@@ -79,13 +79,11 @@ pub async fn answer(
     while let Some(AdminCall { request, events, remote }) = calls.recv().await {
         let is_permitted = remote.identity.as_ref().is_none_or(|identity| identity == OPERATOR);
         // Only the name of the call: its arguments may be secret.
-        let name: String =
-            format!("{request:?}").chars().take_while(char::is_ascii_alphabetic).collect();
         security.audit.note(
             if is_permitted { "operator" } else { "denied" },
             &remote.identity.unwrap_or_default(),
             &remote.address,
-            &name,
+            request.name(),
         );
         if !is_permitted {
             let _ = events

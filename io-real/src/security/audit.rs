@@ -6,12 +6,16 @@
 //!
 //! - The node's thread never waits for the file.
 //! - Records wait in a bounded queue while the file cannot be written. A record `lost` counts those that did not fit.
+//! - Logins and denials have one part of the queue, and all other records have another. Statements that change the
+//!   catalog wait long before their part is full.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::thread;
 use std::time::Duration;
 
@@ -22,7 +26,11 @@ use super::{Fallible, sha256};
 use crate::disk::{make_directory, sync_directory};
 
 const FILE_NAME: &str = "audit.jsonl";
-const QUEUED_MAX: usize = 16_384;
+/// Logins and denials that are not written yet.
+const ATTEMPTS_MAX: usize = 16_384;
+/// Other records that are not written yet, and the number from which on changes of the catalog wait.
+const RESERVED_MAX: usize = 65_536;
+const BACKLOG: usize = 8_192;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// Records of this time share one sync.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -37,8 +45,26 @@ enum Queued {
 /// Appends records. The default value discards them.
 #[derive(Clone, Debug, Default)]
 pub struct AuditLog {
-    queue: Option<SyncSender<Queued>>,
+    queue: Option<Sender<Queued>>,
+    unwritten: Arc<Unwritten>,
     lost: Counter,
+}
+
+/// The numbers of the records that are not durable yet. They limit the queue.
+#[derive(Debug, Default)]
+struct Unwritten {
+    attempts: AtomicUsize,
+    reserved: AtomicUsize,
+}
+
+impl Unwritten {
+    /// Returns the counter for a record, and its limit.
+    fn of(&self, record: &AuditRecord) -> (&AtomicUsize, usize) {
+        match record.is_attempt() {
+            true => (&self.attempts, ATTEMPTS_MAX),
+            false => (&self.reserved, RESERVED_MAX),
+        }
+    }
 }
 
 /// The place of a record in the chain.
@@ -64,20 +90,30 @@ impl AuditLog {
     pub fn open(folder: &Path, lost: Counter) -> io::Result<Self> {
         let mut writer = ChainWriter { folder: folder.into(), ..ChainWriter::default() };
         let is_torn = writer.resume()?;
-        let (queue, inbox) = mpsc::sync_channel(QUEUED_MAX);
-        let log = Self { queue: Some(queue), lost: lost.clone() };
-        thread::Builder::new().name("audit".into()).spawn(move || writer.run(&inbox, &lost))?;
+        let ((queue, inbox), unwritten) = (mpsc::channel(), Arc::<Unwritten>::default());
+        let log =
+            Self { queue: Some(queue), unwritten: Arc::clone(&unwritten), lost: lost.clone() };
+        let run = move || writer.run(&inbox, &unwritten, &lost);
+        thread::Builder::new().name("audit".into()).spawn(run)?;
         log.note("start", "", "", if is_torn { "an incomplete record was removed" } else { "" });
         Ok(log)
     }
 
-    /// Queues a record.
+    /// Queues a record. Counts it as lost if its part of the queue is full.
     pub fn append(&self, record: AuditRecord) {
-        if let Some(queue) = &self.queue
-            && queue.try_send(Queued::Record(jiff::Timestamp::now(), Box::new(record))).is_err()
+        let Some(queue) = &self.queue else { return };
+        let ((unwritten, most), count) = (self.unwritten.of(&record), record.count);
+        let add = |waiting: usize| (waiting < most).then_some(waiting + 1);
+        if unwritten.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err()
+            || queue.send(Queued::Record(jiff::Timestamp::now(), Box::new(record))).is_err()
         {
-            self.lost.inc();
+            self.lost.inc_by(count);
         }
+    }
+
+    /// Whether changes of the catalog must wait for the file.
+    pub fn has_backlog(&self) -> bool {
+        BACKLOG <= self.unwritten.reserved.load(Ordering::Relaxed)
     }
 
     /// Queues a record of these parts.
@@ -90,7 +126,7 @@ impl AuditLog {
         self.note("stop", "", "", "");
         let (waiter, written) = mpsc::sync_channel(0);
         if let Some(queue) = &self.queue
-            && (queue.try_send(Queued::Waiter(waiter)).is_err()
+            && (queue.send(Queued::Waiter(waiter)).is_err()
                 || written.recv_timeout(CLOSE_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout))
         {
             tracing::error!("the last audit records were not written");
@@ -130,17 +166,12 @@ impl ChainWriter {
         Ok(is_torn)
     }
 
-    fn line(
-        &mut self,
-        time: jiff::Timestamp,
-        AuditRecord { event, user, place, detail }: &AuditRecord,
-    ) -> String {
+    fn line(&mut self, time: jiff::Timestamp, record: &AuditRecord) -> String {
         self.last.number = self.last.number.saturating_add(1);
-        let (number, previous, time) = (self.last.number, &self.last.hash, time.to_string());
-        let json = serde_json::json!({
-            "number": number, "time": time, "event": event, "user": user, "place": place,
-            "detail": detail, "previous": previous,
-        });
+        let mut json = serde_json::json!(record);
+        json["number"] = self.last.number.into();
+        json["time"] = time.to_string().into();
+        json["previous"] = self.last.hash.as_str().into();
         let rest = format!("{}\n", &json.to_string()[1..]);
         self.last.hash = sha256(rest.as_bytes());
         format!("{}{rest}", line_start(&self.last.hash))
@@ -163,13 +194,17 @@ impl ChainWriter {
         Ok(())
     }
 
-    fn run(&mut self, inbox: &Receiver<Queued>, lost: &Counter) {
+    fn run(&mut self, inbox: &Receiver<Queued>, unwritten: &Unwritten, lost: &Counter) {
         let mut reported = 0;
         while let Ok(first) = inbox.recv() {
             let (mut lines, mut waiters, now) = (String::new(), Vec::new(), jiff::Timestamp::now());
-            for queued in [first].into_iter().chain(inbox.try_iter().take(QUEUED_MAX)) {
+            let mut counters = Vec::new();
+            for queued in [first].into_iter().chain(inbox.try_iter().take(ATTEMPTS_MAX)) {
                 match queued {
-                    Queued::Record(time, record) => lines += &self.line(time, &record),
+                    Queued::Record(time, record) => {
+                        lines += &self.line(time, &record);
+                        counters.push(unwritten.of(&record).0);
+                    }
                     Queued::Waiter(waiter) => waiters.push(waiter),
                 }
             }
@@ -191,6 +226,9 @@ impl ChainWriter {
                 }
             }
             self.end += lines.len() as u64;
+            for counter in counters {
+                counter.fetch_sub(1, Ordering::Relaxed);
+            }
             drop(waiters);
             thread::sleep(PAUSE);
         }

@@ -57,6 +57,15 @@ macro_rules! operator_calls {
             $($(#[$meta])* $call(CallEvent<$progress, $answer>),)+
         }
 
+        impl OperatorRequest {
+            /// Returns the name of the call, without its arguments.
+            pub fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$call(_) => stringify!($call),)+
+                }
+            }
+        }
+
         impl OperatorEvent {
             /// Whether this is the answer, so that no event follows.
             pub fn is_answer(&self) -> bool {

@@ -270,6 +270,10 @@ impl NodeServices for NodeCalls {
         }
     }
 
+    fn has_audit_backlog(&self) -> bool {
+        self.0.upgrade().is_some_and(|shared| shared.audit_backlog.get())
+    }
+
     fn work(&self, request: WorkerRequest) -> LocalBoxFuture<'static, Result<Bytes, StorageError>> {
         let reply = self.0.upgrade().map(|shared| {
             critical(|| shared.outbox.ask(|token| StorageEffect::Work(token, request)))

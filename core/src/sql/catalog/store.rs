@@ -24,6 +24,7 @@ use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::LockMode;
 use crate::shard::routing::{IndexRef, Route};
+use crate::txn::edits::RowEdit;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{Found, GetRequest, LockWait, RowWrite, ScanRequest, WriteKind};
@@ -382,7 +383,7 @@ pub async fn insert(
     key: Key,
     row: Bytes,
 ) -> Result<(), TxnError> {
-    write(txn, table, key, WriteKind::Insert(row), None).await
+    edit(txn, table, key, None, Some(row)).await
 }
 
 /// Adds a descriptor.
@@ -431,7 +432,8 @@ pub async fn replace<D: Described>(
     old: &Locked<D>,
     new: &D,
 ) -> Result<(), TxnError> {
-    write(txn, D::TABLE, old.value.key(), WriteKind::Put(new.encode()), old.seen).await
+    let was = Some((old.value.encode(), old.seen));
+    edit(txn, D::TABLE, old.value.key(), was, Some(new.encode())).await
 }
 
 /// Removes a locked descriptor.
@@ -440,7 +442,7 @@ pub async fn replace<D: Described>(
 ///
 /// Those of the write.
 pub async fn delete<D: Described>(txn: &Transaction, old: &Locked<D>) -> Result<(), TxnError> {
-    write(txn, D::TABLE, old.value.key(), WriteKind::Delete, old.seen).await
+    edit(txn, D::TABLE, old.value.key(), Some((old.value.encode(), old.seen)), None).await
 }
 
 /// Writes a row, whether it exists or not.
@@ -455,10 +457,8 @@ pub async fn put(
     row: Bytes,
     wait: LockWait,
 ) -> Result<(), TxnError> {
-    match get(txn, table, key.clone(), Some(wait)).await? {
-        Some(found) => write(txn, table, key, WriteKind::Put(row), found.version).await,
-        None => insert(txn, table, key, row).await,
-    }
+    let found = get(txn, table, key.clone(), Some(wait)).await?;
+    edit(txn, table, key, found.map(|found| (found.row, found.version)), Some(row)).await
 }
 
 /// Removes a row. Returns false if it did not exist.
@@ -475,8 +475,27 @@ pub async fn remove(
     let Some(found) = get(txn, table, key.clone(), Some(wait)).await? else {
         return Ok(false);
     };
-    write(txn, table, key, WriteKind::Delete, found.version).await?;
+    edit(txn, table, key, Some((found.row, found.version)), None).await?;
     Ok(true)
+}
+
+/// Replaces a row and its version with another row, and notes both rows for the audit log.
+async fn edit(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    old: Option<(Bytes, Option<Timestamp>)>,
+    new: Option<Bytes>,
+) -> Result<(), TxnError> {
+    let kind = match (&old, new.clone()) {
+        (None, Some(row)) => WriteKind::Insert(row),
+        (Some(_), Some(row)) => WriteKind::Put(row),
+        (_, None) => WriteKind::Delete,
+    };
+    let (old, seen) = old.unzip();
+    write(txn, table, key.clone(), kind, seen.flatten()).await?;
+    txn.note_edit(RowEdit { table: table.place().table, key, old, new });
+    Ok(())
 }
 
 pub(super) async fn write(

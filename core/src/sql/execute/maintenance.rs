@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::ddl::fill::Rows;
 use super::rules;
+use crate::auth::audit::AuditRecord;
 use crate::base::codec::{CodecError, Reader};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{IndexId, TableId};
@@ -14,6 +15,7 @@ use crate::base::map::stable_hash;
 use crate::mvcc::version;
 use crate::mvcc::version::VersionValue;
 use crate::row::datum::Datum;
+use crate::row::functions::quote_ident;
 use crate::row::types::DataType;
 use crate::shard::routing::IndexRef;
 use crate::sql::catalog::restore;
@@ -32,9 +34,13 @@ pub(super) async fn call(
     if !context.authority(&*context.catalog()?).is_superuser() {
         return Err(context.denied(format!("permission denied for function {name}")));
     }
+    let detail = |text: &str| AuditRecord { detail: text.to_owned(), ..AuditRecord::default() };
     match (name, &argument) {
-        ("shardforge_export", Datum::Bytea(_)) => context.audit("backup", "one block"),
-        ("shardforge_import", _) if !context.open.txn.has_writes() => context.audit("restore", ""),
+        ("shardforge_export", Datum::Bytea(_)) => context.audit("backup", detail("one block")),
+        ("shardforge_import", _) if !context.open.txn.has_writes() => {
+            context.audit("restore", detail(""))
+        }
+        ("shardforge_check_replicas", _) => context.audit("check", detail("replicas")),
         _ => {}
     }
     context.open.volatile.forbid_repeat();
@@ -131,6 +137,8 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
         let message = format!("table with OID {oid} does not exist");
         return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
     };
+    let object = format!("table {}.{}", quote_ident(&table.schema), quote_ident(&table.name));
+    context.audit("check", AuditRecord { action: "read", object, ..AuditRecord::default() });
     let (table, context) =
         (catalog.storage_of(Rc::clone(table)), &context.as_owner(&catalog, table.owner));
     let access = TableAccess::new(Rc::clone(&table));

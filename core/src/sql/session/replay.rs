@@ -186,7 +186,11 @@ impl Session {
                 {
                     break Err(error);
                 }
-                (Ok(false) | Err(_), _) => break Err(conflict),
+                (Err(error), _) => {
+                    self.audit_error(&error);
+                    break Err(conflict);
+                }
+                (Ok(false), _) => break Err(conflict),
             }
         };
         self.replies = replies;

@@ -152,7 +152,7 @@ impl Session {
             End::Fatal(panicked())
         });
         if let End::Fatal(error) = end {
-            self.audit_denial(&error);
+            self.audit_error(&error);
             self.replies.push(ClientReply::Fatal(error));
         }
         self.portals.clear();
@@ -162,6 +162,7 @@ impl Session {
             let _ = services.contained(Box::pin(self.drop_temporary()).as_mut()).await;
             self.transactions.abort(&services, Block::Idle).await;
         }
+        self.objects.audit.end_period(&services);
         self.advisory.close();
         if self.process != 0 {
             services.notifier.leave(self.process);

@@ -36,6 +36,8 @@ impl Session {
             return Err(End::Fatal(error));
         }
         let services = Rc::clone(&self.services);
+        self.audit_error(&error);
+        self.objects.audit.pace_denials(&services).await;
         self.transactions.journal.end();
         let mut error = Authority {
             catalog: &self.last_catalog(),

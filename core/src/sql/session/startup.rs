@@ -4,11 +4,9 @@ use std::rc::Rc;
 
 use super::inbox::Signal;
 use super::session::{End, Flow, Session, violation};
-use crate::auth::audit::AuditRecord;
 use crate::auth::principal::Principal;
 use crate::auth::{privilege, scram};
 use crate::base::error::{SqlError, sqlstate};
-use crate::recovery::error::ErrorFamily;
 use crate::sql::catalog::authorize::{Authority, Operation};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
@@ -169,17 +167,10 @@ impl Session {
         Err(SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message))
     }
 
-    pub(super) fn audit_denial(&self, error: &SqlError) {
-        if ErrorFamily::of(error.state) == ErrorFamily::Security
-            || error.state == sqlstate::TOO_MANY_CONNECTIONS
-        {
-            self.services.config.node_services.audit(AuditRecord::new(
-                "denied",
-                &self.user.name,
-                &self.database.name,
-                &error.message,
-            ));
-        }
+    /// Records an error for the client in the audit log, if it is a denial.
+    pub(super) fn audit_error(&self, error: &SqlError) {
+        let names = [&*self.user.name, &self.role().name, &self.database.name];
+        self.objects.audit.note_error(&self.services, error, names);
     }
 
     /// The current role.

@@ -19,7 +19,7 @@ impl Session {
             return Ok(());
         }
         let context = self.context(&open, &Rc::from([]));
-        let result = ddl::end_transaction(&context, &due).await;
+        let result = context.audited("COMMIT", ddl::end_transaction(&context, &due)).await;
         if result.is_err() {
             let services = Rc::clone(&self.services);
             self.transactions.abort(&services, Block::Idle).await;
@@ -35,7 +35,9 @@ impl Session {
         let modes = Modes { read_only: false, ..default };
         let open = self.transactions.for_statement(&services, modes, false).await?;
         let context = self.context(&open, &Rc::from([]));
-        ddl::clear_schema(&context, &self.temporary.schema()).await?;
+        context
+            .audited("DISCARD TEMP", ddl::clear_schema(&context, &self.temporary.schema()))
+            .await?;
         self.temporary.end();
         self.commit_block().await
     }

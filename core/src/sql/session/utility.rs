@@ -139,9 +139,7 @@ impl Session {
             (name, Some(value)) if self.set_mode(name, value)? => {}
             (name, value) if is_role(name) => {
                 let catalog = self.last_catalog();
-                self.settings
-                    .set_role((name, value.as_deref()), &catalog, scope, in_block)
-                    .inspect_err(|error| self.audit_denial(error))?;
+                self.settings.set_role((name, value.as_deref()), &catalog, scope, in_block)?;
             }
             (name, Some(value)) => self.settings.set(name, value, scope, in_block)?,
             (name, None) => self.settings.reset(name, scope, in_block)?,

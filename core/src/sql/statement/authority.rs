@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::context::{ExecContext, SessionFacts};
-use crate::auth::audit::AuditRecord;
 use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::bug;
@@ -44,31 +43,18 @@ impl ExecContext {
         Authority { catalog, database: self.facts.database.oid, role: self.facts.user.oid }
     }
 
-    /// Authorizes the current role. A denial is audited here, because a routine may catch the error.
+    /// Authorizes the current role.
     pub(crate) fn authorize(
         &self,
         catalog: &Catalog,
         operation: Operation,
         oid: u32,
     ) -> Result<(), SqlError> {
-        self.authority(catalog)
-            .authorize(operation, oid)
-            .map_err(|error| self.denied(error.message))
+        self.authority(catalog).authorize(operation, oid)
     }
 
     pub(crate) fn denied(&self, message: impl Into<String>) -> SqlError {
-        let error = SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message);
-        self.audit("denied", &error.message);
-        error
-    }
-
-    pub(crate) fn audit(&self, event: &'static str, detail: &str) {
-        self.services.config.node_services.audit(AuditRecord::new(
-            event,
-            &self.facts.settings.roles().login.name,
-            &self.facts.database.name,
-            detail,
-        ));
+        SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
     }
 
     /// Authorizes all operations of a plan that was made with this version of the catalog.

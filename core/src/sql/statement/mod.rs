@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod advisory;
+pub(crate) mod audit;
 pub(crate) mod authority;
 pub(crate) mod bulk_keys;
 pub(crate) mod column_cache;

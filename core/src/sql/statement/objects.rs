@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
+use super::audit::SessionAudit;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::base::time::Wall;
@@ -33,6 +34,7 @@ pub(crate) struct CursorLine {
 /// The objects of a session. Lines disappear together with their owners.
 #[derive(Debug, Default)]
 pub(crate) struct SessionObjects {
+    pub(crate) audit: Rc<SessionAudit>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.

@@ -68,6 +68,8 @@ pub trait NodeServices {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>>;
     /// Appends a record to the audit log.
     fn audit(&self, record: AuditRecord);
+    /// Whether changes of the catalog must wait, because too many of their records are not written yet.
+    fn has_audit_backlog(&self) -> bool;
     /// Starts a request on another thread at once. The future returns its reply.
     fn work(&self, request: WorkerRequest) -> LocalBoxFuture<'static, Result<Bytes, StorageError>>;
 }

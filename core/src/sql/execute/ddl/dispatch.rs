@@ -30,8 +30,12 @@ pub(crate) async fn run(
     if matches!(statement, Statement::Object(own) if matches!(**own, ObjectStatement::Do(_))) {
         return Box::pin(perform(statement, context)).await;
     }
+    context.audited(statement.properties().tag, Box::pin(authorized(statement, context))).await
+}
+
+async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
     let before = context.open.catalog().await?;
-    let objects = permit::authorize(statement, context, &before)?;
+    permit::authorize(statement, context, &before)?;
     let tag = Box::pin(perform(statement, context)).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()
@@ -41,12 +45,11 @@ pub(crate) async fn run(
         permit::authorize(statement, context, &newest)
             .map_err(|_| TxnError::Serialization("the privileges have changed"))?;
     }
-    if !matches!(statement, Statement::Lock(_) | Statement::Vacuum(_) | Statement::Analyze(_)) {
-        if !before.security.protections.is_empty() {
-            grant::apply_defaults(context).await?;
-            policy::remove_unused(statement, &before, context).await?;
-        }
-        context.audit(statement.properties().tag, &objects);
+    if !matches!(statement, Statement::Lock(_) | Statement::Vacuum(_) | Statement::Analyze(_))
+        && !before.security.protections.is_empty()
+    {
+        grant::apply_defaults(context).await?;
+        policy::remove_unused(statement, &before, context).await?;
     }
     Ok(tag)
 }

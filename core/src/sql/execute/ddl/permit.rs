@@ -3,7 +3,6 @@
 //! A missing object is left to the statement, which reports it. Objects that only the statement can find are authorized
 //! there, with the functions at the end of this file.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::names;
@@ -15,40 +14,34 @@ use crate::sql::catalog::authorize::{Authority, Operation, Reach};
 use crate::sql::catalog::foreign_key::ForeignKeyDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::parse::ast::{
-    AlterTableAction, CommentTarget, CreateRole, CreateRoutine, CreateView, Drop, GrantTarget,
-    MemberChange, Name, ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart,
-    RoutineName, SecurityStatement, SequenceOptions, Statement, TableLockMode,
+    AlterTableAction, CommentTarget, CreateRole, Drop, GrantTarget, MemberChange, Name,
+    ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart, RoutineName,
+    SecurityStatement, SequenceOptions, Statement, TableLockMode,
 };
 use crate::sql::statement::context::ExecContext;
 
 struct Permit<'a> {
     context: &'a ExecContext,
     catalog: &'a Catalog,
-    named: RefCell<Vec<String>>,
 }
 
 type Permitted = Result<(), SqlError>;
 
-/// Fails with 42501 unless the current role may run the statement. Returns its names, for the audit log.
+/// Fails with 42501 unless the current role may run the statement.
 pub(super) fn authorize(
     statement: &Statement,
     context: &ExecContext,
     catalog: &Catalog,
-) -> Result<String, SqlError> {
-    let permit = Permit { context, catalog, named: RefCell::default() };
-    permit.statement(statement)?;
-    Ok(permit.named.take().join(" "))
+) -> Permitted {
+    Permit { context, catalog }.statement(statement)
 }
 
 impl Permit<'_> {
     fn statement(&self, statement: &Statement) -> Permitted {
         match statement {
-            Statement::CreateTable(create) => {
-                self.note(&create.name)?;
-                create.likes.iter().try_for_each(|like| {
-                    self.relation(&like.source, Operation::Whole(privilege::SELECT))
-                })
-            }
+            Statement::CreateTable(create) => create.likes.iter().try_for_each(|like| {
+                self.relation(&like.source, Operation::Whole(privilege::SELECT))
+            }),
             Statement::CreateIndex(create) => {
                 self.own(&create.table).and_then(|()| self.create_beside(&create.table))
             }
@@ -69,9 +62,7 @@ impl Permit<'_> {
                 self.owning_column(&alter.options)?;
                 alter.owner.iter().try_for_each(|to| self.hand_over(&alter.name, to))
             }
-            Statement::CreateSequence(create) => {
-                self.note(&create.name).and_then(|()| self.owning_column(&create.options))
-            }
+            Statement::CreateSequence(create) => self.owning_column(&create.options),
 
             Statement::AlterObject(alter) => {
                 self.own_object(alter.kind, &alter.name)?;
@@ -79,7 +70,7 @@ impl Permit<'_> {
             }
             Statement::Drop(Drop { kind, names, .. }) => names.iter().try_for_each(|name| {
                 if self.owns_schema_of(self.find(*kind, name)) {
-                    self.note(name)
+                    Ok(())
                 } else {
                     self.own_object(*kind, name)
                 }
@@ -108,7 +99,6 @@ impl Permit<'_> {
     fn creation(&self, statement: &Statement) -> Permitted {
         match statement {
             Statement::CreateDatabase(create) => {
-                self.note(&create.name)?;
                 self.attribute(|role| role.create_database, "create database")?;
                 create
                     .options
@@ -119,12 +109,10 @@ impl Permit<'_> {
             }
             Statement::CreateRole(role) => self.role(role),
             Statement::CreateSchema(create) => {
-                self.notes(&create.name)?;
                 self.create_in_database()?;
                 create.owner.iter().try_for_each(|owner| self.member(owner))
             }
             Statement::CreateExtension(create) => {
-                self.note(&create.name)?;
                 if self
                     .catalog
                     .extensions(self.context.facts.database.oid)
@@ -134,9 +122,9 @@ impl Permit<'_> {
                 }
                 self.create_in_database()
             }
-            Statement::CreateEnum(create) => self.note(&create.name),
-            Statement::CreateView(create) => self.note(&create.name),
-            Statement::CreateTableAs(create) => self.note(&create.name),
+            Statement::CreateEnum(_) | Statement::CreateView(_) | Statement::CreateTableAs(_) => {
+                Ok(())
+            }
             _ => self.attribute(|_| false, "run this statement"),
         }
     }
@@ -146,19 +134,16 @@ impl Permit<'_> {
             super::routine::find(name, self.context, self.catalog).ok().map(|found| found.oid)
         };
         match statement {
-            ObjectStatement::CreateRoutine(CreateRoutine { name, .. })
-            | ObjectStatement::CreateDomain(name, _)
-            | ObjectStatement::CreateComposite(name, _)
-            | ObjectStatement::CreateMaterialized { view: CreateView { name, .. }, .. } => {
-                self.note(name)
-            }
+            ObjectStatement::CreateRoutine(_)
+            | ObjectStatement::CreateDomain(..)
+            | ObjectStatement::CreateComposite(..)
+            | ObjectStatement::CreateMaterialized { .. } => Ok(()),
             ObjectStatement::AlterRoutine(name, change) => {
-                self.need(&name.name, routine(name), Operation::Own)?;
+                self.need(routine(name), Operation::Own)?;
                 self.change(change, routine(name))
             }
             ObjectStatement::DropRoutines(names, _) => names.iter().try_for_each(|name| {
                 self.need(
-                    &name.name,
                     routine(name).filter(|oid| !self.owns_schema_of(Some(*oid))),
                     Operation::Own,
                 )
@@ -170,7 +155,7 @@ impl Permit<'_> {
                     .into_iter()
                     .filter(|own| own.signature().next().is_none());
                 found.try_for_each(|own| {
-                    self.need(&create.function, Some(own.oid), Operation::Whole(privilege::EXECUTE))
+                    self.need(Some(own.oid), Operation::Whole(privilege::EXECUTE))
                 })
             }
             ObjectStatement::DropTrigger(_, table, _)
@@ -181,9 +166,7 @@ impl Permit<'_> {
             ObjectStatement::Attach(table, part, _) => {
                 self.own(table).and_then(|()| self.own(part))
             }
-            ObjectStatement::SetDefault { role: Some(role), .. } if self.is_current(role) => {
-                self.note(role)
-            }
+            ObjectStatement::SetDefault { role: Some(role), .. } if self.is_current(role) => Ok(()),
             ObjectStatement::SetDefault { role: Some(role), .. } => self.manage(role, "alter role"),
             ObjectStatement::SetDefault { database: Some(database), .. } => {
                 self.own_object(ObjectKind::Database, &names::single(&database.text))
@@ -198,30 +181,14 @@ impl Permit<'_> {
 
     fn security(&self, statement: &SecurityStatement) -> Permitted {
         match statement {
-            SecurityStatement::Privileges(change) => {
-                self.notes(
-                    change
-                        .rights
-                        .iter()
-                        .flat_map(|(right, _)| {
-                            privilege::each(right.unwrap_or(change.kind.all()))
-                                .map(|(.., word)| word)
-                        })
-                        .chain(["ON"]),
-                )?;
-                match &change.target {
-                    GrantTarget::Named(names) => self.notes(names),
-                    GrantTarget::Routines(names) => self.notes(names.iter().map(|own| &own.name)),
-                    GrantTarget::InSchemas(schemas, _) => {
-                        self.notes(schemas.iter().map(|schema| format!("{schema}.*")))
-                    }
-                    GrantTarget::Defaults(roles, _) => {
-                        roles.iter().try_for_each(|role| self.member(role))
-                    }
-                }?;
-                self.note(if change.is_grant { "TO" } else { "FROM" })?;
-                self.notes(&change.grantees)
-            }
+            SecurityStatement::Privileges(change) => match &change.target {
+                GrantTarget::Named(_) | GrantTarget::Routines(_) | GrantTarget::InSchemas(..) => {
+                    Ok(())
+                }
+                GrantTarget::Defaults(roles, _) => {
+                    roles.iter().try_for_each(|role| self.member(role))
+                }
+            },
             SecurityStatement::Members(change) => self.members(change),
             SecurityStatement::Policies(table, _) => self.own(table),
             SecurityStatement::Reassign(from, to) => {
@@ -251,53 +218,24 @@ impl Permit<'_> {
             && role.connection_limit.is_none()
             && role.valid_until.is_none()
             && role.renamed.is_none();
-        if role.alter && only_password && self.is_current(&role.name) {
-            self.note(&role.name)?;
-        } else {
+        if !(role.alter && only_password && self.is_current(&role.name)) {
             self.manage(&role.name, if role.alter { "alter role" } else { "create role" })?;
         }
-        let words = [
-            "SUPERUSER",
-            "REPLICATION",
-            "BYPASSRLS",
-            "LOGIN",
-            "CREATEDB",
-            "CREATEROLE",
-            "INHERIT",
-            "PASSWORD",
-        ];
-        let values =
-            powers.into_iter().chain(others).chain([role.password.as_ref().map(Option::is_some)]);
-        self.notes(values.zip(words).filter_map(|(value, word)| {
-            Some(format!("{}{word}", if value? { "" } else { "NO" }))
-        }))?;
         role.grants.iter().try_for_each(|change| self.members(change))
     }
 
     fn members(&self, change: &MemberChange) -> Permitted {
         for name in &change.roles {
             match self.find_role(name) {
-                Some(role) if !role.superuser && self.authority().administers(role.oid) => {
-                    self.note(name)?
-                }
+                Some(role) if !role.superuser && self.authority().administers(role.oid) => {}
                 _ => self.manage(name, "change the members of the role")?,
             }
         }
-        self.note(if change.is_grant { "TO" } else { "FROM" })?;
-        self.notes(&change.members)
+        Ok(())
     }
 
     fn authority(&self) -> Authority<'_> {
         self.context.authority(self.catalog)
-    }
-
-    fn note(&self, name: impl ToString) -> Permitted {
-        self.notes([name])
-    }
-
-    fn notes(&self, names: impl IntoIterator<Item: ToString>) -> Permitted {
-        self.named.borrow_mut().extend(names.into_iter().map(|name| name.to_string()));
-        Ok(())
     }
 
     fn attribute(&self, has: impl Fn(&Principal) -> bool, what: &str) -> Permitted {
@@ -325,7 +263,7 @@ impl Permit<'_> {
                 .into_iter()
                 .any(is_superuser)
         });
-        self.attribute(|own| own.create_role && !is_mighty, what).and_then(|()| self.note(name))
+        self.attribute(|own| own.create_role && !is_mighty, what)
     }
 
     fn member(&self, name: &Name) -> Permitted {
@@ -333,7 +271,7 @@ impl Permit<'_> {
             Some(role) if !self.authority().reaches(role.oid, Reach::SetRole) => {
                 Err(self.context.denied(format!("must be member of role \"{name}\"")))
             }
-            _ => self.note(name),
+            _ => Ok(()),
         }
     }
 
@@ -376,14 +314,13 @@ impl Permit<'_> {
             .map_or(Ok(()), |schema| authorize_schema(self.context, self.catalog, schema, rights))
     }
 
-    fn need(&self, name: &ObjectName, oid: Option<u32>, operation: Operation) -> Permitted {
-        self.note(name)?;
+    fn need(&self, oid: Option<u32>, operation: Operation) -> Permitted {
         self.in_schema_of(oid, privilege::USAGE)?;
         oid.map_or(Ok(()), |oid| self.context.authorize(self.catalog, operation, oid))
     }
 
     fn relation(&self, name: &ObjectName, operation: Operation) -> Permitted {
-        self.need(name, self.find(ObjectKind::Table, name), operation)
+        self.need(self.find(ObjectKind::Table, name), operation)
     }
 
     fn own(&self, name: &ObjectName) -> Permitted {
@@ -394,7 +331,7 @@ impl Permit<'_> {
         if kind == ObjectKind::Role {
             self.manage(name.name(), "drop role")
         } else {
-            self.need(name, self.find(kind, name), Operation::Own)
+            self.need(self.find(kind, name), Operation::Own)
         }
     }
 
@@ -481,10 +418,10 @@ pub(super) fn authorize_comment(
     target: &CommentTarget,
     oid: u32,
 ) -> Permitted {
-    let permit = Permit { context, catalog, named: RefCell::default() };
+    let permit = Permit { context, catalog };
     match target {
         CommentTarget::Object(kind, name) => permit.own_object(*kind, name),
-        CommentTarget::Routine(routine) => permit.need(&routine.name, Some(oid), Operation::Own),
+        CommentTarget::Routine(_) => permit.need(Some(oid), Operation::Own),
         CommentTarget::Column(table, _)
         | CommentTarget::Constraint(_, table)
         | CommentTarget::Trigger(_, table) => permit.own(table),

@@ -169,9 +169,11 @@ impl CallFrame {
                 if let Statement::CreateTableAs(create) = statement {
                     check_writable(statement, &context)?;
                     open.volatile.forbid_repeat();
-                    let count = Box::pin(ddl::create_from(create, &planned, &context)).await?;
-                    context.audit("CREATE TABLE AS", &create.name.to_string());
-                    Box::pin(ddl::apply_defaults(&context)).await?;
+                    let work = async {
+                        let count = ddl::create_from(create, &planned, &context).await?;
+                        ddl::apply_defaults(&context).await.map(|()| count)
+                    };
+                    let count = Box::pin(context.audited("CREATE TABLE AS", work)).await?;
                     return self
                         .context
                         .absorb(&context)

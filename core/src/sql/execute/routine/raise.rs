@@ -51,6 +51,9 @@ impl CallFrame {
                 .iter()
                 .find(|(conditions, _)| conditions.iter().any(|own| catches(*own, error.state)))
         });
+        if let (Err(error), Some(_)) = (&result, handler) {
+            self.context.audit_error(error).await;
+        }
         if let Some(savepoint) = savepoint {
             // B77: the block is not rolled back.
             if bug!(self.context.services.config.faults, 77, false, handler.is_some()) {
@@ -149,7 +152,7 @@ impl CallFrame {
             }
         }
         let severity = match raise.level.as_str() {
-            "exception" => return Err(error),
+            "exception" => return Err(SqlError { is_raised: true, ..error }),
             "warning" => NoticeSeverity::Warning,
             "notice" => NoticeSeverity::Notice,
             "info" => NoticeSeverity::Info,

@@ -80,7 +80,7 @@ fn data_type(name: &TypeName) -> DataType {
 }
 
 impl World {
-    fn create_table(&self, create: &CreateTable, text: &str) {
+    fn create_table(&self, create: &CreateTable) {
         let mut columns = Vec::new();
         let mut keys: Vec<(bool, Vec<String>)> = Vec::new();
         for (at, column) in create.columns.iter().enumerate() {
@@ -90,11 +90,7 @@ impl World {
                 match &constraint.kind {
                     ColumnConstraintKind::NotNull => nullable = false,
                     ColumnConstraintKind::Default(expr) => {
-                        let from = expr.position as usize - 1;
-                        let end = text[from..].find([',', '\n']).map_or(text.len(), |e| from + e);
-                        let lower = text.to_ascii_lowercase();
-                        let end = lower[from..end].find(" not null").map_or(end, |e| from + e);
-                        default = Some(text[from..end].trim_end_matches(')').to_owned());
+                        default = Some(expr.text.as_str().into());
                     }
                     ColumnConstraintKind::PrimaryKey => {
                         nullable = false;
@@ -174,7 +170,7 @@ impl World {
         let parsed = parse_one(text)?.unwrap();
         match &parsed.statement {
             Statement::CreateTable(create) => {
-                self.create_table(create, text);
+                self.create_table(create);
                 Ok("created".to_owned())
             }
             Statement::CreateIndex(create) => {

@@ -37,7 +37,7 @@ macro_rules! formats {
 formats! {
     /// The data directory as a whole. Programs refuse a directory with a newer version, so raise it whenever an
     /// earlier program could not read what this one writes. `io-real` upgrades the files (`disk/upgrade.rs`).
-    DATA_DIRECTORY: "data-directory", version 6, oldest 2;
+    DATA_DIRECTORY: "data-directory", version 7, oldest 2;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.
@@ -89,25 +89,25 @@ formats! {
 
     /// The keys of the system tables. The catalog contains this number, and an older one is upgraded before the
     /// first node accepts SQL: `sql::catalog::upgrade`.
-    CATALOG: "catalog", version 2, oldest 1;
+    CATALOG: "catalog", version 3, oldest 1;
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
     /// The descriptor of a table.
-    TABLE: "table", version 3, oldest 1;
+    TABLE: "table", version 4, oldest 1;
     /// The descriptor of a sequence.
     SEQUENCE: "sequence", version 2, oldest 1;
     /// The descriptor of a schema.
     SCHEMA: "schema", version 1, oldest 1;
     /// The descriptor of a user-defined type.
-    TYPE: "type", version 2, oldest 1;
+    TYPE: "type", version 3, oldest 1;
     /// The descriptor of a view.
-    VIEW: "view", version 1, oldest 1;
+    VIEW: "view", version 2, oldest 1;
     /// A comment on an object.
     COMMENT: "comment", version 1, oldest 1;
     /// An extension that was created in a database.
     EXTENSION: "extension", version 1, oldest 1;
     /// A function or procedure: `sql::catalog::routine`.
-    ROUTINE: "routine", version 1, oldest 1;
+    ROUTINE: "routine", version 2, oldest 1;
     /// The default of a setting for a database or role.
     DEFAULT_SETTING: "default-setting", version 1, oldest 1;
     /// A transaction of PREPARE TRANSACTION: `sql::catalog::two_phase`.
@@ -115,7 +115,7 @@ formats! {
     /// A role: `auth::principal`.
     ROLE: "role", version 2, oldest 1;
     /// The privileges and policies of an object.
-    PROTECTION: "protection", version 1, oldest 1;
+    PROTECTION: "protection", version 2, oldest 1;
     /// The statistics of a table.
     STATISTICS: "statistics", version 1, oldest 1;
 

@@ -15,6 +15,7 @@ use super::shared::Shared;
 use super::wiring::calls::NodeCalls;
 use crate::base::id::{ClusterId, NodeId};
 use crate::sql::catalog::bootstrap::bootstrap;
+use crate::sql::upgrade_definitions;
 
 use crate::sql::session::instance::Instance;
 use crate::sql::statement::services::InstanceConfig;
@@ -160,7 +161,11 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         if shared.halted.get() || shared.draining.get() {
             return;
         }
-        match bootstrap(&source, record.superuser.clone()).await {
+        let prepared = match bootstrap(&source, record.superuser.clone()).await {
+            Ok(()) => upgrade_definitions(&source).await,
+            failed => failed,
+        };
+        match prepared {
             Ok(()) => break,
             Err(error) => {
                 let reason = error.to_string();

@@ -133,7 +133,7 @@ fn table(
 ) -> Rc<TableDescriptor> {
     let column = |(at, (name, ty)): (usize, &(&str, DataType))| ColumnDescriptor {
         nullable: at != 0,
-        default: (at == 1).then(|| "1 + 1".to_owned()),
+        default: (at == 1).then(|| "1 + 1".into()),
         ..ColumnDescriptor::new(at as u16, name, ty.clone())
     };
     let key = |(at, columns): (usize, &&[u16])| IndexDescriptor {

@@ -14,3 +14,5 @@ pub mod plan;
 pub mod protocol;
 pub mod session;
 pub mod statement;
+
+pub(crate) use execute::upgrade::upgrade_definitions;

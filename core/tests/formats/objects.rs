@@ -1,5 +1,7 @@
 //! The values of the samples with routines, triggers, domains and partitions.
 
+use std::fmt::Debug;
+
 use super::Case;
 use super::values::described;
 
@@ -19,11 +21,50 @@ use shardforge_core::sql::catalog::routine::{
 use shardforge_core::sql::catalog::security::{PolicyCondition, Protection, RowPolicy};
 use shardforge_core::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_core::sql::catalog::store::Described;
+use shardforge_core::sql::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
 use shardforge_core::sql::parse::ast::{
     ParameterMode, PartitionBound, RoutineOptions, TriggerKind,
 };
 
 const RULES: TypeRules = TypeRules { precision: Some(3), domain: Some(16_440) };
+
+/// Returns the case of a descriptor whose texts have resolutions from version `first_resolved` on.
+pub(crate) fn with_texts<D: Described + HasStoredSql + Debug + PartialEq + 'static>(
+    first_resolved: u8,
+    of_version: impl Fn(u8) -> D + 'static,
+) -> Case {
+    let expected = move |version| {
+        let mut descriptor = of_version(version);
+        for (text, number) in descriptor.stored_mut().into_iter().zip(1..) {
+            let is_view = text.text.starts_with("select");
+            let path = ["app".into(), "public".into()].into_iter().filter(|_| is_view).collect();
+            *text.resolved = match version < first_resolved {
+                true => Resolutions { pending: Some(path), ..Resolutions::default() },
+                false => resolutions(number),
+            };
+        }
+        descriptor
+    };
+    let mut case = described(expected(D::FORMAT.version));
+    case.check = Box::new(move |version, bytes| match D::decode(bytes) {
+        Ok(found) if found == expected(version) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    case
+}
+
+fn resolutions(position: u32) -> Resolutions {
+    let literal = StoredLiteral { value: vec![1, 2, 3, 4], positions: [position].into() };
+    Resolutions {
+        tables: [(position, (0, 40))].into(),
+        columns: [(position, Some(1)), (20, None)].into(),
+        fields: [((16_384, "id".into()), 1)].into(),
+        routines: [((position, "f".into()), 16_442)].into(),
+        types: [(vec!["app".into(), "mood".into()], (16_410, false))].into(),
+        literals: [(("01/02/2025".into(), 1082, -1), literal)].into(),
+        pending: None,
+    }
+}
 
 /// Adds what version 3 of a table has added.
 pub(crate) fn table(mut table: TableDescriptor) -> TableDescriptor {

@@ -373,7 +373,7 @@ fn table(version: u8) -> TableDescriptor {
     let is_first = version == 1;
     let id = ColumnDescriptor {
         nullable: false,
-        default: Some("nextval('t_id_seq'::regclass)".to_owned()),
+        default: Some("nextval('t_id_seq'::regclass)".into()),
         generated: (!is_first).then_some(Generated::ByDefault),
         missing: (!is_first).then(|| vec![5, 0, 0, 0, 0, 0, 0, 0]),
         ..ColumnDescriptor::new(1, "id", DataType::Int8)
@@ -381,7 +381,7 @@ fn table(version: u8) -> TableDescriptor {
     let check = CheckDescriptor {
         oid: 16_386,
         name: "t_id_check".to_owned(),
-        expr: "(id > 0)".to_owned(),
+        expr: "(id > 0)".into(),
         columns: vec![1],
         valid: false,
         no_inherit: true,
@@ -468,9 +468,8 @@ fn objects() -> (SchemaDescriptor, TypeDescriptor, ViewDescriptor) {
         name: "v".to_owned(),
         owner,
         columns: vec![field("a", mood.clone()), field("b", DataType::array_of(mood))],
-        query: "select 'sad'::mood, null::mood[] from \"\x000\"".to_owned(),
+        query: "select 'sad'::mood, null::mood[] from \"\x000\"".into(),
         tables: vec![table],
-        path: vec![schema.clone(), "public".to_owned()],
         uses: vec![
             ViewUse { oid: 16_384, column: None },
             ViewUse { oid: 16_384, column: Some(1) },
@@ -513,22 +512,15 @@ fn catalog() -> [Case; 14] {
             other => Err(format!("{other:?}")),
         }
     });
-    let mut tables = described(objects::table(table(format::TABLE.version)));
-    tables.check = Box::new(|version, bytes| match TableDescriptor::decode(bytes) {
-        Ok(found)
-            if found
-                == if version < 3 { table(version) } else { objects::table(table(version)) } =>
-        {
-            Ok(())
-        }
-        other => Err(format!("{other:?}")),
+    let tables = objects::with_texts(4, |version| match version {
+        1 | 2 => table(version),
+        _ => objects::table(table(version)),
     });
-    let domain = objects::domain(&ty);
-    let mut types = described(domain.clone());
-    types.check = Box::new(move |version, bytes| match TypeDescriptor::decode(bytes) {
-        Ok(found) if found == *if version == 1 { &ty } else { &domain } => Ok(()),
-        other => Err(format!("{other:?}")),
+    let types = objects::with_texts(3, move |version| match version {
+        1 => ty.clone(),
+        _ => objects::domain(&ty),
     });
+    let protection = objects::protection(view.clone());
     [
         case(format::CATALOG, relation_key(5, "public", "t"), |key| key.0.to_vec(), upgraded),
         described(database),
@@ -536,11 +528,11 @@ fn catalog() -> [Case; 14] {
         sequences,
         described(schema),
         types,
-        described(objects::routine()),
+        objects::with_texts(2, |_| objects::routine()),
         described(objects::setting()),
         described(objects::statistics()),
-        described(objects::protection(view.clone())),
-        described(view),
+        objects::with_texts(2, move |_| protection.clone()),
+        objects::with_texts(2, move |_| view.clone()),
         described(comment()),
         described(extension()),
         objects::role(Principal::superuser(Some(verifier))),

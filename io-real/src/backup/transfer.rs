@@ -174,10 +174,11 @@ pub async fn restore(client: &Client, target: &Target, chain: &[Manifest]) -> Fa
         {
             block.push([&key, &[]], &value);
         }
+        rows += client.query_one(&import, &[&block.0]).await?.try_get::<_, i64>(0)?.cast_unsigned();
+        // The server upgrades the catalog when it gets the empty block.
         if block.is_empty() {
             break;
         }
-        rows += client.query_one(&import, &[&block.0]).await?.try_get::<_, i64>(0)?.cast_unsigned();
     }
     if chain.first().is_none_or(|newest| newest.rows != rows) {
         return Err("the backup does not have the rows that its manifest counts".into());

@@ -35,8 +35,8 @@ fn upgrade_from(from: u8) -> io::Result<()> {
         2 => Ok(()),
         // The files are the same. Format 4 has more kinds of log entries and of records in the shards.
         3 => Ok(()),
-        // Formats 5 and 6 add kinds of log entries and catalog rows.
-        4 | 5 => Ok(()),
+        // Formats 5 to 7 add kinds of log entries and catalog rows.
+        4..=6 => Ok(()),
         _ => Err(io::Error::other(format!("there is no upgrade from format {from}"))),
     }
 }

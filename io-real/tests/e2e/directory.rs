@@ -77,15 +77,65 @@ fn a_newer_format_is_refused() {
     sentence(&output);
 }
 
+/// Returns a directory of an earlier format.
+fn unpacked(format: u8) -> Directory {
+    let directory = Directory::new();
+    let archive = format!("{}/tests/e2e/formats/{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let mut tar = Command::new("tar");
+    let status = tar.arg("-xzf").arg(archive).arg("-C").arg(directory.path()).status().unwrap();
+    assert!(status.success());
+    directory
+}
+
+/// `formats/6.sql` contains the definitions. Format 6 stored them as texts with names.
+#[test]
+fn the_definitions_of_format_6_are_resolved_once() {
+    let directory = unpacked(6);
+    let server = Server::single(&directory);
+    server.psql(
+        "ALTER TYPE app.phase RENAME VALUE 'sent' TO 'delivered';
+         ALTER TYPE app.phase RENAME VALUE 'draft' TO 'sent';
+         ALTER TYPE app.phase RENAME TO stage;
+         ALTER FUNCTION app.twice RENAME TO double_it;
+         ALTER FUNCTION app.size(int) RENAME TO magnitude;
+         ALTER SEQUENCE app.ticket RENAME TO old_ticket;
+         ALTER TABLE app.letter RENAME COLUMN at TO stamp;
+         ALTER SCHEMA app RENAME TO main;
+         ALTER DATABASE postgres SET TimeZone = 'UTC';
+         CREATE FUNCTION lower(varchar) RETURNS text LANGUAGE sql AS 'SELECT random()::text';
+         CREATE FUNCTION length(varchar) RETURNS int LANGUAGE sql AS 'SELECT 1'",
+    );
+    assert_eq!(server.terminate(), Some(0));
+
+    let server = Server::single(&directory);
+    let insert = "INSERT INTO main.letter (email) VALUES ('c@x') \
+                  RETURNING id, phase, no, code, stamp, made = now(), doubled, note";
+    assert_eq!(server.psql(insert), "3|sent|3|x|2024-12-31 15:00:00+00|t|6|delivered 8\n");
+    assert_eq!(server.psql("SELECT * FROM main.outgoing"), "2|4|b@x|lost\n");
+    assert_eq!(server.psql("SELECT * FROM main.above"), "4|lost|4\n");
+    let refresh = "REFRESH MATERIALIZED VIEW main.summary; SELECT * FROM main.summary";
+    assert_eq!(server.psql(refresh), "4\n");
+    assert_eq!(server.psql("SET ROLE reader; SELECT id FROM main.letter"), "2\n");
+    assert_eq!(server.psql("INSERT INTO main.letter (phase) VALUES ('lost') RETURNING id"), "");
+    for (statement, problem) in [
+        ("INSERT INTO main.letter (email) VALUES ('a@X')", "one_mail"),
+        ("INSERT INTO main.letter (phase) VALUES ('delivered')", "one_sent"),
+        ("INSERT INTO main.letter (id, phase) VALUES (-500, 'delivered')", "sendable"),
+        ("INSERT INTO main.letter (stamp) VALUES ('2024-12-31 14:00+00')", "recent"),
+        ("INSERT INTO main.letter (code) VALUES ('long')", "short_check"),
+        ("DROP SEQUENCE main.old_ticket", "view main.above depends on"),
+        ("SELECT * FROM main.broken", "invalid input value for enum"),
+    ] {
+        let error = String::from_utf8(server.psql_output(statement).stderr).unwrap();
+        assert!(error.contains(problem), "{statement}: {error}");
+    }
+}
+
 /// `formats/2.tar.gz` is a directory of format 2. It was written by commit f204887, restarted once and then killed. The names
 /// of its databases, roles and relations are prefixes of each other.
 #[test]
 fn a_directory_of_format_2_is_upgraded() {
-    let directory = Directory::new();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/formats/2.tar.gz");
-    let mut tar = Command::new("tar");
-    let unpacked = tar.arg("-xzf").arg(archive).arg("-C").arg(directory.path()).status().unwrap();
-    assert!(unpacked.success());
+    let directory = unpacked(2);
     let query = |server: &Server, database: &str, script: &str| {
         let output = server.psql_in(database, script);
         let error = String::from_utf8_lossy(&output.stderr);

@@ -3,15 +3,33 @@
 use super::context::EvalContext;
 use super::expr::{CompareOp, Expr};
 use super::fold::const_fold;
+use super::run::eval;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
+use crate::row::types::DataType;
 
 impl Expr {
     /// Returns a form in which explicit and implicit casts are equal, and `x = true` is `x`.
     pub(crate) fn normalized(&self) -> Self {
-        let mut copy = const_fold(self.clone(), &EvalContext::new(&Zone::default()));
+        let (mut copy, zone) = (self.clone(), Zone::default());
+        let context = EvalContext::new(&zone);
+        copy.read_literals(&context);
+        let mut copy = const_fold(copy, &context);
         copy.normalize();
         copy
+    }
+
+    /// Converts the literals that have the same value in all sessions. An index contains them as constants.
+    fn read_literals(&mut self, context: &EvalContext<'_>) {
+        if let Self::Cast { from: DataType::Unknown, to, .. } = &*self
+            && (to.category() == b'D'
+                || to.element().is_some_and(|own| own.is_string() || own.category() == b'N'))
+            && self.is_indexable()
+            && let Ok(value) = eval(self, &[], context)
+        {
+            *self = Self::Const(value, to.clone());
+        }
+        self.children_mut().into_iter().for_each(|part| part.read_literals(context));
     }
 
     fn normalize(&mut self) {

@@ -1,7 +1,7 @@
 //! Binds the assignments of SET.
 
 use super::binder::{Binder, Clause};
-use super::statement::bind_default;
+use super::stored::bind_default;
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;

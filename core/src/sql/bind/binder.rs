@@ -1,6 +1,7 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
 use super::apply::apply;
+use super::resolution::Resolver;
 use super::statement::BoundRoot;
 use super::target::TargetPart;
 use crate::base::budget;
@@ -188,6 +189,8 @@ pub(super) struct Binder<'a> {
     pub(super) slot_types: Vec<DataType>,
     /// The views around the query that is being bound, and what a new view refers to.
     pub(super) views: ViewState,
+    /// How the names and literals of the text get their meaning.
+    pub(super) resolver: Resolver<'a>,
     /// Whether the next SELECT is one side of a set operation. Its columns without a type keep none, because
     /// the other side may determine it.
     pub(super) is_side: bool,
@@ -219,6 +222,7 @@ impl<'a> Binder<'a> {
             visible_ctes: Vec::new(),
             slot_types: Vec::new(),
             views: ViewState::default(),
+            resolver: Resolver::Session,
             is_side: false,
             is_statement: false,
             calls_procedure: false,

@@ -24,7 +24,7 @@ impl Binder<'_> {
         if let Some(value) = self.routine_call(call, position)? {
             return Ok(value);
         }
-        if schema.is_some_and(|schema| !self.has_built_ins(schema)) {
+        if schema.is_some_and(|schema| !self.resolver.is_stored() && !self.has_built_ins(schema)) {
             return Err(no_function(&call.name.to_string(), &[], position));
         }
         if call.bare {
@@ -78,7 +78,7 @@ impl Binder<'_> {
             Choice::Ambiguous => Err(ambiguous(name, &types, position)),
             Choice::Nothing => {
                 // `int4(x)` is a cast.
-                cast_call(name, args, &types, position)
+                cast_call(self, name, args, &types, position)
             }
         }
     }
@@ -213,6 +213,7 @@ pub(super) fn no_function(name: &str, types: &[DataType], position: u32) -> SqlE
 
 /// Binds a call such as `int4(x)`, which is a cast.
 fn cast_call(
+    binder: &mut Binder<'_>,
     name: &str,
     args: Vec<Typed>,
     types: &[DataType],
@@ -224,7 +225,7 @@ fn cast_call(
         && let Some(arg) = args.into_iter().next()
     {
         let to = to.without_modifier();
-        return super::coerce::cast_to(arg, &to, CastContext::Explicit);
+        return binder.converted(arg, &to, CastContext::Explicit);
     }
     Err(no_function(name, types, position))
 }

@@ -38,7 +38,7 @@ impl Binder<'_> {
         if value.ty.oid() == to.oid() && to.typmod() == -1 && !matches!(to, DataType::Row(_)) {
             return Ok(Some(Typed { ty: to.clone(), ..value }));
         }
-        Ok(Some(cast_to(value, to, context)?))
+        Ok(Some(self.converted(value, to, context)?))
     }
 
     /// Casts a value to type `to` implicitly.

@@ -10,7 +10,7 @@ use super::binder::Binder;
 use super::from::shift;
 use super::names::Relation;
 use super::statement::{BoundConflict, BoundConflictUpdate};
-use super::stored::bind_key;
+use super::stored::{StoredKind, bind_written};
 use super::table::relation_scope;
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
@@ -88,7 +88,8 @@ impl Binder<'_> {
         predicate: Option<&ast::Expr>,
     ) -> Result<Vec<usize>, SqlError> {
         let bind = |expr, is_predicate| {
-            bind_key(expr, is_predicate, table, self.names).map(|(bound, _)| bound.normalized())
+            let kind = StoredKind::of_index(table, is_predicate);
+            bind_written(expr, kind, self.names).map(|(bound, _)| bound.normalized())
         };
         let wanted = keys.iter().map(|key| bind(key, false)).collect::<Result<Vec<_>, _>>()?;
         let given = predicate.map(|predicate| bind(predicate, true)).transpose()?;

@@ -1,11 +1,11 @@
 //! Binds expressions: dispatches by kind, and resolves column names.
 
 use super::binder::{Binder, Typed};
-use super::coerce::{cannot_cast, cast_to};
+use super::coerce::cannot_cast;
 use super::collation::collated;
 use super::constant;
 use super::scope::Lookup;
-use super::types::{restricted, rules_in};
+use super::types::restricted;
 use crate::base::border::PanicSite;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::{budget, limit};
@@ -139,6 +139,7 @@ impl Binder<'_> {
                     let (index, ty) = (column.index, column.ty.clone());
                     let number = (column.table_oid, column.attnum);
                     self.note_column(number);
+                    self.record_column(names, depth, Some(number.1));
                     return Ok(self.found(depth, index, ty, position));
                 }
                 Lookup::Ambiguous => {
@@ -221,6 +222,20 @@ impl Binder<'_> {
                 let expr = Expr::Array { element: (**element).clone(), items };
                 return Ok(Typed { expr, ty: to, position });
             }
+            // The strings get the element type, and are not text first.
+            (ExprKind::Array(items), DataType::Array(element))
+                if !element.is_string() && items.iter().any(is_string) =>
+            {
+                let mut cast = Vec::with_capacity(items.len());
+                for item in items {
+                    let item = self.expr(item)?;
+                    let from = item.ty.clone();
+                    let item = self.try_coerce(item, element, CastContext::Explicit)?;
+                    cast.push(item.ok_or_else(|| cannot_cast(&from, element, position))?.expr);
+                }
+                let expr = Expr::Array { element: (**element).clone(), items: cast };
+                return Ok(Typed { expr, ty: to, position });
+            }
             _ => self.expr(operand)?,
         };
         let from = value.ty.clone();
@@ -235,7 +250,7 @@ impl Binder<'_> {
         if !crate::row::types::can_cast(&from, &to, CastContext::Explicit) {
             return Err(cannot_cast(&from, &to, position));
         }
-        cast_to(Typed { position: at, ..value }, &to, CastContext::Explicit)
+        self.converted(Typed { position: at, ..value }, &to, CastContext::Explicit)
     }
 
     /// Binds a cast, and applies the precision or domain that it names.
@@ -245,11 +260,7 @@ impl Binder<'_> {
         ty: &TypeName,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (value, rules) =
-            (self.cast(operand, ty, position)?, rules_in(ty, self.names, self.view_path()));
-        if let Some(domain) = rules.domain {
-            self.note_object(domain);
-        }
+        let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
         Ok(Typed { expr: restricted(value.expr, &value.ty, rules), ..value })
     }
 
@@ -266,6 +277,10 @@ impl Binder<'_> {
         };
         Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(position))
     }
+}
+
+fn is_string(expr: &ast::Expr) -> bool {
+    matches!(expr.kind, ExprKind::Literal(ast::Literal::String(_)))
 }
 
 /// Returns an expression as a value of type boolean.

@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use super::binder::{Binder, Clause, Typed};
-use super::statement::{BoundRoot, bind_default};
+use super::statement::BoundRoot;
+use super::stored::bind_default;
 use super::target::TargetPart;
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};

@@ -33,6 +33,7 @@ mod predicate;
 pub(crate) mod print;
 mod query;
 mod registry;
+mod resolution;
 mod routine;
 mod row;
 mod scope;
@@ -54,15 +55,16 @@ mod with;
 pub(in crate::sql) use binder::SLOT_BASE;
 pub use names::{Names, Relation, ViewColumn};
 pub(crate) use registry::is_polymorphic;
+pub(crate) use resolution::{Definer, LiteralReader};
 pub use statement::{
     BoundChange, BoundConflict, BoundConflictUpdate, BoundJoin, BoundModify, BoundRoot,
-    BoundStatement, bind, bind_default,
+    BoundStatement, bind,
 };
+pub use stored::bind_default;
 pub(crate) use stored::{
-    bind_check, bind_computed, bind_conversion, bind_index, bind_key, bind_new_default,
-    bind_trigger_condition, numbered,
+    StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
 };
 pub(crate) use types::{
     resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
 };
-pub use view::{ViewQuery, view_query};
+pub(crate) use view::{ViewQuery, resolve_view, view_query};

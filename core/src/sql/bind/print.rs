@@ -4,18 +4,15 @@
 //!
 //! PostgreSQL 15, `ruleutils.c`: `get_rule_expr`, `get_const_expr`, `isSimpleNode`.
 
-use super::deparse::stored_type;
+use super::deparse::{Spelling, quoted};
 use super::types::with_precision;
 use crate::base::error::SqlError;
 use crate::base::stack;
-use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::functions::{self, FunctionId, quote_ident};
-use crate::row::text::RenderOptions;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
-use crate::sql::catalog::lookup::NUMBERED;
 
 /// Returns the text of an expression over these columns. With `pretty`, only necessary parentheses are printed.
 ///
@@ -26,8 +23,9 @@ pub(crate) fn printed(
     expr: &Expr,
     columns: &[ColumnDescriptor],
     pretty: bool,
+    spelling: Spelling<'_>,
 ) -> Result<String, SqlError> {
-    let mut printer = Printer { columns, pretty, out: String::new() };
+    let mut printer = Printer { columns, pretty, spelling, out: String::new() };
     printer.put(expr)?;
     Ok(printer.out)
 }
@@ -50,6 +48,7 @@ enum Around {
 struct Printer<'a> {
     columns: &'a [ColumnDescriptor],
     pretty: bool,
+    spelling: Spelling<'a>,
     out: String,
 }
 
@@ -132,11 +131,12 @@ impl Printer<'_> {
     }
 
     fn constant(&mut self, value: &Datum, ty: &DataType) {
-        let zone = Zone::default();
-        let text = || value.to_text(ty, &RenderOptions::new(&zone));
-        let typed = |text: &str, ty: &DataType| format!("{}::{}", quoted(text), stored_type(ty));
+        let text = || value.to_text(ty, &self.spelling.options);
+        let typed = |text: &str, ty: &DataType| {
+            format!("{}::{}", quoted(text), self.spelling.type_name(ty))
+        };
         let shown = match (value, ty) {
-            (Datum::Null, _) => format!("NULL::{}", stored_type(ty)),
+            (Datum::Null, _) => format!("NULL::{}", self.spelling.type_name(ty)),
             (Datum::Bool(value), _) => value.to_string(),
             (Datum::Int4(value), DataType::Int4) => integer(i64::from(*value)),
             // The binder has computed the cast of an integer literal.
@@ -167,7 +167,7 @@ impl Printer<'_> {
 
     fn casted(&self, text: &str, ty: &DataType) -> String {
         let (open, close) = if self.pretty { ("", "") } else { ("(", ")") };
-        format!("{open}{text}{close}::{}", stored_type(ty))
+        format!("{open}{text}{close}::{}", self.spelling.type_name(ty))
     }
 
     fn binary(&mut self, name: &'static str, left: &Expr, right: &Expr) -> Result<(), SqlError> {
@@ -180,6 +180,7 @@ impl Printer<'_> {
 
     fn call(&mut self, call: &Expr, args: &[Expr]) -> Result<(), SqlError> {
         let Expr::Call { function, ty, .. } = call else { return Ok(()) };
+        let spelling = self.spelling;
         let mut cast = |value: &Expr, name: String| {
             self.grouped(|this| this.operand(value, Around::Other))?;
             self.out.push_str(&format!("::{name}"));
@@ -193,10 +194,10 @@ impl Printer<'_> {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));
             }
             (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
-                return cast(value, format!("\"{NUMBERED}{oid}\""));
+                return cast(value, spelling.defined_type(*oid));
             }
             (_, [Expr::Const(Datum::Oid(oid), _), args @ ..]) if function.is_routine() => {
-                return self.listed(&format!("\"{NUMBERED}{oid}\""), args);
+                return self.listed(&spelling.routine_name(*oid), args);
             }
             _ => {} // a built-in function
         }
@@ -226,7 +227,8 @@ impl Printer<'_> {
             self.out.push(')');
             return Ok(());
         }
-        self.listed(&quote_ident(name), args)
+        let member = spelling.extension_member(function.0, name);
+        self.listed(&member.unwrap_or_else(|| quote_ident(name)), args)
     }
 
     /// Prints `name(args)`.
@@ -305,11 +307,11 @@ impl Printer<'_> {
         }
         if let Expr::Const(value, DataType::Unknown) = expr {
             let text = value.as_str().unwrap_or_default();
-            self.out.push_str(&format!("{}::{}", quoted(text), stored_type(to)));
+            self.out.push_str(&format!("{}::{}", quoted(text), self.spelling.type_name(to)));
             return Ok(());
         }
         self.grouped(|this| this.operand(expr, Around::Other))?;
-        self.out.push_str(&format!("::{}", stored_type(to)));
+        self.out.push_str(&format!("::{}", self.spelling.type_name(to)));
         Ok(())
     }
 
@@ -416,7 +418,7 @@ impl Printer<'_> {
         self.items(items)?;
         self.out.push(']');
         if items.is_empty() {
-            self.out.push_str(&format!("::{}[]", stored_type(element)));
+            self.out.push_str(&format!("::{}[]", self.spelling.type_name(element)));
         }
         Ok(())
     }
@@ -510,8 +512,4 @@ fn binds(name: &str, outer: &str, first: bool) -> bool {
 
 fn integer(value: i64) -> String {
     if value < 0 { format!("'{value}'::integer") } else { value.to_string() }
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }

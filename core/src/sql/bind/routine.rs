@@ -7,8 +7,8 @@ use super::binder::{Binder, Typed};
 use super::call::{ambiguous, no_function};
 use super::registry::{self, Candidate, Choice};
 use super::row::field_named;
-use super::statement::bind_default;
-use super::types::{restricted, scope_in};
+use super::stored::bind_default;
+use super::types::restricted;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::aggregate::is_aggregate;
 use crate::row::datum::Datum;
@@ -88,9 +88,7 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
         let is_procedure = std::mem::take(&mut self.calls_procedure);
-        let mut routines = scope_in(self.names, self.view_path())
-            .map_or_else(Vec::new, |scope| scope.routines(&call.name));
-        routines.retain(|routine| self.may_use(routine.oid));
+        let routines = self.routines_named(&call.name)?;
         let (name, is_plain) = (
             call.name.to_string(),
             !call.bare
@@ -104,7 +102,7 @@ impl Binder<'_> {
         }
         let built_in = functions::candidates(&name)
             .iter()
-            .filter(|_| !is_procedure)
+            .filter(|_| !is_procedure && self.resolved_routine(&call.name).is_none())
             .filter_map(|def| registry::spelled_out(def, call.args.len()));
         let candidates = built_in
             .chain(routines.into_iter().filter_map(|routine| candidate(routine, &call.args)))
@@ -132,7 +130,7 @@ impl Binder<'_> {
         if is_procedure {
             self.note_outputs(&routine, &call.args);
         }
-        self.note_object(routine.oid);
+        self.record_routine(&call.name, routine.oid);
         chosen.settle(&types);
         let args = args
             .into_iter()
@@ -165,12 +163,9 @@ impl Binder<'_> {
                 .map(|(arg, _)| arg)
                 .collect();
             let Some(first) = given.first() else {
-                exprs.push(bind_default(
-                    own.default.as_deref().unwrap_or("NULL"),
-                    &own.ty,
-                    &own.name,
-                    self.names,
-                )?);
+                let null = "NULL".into();
+                let default = own.default.as_ref().unwrap_or(&null);
+                exprs.push(bind_default(default, &own.ty, &own.name, self.names)?);
                 continue;
             };
             match own.ty {
@@ -196,8 +191,9 @@ impl Binder<'_> {
 
     /// Returns the name of the only output parameter of the routines that a call may refer to.
     pub(super) fn output_name(&self, call: &FunctionCall) -> Option<String> {
-        let routine = scope_in(self.names, self.view_path())?
-            .routines(&call.name)
+        let routine = self
+            .routines_named(&call.name)
+            .ok()?
             .into_iter()
             .find(|routine| places(routine, &call.args).is_some())?;
         routine
@@ -213,8 +209,11 @@ impl Binder<'_> {
         names: &[Name],
         position: u32,
     ) -> Result<Typed, SqlError> {
+        if let Some(value) = self.stored_column(names, position) {
+            return Ok(value);
+        }
         let found =
-            self.names.variable(names).filter(|_| self.is_statement && self.view_path().is_none());
+            self.names.variable(names).filter(|_| self.is_statement && self.views.within.is_none());
         let Some((index, parts, precedence)) = found else { return self.column(names, position) };
         let whole = self.parameter(index as u32 + 1, position)?;
         if parts < names.len() && !matches!(whole.ty, DataType::Row(_)) {

@@ -105,7 +105,7 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
-        match ty.fields.iter().position(|(name, _)| *name == field.text) {
+        match self.field_position(ty, &field.text) {
             Some(at) => Ok(part(&value, at, position)),
             None => {
                 let message = match (&value.expr, &operand.kind) {
@@ -151,6 +151,7 @@ impl Binder<'_> {
         if let Some(value) = columns.iter().find(|column| column.is_whole) {
             return Some(self.found(depth, value.index, value.ty.clone(), position));
         }
+        self.record_column(names, depth, None);
         columns.iter().for_each(|column| self.note_column((column.table_oid, column.attnum)));
         let fields = columns.iter().map(|column| (column.name.clone(), column.ty.clone()));
         let ty = RowType::new(fields.collect());
@@ -158,7 +159,12 @@ impl Binder<'_> {
             .first()
             .and_then(|first| self.names.scope()?.catalog.row_type(first.table_oid))
         {
-            Some(DataType::Row(named)) if named.fields == ty.fields => named,
+            Some(DataType::Row(named))
+                if self.with_former_names(&named).fields == ty.fields
+                    || named.fields == ty.fields =>
+            {
+                named
+            }
             _ => Arc::new(ty),
         };
         let items = columns

@@ -18,10 +18,9 @@ use crate::row::functions::FunctionId;
 use crate::row::types::DataType;
 use crate::sql::catalog::authorize::{Authority, Operation, Requirement};
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::catalog::lookup::{CatalogScope, number_of};
+use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::ViewTable;
 use crate::sql::catalog::security::PolicyCondition;
-use crate::sql::parse::ast::ObjectName;
 use crate::sql::plan::{LogicalPlan, RowCheck};
 
 impl Binder<'_> {
@@ -216,10 +215,10 @@ impl Binder<'_> {
     /// Binds the table of a policy's condition as one row, whose values are the parameters. It needs no privileges.
     pub(super) fn policy_row(
         &mut self,
-        name: &ObjectName,
+        number: usize,
         table: &ViewTable,
     ) -> Result<Option<LogicalPlan>, SqlError> {
-        if self.view_owner().is_some() || number_of(&name.name().text) != Some(0) {
+        if self.view_owner().is_some() || number != 0 {
             return Ok(None);
         }
         let is_statement = std::mem::take(&mut self.is_statement);

@@ -2,14 +2,13 @@
 
 use std::rc::Rc;
 
-use super::binder::{Binder, Clause};
+use super::binder::Binder;
 use super::names::Names;
 use crate::base::error::SqlError;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::parse;
-use crate::sql::parse::ast::{Query, SelectItem, SetBody, Statement};
+use crate::sql::parse::ast::{Query, SetBody, Statement};
 use crate::sql::plan::{Field, LogicalPlan, MergeAction, Subquery};
 
 /// A bound statement.
@@ -134,44 +133,6 @@ pub fn bind(
     let parameters = binder.parameters.into_iter().map(|ty| ty.unwrap_or(DataType::Text)).collect();
     let (slot_types, ctes) = (binder.slot_types, binder.ctes);
     Ok(BoundStatement { root, fields, parameters, slot_types, ctes, changes: binder.changes })
-}
-
-/// Binds the default of a column, from the text that the catalog stores, and casts it to the column's type.
-///
-/// # Errors
-///
-/// Those of [`bind`]; 42804 if the default cannot be cast to the column's type.
-pub fn bind_default(
-    text: &str,
-    ty: &DataType,
-    column: &str,
-    names: &dyn Names,
-) -> Result<Expr, SqlError> {
-    let query = format!("SELECT {text}");
-    let parsed = parse::parse_one(&query)?;
-    let select = match parsed.as_ref().map(|parsed| &parsed.statement) {
-        Some(Statement::Query(query)) => match &query.body {
-            SetBody::Select(select) => Some(select),
-            _ => None, // not a plain expression
-        },
-        _ => None, // not a query
-    };
-    let item = select.and_then(|select| match select.items.as_slice() {
-        [SelectItem::Expr { expr, alias: None }] if select.from.is_empty() => Some(expr),
-        _ => None, // several items
-    });
-    let Some(expr) = item else {
-        return Err(SqlError::unsupported("this default"));
-    };
-    let mut binder = Binder::new(names, &[]);
-    let (value, _) = binder.nested(|binder| {
-        let value = binder.within(Clause::Default, |binder| binder.expr(expr))?;
-        binder.assign(value, ty, column)
-    })?;
-    if let Expr::Subquery(_) = value {
-        return Err(SqlError::unsupported("a subquery in DEFAULT"));
-    }
-    Ok(value)
 }
 
 impl Binder<'_> {

@@ -1,56 +1,211 @@
-//! Binds expressions over the columns of one table: CHECK constraints, computed columns, and the conversion of a column
-//! to another type.
+//! Binds the expressions that the catalog stores, and the conversion of a column to another type.
 
 use std::rc::Rc;
 
 use super::binder::{Binder, Clause, Typed};
 use super::coerce::cast_to;
+use super::from::shift;
 use super::names::{Names, Relation};
+use super::resolution::{Definer, Resolver};
 use super::table::relation_scope;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::types::{CastContext, DataType};
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::BoundIndex;
-use crate::sql::catalog::lookup::{CatalogScope, NUMBERED};
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::error::INVALID_OBJECT_DEFINITION;
-use crate::sql::parse::{NameUse, ast, parse_expression, replace_names};
+use crate::sql::parse::{ast, parse_expression};
 
-/// Binds the condition of a CHECK constraint.
-///
-/// # Errors
-///
-/// Those of the expression, with its position.
-pub(crate) fn bind_check(
-    expr: &ast::Expr,
-    table: &Rc<TableDescriptor>,
-    names: &dyn Names,
-) -> Result<Expr, SqlError> {
-    bind_over(expr, table, names, Clause::Check, |binder| binder.condition(expr, "CHECK"))
+/// The purpose of a stored expression.
+#[derive(Clone, Copy)]
+pub(crate) enum StoredKind<'a> {
+    /// The default of a column or parameter with this type and name. The value is cast to the type.
+    Default(&'a DataType, &'a str),
+    /// A default without the cast. Only a literal without a type gets this type.
+    Value(&'a DataType),
+    /// The condition of a CHECK constraint.
+    Check(&'a Rc<TableDescriptor>),
+    /// The expression of the computed column with this ordinal.
+    Computed(&'a Rc<TableDescriptor>, usize),
+    /// A key of an index.
+    Key(&'a Rc<TableDescriptor>),
+    /// The condition of a partial index.
+    Predicate(&'a Rc<TableDescriptor>),
+    /// The WHEN of a trigger, over the old row followed by the new one.
+    Trigger(&'a Rc<TableDescriptor>),
 }
 
-/// Binds the expression of a computed column and casts it to the column's type.
+impl<'a> StoredKind<'a> {
+    pub(crate) fn of_index(table: &'a Rc<TableDescriptor>, is_predicate: bool) -> Self {
+        if is_predicate { Self::Predicate(table) } else { Self::Key(table) }
+    }
+}
+
+/// A bound expression and its type.
+type Bound = (Expr, DataType);
+
+/// Resolves a new expression. Returns it in the form that the catalog stores, and bound.
 ///
 /// # Errors
 ///
-/// Those of the expression; 42P17 if the value can change although the row does not, or if it depends on another
-/// computed column.
-pub(crate) fn bind_computed(
-    expr: &ast::Expr,
-    table: &Rc<TableDescriptor>,
-    column: usize,
+/// Those of the expression, with positions in `text`. 42P17 if a computed column can change although the row does not,
+/// or depends on another computed column.
+pub(crate) fn define(
+    text: &str,
+    kind: StoredKind<'_>,
+    definer: Definer<'_>,
+) -> Result<(StoredSql, Bound), SqlError> {
+    let mut stored = StoredSql::from(text);
+    define_into(&mut stored, kind, definer).map(|bound| (stored, bound))
+}
+
+/// As [`define`], for a text whose routines may be resolved already. After an error the text has the resolutions up to it.
+pub(crate) fn define_into(
+    stored: &mut StoredSql,
+    kind: StoredKind<'_>,
+    definer: Definer<'_>,
+) -> Result<Bound, SqlError> {
+    let (expr, mut binder) = (parse_expression(&stored.text)?, Binder::new(definer.names, &[]));
+    binder.resolver = Resolver::New { resolved: stored.resolved.clone(), definer, has_table: true };
+    let bound = binder.of_kind(&expr, kind);
+    binder.resolver.finish(stored);
+    bound
+}
+
+/// Binds a stored expression. The result does not depend on the session.
+///
+/// # Errors
+///
+/// Those of the expression, without a position.
+pub(crate) fn bind_stored(
+    stored: &StoredSql,
+    kind: StoredKind<'_>,
+    names: &dyn Names,
+) -> Result<Bound, SqlError> {
+    let mut binder = Binder::new(names, &[]);
+    binder.resolver = Resolver::of(stored)?;
+    let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));
+    bound.map_err(|error| SqlError { position: None, ..error })
+}
+
+/// Binds the default of a column or parameter, and casts it to its type.
+///
+/// # Errors
+///
+/// Those of the expression; 42804 if the default cannot be cast to the type.
+pub fn bind_default(
+    stored: &StoredSql,
+    ty: &DataType,
+    column: &str,
     names: &dyn Names,
 ) -> Result<Expr, SqlError> {
-    let target = &table.columns[column];
-    let bound = bind_over(expr, table, names, Clause::Computed, |binder| {
-        let value = binder.expr(expr)?;
-        binder.assign(value, &target.ty, &target.name).map_err(|mut error| {
-            error.message = error.message.replace(" but expression ", " but default expression ");
-            error.position = None;
-            error
-        })
-    })?;
+    bind_stored(stored, StoredKind::Default(ty, column), names).map(|(bound, _)| bound)
+}
+
+/// Binds an expression of a statement as if it were of this kind.
+pub(crate) fn bind_written(
+    expr: &ast::Expr,
+    kind: StoredKind<'_>,
+    names: &dyn Names,
+) -> Result<Bound, SqlError> {
+    Binder::new(names, &[]).of_kind(expr, kind)
+}
+
+impl Binder<'_> {
+    fn of_kind(&mut self, expr: &ast::Expr, kind: StoredKind<'_>) -> Result<Bound, SqlError> {
+        let condition =
+            |binder: &mut Self, what| Ok((binder.condition(expr, what)?, DataType::Bool));
+        match kind {
+            StoredKind::Default(ty, name) => self.over(expr, None, Clause::Default, |binder| {
+                let value = binder.expr(expr)?;
+                Ok((binder.assign(value, ty, name)?, ty.clone()))
+            }),
+            StoredKind::Value(ty) => self.over(expr, None, Clause::Default, |binder| {
+                let mut value = binder.expr(expr)?;
+                if value.ty == DataType::Unknown {
+                    value = binder.coerce(value, &ty.without_modifier())?;
+                }
+                Ok((value.expr, value.ty))
+            }),
+            StoredKind::Check(table) => {
+                self.over(expr, Some(table), Clause::Check, |binder| condition(binder, "CHECK"))
+            }
+            StoredKind::Computed(table, column) => self.computed(expr, table, column),
+            StoredKind::Key(table) => self.over(expr, Some(table), Clause::Where, |binder| {
+                binder.value(expr).map(|value| (value.expr, value.ty))
+            }),
+            StoredKind::Predicate(table) => {
+                self.over(expr, Some(table), Clause::Where, |binder| condition(binder, "WHERE"))
+            }
+            StoredKind::Trigger(table) => self.over(expr, None, Clause::Check, |binder| {
+                let relation = Relation::Table(Rc::clone(table));
+                let [old, mut new] =
+                    ["old", "new"].map(|row| relation_scope(&relation, row, false));
+                shift(&mut new, table.columns.len());
+                binder.level().scope.columns = [old.columns, new.columns].concat();
+                condition(binder, "WHEN")
+            }),
+        }
+    }
+
+    /// Binds the expression of a computed column and casts it to the column's type.
+    fn computed(
+        &mut self,
+        expr: &ast::Expr,
+        table: &Rc<TableDescriptor>,
+        column: usize,
+    ) -> Result<Bound, SqlError> {
+        let target = &table.columns[column];
+        let bound = self.over(expr, Some(table), Clause::Computed, |binder| {
+            let value = binder.expr(expr)?;
+            binder.assign(value, &target.ty, &target.name).map_err(|mut error| {
+                error.message =
+                    error.message.replace(" but expression ", " but default expression ");
+                error.position = None;
+                error
+            })
+        })?;
+        if !self.resolver.is_stored() {
+            check_computed(expr, &bound, table)?;
+        }
+        Ok((bound, target.ty.clone()))
+    }
+
+    /// Runs `bind` in a level that has the columns of a table, or none.
+    fn over<T>(
+        &mut self,
+        expr: &ast::Expr,
+        table: Option<&Rc<TableDescriptor>>,
+        clause: Clause,
+        bind: impl FnOnce(&mut Self) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let what = match clause {
+            Clause::Default => "DEFAULT expression",
+            Clause::Check => "check constraint",
+            Clause::Where => "index expression",
+            Clause::Computed => "column generation expression",
+            _ => "transform expression", // of a type change
+        };
+        if let Some(position) = expr.subquery_position() {
+            let message = format!("cannot use subquery in {what}");
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
+        }
+        let (bound, _) = self.nested(|binder| {
+            if let Some(table) = table {
+                let relation = Relation::Table(Rc::clone(table));
+                binder.level().scope = relation_scope(&relation, &table.name, true);
+            }
+            binder.within(clause, bind)
+        })?;
+        if !self.parameters.is_empty() {
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "there is no parameter $1"));
+        }
+        Ok(bound)
+    }
+}
+
+fn check_computed(expr: &ast::Expr, bound: &Expr, table: &TableDescriptor) -> Result<(), SqlError> {
     for reference in expr.column_references() {
         let Some(name) = reference.last() else { continue };
         let used = table.columns.iter().find(|column| column.name == name.text);
@@ -66,7 +221,7 @@ pub(crate) fn bind_computed(
         let message = "generation expression is not immutable";
         return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
     }
-    Ok(bound)
+    Ok(())
 }
 
 /// Returns the expression that converts a column to another type, over a row with the old type. `using` is the
@@ -84,7 +239,7 @@ pub(crate) fn bind_conversion(
     let old = &table.columns[column];
     let (name, wanted) = (&old.name, to.base_name());
     if let Some(expr) = using {
-        return bind_over(expr, table, names, Clause::Conversion, |binder| {
+        return Binder::new(names, &[]).over(expr, Some(table), Clause::Conversion, |binder| {
             let value = binder.expr(expr)?;
             let value = binder.try_coerce(value, to, CastContext::Assignment)?;
             value.map(|value| value.expr).ok_or_else(|| {
@@ -109,75 +264,6 @@ pub(crate) fn bind_conversion(
     Ok(cast_to(value, to, CastContext::Assignment)?.expr)
 }
 
-/// Binds the default of a column, without the cast to the column's type. A literal without a type gets the column's.
-///
-/// # Errors
-///
-/// Those of the expression.
-pub(crate) fn bind_new_default(
-    expr: &ast::Expr,
-    ty: &DataType,
-    names: &dyn Names,
-) -> Result<Expr, SqlError> {
-    let mut binder = Binder::new(names, &[]);
-    let (bound, _) = binder.nested(|binder| {
-        let value = binder.within(Clause::Default, |binder| binder.expr(expr))?;
-        match value.ty {
-            DataType::Unknown => Ok(binder.coerce(value, ty)?.expr),
-            _ => Ok(value.expr),
-        }
-    })?;
-    Ok(bound)
-}
-
-fn bind_over(
-    expr: &ast::Expr,
-    table: &Rc<TableDescriptor>,
-    names: &dyn Names,
-    clause: Clause,
-    bind: impl FnOnce(&mut Binder<'_>) -> Result<Expr, SqlError>,
-) -> Result<Expr, SqlError> {
-    let what = match clause {
-        Clause::Check => "check constraint",
-        Clause::Where => "index expression",
-        Clause::Computed => "column generation expression",
-        _ => "transform expression", // of a type change
-    };
-    if let Some(position) = expr.subquery_position() {
-        let message = format!("cannot use subquery in {what}");
-        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
-    }
-    let mut binder = Binder::new(names, &[]);
-    let (bound, _) = binder.nested(|binder| {
-        let relation = Relation::Table(Rc::clone(table));
-        binder.level().scope = relation_scope(&relation, &table.name, true);
-        binder.within(clause, bind)
-    })?;
-    if !binder.parameters.is_empty() {
-        return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "there is no parameter $1"));
-    }
-    Ok(bound)
-}
-
-/// Binds a key of an index, or its predicate.
-pub(crate) fn bind_key(
-    expr: &ast::Expr,
-    is_predicate: bool,
-    table: &Rc<TableDescriptor>,
-    names: &dyn Names,
-) -> Result<(Expr, DataType), SqlError> {
-    let mut ty = DataType::Bool;
-    let bound = bind_over(expr, table, names, Clause::Where, |binder| {
-        if is_predicate {
-            return binder.condition(expr, "WHERE");
-        }
-        let value = binder.value(expr)?;
-        ty = value.ty;
-        Ok(value.expr)
-    })?;
-    Ok((bound, ty))
-}
-
 /// Returns the bound expressions and predicate of an index. They are kept in the descriptor.
 pub(crate) fn bind_index<'a>(
     table: &Rc<TableDescriptor>,
@@ -188,8 +274,8 @@ pub(crate) fn bind_index<'a>(
     if let Some(bound) = options.bound.0.get() {
         return Ok(bound);
     }
-    let bind = |text: &str, is_predicate| {
-        Ok::<_, SqlError>(bind_key(&parse_expression(text)?, is_predicate, table, names)?.0)
+    let bind = |stored, is_predicate| {
+        bind_stored(stored, StoredKind::of_index(table, is_predicate), names).map(|(own, _)| own)
     };
     let expressions =
         options.expressions.iter().map(|(text, _)| bind(text, false)).collect::<Result<_, _>>()?;
@@ -209,56 +295,4 @@ impl Binder<'_> {
         }
         Ok(())
     }
-}
-
-/// Replaces the names of user-defined functions and types in the text of an expression by their OIDs.
-pub(crate) fn numbered(text: &str, bound: &Expr, names: &dyn Names) -> Result<String, SqlError> {
-    let mut called = Vec::new();
-    bound.walk(&mut |part| {
-        if let Expr::Call { function, args, .. } = part
-            && function.is_routine()
-            && let Some(Expr::Const(Datum::Oid(oid), _)) = args.first()
-        {
-            called.push(*oid);
-        }
-    });
-    replace_names(text, |what, name| {
-        let scope = names.scope()?;
-        let oid = match what {
-            NameUse::Type if DataType::from_sql_name(&name.to_string(), &[]).is_err() => {
-                scope.user_type(name)?.descriptor.definition.oid
-            }
-            NameUse::Function => {
-                let mut routines = scope
-                    .routines(name)
-                    .into_iter()
-                    .filter(|routine| called.contains(&routine.oid));
-                match (routines.next()?, routines.next()) {
-                    (one, None) => one.oid,
-                    (first, Some(_)) => {
-                        return Some(
-                            CatalogScope { path: &[], ..scope }
-                                .qualified(&first.schema, &first.name),
-                        );
-                    }
-                }
-            }
-            NameUse::Type | NameUse::Other => return None,
-        };
-        Some(format!("\"{NUMBERED}{oid}\""))
-    })
-}
-
-/// Binds the WHEN of a trigger over the old and the new row, to check it.
-pub(crate) fn bind_trigger_condition(
-    expr: &ast::Expr,
-    table: &Rc<TableDescriptor>,
-    names: &dyn Names,
-) -> Result<Expr, SqlError> {
-    bind_over(expr, table, names, Clause::Check, |binder| {
-        let relation = Relation::Table(Rc::clone(table));
-        binder.level().scope.columns =
-            ["old", "new"].map(|name| relation_scope(&relation, name, false).columns).concat();
-        binder.condition(expr, "WHEN")
-    })
 }

@@ -23,9 +23,9 @@ impl Binder<'_> {
         alias: Option<&TableAlias>,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
-        if let Some(table) = self.view_table(name) {
+        if let Some((number, table)) = self.view_table(name) {
             return self
-                .policy_row(name, &table)?
+                .policy_row(number, &table)?
                 .map_or_else(|| self.table_of_view(&table, lock), Ok);
         }
         let alias_name = alias.map_or(&name.name().text, |alias| &alias.name.text).clone();
@@ -109,6 +109,10 @@ impl Binder<'_> {
 
     /// Resolves the name of a relation.
     pub(super) fn relation(&self, name: &ObjectName) -> Result<Relation, SqlError> {
+        if self.resolver.is_stored() {
+            let message = format!("relation \"{name}\" of a stored query was not resolved");
+            return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
+        }
         if let Some(database) = name.database()
             && database.text != self.names.database()
         {

@@ -70,6 +70,11 @@ impl Binder<'_> {
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
         self.define_columns(function, &mut exprs, &mut fields)?;
+        for field in &mut fields {
+            if let DataType::Row(row) = &field.ty {
+                field.ty = DataType::Row(Arc::new(self.with_former_names(row)));
+            }
+        }
         if flatten(&mut exprs, &mut fields) || 0 < width || !function.types.is_empty() {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }

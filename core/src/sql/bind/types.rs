@@ -6,7 +6,6 @@ use crate::row::eval::Expr;
 use crate::row::functions::FunctionId;
 use crate::row::types::{CastContext, DataType, can_cast};
 use crate::sql::bind::names::Names;
-use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::{TypeRules, TypeShape};
 use crate::sql::parse::ast::{ObjectName, TypeName, TypeReference};
 
@@ -17,15 +16,6 @@ use crate::sql::parse::ast::{ObjectName, TypeName, TypeReference};
 /// 42704 if the type does not exist, 3F000 if its schema does not, 0A000 if the type is not supported, with the position
 /// of the name.
 pub(crate) fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError> {
-    resolve_in(name, names, None)
-}
-
-/// As [`resolve`]. Names without a schema are searched in the schemas of `path`, if it is given.
-pub(super) fn resolve_in(
-    name: &TypeName,
-    names: &dyn Names,
-    path: Option<&[String]>,
-) -> Result<DataType, SqlError> {
     let schema = name.name.schema().map(|schema| schema.text.as_str());
     let text = &name.name.name().text;
 
@@ -44,12 +34,8 @@ pub(super) fn resolve_in(
     if let Some(Ok(ty)) = built_in {
         return Ok(ty);
     }
-    let found = match (schema, path) {
-        (None, Some(path)) => path.iter().find_map(|schema| names.user_type(Some(schema), text)),
-        _ => names.user_type(schema, text),
-    };
-    let found = found.or_else(|| {
-        let scope = scope_in(names, path)?;
+    let found = names.user_type(schema, text).or_else(|| {
+        let scope = names.scope()?;
         scope
             .user_type(&name.name)
             .map(|known| known.ty.clone())
@@ -60,7 +46,7 @@ pub(super) fn resolve_in(
             let message = format!("type modifier is not allowed for type \"{}\"", ty.typname());
             Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position))
         }
-        (Some(_), _) if name.array && rules_in(name, names, path).domain.is_some() => {
+        (Some(_), _) if name.array && rules_in(name, names).domain.is_some() => {
             Err(SqlError::unsupported("an array of a domain").at(name.position))
         }
         (Some(ty), _) if name.array => Ok(DataType::array_of(ty)),
@@ -81,7 +67,7 @@ pub(super) fn resolve_in(
 }
 
 /// Returns the type of `pg_catalog` with this name.
-fn built_in(name: &TypeName) -> Result<DataType, SqlError> {
+pub(super) fn built_in(name: &TypeName) -> Result<DataType, SqlError> {
     let text = &name.name.name().text;
     // `"char"` in quotes is a type of its own. The parser has changed `char` without quotes to bpchar.
     let text = if text == "char" { "\"char\"" } else { text.as_str() };
@@ -142,29 +128,23 @@ pub(super) fn common<'a>(
     }
 }
 
-pub(super) fn scope_in<'a>(
-    names: &'a dyn Names,
-    path: Option<&'a [String]>,
-) -> Option<CatalogScope<'a>> {
-    names.scope().map(|scope| CatalogScope { path: path.unwrap_or(scope.path), ..scope })
+/// Returns the precision in the name of a built-in type, or `None` if there is no such type.
+pub(super) fn built_in_rules(name: &TypeName) -> Option<TypeRules> {
+    let ty = built_in(name).ok()?;
+    let is_time = matches!(ty.element().unwrap_or(ty).category(), b'D' | b'T');
+    let digits = name.modifiers.first().filter(|_| is_time);
+    Some(TypeRules { precision: digits.map(|digits| (*digits).clamp(0, 6) as u8), domain: None })
 }
 
 /// Returns the precision or the domain that the name of a type specifies.
-pub(crate) fn rules_in(name: &TypeName, names: &dyn Names, path: Option<&[String]>) -> TypeRules {
-    if let Ok(ty) = built_in(name) {
-        let is_time = matches!(ty.element().unwrap_or(ty).category(), b'D' | b'T');
-        return TypeRules {
-            precision: name
-                .modifiers
-                .first()
-                .filter(|_| is_time)
-                .map(|digits| (*digits).clamp(0, 6) as u8),
-            domain: None,
-        };
+pub(crate) fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
+    let known = names.scope().and_then(|scope| scope.user_type(&name.name));
+    let known = known.map(|known| &known.descriptor);
+    if (known.is_none() || name.name.schema().is_none())
+        && let Some(rules) = built_in_rules(name)
+    {
+        return rules;
     }
-    let known = scope_in(names, path)
-        .and_then(|scope| scope.user_type(&name.name))
-        .map(|known| &known.descriptor);
     TypeRules {
         precision: None,
         domain: known
@@ -221,7 +201,7 @@ pub(crate) fn resolve_reference(
 /// Like [`rules_in`] for the type of a parameter or variable.
 pub(crate) fn rules_of(ty: &TypeReference, names: &dyn Names) -> TypeRules {
     match ty {
-        TypeReference::Named(name) => rules_in(name, names, None),
+        TypeReference::Named(name) => rules_in(name, names),
         TypeReference::Of(_) => TypeRules::default(),
     }
 }

@@ -1,31 +1,30 @@
 //! Views: stores the query of a view, and binds it where the view is used.
 //!
-//! A stored query refers to each table by a number. The view's descriptor defines the table's name and columns as they
-//! were when the view was created ([`ViewTable`]). So other names, later columns and the search path of the session do
-//! not change the query.
+//! The view's descriptor defines the name and the columns of each table as they were when the view was created
+//! ([`ViewTable`]). So other names and later columns do not change the query. `resolution` does the same for functions,
+//! types and literals.
 //!
 //! # Source
 //!
 //! PostgreSQL stores a view as a tree in which relations, columns and types are numbers (`pg_rewrite.ev_action`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
+use std::mem::{replace, take};
 use std::rc::Rc;
 
 use super::binder::{Binder, BoundQuery};
 use super::from::locking_all;
-use super::names::{Names, Relation};
+use super::names::Relation;
+use super::resolution::{Definer, Resolver};
 use super::scope::{Scope, ScopeColumn};
 use super::table::relation_scope;
-use super::types::{self};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
-use crate::row::types::DataType;
 use crate::sql::catalog::authorize::Operation;
-use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
-use crate::sql::parse::ast::{ObjectName, Query, Statement, TableAlias, TypeName};
+use crate::sql::catalog::stored::StoredSql;
+use crate::sql::parse::ast::{ObjectName, Query, Statement, TableAlias};
 use crate::sql::parse::{self, TableMention};
 use crate::sql::plan::{Field, LogicalPlan, RowLock};
 
@@ -55,42 +54,48 @@ struct Mentions {
     tables: BTreeMap<u32, (TableMention, ViewTable)>,
     /// Columns of relations: (oid, number of the column from 1).
     columns: BTreeSet<(u32, i16)>,
-    types: BTreeSet<u32>,
 }
 
 /// The query of a new view.
 #[derive(Debug)]
-pub struct ViewQuery {
-    /// The text to store.
-    pub text: String,
+pub(crate) struct ViewQuery {
+    /// The query to store.
+    pub(crate) query: StoredSql,
     /// Its tables.
-    pub tables: Vec<ViewTable>,
+    pub(crate) tables: Vec<ViewTable>,
     /// Its columns.
-    pub fields: Vec<Field>,
+    pub(crate) fields: Vec<Field>,
     /// What it uses.
-    pub uses: Vec<ViewUse>,
+    pub(crate) uses: Vec<ViewUse>,
 }
 
-/// Converts the query of a new view to the form that the catalog stores.
+/// Converts the query of a new view to the form that the catalog stores. A policy's query reads the policy's table first.
 ///
 /// # Errors
 ///
 /// Errors of the query, with positions in `text`; 42P02 if it has parameters.
-pub fn view_query(text: &str, names: &dyn Names) -> Result<ViewQuery, SqlError> {
-    let query = parsed(text)?;
+pub(crate) fn view_query(
+    text: &str,
+    is_policy: bool,
+    definer: Definer<'_>,
+) -> Result<ViewQuery, SqlError> {
+    let (parsed, names) = (parsed(text)?, definer.names);
     let mut binder = Binder::new(names, &[]);
     binder.views.mentions = Some(Mentions::default());
-    let (BoundQuery { fields, .. }, _) = binder.nested(|binder| binder.query(&query, None))?;
+    binder.resolver = Resolver::New { resolved: Box::default(), definer, has_table: is_policy };
+    let (BoundQuery { fields, .. }, _) = binder.nested(|binder| binder.query(&parsed, None))?;
     if !binder.parameters.is_empty() {
         let message = "there is no parameter $1";
         return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
     }
-    let Mentions { tables, columns, types } = take(&mut binder.views.mentions).unwrap_or_default();
+    let Mentions { tables, columns } = take(&mut binder.views.mentions).unwrap_or_default();
     let (mentions, tables): (Vec<_>, Vec<_>) = tables.into_values().unzip();
-    let number = |at: usize| format!("\"{NUMBERED}{at}\"");
-    let text = parse::replace_tables(text, &mentions, number)?;
+    let mut query = StoredSql::from(text);
+    binder.resolver.finish(&mut query);
+    let ends = parse::table_ends(text, &mentions)?.into_iter().enumerate();
+    query.resolved.tables = mentions.iter().map(|own| own.name.position()).zip(ends).collect();
     let whole = |oid| ViewUse { oid, column: None };
-    let mut uses: BTreeSet<ViewUse> = types.into_iter().map(whole).collect();
+    let mut uses: BTreeSet<ViewUse> = query.uses().map(whole).collect();
     uses.extend(tables.iter().map(|table| whole(table.oid)));
     for (oid, number) in columns {
         // Columns of subqueries in FROM have the numbers of the tables' columns too.
@@ -101,7 +106,29 @@ pub fn view_query(text: &str, names: &dyn Names) -> Result<ViewQuery, SqlError> 
             uses.insert(ViewUse { oid, column: Some(column.id) });
         }
     }
-    Ok(ViewQuery { text, tables, fields, uses: uses.into_iter().collect() })
+    Ok(ViewQuery { query, tables, fields, uses: uses.into_iter().collect() })
+}
+
+/// Completes the resolutions of a view whose tables are resolved already.
+///
+/// # Errors
+///
+/// Those of the query. The view then has the resolutions up to the error.
+pub(crate) fn resolve_view(
+    view: &mut ViewDescriptor,
+    definer: Definer<'_>,
+) -> Result<(), SqlError> {
+    let query = parsed(&view.query.text)?;
+    let mut binder = Binder::new(definer.names, &[]);
+    binder.views.within = Some(Rc::new(view.clone()));
+    let (resolved, has_table) = (view.query.resolved.clone(), view.schema.is_empty());
+    binder.resolver = Resolver::New { resolved, definer, has_table };
+    let outcome = binder.nested(|binder| binder.query(&query, None));
+    binder.resolver.finish(&mut view.query);
+    view.uses.extend(view.query.uses().map(|oid| ViewUse { oid, column: None }));
+    view.uses.sort_unstable();
+    view.uses.dedup();
+    outcome.map(drop)
 }
 
 fn parsed(text: &str) -> Result<Query, SqlError> {
@@ -118,20 +145,22 @@ impl Binder<'_> {
         view: &Rc<ViewDescriptor>,
         lock: Option<RowLock>,
     ) -> Result<LogicalPlan, SqlError> {
-        self.views.bytes += view.query.len() + VIEW_BYTES;
+        self.views.bytes += view.query.text.len() + VIEW_BYTES;
         if VIEWS_BYTES_MAX < self.views.bytes || limit::NESTING_MAX < self.views.depth {
             let message = "the views of the statement are too complex";
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
-        let query = parsed(&view.query)?;
+        let (resolver, query) = (Resolver::of(&view.query)?, parsed(&view.query.text)?);
         let query = lock.map_or_else(|| query.clone(), |lock| locking_all(&query, lock));
         // The query cannot read names of the statement around it.
         let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));
         let (within, mentions) =
             (self.views.within.replace(Rc::clone(view)), take(&mut self.views.mentions));
+        let resolver = replace(&mut self.resolver, resolver);
         self.views.depth += 1;
         let bound = self.nested(|binder| binder.query(&query, None));
         self.views.depth -= 1;
+        self.resolver = resolver;
         (self.views.within, self.views.mentions) = (within, mentions);
         (self.levels, self.visible_ctes) = (levels, ctes);
         // Positions in the view's query mean nothing to the client.
@@ -164,10 +193,10 @@ impl Binder<'_> {
         self.scan(&view.name, relation, scope, None)
     }
 
-    /// Returns the definition of a table that the query of a view refers to. Returns `None` for other names.
-    pub(super) fn view_table(&self, name: &ObjectName) -> Option<ViewTable> {
-        let number = name.name().text.strip_prefix(NUMBERED)?.parse::<usize>().ok()?;
-        self.views.within.as_ref()?.tables.get(number).cloned()
+    /// Returns a table that the query of a view refers to, with its number. Returns `None` for other names.
+    pub(super) fn view_table(&self, name: &ObjectName) -> Option<(usize, ViewTable)> {
+        let (number, _) = *self.resolver.resolved()?.tables.get(&name.position())?;
+        Some((number, self.views.within.as_ref()?.tables.get(number)?.clone()))
     }
 
     /// Binds a table in the query of a view.
@@ -228,33 +257,5 @@ impl Binder<'_> {
         {
             mentions.columns.insert((table, number));
         }
-    }
-
-    /// Resolves the name of a type.
-    pub(super) fn data_type(&mut self, name: &TypeName) -> Result<DataType, SqlError> {
-        let ty = types::resolve_in(name, self.names, self.view_path())?;
-        if let Some(oid) = ty.user_oid() {
-            self.note_object(oid);
-        }
-        Ok(ty)
-    }
-
-    /// Returns the search path of the view whose query is being bound.
-    pub(super) fn view_path(&self) -> Option<&[String]> {
-        self.views.within.as_ref().map(|view| view.path.as_slice())
-    }
-
-    /// Records that a new view uses a type or routine.
-    pub(super) fn note_object(&mut self, oid: u32) {
-        if let Some(mentions) = &mut self.views.mentions {
-            mentions.types.insert(oid);
-        }
-    }
-}
-
-impl Binder<'_> {
-    /// False within a view for a routine that the view did not use when it was created.
-    pub(super) fn may_use(&self, oid: u32) -> bool {
-        self.views.within.as_ref().is_none_or(|view| view.uses.iter().any(|used| used.oid == oid))
     }
 }

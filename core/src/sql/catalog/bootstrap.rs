@@ -5,6 +5,7 @@ use super::store::{self, SystemTable};
 use super::upgrade;
 use crate::auth::principal::{Principal, SUPERUSER_OID};
 use crate::auth::scram::Verifier;
+use crate::base::format;
 use crate::sql::protocol::ScramVerifier;
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
@@ -16,8 +17,8 @@ const DATABASES: [(u32, &str); 2] = [(5, "postgres"), (16, "shardforge")];
 /// Name of the counter from which objects get their numbers.
 pub(super) const OBJECT_COUNTER: &[u8] = b"oid";
 
-/// Writes the databases `postgres` and `shardforge` and the superuser. If there is a catalog already, upgrades it to this
-/// program's version.
+/// Writes the databases `postgres` and `shardforge` and the superuser. If there is a catalog already, upgrades its
+/// keys.
 ///
 /// # Errors
 ///
@@ -33,7 +34,7 @@ pub async fn bootstrap(
         return upgrade::upgrade(source, version).await;
     }
     txn.changes_catalog();
-    upgrade::insert_version(&txn).await?;
+    upgrade::insert_version(&txn, format::CATALOG.version).await?;
     for (oid, name) in DATABASES {
         let database = DatabaseDescriptor { oid, name: name.to_owned(), owner: SUPERUSER_OID };
         store::insert_described(&txn, &database).await?;

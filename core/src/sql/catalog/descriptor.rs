@@ -20,6 +20,7 @@ use super::index::IndexOptions;
 use super::objects::{MaterializedView, TypeRules};
 use super::partition::Partitioning;
 use super::routine::TriggerDescriptor;
+use super::stored::StoredSql;
 use crate::base::id::{IndexId, TableId};
 use crate::row::record::RowType;
 use crate::row::types::DataType;
@@ -49,9 +50,8 @@ pub struct ColumnDescriptor {
     pub ty: DataType,
     /// Whether the column may contain NULL.
     pub nullable: bool,
-    /// The default as SQL text in the form of `pg_get_expr`. For a column with [`Generated::Stored`], the expression that
-    /// computes it.
-    pub default: Option<String>,
+    /// The default. For a column with [`Generated::Stored`], the expression that computes it.
+    pub default: Option<StoredSql>,
     /// `GENERATED …`, or `None` for an ordinary column.
     pub generated: Option<Generated>,
     /// The value in rows that were written before the column was added, in the encoding of `row::codec`. `None` stands
@@ -111,8 +111,8 @@ pub struct CheckDescriptor {
     pub oid: u32,
     /// Its name, unique among the constraints of the table.
     pub name: String,
-    /// The condition as SQL text in the form of `pg_get_expr`.
-    pub expr: String,
+    /// The condition.
+    pub expr: StoredSql,
     /// Ids of the columns in the condition, in the order of their first use.
     pub columns: Vec<u16>,
     /// Whether all rows satisfy it. `NOT VALID` constraints are checked for new rows only.

@@ -4,6 +4,7 @@ use serde::Deserialize;
 
 use super::descriptor::{ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor};
 use super::index::IndexOptions;
+use super::stored::StoredSql;
 use crate::base::codec::{CodecError, from_postcard};
 use crate::base::id::{IndexId, TableId};
 use crate::row::types::DataType;
@@ -56,7 +57,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<TableDescriptor, CodecError> {
     let old: Table = from_postcard(bytes)?;
     let column = |old: Column| ColumnDescriptor {
         nullable: old.nullable,
-        default: old.default,
+        default: old.default.map(StoredSql::pending),
         ..ColumnDescriptor::new(old.id, &old.name, old.ty)
     };
     let key = |old: Key| IndexColumn {

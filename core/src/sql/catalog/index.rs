@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use super::descriptor::{IndexDescriptor, TableDescriptor};
+use super::stored::StoredSql;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 
@@ -12,10 +13,10 @@ pub const FIRST_EXPRESSION: u16 = 0x8000;
 /// The options of an index.
 #[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct IndexOptions {
-    /// Text and type of the keys that are no columns.
-    pub expressions: Vec<(String, DataType)>,
+    /// Expression and type of the keys that are no columns.
+    pub expressions: Vec<(StoredSql, DataType)>,
     /// The condition of a partial index.
-    pub predicate: Option<String>,
+    pub predicate: Option<StoredSql>,
     /// Ids of the columns of `INCLUDE`. Entries do not contain them.
     pub include: Vec<u16>,
     /// Ids of the columns of the expressions, the predicate and `INCLUDE`.
@@ -81,9 +82,14 @@ impl IndexOptions {
         self.expressions.is_empty() && self.predicate.is_none() && self.has_entries()
     }
 
-    /// Returns the texts of the expressions and of the predicate.
-    pub fn texts(&self) -> impl Iterator<Item = &String> {
-        self.expressions.iter().map(|(text, _)| text).chain(&self.predicate)
+    /// Returns the expressions and the predicate.
+    pub fn stored(&self) -> impl Iterator<Item = &StoredSql> {
+        self.expressions.iter().map(|(own, _)| own).chain(&self.predicate)
+    }
+
+    /// As [`Self::stored`], to change them.
+    pub(crate) fn stored_mut(&mut self) -> impl Iterator<Item = &mut StoredSql> {
+        self.expressions.iter_mut().map(|(own, _)| own).chain(&mut self.predicate)
     }
 }
 
@@ -93,17 +99,19 @@ impl IndexDescriptor {
         self.unique || self.constraint && self.options.operators.is_empty()
     }
 
-    /// Returns the name of a key's column or the text of its expression, and its type.
-    pub fn key<'a>(&'a self, table: &'a TableDescriptor, column: u16) -> (&'a str, &'a DataType) {
+    /// Returns the type of a key.
+    pub fn key_type<'a>(&'a self, table: &'a TableDescriptor, column: u16) -> &'a DataType {
         match column.checked_sub(FIRST_EXPRESSION) {
-            Some(at) => {
-                let (text, ty) = &self.options.expressions[usize::from(at)];
-                (text, ty)
-            }
-            None => {
-                let column = &table.columns[usize::from(column)];
-                (&column.name, &column.ty)
-            }
+            Some(at) => &self.options.expressions[usize::from(at)].1,
+            None => &table.columns[usize::from(column)].ty,
+        }
+    }
+
+    /// Returns the name of a key's column, or the text of its expression.
+    pub fn key_name(&self, table: &TableDescriptor, column: u16) -> String {
+        match column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => self.options.expressions[usize::from(at)].0.over(table),
+            None => table.columns[usize::from(column)].name.clone(),
         }
     }
 

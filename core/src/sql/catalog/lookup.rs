@@ -1,19 +1,11 @@
 //! Finds routines, types and the members of extensions by name.
-//!
-//! A stored expression contains the OIDs of user-defined functions and types instead of their names. So it does not depend
-//! on the search path, and remains valid if they are renamed.
 
 use super::routine::RoutineDescriptor;
 use super::snapshot::{Catalog, UserType};
-use crate::row::functions;
 use crate::row::functions::quote_ident;
 use crate::row::types::DataType;
 use crate::sql::parse::ast::ObjectName;
-use crate::sql::parse::{NameUse, replace_names};
 use std::rc::Rc;
-
-/// The first character of a name that is an OID. A client cannot send it.
-pub(crate) const NUMBERED: char = '\0';
 
 /// The words of the statements that change rows or may do so.
 const WRITING: [&str; 12] = [
@@ -30,16 +22,6 @@ pub struct CatalogScope<'a> {
     pub database: u32,
     /// The search path.
     pub path: &'a [String],
-}
-
-/// Returns the OID that a name of a stored expression contains.
-pub(crate) fn number_of(name: &str) -> Option<u32> {
-    name.strip_prefix(NUMBERED)?.parse().ok()
-}
-
-/// Returns the OIDs of the functions and types of a stored expression.
-pub(crate) fn numbers_in(text: &str) -> impl Iterator<Item = u32> {
-    text.split(NUMBERED).skip(1).filter_map(|rest| rest.split('"').next()?.parse().ok())
 }
 
 /// Returns the extension that a built-in function, type or operator class belongs to.
@@ -69,9 +51,6 @@ impl<'a> CatalogScope<'a> {
     /// Returns the routines with a name, without those that an earlier schema hides.
     pub(crate) fn routines(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         let text = &name.name().text;
-        if let Some(oid) = number_of(text) {
-            return self.catalog.routine(oid).into_iter().collect();
-        }
         let named: Vec<_> =
             self.catalog.routines(self.database).filter(|routine| routine.name == *text).collect();
         if named.is_empty() {
@@ -94,9 +73,6 @@ impl<'a> CatalogScope<'a> {
     /// Returns the enum, domain or composite type with a name.
     pub(crate) fn user_type(self, name: &ObjectName) -> Option<&'a UserType> {
         let text = &name.name().text;
-        if let Some(oid) = number_of(text) {
-            return self.catalog.type_by_oid(oid);
-        }
         let named = || {
             self.catalog
                 .types(self.database)
@@ -145,32 +121,5 @@ impl<'a> CatalogScope<'a> {
             true => quote_ident(name),
             false => format!("{}.{}", quote_ident(schema), quote_ident(name)),
         }
-    }
-
-    /// Returns a stored expression or query with the names that are valid in this scope. `path` resolves its plain names.
-    pub(crate) fn shown(self, text: &str, path: &[String]) -> String {
-        let origin = CatalogScope { catalog: self.catalog, database: self.database, path };
-        let replace = |what, name: &ObjectName| {
-            let text = &name.name().text;
-            let (built_in, own) = match what {
-                NameUse::Function => (
-                    functions::candidates(text).first().map(|def| def.oid),
-                    origin.routines(name).first().map(|own| (&own.schema, &own.name)),
-                ),
-                NameUse::Type => (
-                    DataType::from_sql_name(text, &[]).ok().map(|ty| ty.oid()),
-                    origin
-                        .user_type(name)
-                        .map(|known| &known.descriptor.definition)
-                        .map(|own| (&own.schema, &own.name)),
-                ),
-                NameUse::Other => return None,
-            };
-            match built_in {
-                Some(oid) => Some(self.qualified(self.extension_schema(oid)?, text)),
-                None => own.map(|(schema, name)| self.qualified(schema, name)),
-            }
-        };
-        replace_names(text, replace).unwrap_or_else(|_| text.to_owned())
     }
 }

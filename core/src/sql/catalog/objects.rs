@@ -4,7 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::descriptor::CheckDescriptor;
+use super::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
+use super::first_view::ViewRow;
+use super::stored::StoredSql;
 use crate::row::enums::EnumType;
 use crate::row::types::DataType;
 
@@ -111,6 +113,7 @@ pub struct ViewUse {
 
 /// A view.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(from = "ViewRow", into = "ViewRow")]
 pub struct ViewDescriptor {
     /// Its number.
     pub oid: u32,
@@ -124,13 +127,10 @@ pub struct ViewDescriptor {
     pub owner: u32,
     /// Its columns.
     pub columns: Vec<ViewField>,
-    /// Its query. A zero byte and a number stand for each table of `tables`, so the text remains valid if tables or
-    /// columns are renamed or added.
-    pub query: String,
+    /// Its query.
+    pub query: StoredSql,
     /// The tables of the query.
     pub tables: Vec<ViewTable>,
-    /// The schemas in which the names of types are searched.
-    pub path: Vec<String>,
     /// What the query uses, in ascending order.
     pub uses: Vec<ViewUse>,
 }
@@ -156,10 +156,18 @@ pub struct DomainDefinition {
     pub rules: TypeRules,
     /// `NOT NULL`
     pub not_null: bool,
-    /// The text of its default.
-    pub default: Option<String>,
+    /// Its default.
+    pub default: Option<StoredSql>,
     /// Conditions on the column `value`.
     pub checks: Vec<CheckDescriptor>,
+}
+
+impl DomainDefinition {
+    /// Returns a table whose only column is the `value` of the domain's conditions.
+    pub(crate) fn table_for(name: &str, base: &DataType) -> TableDescriptor {
+        let columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
+        TableDescriptor { columns, ..TableDescriptor::new(0, 0, ("", name), 0) }
+    }
 }
 
 /// Restrictions of a type that casts and writes apply, but that expressions do not keep.

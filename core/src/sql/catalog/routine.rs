@@ -1,12 +1,15 @@
 //! Descriptors of functions, procedures and triggers.
 
 use super::store::{Described, SystemTable};
+use super::stored::{StoredSql, decode_resolved, resolutions};
+use crate::base::codec::{CodecError, split_version, to_versioned};
 use crate::base::format;
 use crate::base::format::Format;
 use crate::base::key::Key;
 use crate::row::record::RowType;
 use crate::row::types::DataType;
 use crate::sql::parse::ast::{ParameterMode, RoutineOptions, TriggerKind};
+use bytes::Bytes;
 use std::sync::Arc;
 
 /// A parameter of a routine.
@@ -18,8 +21,8 @@ pub struct RoutineParameter {
     pub name: String,
     /// Its type.
     pub ty: DataType,
-    /// The text of its default.
-    pub default: Option<String>,
+    /// Its default.
+    pub default: Option<StoredSql>,
     /// The OID of the domain, if `ty` is its base type.
     pub domain: Option<u32>,
 }
@@ -94,6 +97,15 @@ impl Described for RoutineDescriptor {
         let types: Vec<_> = self.signature().map(|ty| ty.oid().to_string()).collect();
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
     }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let (version, parts) = split_version(Self::FORMAT, row)?;
+        decode_resolved(parts, 1 < version, |own: Self| own)
+    }
 }
 
 /// A trigger. It is part of its table's descriptor.
@@ -107,8 +119,8 @@ pub struct TriggerDescriptor {
     pub kind: TriggerKind,
     /// Ids of the columns of `UPDATE OF`.
     pub columns: Vec<u16>,
-    /// The text of `WHEN`.
-    pub condition: Option<String>,
+    /// The condition in `WHEN`.
+    pub condition: Option<StoredSql>,
     /// Ids of the columns that the trigger names.
     pub uses: Vec<u16>,
     /// OID of the function.

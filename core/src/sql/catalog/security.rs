@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::descriptor::FIRST_USER_OID;
 use super::objects::ViewDescriptor;
 use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
 use super::store;
 use super::store::{Described, SystemTable};
+use super::stored::{decode_resolved, resolutions};
 use crate::auth::principal::{Principal, RoleGrant, SUPERUSER_OID};
 use crate::auth::privilege;
 use crate::auth::privilege::{AclItem, Rights, SecuredKind};
+use crate::base::codec::{CodecError, split_version, to_versioned};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::format;
 use crate::base::format::Format;
@@ -101,6 +105,15 @@ impl Described for Protection {
         let (database, object, defaults) = self.of;
         let (schema, kind) = defaults.map_or((0, 0), |(schema, kind)| (schema, kind as u32 + 1));
         Self::TABLE.key(&[database, object, schema, kind].map(u32::to_be_bytes).concat())
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let (version, parts) = split_version(Self::FORMAT, row)?;
+        decode_resolved(parts, 1 < version, |own: Self| own)
     }
 }
 

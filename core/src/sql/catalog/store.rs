@@ -15,6 +15,7 @@ use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
     ViewDescriptor,
 };
+use super::stored::{decode_resolved, resolutions};
 use crate::auth::principal::Principal;
 use crate::base::codec::{CodecError, from_postcard, from_versioned, split_version, to_versioned};
 use crate::base::format::{self, Format};
@@ -161,36 +162,33 @@ impl Described for TableDescriptor {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
-            (_, parts) => {
-                let (mut table, rules, options, triggers, (materialized, partitioning)): (
-                    Self,
-                    Vec<_>,
-                    Vec<_>,
-                    _,
-                    _,
-                ) = from_postcard(parts)?;
-                table
-                    .columns
-                    .iter_mut()
-                    .zip(rules)
-                    .for_each(|(column, rules)| column.rules = rules);
-                table
-                    .indexes
-                    .iter_mut()
-                    .zip(options)
-                    .for_each(|(index, options)| index.options = options);
-                Ok(Self { triggers, partitioning, materialized, ..table })
+            (version, parts) => {
+                decode_resolved(parts, 3 < version, |parts: (Self, Vec<_>, Vec<_>, _, _)| {
+                    let (mut table, rules, options, triggers, (materialized, partitioning)) = parts;
+                    table
+                        .columns
+                        .iter_mut()
+                        .zip(rules)
+                        .for_each(|(column, rules)| column.rules = rules);
+                    table
+                        .indexes
+                        .iter_mut()
+                        .zip(options)
+                        .for_each(|(index, options)| index.options = options);
+                    Self { triggers, partitioning, materialized, ..table }
+                })
             }
         }
     }
 
-    /// The fields of version 3 follow those of version 2.
+    /// The fields of each version follow those of the version before.
     fn encode(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
+        let kinds = (&self.materialized, &self.partitioning);
         to_versioned(
             Self::FORMAT,
-            &(self, rules, options, &self.triggers, (&self.materialized, &self.partitioning)),
+            &(self, rules, options, &self.triggers, kinds, resolutions(self)),
         )
     }
 }
@@ -234,13 +232,15 @@ impl Described for TypeDescriptor {
     }
 
     fn encode(&self) -> Bytes {
-        to_versioned(Self::FORMAT, &(self, &self.shape))
+        to_versioned(Self::FORMAT, &(self, &self.shape, resolutions(self)))
     }
 
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, ty) => from_postcard(ty),
-            (_, parts) => from_postcard(parts).map(|(ty, shape)| Self { shape, ..ty }),
+            (version, parts) => {
+                decode_resolved(parts, 2 < version, |(ty, shape)| Self { shape, ..ty })
+            }
         }
     }
 }
@@ -260,6 +260,15 @@ impl Described for ViewDescriptor {
     const FORMAT: Format = format::VIEW;
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let (version, parts) = split_version(Self::FORMAT, row)?;
+        decode_resolved(parts, 1 < version, |own: Self| own)
     }
 }
 

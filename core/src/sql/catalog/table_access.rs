@@ -360,7 +360,7 @@ impl TableAccess {
         let columns = key.0.get(PREFIX_BYTES..).ok_or(CodecError::Malformed("short key"))?;
         let mut reader = KeyReader::new(columns);
         let decode = |column: &crate::sql::catalog::descriptor::IndexColumn| {
-            let (_, ty) = index.key(&self.descriptor, column.column);
+            let ty = index.key_type(&self.descriptor, column.column);
             decode_key_column(&mut reader, ty, column.descending)
         };
         index.columns.iter().map(decode).collect()

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | 1 | The keys of databases, roles and relation names end with the name. |
 //! | 2 | A zero byte ends the name, so no key is a prefix of another. |
+//! | 3 | Expressions and queries have resolutions. `sql::execute::upgrade` adds them, because it needs the binder. |
 //!
 //! In version 1 the key of `app` is a prefix of the key of `app_test`, and the store sorts the versions of `app`
 //! behind those of `app_test`. A read of the newest version of `app` then finds nothing. Scans find it, unless the
@@ -43,7 +44,7 @@ const VERSION_COUNTER: &[u8] = b"format";
 /// # Errors
 ///
 /// Those of the read; [`TxnError::Corrupted`] if the counter is not a number.
-pub(super) async fn version(txn: &Transaction) -> Result<Option<u64>, TxnError> {
+pub(crate) async fn version(txn: &Transaction) -> Result<Option<u64>, TxnError> {
     let table = SystemTable::Counters;
     let request = GetRequest {
         place: table.place(),
@@ -62,18 +63,28 @@ pub(super) async fn version(txn: &Transaction) -> Result<Option<u64>, TxnError> 
     }
 }
 
-/// Adds the row with the version of a catalog that this program writes.
+/// Adds the row with the version of the catalog.
 ///
 /// # Errors
 ///
 /// Those of the write; [`TxnError::Duplicate`] if there is a version already.
-pub(super) async fn insert_version(txn: &Transaction) -> Result<(), TxnError> {
-    let version = u64::from(format::CATALOG.version).to_be_bytes().to_vec();
-    let table = SystemTable::Counters;
+pub(super) async fn insert_version(txn: &Transaction, version: u8) -> Result<(), TxnError> {
+    let (table, version) = (SystemTable::Counters, u64::from(version).to_be_bytes().to_vec());
     store::insert(txn, table, table.key(VERSION_COUNTER), version.into()).await
 }
 
-/// Upgrades a catalog of this version to the one of this program.
+/// Records that the catalog has the version that this program writes.
+///
+/// # Errors
+///
+/// Those of the read and the write.
+pub(crate) async fn finish(txn: &Transaction) -> Result<(), TxnError> {
+    let (table, version) = (SystemTable::Counters, u64::from(format::CATALOG.version));
+    let row = version.to_be_bytes().to_vec().into();
+    store::put(txn, table, table.key(VERSION_COUNTER), row, LockWait::Forever).await
+}
+
+/// Upgrades the keys of a catalog of this version.
 ///
 /// # Errors
 ///
@@ -96,7 +107,7 @@ async fn end_names(source: &Rc<TxnSource>) -> Result<(), TxnError> {
     // With `autocommit` the commit checks the inserts, without a lock for each.
     let txn = source.begin(TxnOptions { autocommit: true, ..TxnOptions::default() });
     txn.begin_statement().await?;
-    insert_version(&txn).await?;
+    insert_version(&txn, 2).await?;
     let rows = scan_all(&txn).await?;
     txn.write(moves(&rows)?).await?;
     txn.changes_catalog();

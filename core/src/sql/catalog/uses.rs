@@ -1,9 +1,9 @@
 //! The user-defined types and routines that other objects use.
 
 use super::descriptor::{ColumnDescriptor, TableDescriptor};
-use super::lookup::numbers_in;
 use super::objects::{TypeDescriptor, TypeShape};
 use super::routine::RoutineDescriptor;
+use super::stored::StoredSql;
 use crate::row::types::DataType;
 
 impl ColumnDescriptor {
@@ -14,26 +14,18 @@ impl ColumnDescriptor {
 }
 
 impl TableDescriptor {
-    /// The stored expressions of the indexes and triggers.
-    pub(crate) fn expressions(&self) -> impl Iterator<Item = &String> {
-        self.indexes
-            .iter()
-            .flat_map(|index| index.options.texts())
-            .chain(self.triggers.iter().flat_map(|trigger| &trigger.condition))
-    }
-
     /// Returns the checks, indexes and triggers: OID, kind, name, and the OIDs that each uses.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (u32, &'static str, &str, Vec<u32>)> {
         let checks = self
             .checks
             .iter()
-            .map(|own| (own.oid, "constraint", own.name.as_str(), numbers_in(&own.expr).collect()));
+            .map(|own| (own.oid, "constraint", own.name.as_str(), own.expr.uses().collect()));
         let indexes = self.indexes.iter().map(|own| {
             (
                 own.oid,
                 "index",
                 own.name.as_str(),
-                own.options.texts().flat_map(|text| numbers_in(text)).collect(),
+                own.options.stored().flat_map(StoredSql::uses).collect(),
             )
         });
         let triggers = self.triggers.iter().map(|own| {
@@ -41,11 +33,7 @@ impl TableDescriptor {
                 own.oid,
                 "trigger",
                 own.name.as_str(),
-                own.condition
-                    .iter()
-                    .flat_map(|text| numbers_in(text))
-                    .chain([own.function])
-                    .collect(),
+                own.condition.iter().flat_map(StoredSql::uses).chain([own.function]).collect(),
             )
         });
         checks.chain(indexes).chain(triggers)
@@ -63,12 +51,7 @@ impl RoutineDescriptor {
             .filter_map(DataType::user_oid);
         types
             .chain(self.parameters.iter().filter_map(|own| own.domain))
-            .chain(
-                self.parameters
-                    .iter()
-                    .flat_map(|own| &own.default)
-                    .flat_map(|text| numbers_in(text)),
-            )
+            .chain(self.parameters.iter().flat_map(|own| &own.default).flat_map(StoredSql::uses))
             .collect()
     }
 }
@@ -84,7 +67,7 @@ impl TypeDescriptor {
             TypeShape::Domain(domain) => {
                 let texts = domain.checks.iter().map(|check| &check.expr).chain(&domain.default);
                 texts
-                    .flat_map(|text| numbers_in(text))
+                    .flat_map(StoredSql::uses)
                     .chain(domain.rules.domain)
                     .chain(domain.base.user_oid())
                     .collect()

@@ -170,8 +170,11 @@ fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> bool {
 }
 
 fn violation(table: &TableDescriptor, index: &IndexDescriptor, entries: [&Row; 2]) -> SqlError {
-    let (names, types): (Vec<_>, Vec<_>) =
-        index.columns.iter().map(|key| index.key(table, key.column)).unzip();
+    let (names, types): (Vec<_>, Vec<_>) = index
+        .columns
+        .iter()
+        .map(|key| (index.key_name(table, key.column), index.key_type(table, key.column)))
+        .unzip();
     let [new, old] = entries.map(|values| {
         format!(
             "({})=({})",

@@ -76,7 +76,8 @@ fn stored_row((key, value): (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
     Ok(BulkRow { place, hash: header.hash, key, row })
 }
 
-/// Restores one block and returns the number of its rows.
+/// Restores one block and returns the number of its rows. The empty block is the last one: it upgrades the catalog, which
+/// an earlier program may have written.
 async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
     let invalid = |error: CodecError| {
         SqlError::new(
@@ -93,8 +94,12 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
         let message = "a backup can only be restored into a new cluster";
         return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
+    let stored = block_rows(block).map_err(invalid)?;
+    if stored.is_empty() {
+        return Ok(super::upgrade::resolve_all(txn).await.map(|()| 0)?);
+    }
     let (mut rows, mut count) = (Vec::new(), 0);
-    for row in block_rows(block).map_err(invalid)? {
+    for row in stored {
         let row = stored_row(row).map_err(invalid)?;
         count += 1;
         if row.place.table == SystemTable::Databases.place().table && !txn.has_writes() {

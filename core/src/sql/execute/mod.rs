@@ -37,6 +37,7 @@ mod scan;
 mod set;
 mod sort;
 mod subquery;
+pub(crate) mod upgrade;
 mod window;
 mod window_value;
 pub(crate) mod write;

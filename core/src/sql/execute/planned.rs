@@ -105,7 +105,7 @@ impl PlanFacts {
         pg_catalog::view(schema, name).map(Self::system_view)
     }
 
-    fn system_view(view: &pg_catalog::View) -> bind::Relation {
+    pub(super) fn system_view(view: &pg_catalog::View) -> bind::Relation {
         let column =
             |(name, ty): &(&str, DataType)| ViewColumn { name: (*name).to_owned(), ty: ty.clone() };
         bind::Relation::View {
@@ -148,7 +148,7 @@ impl PlanFacts {
     }
 }
 
-fn relation_for_binder(relation: &Relation) -> bind::Relation {
+pub(super) fn relation_for_binder(relation: &Relation) -> bind::Relation {
     match relation {
         Relation::Table(table) => bind::Relation::Table(Rc::clone(table)),
         Relation::View(view) => bind::Relation::UserView(Rc::clone(view)),
@@ -191,6 +191,12 @@ impl Names for PlanFacts {
 
     fn scope(&self) -> Option<CatalogScope<'_>> {
         Some(self.lookup())
+    }
+}
+
+impl bind::LiteralReader for ExecContext {
+    fn read(&self, cast: &Expr) -> Result<Option<Datum>, SqlError> {
+        super::run::evaluated_once(self, &[], |context| eval(cast, &[], context)).map(Some)
     }
 }
 
@@ -344,8 +350,8 @@ impl Recorder<'_> {
                 index.options.has_entries()
                     && index
                         .options
-                        .texts()
-                        .any(|text| text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
+                        .stored()
+                        .any(|own| own.text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
             }) {
                 self.needs_literals.set(true);
             }

@@ -7,11 +7,10 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::{Expr, eval, eval_filter};
-use crate::sql::bind::{bind_check, bind_computed, bind_index, restricted};
+use crate::sql::bind::{StoredKind, bind_index, bind_stored, restricted};
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::table_access::{IndexEntry, RowRules, TableAccess};
-use crate::sql::parse::parse_expression;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::text_of;
 
@@ -33,18 +32,14 @@ pub(super) fn rules<'a>(
     }
     if !table.checks.is_empty() || table.columns.iter().any(|column| column.is_computed()) {
         let facts = PlanFacts::held(context)?;
-        // Positions refer to the stored text, not to the client's statement.
-        let plain = |error: SqlError| SqlError { position: None, ..error };
         for (at, column) in table.columns.iter().enumerate() {
             if let (true, Some(text)) = (column.is_computed(), &column.default) {
-                let expr = parse_expression(text).map_err(plain)?;
-                let bound = bind_computed(&expr, table, at, &facts).map_err(plain)?;
+                let (bound, _) = bind_stored(text, StoredKind::Computed(table, at), &facts)?;
                 rules.computed.push((at, restricted(bound, &column.ty, column.rules)));
             }
         }
         for check in &table.checks {
-            let expr = parse_expression(&check.expr).map_err(plain)?;
-            rules.checks.push(bind_check(&expr, table, &facts).map_err(plain)?);
+            rules.checks.push(bind_stored(&check.expr, StoredKind::Check(table), &facts)?.0);
         }
     }
     Ok(access.rules.get_or_init(|| rules))

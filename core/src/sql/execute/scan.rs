@@ -164,7 +164,7 @@ impl Scanner {
                 let table = Rc::clone(&self.access);
                 let descriptor = &table.descriptor.indexes[*index];
                 let next = descriptor.columns.get(start.len());
-                let ty = next.map(|next| descriptor.key(&table.descriptor, next.column).1);
+                let ty = next.map(|next| descriptor.key_type(&table.descriptor, next.column));
                 let (Datum::Array(array), Some(ty)) = (array, ty) else { return Ok(()) };
                 if start.iter().any(Datum::is_null) {
                     return Ok(());

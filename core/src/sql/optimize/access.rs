@@ -8,6 +8,7 @@ use crate::row::eval::{CompareOp, Expr};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::plan::{Access, RangeBound};
 
 /// Largest number of rows that an IN list looks up by their keys. A longer list leads to a scan.
@@ -343,7 +344,7 @@ fn type_of(expr: &Expr, lowering: Lowering<'_>) -> Option<DataType> {
 
 /// The types of a table's columns and of the expressions of one index.
 #[derive(Clone, Copy)]
-struct KeyTypes<'a>(&'a TableDescriptor, &'a [(String, DataType)]);
+struct KeyTypes<'a>(&'a TableDescriptor, &'a [(StoredSql, DataType)]);
 
 impl<'a> KeyTypes<'a> {
     fn get(self, column: usize) -> Option<&'a DataType> {

@@ -5,7 +5,6 @@ use super::show::show;
 use crate::row::eval::Expr;
 use crate::row::functions;
 use crate::sql::catalog::descriptor::IndexDescriptor;
-use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::plan::{
     Access, ChangeSource, ConflictPlan, Estimate, JoinMethod, JoinType, Lookup, MergePlan,
     PhysicalPlan, Plan, PlanRoot, ScanMethod, SetCall, SortKey, Subquery, SubqueryKind, TableScan,
@@ -51,7 +50,7 @@ pub fn explain(plan: &Plan, costs: bool) -> Vec<String> {
         out.plan(cte, 1, &plan_names(cte));
     }
     // The names of internal functions begin with a zero byte.
-    out.lines.iter().map(|line| line.replace(NUMBERED, "")).collect()
+    out.lines.iter().map(|line| line.replace('\0', "")).collect()
 }
 
 struct Out {
@@ -460,7 +459,7 @@ fn scan_names(scan: &TableScan) -> Vec<String> {
 
 fn key_names(scan: &TableScan, index: usize) -> Vec<String> {
     let Some(index) = scan.table.indexes.get(index) else { return Vec::new() };
-    index.columns.iter().map(|key| index.key(&scan.table, key.column).0.to_owned()).collect()
+    index.columns.iter().map(|key| index.key_name(&scan.table, key.column)).collect()
 }
 
 /// Returns the names that a plan's columns have in conditions.

@@ -114,7 +114,7 @@ fn only_columns_that_are_read_are_needed() {
 
 #[test]
 fn defaults_take_their_columns_type() {
-    let default = |text: &str, ty: &DataType| bind_default(text, ty, "c", &world());
+    let default = |text: &str, ty: &DataType| bind_default(&text.into(), ty, "c", &world());
     let value = default("'7'", &DataType::Int4).unwrap();
     assert_eq!(value, Expr::Const(Datum::Int4(7), DataType::Int4));
     let value = default("1 + 1", &DataType::Int8).unwrap();

@@ -275,9 +275,16 @@ impl<'a> Cursor<'a> {
 
     /// Reads an expression that the catalog stores.
     pub(super) fn source_expr(&mut self) -> Result<SourceExpr, SqlError> {
-        let first = self.index;
-        let expr = self.expr()?;
-        Ok(SourceExpr { expr, text: self.scan.text_of(first..self.index).to_owned() })
+        self.with_source(Self::expr)
+    }
+
+    fn with_source(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<Expr, SqlError>,
+    ) -> Result<SourceExpr, SqlError> {
+        let (first, position) = (self.index, self.position());
+        let expr = read(self)?;
+        Ok(SourceExpr { expr, text: self.scan.text_of(first..self.index).to_owned(), position })
     }
 
     /// Skips `COLLATE name` if it names the order of bytes, which is the only supported one.
@@ -305,8 +312,8 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads the expression after DEFAULT.
-    pub(super) fn default_expr(&mut self) -> Result<Expr, SqlError> {
-        adapter::default_expression(self)
+    pub(super) fn default_expr(&mut self) -> Result<SourceExpr, SqlError> {
+        self.with_source(adapter::default_expression)
     }
 
     /// Reads a type name.

@@ -17,11 +17,11 @@ mod limits;
 mod merge;
 mod normalize;
 pub(crate) mod plpgsql;
+mod respell;
 mod scan;
 mod script;
 mod stored;
 mod syntax;
-mod tables;
 mod type_name;
 mod utility;
 
@@ -30,7 +30,7 @@ mod tests;
 
 pub use normalize::{NormalizedText, TextLiteral, TextLiteralKind, normalize};
 pub use plpgsql::program::NamePrecedence;
+pub(crate) use respell::{TableMention, TextPart, respelled, table_ends};
 pub use script::{Parsed, parse, parse_one};
-pub(crate) use stored::{NameUse, parse_type_name, replace_names};
-pub use stored::{parse_expression, with_plain_columns};
-pub use tables::{TableMention, replace_tables};
+pub use stored::parse_expression;
+pub(crate) use stored::parse_type_name;

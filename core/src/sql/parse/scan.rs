@@ -78,8 +78,12 @@ impl<'a> Scan<'a> {
     /// # Errors
     ///
     /// 42601 for an unterminated literal, comment or name, for letters directly after a number, and for an escape
-    /// of the zero character.
+    /// of the zero character. 22021 for the zero character itself.
     pub(super) fn new(text: &'a str) -> Result<Self, SqlError> {
+        if text.contains('\0') {
+            let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
+            return Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message));
+        }
         let mut raw = Vec::with_capacity(text.len() / 3);
         let outcome =
             Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location_into_buf(&mut raw);

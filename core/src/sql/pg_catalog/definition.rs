@@ -1,21 +1,22 @@
 //! Definitions of indexes, constraints, defaults and views as SQL text, for `pg_get_indexdef`, `pg_get_constraintdef`,
 //! `pg_get_expr` and `pg_get_viewdef`.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::fixed::operator_class;
-use super::names::{expression, relation_name, scope};
+use super::names::{expression, relation_name, scope, spelling};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::identifier;
-use crate::sql::bind::{bind_computed, bind_key, print};
+use crate::sql::bind::{StoredKind, bind_stored, print};
 use crate::sql::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
 };
 use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
-use crate::sql::catalog::lookup::NUMBERED;
-use crate::sql::catalog::objects::ViewDescriptor;
+use crate::sql::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::parse::ast::ExprKind;
+use crate::sql::catalog::stored::StoredSql;
+use crate::sql::parse::ast::{ExprKind, ObjectName};
 use crate::sql::parse::parse_expression;
 use crate::sql::statement::context::ExecContext;
 
@@ -95,10 +96,8 @@ pub(super) fn key(
     key: &IndexColumn,
     pretty: bool,
 ) -> String {
-    if key.column < FIRST_EXPRESSION {
-        return column(table, key);
-    }
-    let text = over_table(context, table, index.key(table, key.column).0, pretty);
+    let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, key) };
+    let text = over_table(context, table, &index.options.expressions[usize::from(at)].0, pretty);
     if !text.starts_with('(')
         && parse_expression(&text).is_ok_and(|expr| matches!(expr.kind, ExprKind::Function(_)))
     {
@@ -112,23 +111,38 @@ pub(super) fn key(
 pub(super) fn over_table(
     context: &ExecContext,
     table: &Rc<TableDescriptor>,
-    text: &str,
+    stored: &StoredSql,
     pretty: bool,
 ) -> String {
-    let printed = || {
-        print::printed(
-            &bind_key(
-                &parse_expression(text)?,
-                false,
-                table,
-                &scope(context, &*context.catalog()?),
-            )?
-            .0,
-            &table.columns,
-            pretty,
-        )
-    };
-    expression(context, printed().as_deref().unwrap_or(text))
+    of_kind(context, table, (stored, StoredKind::Key(table)), pretty)
+}
+
+/// Prints the bound form of an expression. Returns its text with the present names if that is not possible.
+fn of_kind(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    (stored, kind): (&StoredSql, StoredKind<'_>),
+    pretty: bool,
+) -> String {
+    let Ok(catalog) = context.catalog() else { return stored.over(table) };
+    let spelling = spelling(context, &catalog);
+    bind_stored(stored, kind, &spelling.scope)
+        .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling))
+        .unwrap_or_else(|_| {
+            spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, table))
+        })
+}
+
+/// Returns the WHEN of a trigger.
+pub(super) fn trigger_condition(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    stored: &StoredSql,
+) -> String {
+    let Ok(catalog) = context.catalog() else { return stored.text.clone() };
+    spelling(context, &catalog).shown(stored, &BTreeMap::new(), |name| {
+        Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
+    })
 }
 
 /// Returns the definition of one key column, as `pg_get_indexdef` does if it is called with a column number.
@@ -191,49 +205,91 @@ pub(super) fn constraint(
 
 /// Returns the query of a view, as `pg_get_viewdef` does.
 pub(super) fn view(context: &ExecContext, catalog: &Catalog, view: &ViewDescriptor) -> String {
-    let table = |number: usize| {
-        let Some(table) = view.tables.get(number) else { return String::new() };
-        let names: Vec<_> = table.columns.iter().map(|(_, name)| identifier(name)).collect();
-        let alias = || format!("{}({})", identifier(&table.name), names.join(", "));
-        match catalog.relation_by_oid(table.oid) {
-            Some(relation) => {
-                let own = relation_name(context, catalog, relation);
-                let same = relation.name() == table.name && columns_are(relation, &table.columns);
-                if same {
-                    own
-                } else if columns_are(relation, &table.columns) {
-                    format!("{own} {}", identifier(&table.name))
-                } else {
-                    format!("{own} {}", alias())
-                }
-            }
-            None => super::views::by_oid(table.oid)
-                .map(|view| format!("{}.{} {}", view.schema, view.name, identifier(&table.name)))
-                .unwrap_or_default(), // a system view
+    // The schema in `schema.table.column` may have another name, and the table may need an alias.
+    let column = |name: &ObjectName| match name.parts.as_slice() {
+        [_, table, column] => {
+            Some(format!("{}.{}", identifier(&table.text), identifier(&column.text)))
         }
+        _ => None, // has no schema
     };
-    let query = scope(context, catalog).shown(&view.query, &view.path);
-    let mut parts = query.split(NUMBERED);
-    let first = parts.next().unwrap_or_default();
-    let mut out = format!(" {}", first);
-    for part in parts {
-        let (number, rest) = part.split_once('"').unwrap_or((part, ""));
-        out.pop(); // the quote before the number
-        out.push_str(&table(number.parse().unwrap_or(usize::MAX)));
-        out.push_str(rest);
-    }
-    out.push(';');
-    out
+    let tables = tables_of(context, catalog, view);
+    format!(" {};", spelling(context, catalog).shown(&view.query, &tables, column))
 }
 
-/// Whether a table or view has exactly these columns.
-fn columns_are(relation: &Relation, columns: &[(u16, String)]) -> bool {
-    let names: Vec<&str> = match relation {
-        Relation::Table(table) => table.columns.iter().map(|c| c.name.as_str()).collect(),
-        Relation::View(view) => view.columns.iter().map(|c| c.name.as_str()).collect(),
+/// Returns the condition of a policy on a table.
+pub(super) fn policy_condition(
+    context: &ExecContext,
+    catalog: &Catalog,
+    table: &TableDescriptor,
+    view: &ViewDescriptor,
+) -> String {
+    let mut tables = tables_of(context, catalog, view);
+    tables.values_mut().take(1).for_each(|(_, own)| own.clear());
+    let column = |name: &ObjectName| {
+        let own = view.query.column_name(name, table)?;
+        let is_whole = view.query.resolved.columns.get(&name.position()) == Some(&None);
+        // In a subquery a new name alone could be that of another table's column.
+        let is_clear = view.tables.len() == 1 || own == identifier(&name.name().text);
+        Some(match is_whole || is_clear && name.schema().is_none() {
+            true => own,
+            false => format!("{}.{own}", identifier(&table.name)),
+        })
+    };
+    let query = spelling(context, catalog).shown(&view.query, &tables, column);
+    query.split_once("WHERE ").unwrap_or_default().1.to_owned()
+}
+
+/// Returns the end and the new text of each table of a view, by its position.
+fn tables_of(
+    context: &ExecContext,
+    catalog: &Catalog,
+    view: &ViewDescriptor,
+) -> BTreeMap<u32, (usize, String)> {
+    let shown = |table: &ViewTable| match catalog.relation_by_oid(table.oid) {
+        Some(relation) => aliased(relation_name(context, catalog, relation), relation, table, view),
+        None => super::views::by_oid(table.oid)
+            .map(|view| format!("{}.{} {}", view.schema, view.name, identifier(&table.name)))
+            .unwrap_or_default(), // a system view
+    };
+    let places = view.query.resolved.tables.iter();
+    let places =
+        places.filter_map(|(at, (number, end))| Some((at, view.tables.get(*number)?, end)));
+    places.map(|(position, table, end)| (*position, (*end, shown(table)))).collect()
+}
+
+/// Returns the name of a relation with the alias that gives it and its columns the names that a view uses.
+fn aliased(name: String, relation: &Relation, table: &ViewTable, view: &ViewDescriptor) -> String {
+    let present: Vec<(u16, &str)> = match relation {
+        Relation::Table(own) => own.columns.iter().map(|c| (c.id, c.name.as_str())).collect(),
+        Relation::View(own) => (0..).zip(own.columns.iter().map(|c| c.name.as_str())).collect(),
         Relation::Index(..) | Relation::Sequence(_) => Vec::new(),
     };
-    names.into_iter().eq(columns.iter().map(|(_, name)| name.as_str()))
+    // New columns follow the former ones.
+    let pair = |(id, now): &(u16, &str)| {
+        let at = table.columns.binary_search_by_key(id, |(own, _)| *own).ok()?;
+        Some((identifier(now), identifier(&table.columns[at].1)))
+    };
+    let (pairs, alias): (Vec<_>, _) =
+        (present.iter().map_while(pair).collect(), identifier(&table.name));
+    let is_used = |(id, _): &(u16, String)| {
+        matches!(relation, Relation::View(_))
+            || view.uses.contains(&ViewUse { oid: table.oid, column: Some(*id) })
+    };
+    let former = pairs.iter().map(|(_, former)| former.as_str()).collect::<Vec<_>>().join(", ");
+    if pairs.len() < present.len()
+        && view.query.text.contains('*')
+        && table.columns.iter().all(is_used)
+    {
+        // `*` must not return the new columns.
+        let now: Vec<_> = pairs.iter().map(|(now, _)| now.as_str()).collect();
+        format!("(SELECT {} FROM {name}) {alias}({former})", now.join(", "))
+    } else if pairs.iter().any(|(now, former)| now != former) {
+        format!("{name} {alias}({former})")
+    } else if relation.name() == table.name {
+        name
+    } else {
+        format!("{name} {alias}")
+    }
 }
 
 /// Returns the definition of a CHECK constraint.
@@ -262,13 +318,8 @@ pub(super) fn default(
         return Some(if pretty { without_parentheses(&text).to_owned() } else { text });
     }
     let shared = Rc::new(table.clone());
-    let ordinal = table.ordinal(&column.name)?;
-    let printed = parse_expression(text)
-        .and_then(|expr| {
-            bind_computed(&expr, &shared, ordinal, &scope(context, &*context.catalog()?))
-        })
-        .and_then(|bound| print::printed(&bound, &table.columns, pretty));
-    Some(expression(context, printed.as_deref().unwrap_or(text)))
+    let kind = StoredKind::Computed(&shared, table.ordinal(&column.name)?);
+    Some(of_kind(context, table, (text, kind), pretty))
 }
 
 /// Removes parentheses around a whole expression.

@@ -5,7 +5,7 @@ use super::rows::Source;
 use crate::row::datum::Row;
 use crate::row::type_table::TYPES;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::sql::catalog::lookup::{extension_of, numbers_in};
+use crate::sql::catalog::lookup::extension_of;
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::Relation;
 use std::collections::BTreeSet;
@@ -52,8 +52,10 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     };
     for view in catalog.queries(database) {
         // GROUP BY may rely on primary keys, which pg_dump creates after the data.
-        let (used, groups) =
-            (view.uses.iter().map(|used| used.oid), view.query.to_lowercase().contains("group"));
+        let (used, groups) = (
+            view.uses.iter().map(|used| used.oid),
+            view.query.text.to_lowercase().contains("group"),
+        );
         let keys = used
             .clone()
             .filter(|_| groups)
@@ -114,10 +116,7 @@ fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u
         }
         add((if index.constraint { CONSTRAINT } else { RELATION }, index.oid), [table.oid].into());
     }
-    table
-        .checks
-        .iter()
-        .for_each(|check| add((CONSTRAINT, check.oid), numbers_in(&check.expr).collect()));
+    table.checks.iter().for_each(|check| add((CONSTRAINT, check.oid), check.expr.uses().collect()));
     table
         .foreign_keys
         .iter()
@@ -125,9 +124,7 @@ fn of_table(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u
     for column in
         table.columns.iter().filter(|column| column.generated.is_none() || column.is_computed())
     {
-        let Some(text) = &column.default else { continue };
-        let relations =
-            text.split("'::regclass").filter_map(|before| before.rsplit_once('\'')?.1.parse().ok());
-        add((DEFAULT, default_oid(table, column.id)), numbers_in(text).chain(relations).collect());
+        let Some(default) = &column.default else { continue };
+        add((DEFAULT, default_oid(table, column.id)), default.uses().collect());
     }
 }

@@ -202,8 +202,7 @@ fn view_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
 /// unnecessary parentheses.
 fn shown_expression(context: &ExecContext, args: &[Datum]) -> Outcome {
     let stored = args.first().and_then(Datum::as_str).unwrap_or_default();
-    let stored = names::expression(context, stored);
-    let text = Datum::text(&stored);
+    let text = Datum::text(stored);
     if args.get(2).and_then(Datum::as_bool) != Some(true) {
         return Ok(text);
     }
@@ -215,7 +214,8 @@ fn shown_expression(context: &ExecContext, args: &[Datum]) -> Outcome {
     if let Some(own) = table
         .indexes
         .iter()
-        .flat_map(|index| index.options.texts())
+        .flat_map(|index| index.options.stored())
+        .chain(table.checks.iter().map(|check| &check.expr))
         .find(|own| definition::over_table(context, table, own, false) == stored)
     {
         return Ok(Datum::text(&definition::over_table(context, table, own, true)));

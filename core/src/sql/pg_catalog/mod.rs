@@ -30,7 +30,7 @@ mod views;
 
 pub(crate) use cluster::ACCESS_METHODS;
 pub(crate) use comments::EXTENSIONS;
-pub(crate) use names::{name_of, scope};
+pub(crate) use names::{name_of, scope, spelling};
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;
 pub(crate) use views::{View, by_oid as view_by_oid, view};

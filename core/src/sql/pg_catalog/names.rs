@@ -5,15 +5,18 @@ use crate::base::error::{SqlError, SqlState, sqlstate};
 use crate::row::compound::CompoundType;
 use crate::row::datum::Datum;
 use crate::row::functions;
+use crate::row::text::RenderOptions;
 use crate::row::type_table::TYPES;
 use crate::row::types::DataType;
-use crate::sql::bind::deparse::{self, identifier, split_name};
+use crate::sql::bind::deparse::{Spelling, identifier, split_name};
 use crate::sql::bind::{resolve_type, rules_in, with_precision};
 use crate::sql::catalog::lookup::{CatalogScope, extension_of};
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::error::INVALID_NAME;
 use crate::sql::parse::parse_type_name;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
 
 /// Returns the oid of the object with this name. `function` is the input function of a `reg…` type.
 pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result<Datum, SqlError> {
@@ -131,10 +134,17 @@ pub(super) fn type_name(context: &ExecContext, catalog: &Catalog, ty: &DataType)
     }
 }
 
-/// Returns a stored expression as `pg_get_expr` does.
-pub(super) fn expression(context: &ExecContext, text: &str) -> String {
-    let Ok(catalog) = context.catalog() else { return text.to_owned() };
-    deparse::shown(&scope(context, &catalog).shown(text, &[]), |ty, oid| name_of(context, ty, oid))
+/// Returns a default as `pg_get_expr` does.
+pub(super) fn expression(context: &ExecContext, stored: &StoredSql) -> String {
+    let Ok(catalog) = context.catalog() else { return stored.text.clone() };
+    spelling(context, &catalog).value(stored)
+}
+
+/// Returns the names and styles with which a session sees stored definitions.
+pub(crate) fn spelling<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> Spelling<'a> {
+    let facts = &context.facts;
+    let options = RenderOptions { zone: &facts.zone, style: facts.style, names: Some(context) };
+    Spelling { scope: scope(context, catalog), options }
 }
 
 /// `format_type`
@@ -178,6 +188,8 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     };
     let catalog = context.catalog()?;
     let path = &context.facts.search_path;
+    let temporary = path.iter().find(|own| schema == Some(PG_TEMP) && is_temporary(own));
+    let schema = temporary.map(String::as_str).or(schema);
     if let Some(found) = catalog.relation(context.facts.database.oid, path, schema, name) {
         return Ok(Some(found.oid()));
     }
@@ -209,7 +221,7 @@ fn reg_type(context: &ExecContext, name: &str) -> Result<Datum, SqlError> {
 pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>, SqlError> {
     let catalog = context.catalog()?;
     let (scope, name) = (scope(context, &catalog), parse_type_name(name)?);
-    let oid = rules_in(&name, &scope, None)
+    let oid = rules_in(&name, &scope)
         .domain
         .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));
     let oid = oid.or_else(|| {

@@ -14,7 +14,6 @@ use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::{
     ColumnDescriptor, Generated, IndexDescriptor, SequenceDescriptor, TableDescriptor,
 };
-use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::{DATABASE_OWNER, Relation};
 use crate::sql::statement::temporary::is_temporary;
@@ -157,13 +156,9 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
             }
             Relation::Index(table, place) => {
                 for (at, key) in table.indexes[*place].columns.iter().enumerate() {
-                    let (name, ty) = table.indexes[*place].key(table, key.column);
-                    add(
-                        at + 1,
-                        if key.column < FIRST_EXPRESSION { name } else { "expr" },
-                        ty,
-                        (false, false),
-                    );
+                    let ty = table.indexes[*place].key_type(table, key.column);
+                    let column = table.columns.get(usize::from(key.column));
+                    add(at + 1, column.map_or("expr", |column| &column.name), ty, (false, false));
                 }
             }
             Relation::View(view) => {
@@ -246,7 +241,7 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
     let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         let keys =
             key_numbers(table, index).chain(index.options.include.iter().map(|id| attnum(*id)));
-        let shown = |text: &String| definition::over_table(source.context, table, text, false);
+        let shown = |text| definition::over_table(source.context, table, text, false);
         let expressions: Vec<_> =
             index.options.expressions.iter().map(|(text, _)| shown(text)).collect();
         let options = index
@@ -256,10 +251,10 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
         let collations = index
             .columns
             .iter()
-            .map(|key| Datum::Oid(super::types::layout(index.key(table, key.column).1).2));
+            .map(|key| Datum::Oid(super::types::layout(index.key_type(table, key.column)).2));
         let classes = index.columns.iter().enumerate().map(|(at, key)| {
             Datum::Oid(operator_class(
-                index.key(table, key.column).1,
+                index.key_type(table, key.column),
                 index.options.classes.get(at).and_then(Option::as_deref),
             ))
         });
@@ -351,7 +346,10 @@ fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
                 .bool("conislocal", true)
                 .bool("connoinherit", check.no_inherit)
                 .set("conkey", vector(DataType::Int2, check.columns.iter().map(|id| attnum(*id))))
-                .set("conbin", Datum::text(&super::names::expression(source.context, &check.expr)))
+                .set(
+                    "conbin",
+                    Datum::text(&definition::over_table(source.context, table, &check.expr, false)),
+                )
                 .done()
         })
     })

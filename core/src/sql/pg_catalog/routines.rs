@@ -225,7 +225,9 @@ fn trigger_definition(
     let condition = own
         .condition
         .as_ref()
-        .map(|text| format!(" WHEN ({})", names::expression(context, text)))
+        .map(|text| {
+            format!(" WHEN ({})", super::definition::trigger_condition(context, table, text))
+        })
         .unwrap_or_default();
     let (name, on) = (identifier(&own.name), scope.qualified(&table.schema, &table.name));
     format!(

@@ -13,7 +13,6 @@ use crate::row::datum::{Datum, Row};
 use crate::row::types::DataType;
 use crate::sql::catalog::authorize::{Operation, Reach};
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::security::{PolicyCondition, RowPolicy};
 use crate::sql::catalog::snapshot::{INFORMATION_SCHEMA, PUBLIC, Relation};
 
@@ -141,15 +140,7 @@ pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
 fn policy_row(source: &Source<'_>, table: &TableDescriptor, policy: &RowPolicy) -> Row {
     let text = |condition: &Option<PolicyCondition>| {
         condition.as_ref().map_or(Datum::Null, |PolicyCondition { view, .. }| {
-            let view = ViewDescriptor {
-                query: view.query.split_once("WHERE ").unwrap_or_default().1.to_owned(),
-                ..view.clone()
-            };
-            Datum::text(
-                definition::view(source.context, &source.catalog, &view)
-                    .trim()
-                    .trim_end_matches(';'),
-            )
+            Datum::text(&definition::policy_condition(source.context, &source.catalog, table, view))
         })
     };
     let (_, letter, word) = privilege::each(policy.commands)

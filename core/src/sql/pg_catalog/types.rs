@@ -10,12 +10,13 @@ use crate::row::datum::{Datum, Row};
 use crate::row::record::RowType;
 use crate::row::type_table::{TYPES, oid};
 use crate::row::types::DataType;
-use crate::sql::catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
+use crate::sql::catalog::descriptor::CheckDescriptor;
 use crate::sql::catalog::lookup::extension_of;
-use crate::sql::catalog::objects::{TypeDescriptor, TypeRules, TypeShape};
+use crate::sql::catalog::objects::{DomainDefinition, TypeDescriptor, TypeRules, TypeShape};
 use crate::sql::catalog::snapshot::{Catalog, UserType};
-use crate::sql::parse::replace_names;
+use crate::sql::parse::{TextPart, respelled};
 use crate::sql::statement::context::ExecContext;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Returns the alignment, storage and collation that PostgreSQL has for a type.
@@ -244,14 +245,12 @@ pub(super) fn check_definition(
 ) -> Option<String> {
     let (known, check) =
         domain_checks(catalog, context.facts.database.oid).find(|(_, check)| check.oid == oid)?;
-    let table = TableDescriptor {
-        columns: vec![ColumnDescriptor::new(0, "value", known.ty.clone())],
-        ..TableDescriptor::new(0, 0, ("", ""), 0)
-    };
-    replace_names(&super::definition::check(context, &Rc::new(table), check, pretty), |_, name| {
-        (name.to_string() == "value").then(|| "VALUE".to_owned())
-    })
-    .ok()
+    let table = Rc::new(DomainDefinition::table_for("", &known.ty));
+    let text = super::definition::check(context, &table, check, pretty);
+    Some(respelled(&text, &BTreeMap::new(), |part| {
+        matches!(part, TextPart::Name(name) if name.to_string() == "value")
+            .then(|| "VALUE".to_owned())
+    }))
 }
 
 /// `pg_range`

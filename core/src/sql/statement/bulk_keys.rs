@@ -10,7 +10,6 @@ use super::wire::text_of;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{IndexId, TableId};
 use crate::base::key::Key;
-use crate::sql::catalog::lookup::NUMBERED;
 use crate::sql::catalog::table_access::TableAccess;
 
 /// Maximum number of constraints in one transaction.
@@ -113,10 +112,10 @@ pub(crate) fn key_detail(
     key: &Key,
 ) -> Option<String> {
     let values = access.key_values(index, key).ok()?;
-    let column = |at: usize| index.key(&access.descriptor, index.columns[at].column);
-    let names: Vec<_> = (0..values.len()).map(|at| column(at).0.replace(NUMBERED, "")).collect();
-    let texts: Vec<_> =
-        values.iter().enumerate().map(|(at, value)| text_of(value, column(at).1)).collect();
+    let (table, keys) = (&access.descriptor, index.columns.iter().take(values.len()));
+    let names: Vec<_> = keys.clone().map(|key| index.key_name(table, key.column)).collect();
+    let types = keys.map(|key| index.key_type(table, key.column));
+    let texts: Vec<_> = values.iter().zip(types).map(|(value, ty)| text_of(value, ty)).collect();
     Some(format!("({})=({})", names.join(", "), texts.join(", ")))
 }
 

@@ -11,7 +11,6 @@ use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Locked};
 use crate::sql::error::SUCCESS;
-use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{CreateIndex, Name};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
@@ -37,7 +36,8 @@ pub(super) async fn create_index(
     };
     let (catalog, table) = (context.open.catalog().await?, &locked.value);
     create_table::storage_options(context, &create.options, create.tablespace.as_ref())?;
-    let (columns, options) = super::index::describe(create, table, &PlanFacts::of(context).await?)?;
+    context.open.catalog().await?;
+    let (columns, options) = super::index::describe(create, table, context)?;
     let has_entries = options.has_entries();
     if !has_entries {
         context.notice(

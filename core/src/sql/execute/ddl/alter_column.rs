@@ -4,13 +4,14 @@ use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
+use super::definition::resolve_again;
 use super::domain::default_of;
 use super::{default, drop, foreign_key, lock, sequence};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_conversion, bind_default, rules_in};
+use crate::sql::bind::{StoredKind, bind_conversion, bind_default, rules_in};
 use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated};
 use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::snapshot::Catalog;
@@ -33,7 +34,7 @@ pub(super) async fn alter(
         }
         ColumnChange::Default(expr) => {
             check_plain(change, &column, false)?;
-            let text = default::text(expr, &column, change.context).await?;
+            let text = default::of_column(expr, &column, change.context).await?;
             change.new.columns[ordinal].default = text;
         }
         ColumnChange::DropDefault => {
@@ -254,7 +255,7 @@ async fn set_type(
         change_sequences(change, &column, &options).await?;
     }
     let is_plain = is_column(&value, old);
-    let rules = rules_in(name, &facts, None);
+    let rules = rules_in(name, &facts);
     let keeps_rules = rules == column.rules || rules == TypeRules::default();
     change.new.columns[ordinal].rules = rules;
     if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
@@ -265,7 +266,22 @@ async fn set_type(
     }
     change.new.columns[ordinal].ty = to;
     check_references(change, column.id, &column.name, is_plain).await?;
-    super::index::retype(&mut change.new, ordinal, &facts)
+    change.context.open.catalog().await?;
+    resolve_users(change, ordinal)?;
+    super::index::retype(&mut change.new, ordinal, change.context)
+}
+
+/// Resolves the constraints that read a column, and its own expression, for its new type.
+fn resolve_users(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
+    let (table, context) = (Rc::new(change.new.clone()), change.context);
+    let column = &mut change.new.columns[ordinal];
+    for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
+        check.expr = resolve_again(&check.expr, (&table, StoredKind::Check(&table)), context)?.0;
+    }
+    if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
+        *own = resolve_again(own, (&table, StoredKind::Computed(&table, ordinal)), context)?.0;
+    }
+    Ok(())
 }
 
 /// Fails if a new type or new values of a column could violate foreign keys. `is_plain` means that the values stay equal.

@@ -2,14 +2,13 @@
 
 use std::rc::Rc;
 
-use super::names;
+use super::{definition, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
-use crate::sql::bind::{bind_check, numbered};
+use crate::sql::bind::StoredKind;
 use crate::sql::catalog::descriptor::{CheckDescriptor, TableDescriptor};
-use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::CheckClause;
-use crate::sql::parse::with_plain_columns;
+use crate::sql::statement::context::ExecContext;
 
 /// A CHECK constraint that is not part of a descriptor yet.
 pub(super) struct CheckDraft {
@@ -29,10 +28,11 @@ impl CheckDraft {
         self,
         oid: u32,
         table: &TableDescriptor,
-        facts: &PlanFacts,
+        context: &ExecContext,
     ) -> Result<CheckDescriptor, SqlError> {
-        let condition = &self.clause.condition;
-        let bound = bind_check(&condition.expr, &Rc::new(table.clone()), facts)?;
+        let (shared, catalog) = (Rc::new(table.clone()), context.catalog()?);
+        let kind = StoredKind::Check(&shared);
+        let (expr, (bound, _)) = definition::resolve(&self.clause.condition, kind, context)?;
         let ordinals = used_columns(&bound);
         let name = match self.name {
             Some(name) if has_constraint(table, &name) => {
@@ -47,7 +47,7 @@ impl CheckDraft {
                     [one] => table.columns[*one].name.as_str(),
                     _ => "",
                 };
-                let others = || facts.catalog.tables(table.database);
+                let others = || catalog.tables(table.database);
                 let is_taken = |name: &str| {
                     has_constraint(table, name)
                         || others().any(|other| {
@@ -60,7 +60,7 @@ impl CheckDraft {
         Ok(CheckDescriptor {
             oid,
             name,
-            expr: numbered(&with_plain_columns(&condition.text, None)?, &bound, facts)?,
+            expr,
             columns: ordinals.iter().map(|at| table.columns[*at].id).collect(),
             valid: !self.clause.not_valid,
             no_inherit: self.clause.no_inherit,

@@ -6,12 +6,12 @@ use super::check::CheckDraft;
 use super::domain::default_of;
 use super::foreign_key::{self, ReferenceDraft};
 use super::index::key_options;
-use super::{comment, default, names, sequence, temporary};
+use super::{comment, default, definition, names, sequence, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
 use crate::base::limit;
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_computed, deparse, numbered, rules_in};
+use crate::sql::bind::{StoredKind, rules_in};
 use crate::sql::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexColumn, IndexDescriptor, SequenceDescriptor,
     TableDescriptor,
@@ -19,13 +19,13 @@ use crate::sql::catalog::descriptor::{
 use crate::sql::catalog::index::IndexOptions;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store;
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::error::SUCCESS;
-use crate::sql::execute::planned::{self, PlanFacts};
+use crate::sql::execute::planned;
 use crate::sql::parse::ast::{
-    ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, Expr, Name,
-    SequenceOptions, StorageOption, TableConstraint, TableConstraintKind, TypeName,
+    ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, Name, SequenceOptions,
+    SourceExpr, StorageOption, TableConstraint, TableConstraintKind, TypeName,
 };
-use crate::sql::parse::with_plain_columns;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 
@@ -88,11 +88,11 @@ pub(super) struct Draft<'a> {
     pub(super) keys: Vec<(Option<String>, Vec<u16>, bool, IndexOptions)>,
     checks: Vec<CheckDraft>,
     /// Ordinals and expressions of computed columns.
-    computed: Vec<(usize, Expr)>,
+    computed: Vec<(usize, SourceExpr)>,
     /// Ordinals of copied identity columns, and the options of their sequences.
     pub(super) identities: Vec<(usize, SequenceOptions)>,
-    /// Copied CHECK constraints, and the names of their columns.
-    pub(super) copied_checks: Vec<(CheckDescriptor, Vec<String>)>,
+    /// Copied CHECK constraints. Their numbers are replaced.
+    pub(super) copied_checks: Vec<CheckDescriptor>,
     /// Indexes of other tables to be copied. Their names and numbers are replaced.
     pub(super) indexes: Vec<IndexDescriptor>,
     /// Comments on columns: the id of the column and the text.
@@ -174,7 +174,7 @@ impl<'a> Draft<'a> {
                 return Err(declared(what, &self.table.name, &column.name.text, constraint));
             }
         }
-        described.rules = rules_in(&column.ty, &names::scope(self.context, self.catalog), None);
+        described.rules = rules_in(&column.ty, &names::scope(self.context, self.catalog));
         described.default = described.default.or_else(|| default_of(described.rules, self.catalog));
         self.table.columns.push(described);
         Ok(())
@@ -200,7 +200,7 @@ impl<'a> Draft<'a> {
             ColumnConstraintKind::Null => {}
             ColumnConstraintKind::NotNull => described.nullable = false,
             ColumnConstraintKind::Default(expr) => {
-                described.default = default::text(expr, described, self.context).await?;
+                described.default = default::of_column(expr, described, self.context).await?;
             }
             ColumnConstraintKind::PrimaryKey => {
                 self.key(name, vec![ordinal], true, IndexOptions::default())?
@@ -224,8 +224,8 @@ impl<'a> Draft<'a> {
             }
             ColumnConstraintKind::Computed(source) => {
                 described.generated = Some(Generated::Stored);
-                described.default = Some(with_plain_columns(&source.text, None)?);
-                self.computed.push((usize::from(ordinal), source.expr.clone()));
+                described.default = Some(source.text.as_str().into()); // `settle` resolves it
+                self.computed.push((usize::from(ordinal), source.clone()));
             }
         }
         Ok(())
@@ -236,7 +236,7 @@ impl<'a> Draft<'a> {
         &mut self,
         column: &ColumnDescriptor,
         options: &SequenceOptions,
-    ) -> Result<String, SqlError> {
+    ) -> Result<StoredSql, SqlError> {
         if !matches!(column.ty, DataType::Int2 | DataType::Int4 | DataType::Int8) {
             let message = "identity column type must be smallint, integer, or bigint";
             return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
@@ -254,7 +254,7 @@ impl<'a> Draft<'a> {
         made.owner = self.table.owner;
         made.owned_by = Some((self.table.oid, column.id));
         self.sequences.push(made);
-        Ok(deparse::next_value(oid))
+        Ok(StoredSql::next_value(oid))
     }
 
     /// Adds a constraint of the whole table.
@@ -272,11 +272,8 @@ impl<'a> Draft<'a> {
         let columns = key_columns(&self.table, &constraint.columns)?;
         let name = constraint.name.as_ref().map(|name| name.text.clone());
         if let TableConstraintKind::Exclude(index) = &constraint.kind {
-            let (keys, options) = super::index::describe(
-                index,
-                &Rc::new(self.table.clone()),
-                &PlanFacts::held(self.context)?,
-            )?;
+            let (keys, options) =
+                super::index::describe(index, &Rc::new(self.table.clone()), self.context)?;
             return self.key(name, keys.iter().map(|key| key.column).collect(), false, options);
         }
         let primary = constraint.kind == TableConstraintKind::PrimaryKey;
@@ -309,20 +306,17 @@ impl<'a> Draft<'a> {
             let default = self.owned_sequence(&column, &options).await?;
             self.table.columns[ordinal].default = Some(default);
         }
-        for (check, names) in std::mem::take(&mut self.copied_checks) {
+        for check in std::mem::take(&mut self.copied_checks) {
             let oid = self.context.new_number().await?;
-            let columns = names.iter().filter_map(|name| self.table.ordinal(name));
-            let columns = columns.map(|at| self.table.columns[at].id).collect();
-            self.table.checks.push(CheckDescriptor { oid, columns, ..check });
+            self.table.checks.push(CheckDescriptor { oid, ..check });
         }
-        let facts = PlanFacts::of(self.context).await?;
+        self.context.open.catalog().await?;
         if !self.computed.is_empty() {
             let table = Rc::new(self.table.clone());
-            for (ordinal, expr) in std::mem::take(&mut self.computed) {
-                let bound = bind_computed(&expr, &table, ordinal, &facts)?;
-                if let Some(text) = &mut self.table.columns[ordinal].default {
-                    *text = numbered(text, &bound, &facts)?;
-                }
+            for (ordinal, source) in std::mem::take(&mut self.computed) {
+                let kind = StoredKind::Computed(&table, ordinal);
+                let (stored, _) = definition::resolve(&source, kind, self.context)?;
+                self.table.columns[ordinal].default = Some(stored);
             }
         }
         self.checks.sort_by_key(|check| check.position);
@@ -334,7 +328,7 @@ impl<'a> Draft<'a> {
                 return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
             }
             let oid = self.context.new_number().await?;
-            let check = check.describe(oid, &self.table, &facts)?;
+            let check = check.describe(oid, &self.table, self.context)?;
             self.table.checks.push(check);
         }
         Ok(())

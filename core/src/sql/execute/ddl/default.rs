@@ -1,20 +1,39 @@
-//! The text of a column's default in the catalog.
+//! The default of a column, a domain or a parameter.
 
+use super::definition::resolve;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr as BoundExpr;
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_default, bind_new_default, deparse, print};
+use crate::sql::bind::deparse::{Spelling, quoted};
+use crate::sql::bind::{Definer, StoredKind, bind_default, define, print};
 use crate::sql::catalog::descriptor::ColumnDescriptor;
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::execute::planned::PlanFacts;
-use crate::sql::parse::ast::{Expr, ExprKind, Literal};
+use crate::sql::parse::ast::{Expr, ExprKind, Literal, SourceExpr};
+use crate::sql::pg_catalog::spelling;
 use crate::sql::statement::context::ExecContext;
 
-/// Returns the text of a column's default, or `None` if it is NULL.
-pub(super) async fn text(
-    expr: &Expr,
+/// Returns the default of a column, or `None` if it is NULL.
+pub(super) async fn of_column(
+    source: &SourceExpr,
     column: &ColumnDescriptor,
     context: &ExecContext,
-) -> Result<Option<String>, SqlError> {
+) -> Result<Option<StoredSql>, SqlError> {
+    // With a modifier, PostgreSQL stores the conversion of NULL.
+    let has_modifier = matches!(column.ty, DataType::Varchar(Some(_)) | DataType::Char(Some(_)));
+    if is_null(&source.expr) && !has_modifier {
+        return Ok(None);
+    }
+    stored(source, column, context).await.map(Some)
+}
+
+/// Resolves a default. Its text has the form of `pg_get_expr` if that form has the same meaning.
+pub(super) async fn stored(
+    source: &SourceExpr,
+    column: &ColumnDescriptor,
+    context: &ExecContext,
+) -> Result<StoredSql, SqlError> {
+    let expr = &source.expr;
     if let Some(position) = expr.subquery_position() {
         let message = "cannot use subquery in DEFAULT expression";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
@@ -24,23 +43,17 @@ pub(super) async fn text(
         let position = names.first().map_or(expr.position, |name| name.position);
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
     }
-    // With a modifier, PostgreSQL stores the conversion of NULL.
-    let has_modifier = matches!(column.ty, DataType::Varchar(Some(_)) | DataType::Char(Some(_)));
-    if is_null(expr) && !has_modifier {
-        return Ok(None);
-    }
-    let facts = PlanFacts::of(context).await?;
-    let bind = |text: &str| bind_default(text, &column.ty, &column.name, &facts);
-    let text = match printed(expr, column, &facts)? {
-        Some(text) => text,
-        None => deparse::default_text(expr, &column.ty, &facts)?,
-    };
-    bind(&text).map_err(|mut error| {
+    let (facts, kind) = (PlanFacts::of(context).await?, StoredKind::Value(&column.ty));
+    let (written, (bound, ty)) = resolve(source, kind, context)?;
+    let again = printed(expr, (&bound, &ty), spelling(context, &facts.catalog))
+        .and_then(|text| define(&text, kind, Definer::new(&facts, context)).ok())
+        .filter(|(_, (again, _))| comparable(again.clone()) == comparable(bound));
+    let stored = again.map_or(written, |(stored, _)| stored);
+    bind_default(&stored, &column.ty, &column.name, &facts).map_err(|mut error| {
         error.message = error.message.replace(" but expression ", " but default expression ");
-        error.position = None;
         error
     })?;
-    Ok(Some(text))
+    Ok(stored)
 }
 
 /// Whether an expression is NULL, perhaps with a cast.
@@ -52,56 +65,21 @@ fn is_null(expr: &Expr) -> bool {
     expr.kind == ExprKind::Literal(Literal::Null)
 }
 
-/// Returns the text of an expression that consists of several parts. Returns `None` for a single value, and if the text
-/// would have another meaning.
+/// Returns the text that PostgreSQL shows for a default, or `None` if it is shown as it is written.
 fn printed(
     expr: &Expr,
-    column: &ColumnDescriptor,
-    facts: &PlanFacts,
-) -> Result<Option<String>, SqlError> {
-    let is_number =
-        |expr: &Expr| matches!(expr.kind, ExprKind::Literal(Literal::Number(_) | Literal::Bool(_)));
-    let is_single = match &expr.kind {
-        // PostgreSQL prints a larger number as a string with its type.
-        ExprKind::Literal(Literal::Number(text)) => {
-            text.parse::<i64>().is_err() || text.parse::<i32>().is_ok()
+    (bound, ty): (&BoundExpr, &DataType),
+    spelling: Spelling<'_>,
+) -> Option<String> {
+    match &expr.kind {
+        // PostgreSQL prints a larger integer as a string with its type.
+        ExprKind::Literal(Literal::Number(_)) if *ty != DataType::Int8 => None,
+        ExprKind::Literal(Literal::String(text)) => {
+            Some(format!("{}::{}", quoted(text), spelling.type_name(ty)))
         }
-        ExprKind::Literal(_) => true,
-        ExprKind::Unary { operand, .. } => is_number(operand),
-        ExprKind::Function(call) => call.bare,
-        _ => false, // several parts
-    };
-    if is_single {
-        return Ok(None);
+        ExprKind::Function(call) if call.bare => Some(call.name.to_string().to_uppercase()),
+        _ => print::printed(bound, &[], false, spelling).ok(), // has the form of its bound tree
     }
-    let bound = bind_new_default(expr, &column.ty, facts)?;
-    // Relations and user-defined types are stored with their numbers.
-    let mut has_numbers = false;
-    bound.walk(&mut |part| {
-        has_numbers |= match part {
-            BoundExpr::Cast { to, .. } | BoundExpr::Const(_, to) => is_numbered(to),
-            _ => false, // contains no type
-        };
-    });
-    if has_numbers {
-        return Ok(None);
-    }
-    let Ok(text) = print::printed(&bound, &[], false) else { return Ok(None) };
-    let again = crate::sql::parse::parse_expression(&text)
-        .and_then(|parsed| bind_new_default(&parsed, &column.ty, facts));
-    Ok(again.is_ok_and(|again| comparable(again) == comparable(bound)).then_some(text))
-}
-
-fn is_numbered(ty: &DataType) -> bool {
-    let element = ty.element();
-    matches!(
-        element.as_ref().unwrap_or(ty),
-        DataType::Regclass
-            | DataType::Regtype
-            | DataType::Regproc
-            | DataType::Regnamespace
-            | DataType::Regrole
-    )
 }
 
 /// Marks all casts as explicit ones. The difference only matters for types with a maximum length.

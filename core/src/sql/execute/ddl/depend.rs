@@ -10,8 +10,6 @@
 use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
-use crate::sql::bind::deparse::names_relation;
-use crate::sql::catalog::lookup::numbers_in;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::error::SUCCESS;
 use crate::sql::pg_catalog::routine_signature;
@@ -133,21 +131,10 @@ impl Search<'_> {
                     (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
                 }));
                 for relation in self.catalog.relations(self.database) {
-                    match relation {
-                        Relation::Sequence(sequence)
-                            if sequence.owned_by.is_some_and(|(owner, _)| owner == oid) =>
-                        {
-                            found.push((Object::Relation(sequence.oid), true));
-                        }
-                        Relation::Table(table) if table.oid != oid && table.partition.is_none() => {
-                            let names = |text: &String| names_relation(text, oid);
-                            for (at, column) in table.columns.iter().enumerate() {
-                                if column.default.as_ref().is_some_and(names) {
-                                    found.push((Object::Default(table.oid, ordinal(at)), false));
-                                }
-                            }
-                        }
-                        _ => {} // does not depend on it
+                    if let Relation::Sequence(sequence) = relation
+                        && sequence.owned_by.is_some_and(|(owner, _)| owner == oid)
+                    {
+                        found.push((Object::Relation(sequence.oid), true));
                     }
                 }
                 found
@@ -207,9 +194,8 @@ impl Search<'_> {
                 .filter(|own| own.descriptor.uses().contains(&oid))
                 .map(|own| Object::Type(own.descriptor.definition.oid)),
         );
-        for table in catalog
-            .tables(database)
-            .filter(|table| table.partition.is_none() && catalog.relation_by_oid(oid).is_none())
+        for table in
+            catalog.tables(database).filter(|table| table.partition.is_none() && table.oid != oid)
         {
             // The parts and the default of a column of a dropped type are removed with the column.
             for (at, column) in table
@@ -218,7 +204,7 @@ impl Search<'_> {
                 .enumerate()
                 .filter(|(_, column)| column.user_type() != Some(oid))
             {
-                if column.default.iter().flat_map(|text| numbers_in(text)).any(|used| used == oid) {
+                if column.default.iter().flat_map(|own| own.uses()).any(|used| used == oid) {
                     found.push(if column.is_computed() {
                         Object::Column(table.oid, ordinal(at))
                     } else {

@@ -7,9 +7,9 @@ use crate::row::enums::EnumType;
 use crate::row::record::check_nesting;
 use crate::row::types::DataType;
 use crate::sql::bind::{resolve_type, rules_in};
-use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{DomainDefinition, TypeDescriptor, TypeRules, TypeShape};
 use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{ColumnConstraintKind, ColumnDefinition, Name, ObjectName, TypeName};
 use crate::sql::statement::context::ExecContext;
@@ -23,17 +23,16 @@ pub(super) async fn create(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let facts = PlanFacts::of(context).await?;
-    let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts, None));
+    let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts));
     names::hold_type(context, rules.domain.or(base.user_oid())).await?;
-    let mut table = TableDescriptor::new(0, 0, ("", &name.name().text), 0);
-    table.columns.push(ColumnDescriptor::new(0, "value", base.clone()));
+    let mut table = DomainDefinition::table_for(&name.name().text, &base);
     let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
     for constraint in &definition.constraints {
         match &constraint.kind {
             ColumnConstraintKind::Null => {}
             ColumnConstraintKind::NotNull => not_null = true,
             ColumnConstraintKind::Default(expr) => {
-                default = default::text(expr, &table.columns[0], context).await?
+                default = default::of_column(expr, &table.columns[0], context).await?
             }
             ColumnConstraintKind::Check(clause) => {
                 let chosen = || {
@@ -45,7 +44,7 @@ pub(super) async fn create(
                 table.checks.push(CheckDraft::new(Some(name), clause, 0).describe(
                     context.new_number().await?,
                     &table,
-                    &facts,
+                    context,
                 )?);
             }
             _ => {
@@ -69,7 +68,7 @@ pub(super) async fn create(
 }
 
 /// Returns the default of a domain.
-pub(super) fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<String> {
+pub(super) fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<StoredSql> {
     match &catalog.type_by_oid(rules.domain?)?.descriptor.shape {
         TypeShape::Domain(domain) => domain.default.clone(),
         _ => None,
@@ -105,7 +104,7 @@ pub(super) async fn create_composite(
             let message = format!("column \"{field}\" specified more than once");
             return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
         }
-        if rules_in(ty, &facts, None) != TypeRules::default() {
+        if rules_in(ty, &facts) != TypeRules::default() {
             return Err(SqlError::unsupported("a field with a domain or a precision of seconds")
                 .at(ty.position));
         }

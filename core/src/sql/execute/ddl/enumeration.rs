@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use super::{lock, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::enums::{EnumLabel, EnumType};
-use crate::row::types::DataType;
 use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::{self, Locked};
@@ -143,20 +142,19 @@ pub(super) async fn alter(
             if position(to).is_ok() {
                 return Err(exists(to));
             }
-            check_unused_label(&catalog, (new.database, new.definition.oid), from)?;
             labels[at].text = to.as_str().into();
         }
         ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
         ObjectChange::Rename(to) => {
             check_free(context, &catalog, &new.definition.schema, &to.text)?;
             new.definition.name.clone_from(&to.text);
-            return rename(context, &catalog, &locked, &new).await;
+            return rename(context, &locked, &new).await;
         }
         ObjectChange::Schema(to) => {
             names::hold_schema(context, &to.text).await?;
             check_free(context, &catalog, &to.text, &new.definition.name)?;
             new.definition.schema.clone_from(&to.text);
-            return rename(context, &catalog, &locked, &new).await;
+            return rename(context, &locked, &new).await;
         }
     }
     store::replace(&context.open.txn, &locked, &new).await?;
@@ -167,53 +165,9 @@ pub(super) async fn alter(
 /// Replaces the descriptor of a type by one with another name or schema.
 async fn rename(
     context: &ExecContext,
-    catalog: &Catalog,
     old: &Locked<TypeDescriptor>,
     new: &TypeDescriptor,
 ) -> Result<(), SqlError> {
-    let oid = old.value.definition.oid;
-
-    if let Some(view) =
-        catalog.queries(old.value.database).find(|view| names::is_used_by(view, oid))
-    {
-        let what = format!("another name for a type that view \"{}\" uses", view.name);
-        return Err(SqlError::unsupported(what).hint("Drop the view first."));
-    }
     store::delete(&context.open.txn, old).await?;
     insert(context, new).await
-}
-
-/// Indexes, triggers, domains and the defaults of routines store labels as text.
-fn check_unused_label(
-    catalog: &Catalog,
-    (database, oid): (u32, u32),
-    label: &str,
-) -> Result<(), SqlError> {
-    let (label, is_it) = (label.replace('\'', "''"), |ty: &DataType| ty.user_oid() == Some(oid));
-    let tables = catalog
-        .tables(database)
-        .filter(|table| table.columns.iter().any(|column| is_it(&column.ty)));
-    let mut texts: Vec<_> = tables.flat_map(|table| table.expressions()).collect();
-    texts.extend(
-        catalog
-            .routines(database)
-            .flat_map(|own| &own.parameters)
-            .filter(|own| is_it(&own.ty))
-            .flat_map(|own| &own.default),
-    );
-    for ty in catalog.types(database).filter(|own| is_it(&own.ty)) {
-        if let TypeShape::Domain(domain) = &ty.descriptor.shape {
-            texts.extend(domain.checks.iter().map(|check| &check.expr).chain(&domain.default));
-        }
-    }
-    match texts
-        .into_iter()
-        .find(|text| text.split_once('\'').is_some_and(|(_, quoted)| quoted.contains(&label)))
-    {
-        Some(text) => Err(SqlError::unsupported(
-            "another name for a label in an index, trigger, domain or routine",
-        )
-        .hint(format!("First drop the object that contains {text}."))),
-        None => Ok(()),
-    }
 }

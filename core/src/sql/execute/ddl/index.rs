@@ -1,23 +1,24 @@
 //! The keys and options of a new index.
 
+use super::definition::{resolve, resolve_again};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::compound::range;
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_key, numbered};
+use crate::sql::bind::StoredKind;
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use crate::sql::catalog::stored::StoredSql;
 use crate::sql::error::INVALID_OBJECT_DEFINITION;
-use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
-use crate::sql::parse::{parse_expression, with_plain_columns};
 use crate::sql::pg_catalog::ACCESS_METHODS;
+use crate::sql::statement::context::ExecContext;
 use std::rc::Rc;
 
 /// Returns the keys and options of CREATE INDEX.
 pub(super) fn describe(
     create: &CreateIndex,
     table: &Rc<TableDescriptor>,
-    facts: &PlanFacts,
+    context: &ExecContext,
 ) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
     let (mut columns, mut options) = (Vec::new(), key_options(table, &create.key)?);
     options.method =
@@ -34,7 +35,7 @@ pub(super) fn describe(
     }
     check_count(create.columns.len())?;
     for key in &create.columns {
-        let (bound, ty) = bind_key(&key.value.expr, false, table, facts)?;
+        let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
         // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
         if options.has_entries() && (create.unique || ty != DataType::Jsonb) || ty.is_pseudo() {
             check_type(&ty)?;
@@ -42,8 +43,9 @@ pub(super) fn describe(
         let column = match bound {
             crate::row::eval::Expr::Column(at) => at as u16,
             _ => {
-                let text = stored(&key.value, false, table, &mut options, facts)?;
-                options.expressions.push((text, ty));
+                check_expression(&key.value, (&bound, false), table)?;
+                options.uses.extend(stored.columns());
+                options.expressions.push((stored, ty));
                 FIRST_EXPRESSION + options.expressions.len() as u16 - 1
             }
         };
@@ -58,24 +60,22 @@ pub(super) fn describe(
             nulls_first: key.nulls_first,
         });
     }
-    options.predicate = create
-        .predicate
-        .as_ref()
-        .map(|source| stored(source, true, table, &mut options, facts))
-        .transpose()?;
+    if let Some(source) = &create.predicate {
+        let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
+        check_expression(source, (&bound, true), table)?;
+        options.uses.extend(stored.columns());
+        options.predicate = Some(stored);
+    }
     Ok((columns, options))
 }
 
-/// Returns the text of an expression or predicate for the catalog, and records its columns.
-fn stored(
+/// Fails if an index cannot contain an expression or predicate.
+fn check_expression(
     source: &SourceExpr,
-    is_predicate: bool,
-    table: &Rc<TableDescriptor>,
-    options: &mut IndexOptions,
-    facts: &PlanFacts,
-) -> Result<String, SqlError> {
-    let (bound, _) = bind_key(&source.expr, is_predicate, table, facts)?;
-    check_immutable(&bound, is_predicate)?;
+    (bound, is_predicate): (&crate::row::eval::Expr, bool),
+    table: &TableDescriptor,
+) -> Result<(), SqlError> {
+    check_immutable(bound, is_predicate)?;
     if source
         .expr
         .column_references()
@@ -85,8 +85,7 @@ fn stored(
     {
         return Err(SqlError::unsupported("a whole row or a system column in an index"));
     }
-    options.uses.extend(bound.columns().into_iter().map(|at| table.columns[at].id));
-    numbered(&with_plain_columns(&source.text, None)?, &bound, facts)
+    Ok(())
 }
 
 fn check_immutable(bound: &crate::row::eval::Expr, is_predicate: bool) -> Result<(), SqlError> {
@@ -100,24 +99,27 @@ fn check_immutable(bound: &crate::row::eval::Expr, is_predicate: bool) -> Result
     ))
 }
 
-/// Checks the indexes of a table after the type of a column has changed, and renews the types of their expressions.
+/// Checks the indexes of a table after the type of a column has changed, and resolves their expressions again.
 pub(super) fn retype(
     table: &mut TableDescriptor,
     ordinal: usize,
-    facts: &PlanFacts,
+    context: &ExecContext,
 ) -> Result<(), SqlError> {
     let shared = Rc::new(table.clone());
     for index in
         table.indexes.iter_mut().filter(|index| index.ordinals(&shared).any(|at| at == ordinal))
     {
-        let bind = |text: &str, is_predicate| {
-            let (bound, ty) = bind_key(&parse_expression(text)?, is_predicate, &shared, facts)?;
-            check_immutable(&bound, is_predicate).map(|()| ty)
+        let again = |stored: &StoredSql, is_predicate| {
+            let kind = StoredKind::of_index(&shared, is_predicate);
+            let (stored, (bound, ty)) = resolve_again(stored, (&shared, kind), context)?;
+            check_immutable(&bound, is_predicate).map(|()| (stored, ty))
         };
-        for (text, ty) in &mut index.options.expressions {
-            *ty = bind(text, false)?;
+        for key in &mut index.options.expressions {
+            *key = again(&key.0, false)?;
         }
-        index.options.predicate.as_ref().map(|text| bind(text, true)).transpose()?;
+        if let Some(predicate) = &mut index.options.predicate {
+            *predicate = again(predicate, true)?.0;
+        }
         if index.options.has_entries() {
             check_keys(&shared, index)?;
         }
@@ -174,7 +176,7 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
 /// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
 pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
     for (at, key) in index.columns.iter().enumerate() {
-        let (_, ty) = index.key(table, key.column);
+        let ty = index.key_type(table, key.column);
         check_type(ty)?;
         match index.options.operators.get(at).map(String::as_str) {
             None | Some("=" | "<>") => {}

@@ -10,6 +10,12 @@ use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::snapshot::Relation;
 use crate::sql::parse::ast::{LikePart, SequenceOptions, TableLike};
 
+/// Returns the id that a column of `from` gets in a table whose copied columns begin at `first`.
+fn copied_id(from: &TableDescriptor, first: usize, id: u16) -> u16 {
+    let at = first + from.columns.partition_point(|column| column.id < id);
+    u16::try_from(at).unwrap_or(u16::MAX)
+}
+
 impl Draft<'_> {
     /// Adds the columns of another table or view.
     pub(super) fn like(&mut self, like: &TableLike) -> Result<(), SqlError> {
@@ -24,11 +30,15 @@ impl Draft<'_> {
                     self.copy_column(column, like)?;
                     self.copy_generated(table, column, like);
                 }
+                let id = |id| copied_id(table, first, id);
+                let defaults = self.table.columns[first..].iter_mut();
+                defaults.flat_map(|own| &mut own.default).for_each(|own| own.move_columns(id));
                 if like.including.contains(&LikePart::Constraints) {
-                    self.copied_checks.extend(table.checks.iter().map(|check| {
-                        let names = check.columns.iter().filter_map(|id| table.column_by_id(*id));
-                        (check.clone(), names.map(|column| column.name.clone()).collect())
-                    }));
+                    for mut check in table.checks.iter().cloned() {
+                        check.expr.move_columns(id);
+                        check.columns.iter_mut().for_each(|own| *own = id(*own));
+                        self.copied_checks.push(check);
+                    }
                 }
                 self.copy_keys(table, first, like)
             }
@@ -119,10 +129,11 @@ impl Draft<'_> {
                     .iter_mut()
                     .filter(|key| key.column < FIRST_EXPRESSION)
                     .for_each(|key| key.column += first);
-                for id in copied.options.uses.iter_mut().chain(&mut copied.options.include) {
-                    *id =
-                        first + from.columns.iter().filter(|column| column.id < *id).count() as u16;
+                let id = |id| copied_id(from, first.into(), id);
+                for own in copied.options.uses.iter_mut().chain(&mut copied.options.include) {
+                    *own = id(*own);
                 }
+                copied.options.stored_mut().for_each(|own| own.move_columns(id));
                 if index.constraint {
                     let columns = copied.columns.iter().map(|key| key.column).collect();
                     self.key(None, columns, index.primary, copied.options)?;

@@ -20,7 +20,7 @@ pub(super) async fn create(
 ) -> Result<Option<u64>, SqlError> {
     let catalog = context.open.catalog().await?;
     let schema = names::schema_for_new(context, &catalog, &create.name)?;
-    let view = view::describe(create, view::query(create, context).await?, schema, context)?;
+    let view = view::describe(create, view::query(create, false, context).await?, schema, context)?;
     if catalog.relation(view.database, &[], Some(&view.schema), &view.name).is_some() {
         return names::skip_or_fail(context, names::exists_already(&view.name), if_not_exists)
             .map(|()| None);

@@ -12,6 +12,7 @@ mod comment;
 mod create_table;
 mod database;
 mod default;
+mod definition;
 mod depend;
 mod dispatch;
 mod domain;

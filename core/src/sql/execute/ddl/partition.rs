@@ -8,8 +8,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::eval;
 use crate::row::types::DataType;
-use crate::sql::bind::bind_default;
-use crate::sql::bind::deparse::default_text;
+use crate::sql::bind::{StoredKind, bind_stored, bind_written};
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::partition::{Partitioning, TablePartition};
 use crate::sql::catalog::store::Locked;
@@ -67,12 +66,8 @@ async fn new_bound(
         for expr in exprs {
             let facts = PlanFacts::of(context).await?;
             let column = &table.columns[at];
-            let value = bind_default(
-                &default_text(expr, &column.ty, &facts)?,
-                &column.ty,
-                &column.name,
-                &facts,
-            )?;
+            let (value, _) =
+                bind_written(expr, StoredKind::Default(&column.ty, &column.name), &facts)?;
             all.push(evaluated(context, |context| eval(&value, &[], context)).await?);
         }
         Ok::<_, SqlError>(all)
@@ -205,6 +200,21 @@ pub(super) async fn create(
     add(table, (&schema, name), bound, context).await.map(drop)
 }
 
+/// Whether two columns, each with its table, have the same default or are computed in the same way.
+fn has_same_default(
+    columns: [(&Rc<TableDescriptor>, &ColumnDescriptor); 2],
+    facts: &PlanFacts,
+) -> bool {
+    let [one, other] = columns.map(|(table, column)| {
+        let kind = match table.ordinal(&column.name).filter(|_| column.is_computed()) {
+            Some(at) => StoredKind::Computed(table, at),
+            None => StoredKind::Default(&column.ty, &column.name),
+        };
+        column.default.as_ref().map(|own| bind_stored(own, kind, facts).ok())
+    });
+    one == other
+}
+
 /// ATTACH PARTITION: drops the attached table, and copies its rows.
 pub(super) async fn attach(
     table: &ObjectName,
@@ -216,11 +226,12 @@ pub(super) async fn attach(
         lock::named_table(context, table).await?.value,
         lock::named_table(context, name).await?.value,
     );
+    let facts = PlanFacts::of(context).await?;
     let fits = |(own, wanted): (&ColumnDescriptor, &ColumnDescriptor)| {
         (&own.name, &own.ty, own.nullable, own.is_computed())
             == (&wanted.name, &wanted.ty, wanted.nullable, wanted.is_computed())
             // pg_dump sets a default of the table after ATTACH.
-&& (own.default.is_none() || wanted.default.is_none() || own.default == wanted.default)
+&& (own.default.is_none() || wanted.default.is_none() || has_same_default([(&old, own), (&parent, wanted)], &facts))
     };
     if old.columns.len() != parent.columns.len()
         || !old.columns.iter().zip(&parent.columns).all(fits)
@@ -236,8 +247,8 @@ pub(super) async fn attach(
                 index
                     .columns
                     .iter()
-                    .map(|key| index.key(own, key.column).0.to_owned())
-                    .chain(index.options.predicate.clone())
+                    .map(|key| index.key_name(own, key.column))
+                    .chain(index.options.predicate.iter().map(|predicate| predicate.over(own)))
                     .chain(index.options.operators.clone())
                     .collect()
             })
@@ -380,7 +391,7 @@ pub(super) async fn is_inherited(
     };
     Ok(match (statement, actions) {
         (Statement::CreateIndex(create), _) => {
-            let (columns, options) = super::index::describe(create, &table, &facts)?;
+            let (columns, options) = super::index::describe(create, &table, context)?;
             table.indexes.iter().any(|index| {
                 (index.unique, &index.columns, &index.options)
                     == (create.unique, &columns, &options)
@@ -406,7 +417,9 @@ pub(super) async fn is_inherited(
         (_, [AlterTableAction::AlterColumn { name, change: ColumnChange::Default(value) }]) => {
             match table.ordinal(&name.text).map(|at| &table.columns[at]) {
                 Some(column) => {
-                    super::default::text(value, column, context).await? == column.default
+                    let default = super::default::of_column(value, column, context).await?;
+                    let new = ColumnDescriptor { default, ..column.clone() };
+                    has_same_default([(&table, column), (&table, &new)], &facts)
                 }
                 None => false,
             }

@@ -34,7 +34,7 @@ async fn condition(
         query,
         position: 1,
     };
-    let query = view::query(&create, context)
+    let query = view::query(&create, true, context)
         .await
         .map_err(|error| SqlError { position: None, ..error })?;
     let view = ViewDescriptor {

@@ -5,12 +5,10 @@ use std::rc::Rc;
 use super::check::has_constraint;
 use super::{alter, lock, names};
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::functions::quote_ident;
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store;
 use crate::sql::parse::ast::{ObjectKind, Rename, RenamedPart};
-use crate::sql::parse::{replace_names, with_plain_columns};
 use crate::sql::statement::context::ExecContext;
 
 pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), SqlError> {
@@ -155,7 +153,7 @@ async fn rename_table(what: &Rename, context: &ExecContext) -> Result<(), SqlErr
     alter::replace(context, &locked, &new).await
 }
 
-/// Renames a column, also in the expressions of constraints and computed columns.
+/// Renames a column. Stored expressions refer to its id.
 fn rename_column(table: &mut TableDescriptor, from: &str, to: &str) -> Result<(), SqlError> {
     let Some(ordinal) = table.ordinal(from) else {
         let message = format!("column \"{from}\" does not exist");
@@ -166,27 +164,5 @@ fn rename_column(table: &mut TableDescriptor, from: &str, to: &str) -> Result<()
         return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
     }
     table.columns[ordinal].name = to.to_owned();
-    for column in table.columns.iter_mut().filter(|column| column.is_computed()) {
-        if let Some(text) = &column.default {
-            column.default = Some(with_plain_columns(text, Some((from, to)))?);
-        }
-    }
-    for options in table.indexes.iter_mut().map(|index| &mut index.options) {
-        for text in
-            options.expressions.iter_mut().map(|(text, _)| text).chain(&mut options.predicate)
-        {
-            *text = with_plain_columns(text, Some((from, to)))?;
-        }
-    }
-    for text in table.triggers.iter_mut().filter_map(|trigger| trigger.condition.as_mut()) {
-        *text = replace_names(text, |_, name| {
-            name.schema()
-                .filter(|_| name.name().text == from)
-                .map(|row| format!("{row}.{}", quote_ident(to)))
-        })?;
-    }
-    for check in &mut table.checks {
-        check.expr = with_plain_columns(&check.expr, Some((from, to)))?;
-    }
     Ok(())
 }

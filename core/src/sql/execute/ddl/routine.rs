@@ -4,11 +4,9 @@ use super::depend::Object;
 use super::{default, lock, names, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
-use crate::sql::bind::deparse::default_text;
 use crate::sql::bind::{is_polymorphic, resolve_reference, rules_of};
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
-use crate::sql::catalog::lookup::numbers_in;
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store;
@@ -18,7 +16,6 @@ use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{
     CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineName,
 };
-use crate::sql::parse::{NameUse, replace_names};
 use crate::sql::pg_catalog::routine_signature;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::error::TxnError;
@@ -77,7 +74,6 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
 }
 
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    check_hidden(new, &*context.open.catalog().await?)?;
     match store::insert_described(&context.open.txn, new).await {
         Err(TxnError::Duplicate { .. }) => {
             let message =
@@ -112,17 +108,13 @@ async fn parameters(
             return Err(SqlError::unsupported(format!("this parameter of type {}", column.ty)));
         }
         let default = match default {
-            Some(source) => Some(
-                default::text(&source.expr, &column, context)
-                    .await?
-                    .map_or_else(|| default_text(&source.expr, &column.ty, &facts), Ok)?,
-            ),
+            Some(source) => Some(default::stored(source, &column, context).await?),
             None => None,
         };
         // Such defaults could refer to each other without end.
         if default
             .iter()
-            .flat_map(|text| numbers_in(text))
+            .flat_map(|own| own.uses())
             .filter_map(|oid| facts.catalog.routine(oid))
             .any(|other| other.parameters.iter().any(|own| own.default.is_some()))
         {
@@ -215,17 +207,14 @@ pub(super) async fn alter(
         return Ok(());
     };
     let (mut new, catalog) = ((*locked.value).clone(), context.open.catalog().await?);
-    match (change, catalog.queries(new.database).find(|view| names::is_used_by(view, new.oid))) {
-        (ObjectChange::Owner(role), _) => new.owner = names::role(context, &catalog, role)?.oid,
-        (ObjectChange::Rename(to), None) => new.name.clone_from(&to.text),
-        (ObjectChange::Schema(to), None) => {
+    match change {
+        ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
+        ObjectChange::Rename(to) => new.name.clone_from(&to.text),
+        ObjectChange::Schema(to) => {
             names::hold_schema(context, &to.text).await?;
             new.schema.clone_from(&to.text);
         }
-        _ => {
-            return Err(SqlError::unsupported("another name for a function that a view uses")
-                .hint("Drop the view first."));
-        }
+        _ => return Err(SqlError::unsupported("this change of a function")), // not parsed
     }
     replace(&locked, &new, context).await
 }
@@ -290,37 +279,4 @@ fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<
         }
     }
     Ok(())
-}
-
-/// Tables store calls of built-in functions by name. A routine with such a name could change the keys of an index.
-fn check_hidden(new: &RoutineDescriptor, catalog: &Catalog) -> Result<(), SqlError> {
-    if crate::row::functions::candidates(&new.name).iter().all(|def| def.args.is_empty()) {
-        return Ok(());
-    }
-    let calls = |text: &String| {
-        replace_names(text, |what, name| {
-            (matches!(what, NameUse::Function) && name.to_string() == new.name).then(String::new)
-        })
-        .is_ok_and(|without| without != *text)
-    };
-    match catalog.tables(new.database).find(|table| {
-        table
-            .expressions()
-            .chain(table.checks.iter().map(|check| &check.expr))
-            .chain(
-                table
-                    .columns
-                    .iter()
-                    .filter(|column| column.is_computed())
-                    .flat_map(|column| &column.default),
-            )
-            .any(calls)
-    }) {
-        Some(table) => Err(SqlError::unsupported(format!(
-            "an overload of a built-in function that table \"{}\" uses",
-            table.name
-        ))
-        .hint("Choose another name.")),
-        None => Ok(()),
-    }
 }

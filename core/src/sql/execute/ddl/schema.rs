@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::{lock, names};
 use crate::auth::principal::SUPERUSER_OID;
 use crate::base::error::{SqlError, sqlstate};
-use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor, ViewDescriptor};
+use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
 use crate::sql::catalog::store::{self, Described, SystemTable, schema_key};
@@ -177,18 +177,5 @@ async fn move_objects(
         }
     }
     context.open.catalog_changed();
-    let catalog = context.open.catalog().await?;
-    // Views search the names of types in the schemas of their path.
-    for view in catalog.views(database).filter(|view| view.path.iter().any(|name| name == from)) {
-        let oid = view.oid;
-        let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
-        if let Some(locked) = lock::bind(context, find).await? {
-            let mut new: ViewDescriptor = (*locked.value).clone();
-            for name in new.path.iter_mut().filter(|name| *name == from) {
-                to.clone_into(name);
-            }
-            store::replace(&context.open.txn, &locked, &new).await?;
-        }
-    }
     Ok(())
 }

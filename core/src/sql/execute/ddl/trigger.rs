@@ -1,15 +1,14 @@
 //! CREATE and DROP TRIGGER. A trigger is part of its table, so these statements wait for the table's users.
 
 use super::change::TableChange;
-use super::{lock, names, routine};
+use super::{definition, lock, names, routine};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
-use crate::sql::bind::{bind_trigger_condition, numbered};
+use crate::sql::bind::StoredKind;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::routine::TriggerDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::error::{INVALID_OBJECT_DEFINITION, SUCCESS};
-use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{CreateTrigger, Name, ObjectName, RoutineName, TriggerKind};
 use crate::sql::statement::context::ExecContext;
 
@@ -38,15 +37,11 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
     let columns = create.columns.iter().map(id).collect::<Result<Vec<_>, _>>()?;
     let (mut uses, mut condition) = (columns.clone(), None);
     if let Some(source) = &create.condition {
-        let facts = PlanFacts::of(context).await?;
-        condition = Some(numbered(
-            &source.text,
-            &bind_trigger_condition(&source.expr, &change.old.value, &facts)?,
-            &facts,
-        )?);
-        for names in source.expr.column_references() {
-            uses.extend(names.get(1).and_then(|name| id(name).ok()));
-        }
+        context.open.catalog().await?;
+        let (stored, _) =
+            definition::resolve(source, StoredKind::Trigger(&change.old.value), context)?;
+        uses.extend(stored.columns());
+        condition = Some(stored);
     }
     let (oid, name, arguments) =
         (context.new_number().await?, create.name.text.clone(), create.arguments.clone());

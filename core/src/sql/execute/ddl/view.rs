@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::{lock, names, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
-use crate::sql::bind::{self, ViewQuery};
+use crate::sql::bind::{self, Definer, ViewQuery};
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewField};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
@@ -19,7 +19,7 @@ use crate::sql::statement::temporary::is_temporary;
 
 pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result<(), SqlError> {
     let name = &create.name.name().text;
-    let query = query(create, context).await?;
+    let query = query(create, false, context).await?;
     let catalog = context.open.catalog().await?;
     let used = query.uses.iter().filter_map(|used| catalog.relation_by_oid(used.oid));
     let uses_temporary = used.into_iter().any(|relation| is_temporary(relation.schema()));
@@ -75,6 +75,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
 /// Returns the query in the form that the catalog stores.
 pub(super) async fn query(
     create: &CreateView,
+    is_policy: bool,
     context: &ExecContext,
 ) -> Result<ViewQuery, SqlError> {
     let facts = PlanFacts::of(context).await?;
@@ -83,7 +84,7 @@ pub(super) async fn query(
         position: error.position.map(|position| position + create.position - 1),
         ..error
     };
-    bind::view_query(&create.query, &facts).map_err(moved)
+    bind::view_query(&create.query, is_policy, Definer::new(&facts, context)).map_err(moved)
 }
 
 fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, SqlError> {
@@ -135,7 +136,7 @@ fn check_columns(old: &[ViewField], new: &[ViewField]) -> Result<(), SqlError> {
 
 /// Fails with 42P17 if a view would use itself.
 fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(), SqlError> {
-    let mut open: Vec<u32> = view.uses.iter().map(|used| used.oid).collect();
+    let mut open: Vec<u32> = view.tables.iter().map(|table| table.oid).collect();
     let mut seen = Vec::new();
     while let Some(next) = open.pop() {
         if next == oid {
@@ -145,7 +146,7 @@ fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(),
         }
         if let (Some(used), false) = (catalog.view_by_oid(next), seen.contains(&next)) {
             seen.push(next);
-            open.extend(used.uses.iter().map(|used| used.oid));
+            open.extend(used.tables.iter().map(|table| table.oid));
         }
     }
     Ok(())
@@ -206,9 +207,8 @@ pub(super) fn describe(
         name: create.name.name().text.clone(),
         owner: facts.user.oid,
         columns: columns(create, &query)?,
-        query: query.text,
+        query: query.query,
         tables: query.tables,
-        path: facts.search_path.to_vec(),
         uses: query.uses,
     })
 }

@@ -1,17 +1,18 @@
 //! Entry points: calls of routines, DO blocks, and the checks of domains.
 
-use super::frame::{CallFrame, CompiledCode, TypedValue};
+use super::frame::{CallFrame, CompiledCode};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::{Expr, eval};
 use crate::row::types::DataType;
-use crate::sql::bind::restricted;
+use crate::sql::bind::{Names, StoredKind, bind_stored, restricted};
 use crate::sql::catalog::authorize::Operation;
-use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
+use crate::sql::catalog::lookup::CatalogScope;
+use crate::sql::catalog::objects::{DomainDefinition, TypeDescriptor, TypeShape};
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::execute::run::evaluated;
+use crate::sql::execute::run::{StackChecked, evaluated};
 use crate::sql::parse::ast::{Query, Statement};
 use crate::sql::parse::plpgsql::program::RoutineCode;
 use crate::sql::parse::plpgsql::{parse_plpgsql, parse_sql, sql_code};
@@ -125,17 +126,33 @@ pub(in crate::sql::execute) async fn anonymous(
         .map(drop)
 }
 
-/// Evaluates the stored condition of the object with an OID over named values.
+/// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`.
 pub(super) async fn condition(
-    (oid, text): (u32, &str),
-    names: &[&str],
-    values: Vec<TypedValue>,
-    context: &ExecContext,
+    key: (u32, u32),
+    bind: impl FnOnce(&dyn Names) -> Result<(Expr, DataType), SqlError>,
+    row: &[Datum],
+    caller: &ExecContext,
 ) -> Result<Option<bool>, SqlError> {
-    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), || {
-        parse_sql(&format!("SELECT {text}"), "", names)
-    })?;
-    Ok(CallFrame::new(compiled, values, DataType::Bool, context)?.run(context).await?.as_bool())
+    let catalog = caller.catalog()?;
+    let known = catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok());
+    let bound: Rc<Expr> = match known {
+        Some(bound) => bound,
+        None => {
+            let database = caller.facts.database.oid;
+            let bound = Rc::new(bind(&CatalogScope { catalog: &catalog, database, path: &[] })?.0);
+            catalog.compiled.borrow_mut().insert(key, bound.clone());
+            bound
+        }
+    };
+    let (context, writes) = (caller.child(Rc::from([])), caller.open.txn.write_count());
+    context.nesting.allows_writes.set(true);
+    let value =
+        StackChecked(Box::pin(evaluated(&context, |context| eval(&bound, row, context)))).await;
+    if writes != caller.open.txn.write_count() {
+        caller.nesting.has_nested_writes.set(true);
+    }
+    caller.absorb(&context)?;
+    Ok(value?.as_bool())
 }
 
 async fn restrict(
@@ -152,15 +169,12 @@ async fn restrict(
         return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
     }
     for check in &domain.checks {
-        if condition(
-            (check.oid, &check.expr),
-            &["value"],
-            vec![(value.clone(), domain.base.clone())],
-            context,
-        )
-        .await?
-            == Some(false)
-        {
+        let bind = |names: &dyn Names| {
+            let table = Rc::new(DomainDefinition::table_for("", &domain.base));
+            bind_stored(&check.expr, StoredKind::Check(&table), names)
+        };
+        let row = std::slice::from_ref(&value);
+        if condition((check.oid, 0), bind, row, context).await? == Some(false) {
             let error = SqlError::new(
                 sqlstate::CHECK_VIOLATION,
                 format!(

@@ -8,6 +8,7 @@ use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::record::Record;
 use crate::row::types::DataType;
+use crate::sql::bind::{Names, StoredKind, bind_stored};
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::execute::run::{Pending, row_bytes};
 use crate::sql::parse::ast::TriggerKind;
@@ -96,10 +97,7 @@ pub(in crate::sql::execute) fn fire<'a>(
                 old: old.map(Vec::from),
                 new: new.as_deref().map(Vec::from),
             };
-            if let Some(text) = &trigger.condition
-                && condition((trigger.oid, text), &VARIABLES[..2], rows(&due), context).await?
-                    != Some(true)
-            {
+            if trigger.condition.is_some() && !Box::pin(applies(&due, context)).await? {
                 continue;
             }
             if !trigger.kind.has(TriggerKind::BEFORE) {
@@ -115,6 +113,16 @@ pub(in crate::sql::execute) fn fire<'a>(
         }
         Ok(true)
     })
+}
+
+/// Whether the WHEN of a trigger is true. The fields of a missing row are null.
+async fn applies(due: &TriggerEvent, context: &ExecContext) -> Result<bool, SqlError> {
+    let (table, trigger) = (&due.table, &due.table.triggers[due.trigger]);
+    let Some(stored) = &trigger.condition else { return Ok(true) };
+    let nulls = || vec![Datum::Null; table.columns.len()];
+    let row = [&due.old, &due.new].map(|row| row.clone().unwrap_or_else(nulls)).concat();
+    let bind = |names: &dyn Names| bind_stored(stored, StoredKind::Trigger(table), names);
+    Ok(condition((trigger.oid, table.version), bind, &row, context).await? == Some(true))
 }
 
 /// Runs the AFTER triggers of a statement.

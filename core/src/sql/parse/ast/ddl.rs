@@ -43,6 +43,8 @@ pub struct SourceExpr {
     pub expr: Expr,
     /// Its text.
     pub text: String,
+    /// The position of the text in the query string.
+    pub position: u32,
 }
 
 /// `CHECK (condition) [NO INHERIT] [NOT VALID]`
@@ -75,7 +77,7 @@ pub enum ColumnConstraintKind {
     /// `NOT NULL`
     NotNull,
     /// `DEFAULT expr`
-    Default(Expr),
+    Default(SourceExpr),
     /// `CHECK (…)`
     Check(CheckClause),
     /// `GENERATED … AS IDENTITY`
@@ -232,7 +234,7 @@ pub enum ColumnChange {
         using: Option<Expr>,
     },
     /// `SET DEFAULT expr`
-    Default(Expr),
+    Default(SourceExpr),
     /// `DROP DEFAULT`
     DropDefault,
     /// SET STATISTICS, STORAGE or COMPRESSION, which have no effect.

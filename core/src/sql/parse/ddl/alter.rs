@@ -171,9 +171,9 @@ fn column_change(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
         return Ok(ColumnChange::Type { ty, using });
     }
     if cursor.eat_all(&["set", "default"]) {
-        let value = cursor.expr()?;
+        let value = cursor.source_expr()?;
         // `SET DEFAULT NULL` removes the default, as in PostgreSQL.
-        let is_null = value.kind == ExprKind::Literal(Literal::Null);
+        let is_null = value.expr.kind == ExprKind::Literal(Literal::Null);
         return Ok(if is_null { ColumnChange::DropDefault } else { ColumnChange::Default(value) });
     }
     if cursor.eat_all(&["drop", "default"]) {

@@ -64,7 +64,11 @@ pub(in crate::sql::parse) fn element(cursor: &mut Cursor<'_>) -> Result<IndexEle
         !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index + 1), "(" | ".");
     let value = if is_column {
         let name = cursor.name()?;
-        SourceExpr { text: quote_ident(&name.text), expr: Expr::column(vec![name]) }
+        SourceExpr {
+            text: quote_ident(&name.text),
+            position: name.position,
+            expr: Expr::column(vec![name]),
+        }
     } else {
         cursor.source_expr()?
     };

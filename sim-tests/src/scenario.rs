@@ -206,6 +206,7 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     let mut log = Rng::stream(run.seed, "log");
     cluster.config.log_keep_entries = [5, 50, 1_000][log.below(3) as usize];
     cluster.config.tuning.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
+    cluster.config.tuning.sql.prepared_transactions_max = 20_000;
     // In some runs, old row versions are removed soon.
     let mut versions = Rng::stream(run.seed, "old versions");
     if versions.chance(0.4) {

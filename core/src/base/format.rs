@@ -111,7 +111,7 @@ formats! {
     /// The default of a setting for a database or role.
     DEFAULT_SETTING: "default-setting", version 1, oldest 1;
     /// A transaction of PREPARE TRANSACTION: `sql::catalog::two_phase`.
-    PREPARED_TRANSACTION: "prepared-transaction", version 1, oldest 1;
+    PREPARED_TRANSACTION: "prepared-transaction", version 2, oldest 1;
     /// A role: `auth::principal`.
     ROLE: "role", version 2, oldest 1;
     /// The privileges and policies of an object.

@@ -51,9 +51,10 @@ impl Transaction {
         self.source.read_times.begin(self.id);
         let (txn, keys) = (self.as_ref(), vec![key.clone()]);
         let read = GetBody { txn, place, keys, at: Timestamp::ZERO, lock, wait: Wait::No };
+        let asked = self.source.router.clock().now().mono;
         match self.source.ask(shard, RequestBody::BeginAndGet { read, catalog_version }).await? {
             ShardResponse::Begun(grant, response) => {
-                let at = self.begin_at(grant);
+                let at = self.begin_at(self.source.oracle.noted(grant, asked));
                 self.state.borrow_mut().ahead =
                     Some(Box::new(ReadAhead { key, lock, at, response, has_begun: false }));
                 Ok(())

@@ -1,7 +1,8 @@
 //! Detached transactions, for PREPARE TRANSACTION: they outlive their session and its node.
 //!
-//! The transaction spills all its rows, and makes its locks durable. At SERIALIZABLE it also locks what it has read. So it
-//! can commit at any later timestamp, and readers need not wait for it. Another transaction commits or aborts it.
+//! The transaction spills all its rows, and makes its locks durable. At SERIALIZABLE it also locks what it has read, if it
+//! has written rows. So it can commit at any later timestamp, and readers need not wait for it. Another transaction
+//! commits or aborts it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +62,8 @@ impl Transaction {
         }
         let mut guards: BTreeMap<ShardId, Guards> =
             state.spill.shards.iter().map(|shard| (*shard, Guards::default())).collect();
-        if self.options.isolation == Isolation::Serializable {
+        // Without writes, its place in the serial order is the commit that detaches it. That commit checks its reads.
+        if self.options.isolation == Isolation::Serializable && !guards.is_empty() {
             for (shard, reads) in state.reads.stale(Timestamp::MAX, |_, _| false) {
                 guards.entry(shard).or_default().0.extend(reads.into_iter().map(|read| read.span));
             }

@@ -3,7 +3,7 @@
 //! Transactions that ask while a request is in progress wait for the next one. So a timestamp is always granted after
 //! it was asked for, and the order of timestamps agrees with real time.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -26,6 +26,8 @@ const BATCH_MAX: usize = 4_096;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(5_000);
 /// Time limit for the first timestamp of a new leader.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long the catalog version of a grant counts as the newest one, from the time of its request.
+const CATALOG_LEASE: Duration = Duration::from_millis(20);
 
 type Granted = Result<Grant, TxnError>;
 /// Waiting callers, each with its lowest acceptable timestamp.
@@ -42,12 +44,15 @@ pub struct OracleClient {
     me: Weak<Self>,
     router: Rc<Router>,
     state: RefCell<State>,
+    /// The highest catalog version of all grants, and when the last one was requested.
+    catalog: Cell<(u64, Mono)>,
 }
 
 impl OracleClient {
     /// Creates a client that sends its requests through `router`.
     pub fn new(router: Rc<Router>) -> Rc<Self> {
-        Rc::new_cyclic(|me| Self { me: me.clone(), router, state: RefCell::default() })
+        let (state, catalog) = Default::default();
+        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog })
     }
 
     /// Returns a new timestamp of at least `at_least`.
@@ -89,7 +94,9 @@ impl OracleClient {
         }
         let body = RequestBody::Timestamp(TimestampBody { count: 1, at_least, hold: None });
         match self.router.try_send(SYSTEM_SHARD, body) {
-            Some(Ok(ShardResponse::Granted(grant))) => Some(grant),
+            Some(Ok(ShardResponse::Granted(grant))) => {
+                Some(self.noted(grant, self.router.clock().now().mono))
+            }
             Some(_) | None => None,
         }
     }
@@ -105,9 +112,9 @@ impl OracleClient {
     }
 
     async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {
-        let body = RequestBody::Timestamp(body);
+        let (body, asked) = (RequestBody::Timestamp(body), self.router.clock().now().mono);
         match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
-            Ok(ShardResponse::Granted(grant)) => Ok(grant),
+            Ok(ShardResponse::Granted(grant)) => Ok(self.noted(grant, asked)),
             Ok(_) => Err(TxnError::Unavailable(
                 "unexpected response from the timestamp oracle".to_owned(),
             )),
@@ -150,6 +157,36 @@ impl OracleClient {
             let at_least = batch.iter().map(|(floor, _)| *floor).max().unwrap_or_default();
             granted = self.clone().request_many(count, at_least).await;
         }
+    }
+}
+
+impl OracleClient {
+    /// Returns the newest catalog version, or `None` if the last grant is too old to show it.
+    pub(crate) fn leased_catalog_version(&self) -> Option<u64> {
+        let (version, asked) = self.catalog.get();
+        (self.router.clock().now().mono.since(asked) < CATALOG_LEASE).then_some(version)
+    }
+
+    /// Returns a catalog version that contains every change for which [`Self::await_catalog_leases`] has returned.
+    pub(crate) async fn catalog_version(&self, deadline: Mono) -> Result<u64, TxnError> {
+        match self.leased_catalog_version() {
+            Some(version) => Ok(version),
+            None => Ok(self.grant(Timestamp::ZERO, deadline).await?.catalog_version),
+        }
+    }
+
+    /// Waits until no node takes a catalog version from before this call for the newest one.
+    pub(crate) async fn await_catalog_leases(&self) {
+        if !self.router.is_alone() || self.try_grant(Timestamp::ZERO).is_none() {
+            self.router.clock().sleep(CATALOG_LEASE).await;
+        }
+    }
+
+    /// Keeps the catalog version of a grant that was requested at `asked`.
+    pub(super) fn noted(&self, grant: Grant, asked: Mono) -> Grant {
+        let (version, last) = self.catalog.get();
+        self.catalog.set((version.max(grant.catalog_version), last.max(asked)));
+        grant
     }
 }
 

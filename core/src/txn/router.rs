@@ -148,6 +148,11 @@ impl Router {
         }
     }
 
+    /// Whether no other node sends messages to this one.
+    pub(super) fn is_alone(&self) -> bool {
+        self.calls.nodes().len() <= 1
+    }
+
     /// Sends a request to each node that may run transactions. Repeats it until `judge` returns `true` for the node's
     /// response.
     pub(super) async fn ask_nodes<E>(

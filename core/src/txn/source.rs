@@ -190,7 +190,7 @@ impl TxnSource {
         }
     }
 
-    pub(super) fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         self.router.clock().now().mono + self.config.patience
     }
 

@@ -46,6 +46,11 @@ impl Transaction {
         self.source.uses.of(self.id)
     }
 
+    /// Ends all uses of tables but the `earlier` ones, which the transaction had at a savepoint.
+    pub(crate) fn restore_table_uses(&self, earlier: &[(TableId, TableUse)]) {
+        self.source.uses.restore(self.id, earlier);
+    }
+
     /// Whether another transaction has closed a table for this use.
     pub fn is_closed(&self, table: TableId, what: TableUse) -> bool {
         self.source.uses.is_closed(self.id, table, what)

@@ -176,6 +176,11 @@ impl Transaction {
         self.state.borrow().catalog_version
     }
 
+    /// Returns the newest catalog version of the cluster, or `None` if that needs a request.
+    pub(crate) fn leased_catalog_version(&self) -> Option<u64> {
+        self.source.oracle.leased_catalog_version()
+    }
+
     /// Returns the timestamp at which the current statement reads, or zero before the first statement.
     pub fn read_timestamp(&self) -> Timestamp {
         self.state.borrow().at

@@ -43,7 +43,7 @@ pub(super) struct TableUses {
     /// The uses by the transaction's number, which is unique in this process.
     uses: RefCell<FixedMap<u64, (TxnId, Tables)>>,
     closed: RefCell<BTreeMap<TableId, Closed>>,
-    /// Set and replaced when a transaction ends while a table is closed.
+    /// Set and replaced when a use ends while a table is closed.
     ended: RefCell<Event>,
 }
 
@@ -97,6 +97,16 @@ impl TableUses {
     pub(super) fn leave(&self, txn: TxnId) {
         let known = self.uses.borrow_mut().remove(&txn.number).is_some();
         if known && !self.closed.borrow().is_empty() {
+            self.ended.take().set();
+        }
+    }
+
+    /// Reduces the uses of a transaction to earlier ones.
+    pub(super) fn restore(&self, txn: TxnId, earlier: &[(TableId, TableUse)]) {
+        if let Some((_, tables)) = self.uses.borrow_mut().get_mut(&txn.number) {
+            *tables = earlier.into();
+        }
+        if !self.closed.borrow().is_empty() {
             self.ended.take().set();
         }
     }

@@ -10,12 +10,12 @@ use shardforge_core::replica::command::VersionWrite;
 use shardforge_core::replica::request::LockMode;
 use shardforge_core::replica::spill::{SpillChange, SpillPhase, SpillRecord};
 use shardforge_core::shard::routing::IndexRef;
-use shardforge_core::sql::catalog::two_phase::PreparedTransaction;
+use shardforge_core::sql::catalog::two_phase::{PreparedOwner, PreparedTransaction};
 use shardforge_core::txn::detached::DetachedTxn;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
 
 use crate::Case;
-use crate::values::{txn, versioned};
+use crate::values::{described, txn, versioned};
 
 const AT: Timestamp = Timestamp::from_unix_ms(1_700_000_000_000);
 
@@ -49,7 +49,7 @@ pub fn cases() -> [Case; 5] {
     };
     let prepared = PreparedTransaction {
         gid: "order 7".to_owned(),
-        owner: "app".to_owned(),
+        owner: PreparedOwner::Named("app".to_owned()),
         database: "shop".to_owned(),
         prepared_us: 1_700_000_000_000_000,
         txn: DetachedTxn { id: txn(), shards: [ShardId(1), ShardId(3)].into() },
@@ -59,7 +59,7 @@ pub fn cases() -> [Case; 5] {
         versioned(format::SPILL, record),
         versioned(format::SPILL_BATCH, (txn(), true)),
         versioned(format::SPILL_KEYS, vec![key(), Key::MIN]),
-        versioned(format::PREPARED_TRANSACTION, prepared),
+        described(prepared),
     ]
 }
 

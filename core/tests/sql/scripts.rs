@@ -237,6 +237,26 @@ fn generated() {
 }
 
 #[test]
+fn stored_code_runs_as_its_owner() {
+    run(include_str!("../slt/owners.slt"));
+}
+
+#[test]
+fn names_and_settings_need_their_privileges() {
+    run(include_str!("../slt/requirements.slt"));
+}
+
+#[test]
+fn errors_contain_only_readable_values() {
+    run(include_str!("../slt/details.slt"));
+}
+
+#[test]
+fn attach_and_detach_keep_the_object() {
+    run(include_str!("../slt/attach.slt"));
+}
+
+#[test]
 fn roles() {
     run(include_str!("../slt/roles.slt"));
 }

@@ -30,7 +30,8 @@ fn answer(world: &mut World, client: &Client) -> String {
     if replies.is_empty() { "waits".to_owned() } else { lines.join(", ") }
 }
 
-fn run_case(case: &str, config: CoreConfig) -> Result<(), String> {
+fn run_case(case: &str, mut config: CoreConfig) -> Result<(), String> {
+    config.tuning.sql.prepared_transactions_max = 3;
     let (mut world, mut clients, mut last) = (World::with(config), BTreeMap::new(), String::new());
     for line in case.lines().filter(|line| !line.starts_with('#')) {
         if let Some(ms) = line.strip_prefix("sleep ") {
@@ -89,6 +90,25 @@ fn uncommitted_writes() {
 #[test]
 fn prepared_transactions() {
     run(include_str!("../sessions/two_phase.txt"));
+}
+
+#[test]
+fn prepared_transactions_are_refused_by_default() {
+    let mut world = World::new();
+    let client = world.client();
+    let answer = world.query(&client, "begin; prepare transaction 'x'");
+    assert!(answer.contains("ERROR 55000"), "{answer}");
+    assert!(world.query(&client, "show max_prepared_transactions").starts_with("0\n"));
+}
+
+#[test]
+fn open_transactions_have_the_newest_privileges() {
+    run(include_str!("../sessions/revocations.txt"));
+}
+
+#[test]
+fn a_role_holds_only_locks_and_sees_only_sessions_that_its_privileges_permit() {
+    run(include_str!("../sessions/other_roles.txt"));
 }
 
 #[test]

@@ -354,6 +354,7 @@ impl Reading<'_> {
                     ..AnalyticSettings::default()
                 },
                 sessions_max: self.value(connections)?,
+                prepared_transactions_max: self.value("sql.max_prepared_transactions")?,
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 plans_max: self.value("sql.statement_cache_size")?,
                 login_timeout: self.seconds("network.connection_timeout_sec")?,

@@ -45,6 +45,8 @@ fn an_open_transaction_is_lost_with_its_node() {
 #[test]
 fn large_and_prepared_transactions_survive_kill_9() {
     let directory = Directory::new();
+    let configuration = directory.path().join("shardforge.toml");
+    std::fs::write(configuration, "sql.max_prepared_transactions = 1").unwrap();
     let server = Server::single(&directory);
     server.psql("CREATE TABLE t (id int PRIMARY KEY, n int, filler text)");
     server.psql("INSERT INTO t SELECT g, 1, repeat('x', 1000) FROM generate_series(1, 8000) g");

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use crate::base::error::SqlError;
 use crate::row::types::DataType;
 use crate::sql::catalog::authorize::Requirement;
 use crate::sql::catalog::descriptor::TableDescriptor;
@@ -82,6 +83,15 @@ pub trait Names {
     }
     /// Notes an operation that must be authorized before the plan runs.
     fn require(&self, _requirement: Requirement) {}
+
+    /// Authorizes USAGE on the schema of an object that a client has named. A statement is authorized before it runs.
+    ///
+    /// # Errors
+    ///
+    /// 42501 for a definition whose role lacks the privilege.
+    fn use_schema(&self, _schema: &str) -> Result<(), SqlError> {
+        Ok(())
+    }
 
     /// The role whose policies apply. The plan is then only valid for it.
     fn current_role(&self) -> u32 {

@@ -126,7 +126,7 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         }
         self.names.note_routine(&routine);
-        self.require_schema(&routine.schema);
+        self.require_schema(&call.name, &routine.schema)?;
         if is_procedure {
             self.note_outputs(&routine, &call.args);
         }

@@ -21,12 +21,16 @@ use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::ViewTable;
 use crate::sql::catalog::security::PolicyCondition;
+use crate::sql::parse::ast::ObjectName;
 use crate::sql::plan::{LogicalPlan, RowCheck};
 
 impl Binder<'_> {
-    /// The owner of the view that is being bound. The condition of a policy has none.
+    /// The owner of the view that is being bound. The condition of a policy has none. That of a materialized view is
+    /// the owner of its table.
     fn view_owner(&self) -> Option<u32> {
-        self.views.within.as_ref().filter(|view| !view.schema.is_empty()).map(|view| view.owner)
+        let view = self.views.within.as_ref().filter(|view| !view.schema.is_empty())?;
+        let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(view.oid));
+        Some(table.map_or(view.owner, |table| table.owner))
     }
 
     pub(super) fn require(&self, object: u32, operation: Operation) {
@@ -35,15 +39,12 @@ impl Binder<'_> {
         }
     }
 
-    /// A name needs USAGE on its schema. Views have no names of other objects.
-    pub(super) fn require_schema(&self, name: &str) {
-        if self.views.within.is_none()
-            && !name.starts_with("pg_temp")
-            && let Some(schema) =
-                self.names.scope().and_then(|scope| scope.catalog.schema(scope.database, name))
-        {
-            self.require(schema.oid, Operation::Whole(privilege::USAGE));
+    /// A name needs USAGE on its schema, in a statement and in a new definition. A stored definition needs none.
+    pub(super) fn require_schema(&self, name: &ObjectName, schema: &str) -> Result<(), SqlError> {
+        if self.resolver.is_stored() {
+            return Ok(());
         }
+        self.names.use_schema(schema).map_err(|error| error.at(name.position()))
     }
 
     /// Requires the privileges to read a relation. Returns the condition for its visible rows.
@@ -145,6 +146,7 @@ impl Binder<'_> {
             return Ok(None);
         };
         if !catalog
+            .present()
             .security
             .protections
             .get(&(database, table, None))
@@ -169,7 +171,7 @@ impl Binder<'_> {
                 else {
                     continue;
                 };
-                let condition = self.policy_condition(condition, width)?;
+                let condition = self.policy_condition(condition, width, authority.role)?;
                 if policy.is_restrictive { all.push(condition) } else { permitted.push(condition) }
             }
             all.push(match permitted.len() {
@@ -189,10 +191,12 @@ impl Binder<'_> {
         Ok(Some(Expr::And([guard].into_iter().chain(repeated).collect())))
     }
 
+    /// A condition with a subquery runs as a query for each row, with the privileges of `role`.
     fn policy_condition(
         &mut self,
         condition: &PolicyCondition,
         width: usize,
+        role: u32,
     ) -> Result<Expr, SqlError> {
         if !condition.has_subquery
             && let LogicalPlan::Project { input, .. } =
@@ -204,7 +208,8 @@ impl Binder<'_> {
         }
         let args = [Expr::constant(Datum::Oid(condition.view.oid))]
             .into_iter()
-            .chain((0..width).map(Expr::Column));
+            .chain((0..width).map(Expr::Column))
+            .chain([Expr::constant(Datum::Oid(role))]);
         Ok(Expr::Call {
             function: FunctionId::CHECK_DOMAIN,
             args: args.collect(),

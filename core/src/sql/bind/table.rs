@@ -126,7 +126,7 @@ impl Binder<'_> {
             .as_ref()
             .and_then(|found| self.names.scope()?.catalog.relation_by_oid(found.oid()))
         {
-            self.require_schema(own.schema());
+            self.require_schema(name, own.schema())?;
         }
         found.ok_or_else(|| {
             let message = format!("relation \"{}\" does not exist", schema_and_name(name));
@@ -162,7 +162,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 .columns
                 .iter()
                 .enumerate()
-                .map(|(at, c)| column(at, &c.name, &c.ty, table.oid, &table.schema))
+                .map(|(at, c)| column(at, &c.name, &c.ty, table.named_oid(), &table.schema))
                 .collect();
             for key in table.primary().map_or(&[][..], |primary| &primary.columns) {
                 columns[usize::from(key.column)].primary = true;

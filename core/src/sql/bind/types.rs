@@ -41,6 +41,12 @@ pub(crate) fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, Sq
             .map(|known| known.ty.clone())
             .or_else(|| scope.row_type(&name.name))
     });
+    if let (Some(ty), Some(scope)) = (&found, names.scope()) {
+        let own = scope.user_type(&name.name).map(|known| known.descriptor.definition.oid);
+        if let Some(schema) = own.or(ty.user_oid()).and_then(|oid| scope.catalog.schema_of(oid)) {
+            names.use_schema(schema).map_err(|error| error.at(name.position))?;
+        }
+    }
     match (found, built_in) {
         (Some(ty), _) if !name.modifiers.is_empty() => {
             let message = format!("type modifier is not allowed for type \"{}\"", ty.typname());

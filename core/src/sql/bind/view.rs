@@ -180,7 +180,7 @@ impl Binder<'_> {
         let view = self.names.scope().and_then(|scope| {
             let table = scope.catalog.table_by_oid(oid);
             let materialized = table.and_then(|table| Some(&table.materialized.as_ref()?.view));
-            materialized.or_else(|| scope.catalog.security.condition(oid))
+            materialized.or_else(|| scope.catalog.present().security.condition(oid))
         });
         let Some(view) = view else {
             let message = format!("relation with OID {oid} does not exist");

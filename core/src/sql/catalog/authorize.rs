@@ -3,18 +3,19 @@
 //! # Invariants
 //!
 //! * An unknown role or object is denied.
-//! * The attributes of a role come from the catalog of the statement, not from the time of the login.
+//! * Roles, privileges and policies are those of `Catalog::present`, not those of the snapshot or of the login.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::descriptor::{FIRST_USER_OID, TableDescriptor};
-use super::security::{READ_ALL_DATA, RowPolicy, Secured, WRITE_ALL_DATA};
+use super::descriptor::FIRST_USER_OID;
+use super::security::{READ_ALL_DATA, RowPolicy, Secured, SecurityCatalog, WRITE_ALL_DATA};
 use super::snapshot::{Catalog, DATABASE_OWNER};
 use crate::auth::principal::{Principal, RoleGrant};
 use crate::auth::privilege;
 use crate::auth::privilege::{AclItem, Rights, SecuredKind};
 use crate::base::error::{SqlError, sqlstate};
+use crate::txn::error::TxnError;
 
 /// `pg_authid` and `pg_shadow`.
 const SECRET_VIEWS: [u32; 2] = [1260, 12005];
@@ -65,13 +66,11 @@ impl<'a> Authority<'a> {
         if self.is_superuser() {
             return Ok(());
         }
-        if let Some(catalogs) = &self.catalog.then_and_now {
-            let [then, now] = catalogs.each_ref().map(|catalog| Self { catalog, ..self });
-            if then.policies(oid) != now.policies(oid) {
-                let message = "the row-level security policies have changed since that time";
-                return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
-            }
-            return then.authorize(operation, oid).and_then(|()| now.authorize(operation, oid));
+        if let Some(catalog) = &self.catalog.present {
+            let now = Self { catalog, ..self };
+            return self
+                .check_snapshot(operation, oid)
+                .and_then(|()| now.authorize(operation, oid));
         }
         let message = match (self.catalog.secured(self.database, oid), operation) {
             (Some(object), _) if self.holds(operation, &object, |item| item.rights) => {
@@ -97,6 +96,28 @@ impl<'a> Authority<'a> {
         Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
     }
 
+    /// Checks an access to an object of a catalog that is not the newest one.
+    fn check_snapshot(self, operation: Operation, oid: u32) -> Result<(), SqlError> {
+        let Some(catalog) = &self.catalog.then else {
+            let has = |catalog: &Catalog| catalog.secured(self.database, oid).is_some();
+            if has(self.catalog) && !has(self.catalog.present()) {
+                let message = "an object was dropped after the snapshot of the transaction";
+                return Err(TxnError::Serialization(message).into());
+            }
+            return Ok(());
+        };
+        let then = Self { catalog, ..self };
+        if then.policies(oid) != self.policies(oid) {
+            let message = "the row-level security policies have changed since that time";
+            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+        }
+        then.authorize(operation, oid)
+    }
+
+    fn security(self) -> &'a SecurityCatalog {
+        &self.catalog.present().security
+    }
+
     /// Whether the role has a privilege, or its grant option, as `pick` chooses.
     pub(crate) fn holds(
         self,
@@ -105,7 +126,7 @@ impl<'a> Authority<'a> {
         pick: fn(&AclItem) -> Rights,
     ) -> bool {
         let (roles, protection) =
-            (self.roles(Reach::Privileges), self.catalog.security.protections.get(&object.of));
+            (self.roles(Reach::Privileges), self.security().protections.get(&object.of));
         let (wanted, mut items) = match operation {
             Operation::Own => return roles.contains(&object.owner),
             Operation::Whole(wanted) => (wanted, Vec::new()),
@@ -135,11 +156,7 @@ impl<'a> Authority<'a> {
 
     /// Whether the role is a superuser or has an attribute.
     pub(crate) fn has(self, attribute: impl Fn(&Principal) -> bool) -> bool {
-        self.catalog
-            .security
-            .roles
-            .get(&self.role)
-            .is_some_and(|role| role.superuser || attribute(role))
+        self.security().roles.get(&self.role).is_some_and(|role| role.superuser || attribute(role))
     }
 
     pub(crate) fn is_superuser(self) -> bool {
@@ -155,7 +172,7 @@ impl<'a> Authority<'a> {
     pub(crate) fn administers(self, other: u32) -> bool {
         self.roles(Reach::Any)
             .iter()
-            .filter_map(|oid| self.catalog.security.roles.get(oid))
+            .filter_map(|oid| self.security().roles.get(oid))
             .flat_map(|role| &role.options.member_of)
             .any(|grant| grant.role == other && grant.admin)
     }
@@ -167,8 +184,7 @@ impl<'a> Authority<'a> {
             if oid == privilege::EVERY_ROLE {
                 found.insert(oid);
             }
-            let Some(role) = self.catalog.security.roles.get(&oid).filter(|_| found.insert(oid))
-            else {
+            let Some(role) = self.security().roles.get(&oid).filter(|_| found.insert(oid)) else {
                 continue;
             };
             let counts = |grant: &&RoleGrant| match reach {
@@ -184,7 +200,12 @@ impl<'a> Authority<'a> {
                     .map(|grant| grant.role)
                     .chain([privilege::EVERY_ROLE]),
             );
-            if self.catalog.databases().any(|own| (own.oid, own.owner) == (self.database, oid)) {
+            if self
+                .catalog
+                .present()
+                .databases()
+                .any(|own| (own.oid, own.owner) == (self.database, oid))
+            {
                 open.push(DATABASE_OWNER);
             }
         }
@@ -194,8 +215,7 @@ impl<'a> Authority<'a> {
     /// The policies of a table for this role. Nothing if row-level security does not apply to it.
     pub(crate) fn policies(self, table: u32) -> Option<Vec<&'a RowPolicy>> {
         let protection = self
-            .catalog
-            .security
+            .security()
             .protections
             .get(&(self.database, table, None))
             .filter(|own| own.row_security)?;
@@ -214,19 +234,33 @@ impl<'a> Authority<'a> {
         )
     }
 
-    /// Removes the values from the error of a constraint, unless the role may read all rows of the table.
-    pub(crate) fn redact(self, mut error: SqlError) -> SqlError {
-        let is_hidden = |table: &Rc<TableDescriptor>| {
-            error.table.as_ref().is_none_or(|name| *name == table.name)
-                && (self.policies(table.oid).is_some()
-                    || self.authorize(Operation::Whole(privilege::SELECT), table.oid).is_err())
-        };
-        if error.state.as_str().starts_with("23")
-            && !self.is_superuser()
-            && self.catalog.tables(self.database).any(is_hidden)
-        {
-            error.detail = None;
-        }
-        error
+    /// Whether the role has lost an attribute, a membership or an admin option that it has in `before`.
+    pub(crate) fn is_weaker_than(self, before: Self) -> bool {
+        let attributes: [fn(&Principal) -> bool; 3] =
+            [|role| role.superuser, |role| role.create_role, |role| role.create_database];
+        let has_left = |reach| !before.roles(reach).is_subset(&self.roles(reach));
+        let is_lost = |role: u32| before.administers(role) && !self.administers(role);
+        !self.is_superuser()
+            && (attributes
+                .into_iter()
+                .any(|attribute| before.has(attribute) && !self.has(attribute))
+                || [Reach::Privileges, Reach::SetRole].into_iter().any(has_left)
+                || before.roles(Reach::Any).into_iter().any(is_lost))
+    }
+}
+
+impl Catalog {
+    /// The catalog that decides on access: this one, unless its transaction has found a newer one.
+    pub(crate) fn present(&self) -> &Self {
+        self.present.as_deref().unwrap_or(self)
+    }
+
+    /// Returns this catalog with another result of [`Self::present`]. With `is_earlier`, both must permit an access.
+    pub(crate) fn with_present(self: &Rc<Self>, present: Rc<Self>, is_earlier: bool) -> Rc<Self> {
+        let mut copy = Self::clone(self);
+        copy.compiled.get_mut().clear();
+        copy.then = is_earlier.then(|| Rc::clone(self.then.as_ref().unwrap_or(self)));
+        copy.present = Some(present);
+        Rc::new(copy)
     }
 }

@@ -51,8 +51,8 @@ impl<'a> CatalogScope<'a> {
     /// Returns the routines with a name, without those that an earlier schema hides.
     pub(crate) fn routines(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
         let text = &name.name().text;
-        let named: Vec<_> =
-            self.catalog.routines(self.database).filter(|routine| routine.name == *text).collect();
+        let all = self.catalog.present().routines(self.database);
+        let named: Vec<_> = all.filter(|routine| routine.name == *text).collect();
         if named.is_empty() {
             return named;
         }
@@ -111,6 +111,7 @@ impl<'a> CatalogScope<'a> {
         body.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| WRITING.contains(&word))
             || self
                 .catalog
+                .present()
                 .routines(self.database)
                 .any(|other| body.contains(&other.name.to_lowercase()))
     }

@@ -99,6 +99,12 @@ impl TableDescriptor {
         Ok(())
     }
 
+    /// The OID of the relation that a statement has named, whose privileges apply. For a result of
+    /// `Catalog::storage_of` it is that of the partition.
+    pub(crate) fn named_oid(&self) -> u32 {
+        self.partition.map_or(self.oid, |(_, own)| own)
+    }
+
     /// The partitions of a table.
     pub(crate) fn partitions(&self) -> &[TablePartition] {
         self.partitioning.as_ref().map_or(&[], |own| &own.parts)

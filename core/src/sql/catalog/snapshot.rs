@@ -148,8 +148,10 @@ pub struct Catalog {
     /// The executor's parsed and planned code of routines, by the OIDs of routine and table.
     pub(crate) compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
     pub(crate) security: Rc<SecurityCatalog>,
-    /// For AS OF SYSTEM TIME: the catalogs of that time and of the present. Both must permit an access.
-    pub(crate) then_and_now: Option<[Rc<Self>; 2]>,
+    /// A newer catalog whose roles, privileges, policies, views and routines apply to these tables.
+    pub(super) present: Option<Rc<Self>>,
+    /// For AS OF SYSTEM TIME: this catalog without `present`. It must permit an access too.
+    pub(super) then: Option<Rc<Self>>,
 }
 
 /// A foreign key: its table, and its position in `foreign_keys`.
@@ -252,7 +254,7 @@ impl Catalog {
 
     /// Returns a function or procedure.
     pub fn routine(&self, oid: u32) -> Option<&Rc<RoutineDescriptor>> {
-        self.routines.get(&oid)
+        self.present.as_ref().and_then(|now| now.routine(oid)).or_else(|| self.routines.get(&oid))
     }
 
     /// Returns the functions and procedures of a database.
@@ -337,7 +339,9 @@ impl Catalog {
     /// Returns a view by its number.
     pub fn view_by_oid(&self, oid: u32) -> Option<&Rc<ViewDescriptor>> {
         match self.relations.get(&oid)? {
-            Relation::View(view) => Some(view),
+            Relation::View(view) => {
+                self.present.as_ref().and_then(|now| now.view_by_oid(oid)).or(Some(view))
+            }
             Relation::Table(_) | Relation::Index(..) | Relation::Sequence(_) => None,
         }
     }
@@ -568,7 +572,6 @@ impl Catalog {
             .iter_mut()
             .flat_map(|own| &mut own.view.columns)
             .for_each(|column| self.complete(&mut column.ty));
-        table.materialized.iter_mut().for_each(|own| own.view.owner = table.owner);
         let oid = table.oid;
         self.add_table(Rc::new(table));
         Ok(oid)

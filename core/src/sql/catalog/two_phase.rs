@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::store::{Described, SystemTable};
+use crate::auth::principal::Principal;
+use crate::base::codec::{CodecError, from_postcard, split_version};
 use crate::base::format::{self, Format};
 use crate::base::key::Key;
 use crate::txn::detached::DetachedTxn;
@@ -12,14 +14,32 @@ use crate::txn::detached::DetachedTxn;
 pub struct PreparedTransaction {
     /// The name that the client has given it.
     pub gid: String,
-    /// The name of its user.
-    pub owner: String,
+    /// The role that may finish it.
+    pub owner: PreparedOwner,
     /// The name of its database.
     pub database: String,
     /// When it was prepared, in microseconds since the Unix epoch.
     pub prepared_us: i64,
     /// Where its rows and locks are.
     pub txn: DetachedTxn,
+}
+
+/// The role that has prepared a transaction.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum PreparedOwner {
+    /// Its OID.
+    Role(u32),
+    /// Its name, in a row of version 1.
+    Named(String),
+}
+
+impl PreparedOwner {
+    pub(crate) fn is(&self, role: &Principal) -> bool {
+        match self {
+            Self::Role(oid) => *oid == role.oid,
+            Self::Named(name) => *name == role.name,
+        }
+    }
 }
 
 impl PreparedTransaction {
@@ -34,5 +54,14 @@ impl Described for PreparedTransaction {
     const FORMAT: Format = format::PREPARED_TRANSACTION;
     fn key(&self) -> Key {
         Self::key_of(&self.gid)
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, fields) => from_postcard(fields).map(|(gid, name, database, prepared_us, txn)| {
+                Self { gid, owner: PreparedOwner::Named(name), database, prepared_us, txn }
+            }),
+            (_, fields) => from_postcard(fields),
+        }
     }
 }

@@ -11,7 +11,6 @@ use super::ddl;
 use super::sample::RowSample;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
-use crate::replica::request::TableUse;
 use crate::row::vector::batch::VECTOR_ROWS;
 use crate::sql::catalog::authorize::Reach;
 use crate::sql::catalog::descriptor::TableDescriptor;
@@ -63,11 +62,11 @@ async fn collect(
 
 /// Analyzes the named tables, or all tables of the database that the role may analyze.
 pub(super) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result<(), SqlError> {
+    let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
     let mut tables = Vec::new();
     for name in &statement.tables {
-        tables.push(ddl::used_table(context, name, TableUse::Read, context.facts.wait).await?);
+        tables.push(catalog.storage_of(ddl::table(context, &catalog, name)?));
     }
-    let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
     if statement.tables.is_empty() {
         tables.extend(
             catalog.tables(database.oid).filter(|table| table.partition.is_none()).cloned(),
@@ -92,6 +91,7 @@ pub(super) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result
             );
             continue;
         }
+        let Some(table) = ddl::used_oid(context, table.oid).await? else { continue };
         let statistics = collect(&context.services, &context.open.txn, &table).await?;
         if context.open.check_writable("ANALYZE").is_ok() {
             statistics.save(&context.open.txn).await?;

@@ -138,6 +138,7 @@ pub(super) async fn check_entries(
                         &access.descriptor,
                         index,
                         if is_new { [&own, other] } else { [other, &own] },
+                        context,
                     ));
                 }
             }
@@ -169,7 +170,12 @@ fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> bool {
     })
 }
 
-fn violation(table: &TableDescriptor, index: &IndexDescriptor, entries: [&Row; 2]) -> SqlError {
+fn violation(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    entries: [&Row; 2],
+    context: &ExecContext,
+) -> SqlError {
     let (names, types): (Vec<_>, Vec<_>) = index
         .columns
         .iter()
@@ -187,19 +193,17 @@ fn violation(table: &TableDescriptor, index: &IndexDescriptor, entries: [&Row; 2
                 .join(", ")
         )
     });
-    let name = &index.name;
+    let (name, is_shown) = (&index.name, context.may_show_key(table, index));
     let error = if index.is_key() {
-        SqlError::new(
-            sqlstate::UNIQUE_VIOLATION,
-            format!("duplicate key value violates unique constraint \"{name}\""),
-        )
-        .detail(format!("Key {new} already exists."))
+        let message = format!("duplicate key value violates unique constraint \"{name}\"");
+        let detail = is_shown.then(|| format!("Key {new} already exists."));
+        SqlError { detail, ..SqlError::new(sqlstate::UNIQUE_VIOLATION, message) }
     } else {
-        SqlError::new(
-            sqlstate::EXCLUSION_VIOLATION,
-            format!("conflicting key value violates exclusion constraint \"{name}\""),
-        )
-        .detail(format!("Key {new} conflicts with existing key {old}."))
+        let message = format!("conflicting key value violates exclusion constraint \"{name}\"");
+        SqlError::new(sqlstate::EXCLUSION_VIOLATION, message).detail(match is_shown {
+            true => format!("Key {new} conflicts with existing key {old}."),
+            false => "Key conflicts with existing key.".to_owned(),
+        })
     };
     error.constraint(&table.name, name)
 }

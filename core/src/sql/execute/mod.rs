@@ -8,6 +8,7 @@ mod bulk;
 mod columnar;
 mod conflict;
 pub(crate) mod copy;
+mod coverage;
 mod cte;
 pub(crate) mod cursor;
 pub(crate) mod ddl;

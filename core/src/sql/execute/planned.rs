@@ -4,8 +4,10 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use super::coverage;
 use super::point::RowQuery;
 use super::run::Run;
+use crate::auth::privilege;
 use crate::base::budget;
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
@@ -14,7 +16,7 @@ use crate::row::datum::Datum;
 use crate::row::eval::{Expr, cast, eval};
 use crate::row::types::DataType;
 use crate::sql::bind::{self, Names, ViewColumn};
-use crate::sql::catalog::authorize::Requirement;
+use crate::sql::catalog::authorize::{Authority, Operation, Requirement};
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
 use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::routine::RoutineDescriptor;
@@ -31,7 +33,7 @@ use crate::sql::protocol::FieldDescription;
 use crate::sql::statement::authority::PlanAccess;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::services::Services;
-use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
+use crate::sql::statement::temporary::{PG_TEMP, TemporaryObjects, is_temporary};
 use crate::sql::statement::wire::moment_micros;
 
 /// Returns a column that does not belong to a table.
@@ -46,6 +48,7 @@ pub(crate) struct PlanFacts {
     pub(crate) database: Rc<DatabaseDescriptor>,
     pub(crate) search_path: Rc<[String]>,
     pub(crate) role: u32,
+    pub(crate) temporary: Rc<TemporaryObjects>,
     pub(crate) services: Rc<Services>,
     pub(crate) disabled: DisabledMethods,
 }
@@ -57,7 +60,8 @@ impl PlanFacts {
             catalog: context.open.catalog().await?,
             database: Rc::clone(&context.facts.database),
             search_path: Rc::clone(&context.facts.search_path),
-            role: context.facts.user.oid,
+            role: context.plan_role(),
+            temporary: Rc::clone(&context.facts.temporary),
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
         })
@@ -95,10 +99,19 @@ impl PlanFacts {
             catalog: context.catalog()?,
             database: Rc::clone(&context.facts.database),
             search_path: Rc::clone(&context.facts.search_path),
-            role: context.facts.user.oid,
+            role: context.plan_role(),
+            temporary: Rc::clone(&context.facts.temporary),
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
         })
+    }
+
+    /// A view has its newest definition, also in an older snapshot.
+    fn for_binder(&self, relation: &Relation) -> bind::Relation {
+        match self.catalog.view_by_oid(relation.oid()) {
+            Some(view) => bind::Relation::UserView(Rc::clone(view)),
+            None => relation_for_binder(relation),
+        }
     }
 
     fn view(schema: &str, name: &str) -> Option<bind::Relation> {
@@ -166,14 +179,14 @@ impl Names for PlanFacts {
         }
         let path = &self.search_path;
         match self.catalog.relation(self.database.oid, path, schema, name) {
-            Some(found) => Some(relation_for_binder(found)),
+            Some(found) => Some(self.for_binder(found)),
             None if schema.is_none() => path.iter().find_map(|schema| Self::view(schema, name)),
             None => None,
         }
     }
 
     fn relation_by_oid(&self, oid: u32) -> Option<bind::Relation> {
-        let own = self.catalog.relation_by_oid(oid).map(relation_for_binder);
+        let own = self.catalog.relation_by_oid(oid).map(|found| self.for_binder(found));
         own.or_else(|| pg_catalog::view_by_oid(oid).map(Self::system_view))
     }
 
@@ -191,6 +204,17 @@ impl Names for PlanFacts {
 
     fn scope(&self) -> Option<CatalogScope<'_>> {
         Some(self.lookup())
+    }
+
+    fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
+        let (catalog, database) = (&*self.catalog, self.database.oid);
+        match catalog.schema(database, schema) {
+            Some(found) if schema != self.temporary.schema() => {
+                Authority { catalog, database, role: self.role }
+                    .authorize(Operation::Whole(privilege::USAGE), found.oid)
+            }
+            _ => Ok(()), // the session's own objects
+        }
     }
 }
 
@@ -290,6 +314,7 @@ fn bind_and_optimize(
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
     let mut plan = facts.optimize(bound, names.needs.borrow().has_policies);
+    coverage::complete(&plan, &mut names.needs.borrow_mut())?;
     let is_sequential = is_sequential(&plan, &tables);
     let is_call = matches!(statement, Statement::Call(_));
     let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
@@ -399,6 +424,14 @@ impl Names for Recorder<'_> {
 
     fn require(&self, requirement: Requirement) {
         self.needs.borrow_mut().requirements.insert(requirement);
+    }
+
+    fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
+        if let Some(found) = self.facts.catalog.schema(self.facts.database.oid, schema) {
+            let operation = Operation::Whole(privilege::USAGE);
+            self.require(Requirement { role: None, object: found.oid, operation });
+        }
+        Ok(())
     }
 
     fn current_role(&self) -> u32 {

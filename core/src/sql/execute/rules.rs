@@ -8,11 +8,11 @@ use crate::base::key::Key;
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::{Expr, eval, eval_filter};
 use crate::sql::bind::{StoredKind, bind_index, bind_stored, restricted};
-use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor};
+use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::table_access::{IndexEntry, RowRules, TableAccess};
 use crate::sql::statement::context::ExecContext;
-use crate::sql::statement::wire::text_of;
+use crate::sql::statement::detail::shortened;
 
 /// Returns the bound expressions of a table's computed columns and CHECK constraints. They are bound once.
 pub(super) fn rules<'a>(
@@ -63,21 +63,22 @@ pub(super) async fn compute(
 pub(super) async fn check(
     access: &TableAccess,
     context: &ExecContext,
+    command: Rights,
     row: &[Datum],
 ) -> Result<(), SqlError> {
     let table = &access.descriptor;
+    let with_row = |error| SqlError { detail: context.failing_row(table, command, row), ..error };
     let mut columns = table.columns.iter().zip(row);
     if let Some((column, _)) = columns.find(|(column, value)| !column.nullable && value.is_null()) {
         let message = format!(
             "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
             column.name, table.name
         );
-        return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message)
-            .detail(shown(access, row))
+        return Err(with_row(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message))
             .column(&table.name, &column.name));
     }
     if let Some(at) = table.partition_key() {
-        check_partition(access, at, row)?;
+        check_partition(table, context, (at, command), row)?;
     }
     if table.checks.is_empty() {
         return Ok(());
@@ -89,8 +90,7 @@ pub(super) async fn check(
                 "new row for relation \"{}\" violates check constraint \"{name}\"",
                 table.name
             );
-            return Err(SqlError::new(sqlstate::CHECK_VIOLATION, message)
-                .detail(shown(access, row))
+            return Err(with_row(SqlError::new(sqlstate::CHECK_VIOLATION, message))
                 .constraint(&table.name, name));
         }
     }
@@ -107,24 +107,6 @@ pub(super) async fn passes(
     let condition = &rules(access, context)?.checks[at];
     let value = evaluated(context, |context| eval(condition, row, context)).await?;
     Ok(value != Datum::Bool(false))
-}
-
-fn shown(access: &TableAccess, row: &[Datum]) -> String {
-    let shown = access.descriptor.columns.iter().zip(row).map(|(column, value)| match value {
-        Datum::Null => "null".to_owned(),
-        value => cut(text_of(value, &column.ty)),
-    });
-    let shown: Vec<_> = shown.collect();
-    format!("Failing row contains ({}).", shown.join(", "))
-}
-
-/// Truncates a value to 64 bytes, as PostgreSQL does.
-fn cut(text: String) -> String {
-    if text.len() <= 64 {
-        return text;
-    }
-    let end = (0..=64).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
-    format!("{}...", &text[..end])
 }
 
 /// Returns the values of the keys of an index for a row, or `None` if the row has no entry.
@@ -173,29 +155,29 @@ pub(super) async fn entry(
 }
 
 /// Checks that a row belongs to a partition, and to the one that the statement names. `at` is the ordinal of the key.
-fn check_partition(access: &TableAccess, at: usize, row: &[Datum]) -> Result<(), SqlError> {
-    let (table, key) = (&access.descriptor, &access.descriptor.columns[at]);
-    match (table.partition, table.partition_for(row)) {
-        (None, Some(_)) => Ok(()),
-        (Some((_, named)), Some(found)) if named == found => Ok(()),
-        (Some(_), _) => Err(SqlError::new(
-            sqlstate::CHECK_VIOLATION,
-            format!("new row for relation \"{}\" violates partition constraint", table.name),
-        )
-        .detail(shown(access, row))),
-        (None, None) => {
-            let value =
-                if row[at].is_null() { "null".to_owned() } else { cut(text_of(&row[at], &key.ty)) };
-            Err(SqlError::new(
-                sqlstate::CHECK_VIOLATION,
-                format!("no partition of relation \"{}\" found for row", table.name),
-            )
-            .detail(format!(
-                "Partition key of the failing row contains ({}) = ({value}).",
-                key.name
-            )))
-        }
-    }
+fn check_partition(
+    table: &TableDescriptor,
+    context: &ExecContext,
+    (at, command): (usize, Rights),
+    row: &[Datum],
+) -> Result<(), SqlError> {
+    let (key, name) = (&table.columns[at], &table.name);
+    let (message, detail) = match (table.partition, table.partition_for(row)) {
+        (None, Some(_)) => return Ok(()),
+        (Some((_, named)), Some(found)) if named == found => return Ok(()),
+        (Some(_), _) => (
+            format!("new row for relation \"{name}\" violates partition constraint"),
+            context.failing_row(table, command, row),
+        ),
+        (None, None) => (
+            format!("no partition of relation \"{name}\" found for row"),
+            context.may_show(table, &[at]).then(|| {
+                let value = shortened(&row[at], &key.ty);
+                format!("Partition key of the failing row contains ({}) = ({value}).", key.name)
+            }),
+        ),
+    };
+    Err(SqlError { detail, ..SqlError::new(sqlstate::CHECK_VIOLATION, message) })
 }
 
 /// Fails with 42501 if the policies of the running plan do not permit a new or an old row.

@@ -76,7 +76,8 @@ impl<'a> TableWriter<'a> {
         let mut keys = context.open.bulk_keys().borrow_mut();
         let indexes = access.descriptor.indexes.len();
         // Without a primary key, rows have unique generated keys. Their tag is never used.
-        let tags = (0..indexes.max(1)).map(|at| keys.tag(&access, at)).collect();
+        let tags =
+            (0..indexes.max(1)).map(|at| keys.tag(&access, at, context.error_readers())).collect();
         drop(keys);
         let (writes, bulk) = (Vec::new(), BTreeMap::new());
         let (refers, locked) =
@@ -225,7 +226,7 @@ impl<'a> TableWriter<'a> {
     /// Checks the constraints that a new row must satisfy by itself.
     pub(crate) async fn check(&self, row: &[Datum]) -> Result<(), SqlError> {
         rules::check_policies(&self.access, self.context, (privilege::INSERT, true), row).await?;
-        rules::check(&self.access, self.context, row).await
+        rules::check(&self.access, self.context, privilege::INSERT, row).await
     }
 
     /// Writes the entry of an existing row for a new index. `at` is the position of the index in `indexes`.
@@ -300,7 +301,7 @@ impl<'a> TableWriter<'a> {
     /// Replaces a row.
     pub(crate) async fn update(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
         rules::check_policies(&self.access, self.context, (privilege::UPDATE, true), new).await?;
-        rules::check(&self.access, self.context, new).await?;
+        rules::check(&self.access, self.context, privilege::UPDATE, new).await?;
         self.check_unchanged(old, "updated").await?;
         self.note_replaced(old, Some(new))?;
         let context = self.context;
@@ -522,7 +523,7 @@ pub(super) async fn submit(writes: Vec<RowWrite>, context: &ExecContext) -> Resu
 /// Names the constraint of a duplicate key.
 fn write_error(error: TxnError, context: &ExecContext) -> SqlError {
     match error {
-        TxnError::Duplicate { tag, key } => context.open.bulk_keys().borrow().duplicate(tag, &key),
+        TxnError::Duplicate { tag, key } => context.open.duplicate(tag, &key),
         other => other.into(),
     }
 }

@@ -22,24 +22,27 @@ fn moment(at: Wall) -> Datum {
 pub(super) fn activity(source: &Source<'_>) -> Vec<Row> {
     let line = |(process, session): (&u32, &ClientInfo)| {
         let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);
-        let user = source.catalog.principal(&session.user).map_or(0, |p| p.oid);
-        let activity = &session.activity;
-        let is_visible = [user, READ_ALL_STATS].iter().any(|role| {
-            *role != 0
-                && source.context.authority(&source.catalog).reaches(*role, Reach::Privileges)
-        });
-        let query = activity.query.borrow();
+        let (activity, authority) = (&session.activity, source.context.authority(&source.catalog));
         let mut line = Line::nulls(source.view)
             .oid("datid", database)
             .text("datname", &session.database)
             .int4("pid", i32::try_from(*process).unwrap_or(0))
-            .oid("usesysid", user)
-            .text("usename", &session.user)
-            .text("application_name", &session.application)
+            .oid("usesysid", session.role)
+            .text("application_name", &session.application);
+        if let Some(role) = source.catalog.present().security.roles.get(&session.role) {
+            line = line.text("usename", &role.name);
+        }
+        if ![session.role, READ_ALL_STATS]
+            .iter()
+            .any(|role| authority.reaches(*role, Reach::Privileges))
+        {
+            return line.text("query", "<insufficient privilege>").done();
+        }
+        line = line
             .set("backend_start", moment(activity.connected))
             .set("state_change", moment(activity.changed.get()))
             .text("state", activity.state())
-            .text("query", if is_visible { &query } else { "<insufficient privilege>" })
+            .text("query", &activity.query.borrow())
             .text("backend_type", "client backend");
         if let Some(start) = activity.query_start.get() {
             line = line.set("query_start", moment(start));

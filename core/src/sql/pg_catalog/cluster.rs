@@ -97,7 +97,8 @@ pub(super) fn settings(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     let server = source.context.services.server.borrow();
-    let keys = server.keys.iter().filter(|_| source.context.facts.user.superuser);
+    let is_superuser = source.context.authority(&source.catalog).is_superuser();
+    let keys = server.keys.iter().filter(|_| is_superuser);
     source.context.settings().all().into_iter().map(line).chain(keys.map(configured)).collect()
 }
 

@@ -319,10 +319,13 @@ fn sequence_call(context: &ExecContext, name: &str, args: &[Datum]) -> Outcome {
     let not_yet =
         |message: String| Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     if name == "lastval" {
-        return match memory.last.get() {
-            Some(value) => Ok(Datum::Int8(value)),
-            None => not_yet("lastval is not yet defined in this session".to_owned()),
+        let (catalog, last) = (context.catalog()?, memory.last.get());
+        let last = last.and_then(|(oid, value)| Some((catalog.sequence_by_oid(oid)?, value)));
+        let Some((sequence, value)) = last else {
+            return not_yet("lastval is not yet defined in this session".to_owned());
         };
+        return super::privileges::authorize_sequence(context, name, sequence)
+            .map(|()| Datum::Int8(value));
     }
     let sequence = sequence_of(context, args)?;
     super::privileges::authorize_sequence(context, name, &sequence)?;

@@ -47,7 +47,7 @@ fn existing_path(context: &ExecContext) -> Result<Vec<String>, SqlError> {
 fn current_setting(context: &ExecContext, args: &[Datum]) -> Result<Datum, SqlError> {
     let Some(name) = args.first().and_then(Datum::as_str) else { return Ok(Datum::Null) };
     let missing_ok = args.get(1).and_then(Datum::as_bool).unwrap_or(false);
-    match context.settings().show(name) {
+    match context.settings().show_to(name, context.authority(&*context.catalog()?)) {
         Ok(value) => Ok(Datum::text(&value)),
         Err(_) if missing_ok => Ok(Datum::Null),
         Err(error) => Err(error),

@@ -160,8 +160,22 @@ pub(super) fn authorize_sequence(
                     .as_ref()
                     .is_some_and(|needs| needs.requirements.iter().any(writes)))
     };
+    // A view reads the sequence with the privileges of its owner.
+    let is_read = || {
+        let reads = |needed: &Requirement| {
+            (needed.object, needed.operation)
+                == (sequence.oid, Operation::AnyColumn(privilege::SELECT))
+        };
+        context
+            .nesting
+            .access
+            .borrow()
+            .as_ref()
+            .is_some_and(|needs| needs.requirements.iter().any(reads))
+    };
     let rights = match function {
-        "\0sequence" => return Ok(()), // a requirement of the plan
+        "\0sequence" if is_read() => return Ok(()),
+        "\0sequence" => privilege::SELECT,
         "nextval" if sequence.owned_by.is_some_and(is_written) => return Ok(()),
         "nextval" => privilege::USAGE | privilege::UPDATE,
         "setval" => privilege::UPDATE,

@@ -46,11 +46,12 @@ pub(super) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
 pub(super) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
     let all: Vec<PreparedTransaction> = store::load_all(&source.context.open.txn).await?;
     let line = |prepared: &PreparedTransaction| {
+        let owner = source.catalog.principals().find(|role| prepared.owner.is(role));
         source
             .line()
             .text("gid", &prepared.gid)
             .set("prepared", Datum::Timestamptz(moment_micros(Wall(prepared.prepared_us))))
-            .text("owner", &prepared.owner)
+            .set("owner", owner.map_or(Datum::Null, |role| Datum::text(&role.name)))
             .text("database", &prepared.database)
             .done()
     };

@@ -40,8 +40,13 @@ impl Session {
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
             }
             (CopySource::Table { name, columns }, false) => {
-                let table =
-                    ddl::used_table(&context, name, TableUse::Read, context.facts.wait).await?;
+                let table = ddl::used_table(
+                    &context,
+                    name,
+                    (TableUse::Read, privilege::SELECT),
+                    context.facts.wait,
+                )
+                .await?;
                 let ordinals = read::columns(&table, columns)?;
                 let names = ordinals.iter().map(|at| table.columns[*at].name.as_str());
                 let statement = select_columns(name, names);
@@ -65,11 +70,14 @@ impl Session {
         columns: &[Name],
         context: &Rc<ExecContext>,
     ) -> Result<u64, SqlError> {
-        let table = ddl::used_table(context, name, TableUse::Write, context.facts.wait).await?;
-        let (catalog, oid) =
-            (context.catalog()?, table.partition.map_or(table.oid, |(_, own)| own));
-        ddl::authorize_schema(context, &catalog, &table.schema, privilege::USAGE)?;
-        context.authorize(&catalog, Operation::AnyColumn(privilege::INSERT), oid)?;
+        let table = ddl::used_table(
+            context,
+            name,
+            (TableUse::Write, privilege::INSERT),
+            context.facts.wait,
+        )
+        .await?;
+        let (catalog, oid) = (context.catalog()?, table.named_oid());
         for at in read::columns(&table, columns)? {
             context.authorize(
                 &catalog,

@@ -219,6 +219,7 @@ impl Session {
             catalog,
             database,
             role: self.role().oid,
+            temporary: Rc::clone(&self.temporary),
             search_path: self.search_path(),
             services: Rc::clone(&self.services),
             disabled: self.settings.hot().disabled,

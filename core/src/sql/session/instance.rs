@@ -123,7 +123,7 @@ impl Instance {
     pub(super) fn register(
         &self,
         handle: &SessionHandle,
-        user: &str,
+        role: u32,
         database: &str,
         activity: Rc<Activity>,
     ) -> Result<(u32, u32), SqlError> {
@@ -135,10 +135,9 @@ impl Instance {
         let process = self.next_process(&connected);
         let secret = (self.services.random() >> 32) as u32;
         connected.insert(process, Connected { secret, handle: handle.clone() });
-        let (user, database) = (user.to_owned(), database.to_owned());
         let client = ClientInfo {
-            user,
-            database,
+            role,
+            database: database.to_owned(),
             application: String::new(),
             activity,
             signal: Rc::new(handle.clone()),

@@ -36,7 +36,7 @@ impl Session {
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..PLANS_MAX {
             let planned = self.plan_in(prepared, open).await?;
-            match open.use_tables(&planned.tables, planned.is_brief) {
+            match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
                 Some(table) => self.await_table(table, open).await?,
             }
@@ -52,12 +52,25 @@ impl Session {
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..PLANS_MAX {
             let planned = self.plan(statement, &[], open.catalog().await?)?;
-            match open.use_tables(&planned.tables, planned.is_brief) {
+            match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
                 Some(table) => self.await_table(table, open).await?,
             }
         }
         Err(changed_too_often())
+    }
+
+    /// As [`OpenTransaction::use_tables`]. Authorizes the plan first, because others wait for the users of a table.
+    fn use_tables(
+        &self,
+        planned: &Planned,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Option<TableId>, SqlError> {
+        if !planned.tables.is_empty() && !planned.needs.is_authorized(self.role().oid) {
+            self.context(open, &Rc::from([]))
+                .authorize_plan(&planned.needs, planned.catalog_version)?;
+        }
+        Ok(open.use_tables(&planned.tables, planned.is_brief))
     }
 
     /// Waits for the end of a table's schema change and reads the new catalog.

@@ -7,7 +7,6 @@ use super::run::{Completion, Request};
 use super::session::{End, Flow, Session};
 use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
-use crate::sql::catalog::authorize::Authority;
 use crate::sql::error::{SCHEMA_RETRY, STATEMENT_RETRY, TRANSACTION_TIMEOUT};
 use crate::sql::parse::ast::Runner;
 use crate::sql::parse::{self, Parsed};
@@ -39,12 +38,7 @@ impl Session {
         self.audit_error(&error);
         self.objects.audit.pace_denials(&services).await;
         self.transactions.journal.end();
-        let mut error = Authority {
-            catalog: &self.last_catalog(),
-            database: self.database.oid,
-            role: self.role().oid,
-        }
-        .redact(shown(error));
+        let mut error = shown(error);
         if error.state == sqlstate::DEADLOCK_DETECTED
             && let Some(cycle) = &error.detail
             && let Some(processes) = describe_deadlock(&services, cycle)

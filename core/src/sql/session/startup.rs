@@ -10,6 +10,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::{Authority, Operation};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
+use crate::sql::statement::settings::role::authorize_change;
 use crate::sql::statement::wire::moment_micros;
 
 impl Session {
@@ -46,7 +47,6 @@ impl Session {
         self.database = Rc::clone(found);
         self.check_admission(&catalog).map_err(End::Fatal)?;
         // Stored defaults were authorized when they were set.
-        self.settings.force("is_superuser", "on");
         for own in catalog.settings.iter().filter(|own| {
             [0, found.oid].contains(&own.database) && [0, self.user.oid].contains(&own.role)
         }) {
@@ -54,7 +54,7 @@ impl Session {
         }
         self.settings.log_in(Rc::clone(&self.user));
         self.settings.freeze_initial();
-        self.apply_parameters(&parameters).map_err(End::Fatal)
+        self.apply_parameters(&parameters, &catalog).map_err(End::Fatal)
     }
 
     async fn first_message(&mut self) -> Result<ClientRequest, End> {
@@ -113,24 +113,32 @@ impl Session {
         Ok(())
     }
 
-    fn apply_parameters(&mut self, parameters: &[(String, String)]) -> Result<(), SqlError> {
+    fn apply_parameters(
+        &mut self,
+        parameters: &[(String, String)],
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let authority = self.authority(catalog);
         for (name, value) in parameters {
             match name.as_str() {
-                "options" => self.settings.start_up_options(value)?,
+                "options" => self.settings.start_up_options(value, authority)?,
                 "replication" if matches!(value.as_str(), "false" | "off" | "no" | "0") => {}
                 "replication" => return Err(SqlError::unsupported("replication protocol")),
                 // The protocol requires that unknown protocol extensions are ignored.
                 name if name.starts_with("_pq_.") => {}
-                name => self.settings.start_up(name, value)?,
+                name => {
+                    authorize_change(name, authority)?;
+                    self.settings.start_up(name, value)?
+                }
             }
         }
         Ok(())
     }
 
     fn greet(&mut self) -> Flow {
-        let (user, database) = (self.user.name.clone(), self.database.name.clone());
         let activity = Rc::clone(&self.activity);
-        let key = self.instance.register(&self.handle, &user, &database, activity);
+        let key =
+            self.instance.register(&self.handle, self.user.oid, &self.database.name, activity);
         let (process, secret) = key.map_err(End::Fatal)?;
         self.process = process;
         self.temporary.belong_to(process);
@@ -151,7 +159,7 @@ impl Session {
         Authority { catalog, database: self.database.oid, role: user.oid }
             .authorize(Operation::Whole(privilege::CONNECT), self.database.oid)?;
         let is_reached = |limit: u32| {
-            limit as usize <= clients.values().filter(|client| client.user == user.name).count()
+            limit as usize <= clients.values().filter(|client| client.role == user.oid).count()
         };
         let message = match clients.len() {
             count if most <= count => "sorry, too many clients already".to_owned(),
@@ -176,6 +184,10 @@ impl Session {
     /// The current role.
     pub(super) fn role(&self) -> &Rc<Principal> {
         &self.settings.roles().current
+    }
+
+    pub(super) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
+        Authority { catalog, database: self.database.oid, role: self.role().oid }
     }
 
     /// The catalog of the open transaction, or the newest that this node has.

@@ -13,7 +13,7 @@ use super::session::Session;
 use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::store;
-use crate::sql::catalog::two_phase::PreparedTransaction;
+use crate::sql::catalog::two_phase::{PreparedOwner, PreparedTransaction};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::txn::error::TxnError;
 
@@ -48,9 +48,10 @@ impl Session {
         }
         self.check_deferred().await?;
         let work = async {
+            self.check_prepared_count(&open).await?;
             let prepared = PreparedTransaction {
                 gid: gid.to_owned(),
-                owner: self.role().name.clone(),
+                owner: PreparedOwner::Role(self.role().oid),
                 database: self.database.name.clone(),
                 prepared_us: self.services.clock.now().wall.0,
                 txn: open.txn.detach().await?,
@@ -66,6 +67,24 @@ impl Session {
         Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 
+    /// Fails with 55000 if the node allows no prepared transactions, and with 53200 if there are too many.
+    async fn check_prepared_count(&self, open: &OpenTransaction) -> Result<(), SqlError> {
+        let most = self.services.server.borrow().prepared_transactions_max;
+        if most == 0 {
+            let message = "prepared transactions are disabled";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .hint("Set sql.max_prepared_transactions to a nonzero value."));
+        }
+        // This read is not checked at the commit. Otherwise all transactions that are prepared at once would conflict.
+        let _view = open.txn.view_newest().await?;
+        if most <= store::load_all::<PreparedTransaction>(&open.txn).await?.len() {
+            let message = "maximum number of prepared transactions reached";
+            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
+                .hint(format!("Increase sql.max_prepared_transactions (currently {most}).")));
+        }
+        Ok(())
+    }
+
     /// Returns what a transaction has done that cannot outlive its session.
     async fn obstacle(&self, open: &OpenTransaction) -> Result<Option<&'static str>, SqlError> {
         let (catalog, tables) = (open.catalog().await?, open.txn.used_tables());
@@ -76,7 +95,7 @@ impl Session {
             Some("executed LISTEN, UNLISTEN, or NOTIFY")
         } else if tables.iter().any(|(id, ..)| is_temporary(*id)) {
             Some("operated on temporary objects")
-        } else if open.has_own_catalog() || open.has_changed_catalog() {
+        } else if open.is_earlier() || open.has_changed_catalog() {
             Some("changed the schema or imported a snapshot")
         } else if tables.iter().any(|(.., is_closed)| *is_closed)
             || self.advisory.has_transaction_locks()
@@ -109,7 +128,7 @@ impl Session {
             )));
         }
         let context = self.context(open, &Rc::from([]));
-        if !context.authority(&*open.catalog().await?).has(|role| role.name == locked.value.owner) {
+        if !context.authority(&*open.catalog().await?).has(|role| locked.value.owner.is(role)) {
             return Err(context.denied("permission denied to finish prepared transaction"));
         }
         store::delete(&open.txn, &locked).await?;

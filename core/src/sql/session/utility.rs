@@ -18,7 +18,7 @@ use crate::sql::execute::planned::plain;
 use crate::sql::parse::ast::{Name, Prepare, Setting, SettingScope, Statement};
 use crate::sql::plan::Field;
 use crate::sql::protocol::ClientReply;
-use crate::sql::statement::settings::role::is_role;
+use crate::sql::statement::settings::role::{authorize_change, is_for_superusers, is_role};
 use crate::sql::statement::settings::{Scope, Settings};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{Encoder, Formats};
@@ -31,6 +31,9 @@ impl Session {
         statement: &Statement,
         formats: Option<&Formats>,
     ) -> Result<Completion, SqlError> {
+        if self.depends_on_role(statement) {
+            Box::pin(self.renew_authority()).await?;
+        }
         let tag = match statement {
             Statement::Begin { modes, start } => {
                 self.begin(modes)?;
@@ -53,13 +56,6 @@ impl Session {
                 self.show(name, formats)?;
                 "SHOW".to_owned()
             }
-            Statement::Set(setting) if is_role(&setting.name) => {
-                match self.transactions.open.as_ref().filter(|open| open.has_begun()) {
-                    Some(open) => Box::pin(open.catalog()).await?,
-                    None => Box::pin(self.services.catalog.refresh(&self.services.source)).await?,
-                };
-                self.set(setting)?
-            }
             Statement::Set(setting) => self.set(setting)?,
             Statement::Reset(name) => self.reset(name.as_deref())?,
             Statement::SetTransaction(modes) => self.set_transaction(modes)?,
@@ -76,6 +72,28 @@ impl Session {
             other => return Err(SqlError::unsupported(format!("{other:?}"))),
         };
         Ok(Completion::Tag(tag))
+    }
+
+    /// Whether SET, RESET or SHOW has another result for a superuser or for a member of a role.
+    fn depends_on_role(&self, statement: &Statement) -> bool {
+        match statement {
+            Statement::Set(setting) => is_role(&setting.name) || is_for_superusers(&setting.name),
+            Statement::Reset(Some(name)) => is_for_superusers(name),
+            Statement::Show(name) => self.settings_view().is_configured(name),
+            _ => false, // needs no privilege
+        }
+    }
+
+    /// Makes [`Self::last_catalog`] contain the newest roles.
+    async fn renew_authority(&self) -> Result<(), SqlError> {
+        let services = &self.services;
+        match self.transactions.open.as_ref().filter(|open| open.has_begun()) {
+            Some(open) => {
+                open.renew_authority(services).await?;
+                open.catalog().await.map(drop)
+            }
+            None => Ok(services.catalog.refresh(&services.source).await.map(drop)?),
+        }
     }
 
     pub(super) async fn end_block(
@@ -124,6 +142,7 @@ impl Session {
                 "SET LOCAL can only be used in transaction blocks",
             );
         }
+        authorize_change(&setting.name, self.authority(&self.last_catalog()))?;
         self.apply_setting(setting)
     }
 
@@ -159,7 +178,10 @@ impl Session {
                 Scope::Session,
                 in_block,
             )?,
-            Some(name) => self.settings.reset(name, Scope::Session, in_block)?,
+            Some(name) => {
+                authorize_change(name, self.authority(&self.last_catalog()))?;
+                self.settings.reset(name, Scope::Session, in_block)?
+            }
             None => self.settings.reset_all(in_block),
         }
         Ok("RESET".to_owned())
@@ -270,7 +292,7 @@ impl Session {
             });
             return self.send_table(&fields, texts.collect(), formats);
         }
-        let value = self.settings_view().show(name)?;
+        let value = self.settings_view().show_to(name, self.authority(&self.last_catalog()))?;
         let fields = text_fields(&[&Settings::spelling(name)]);
         self.send_table(&fields, vec![vec![Datum::text(&value)]], formats)
     }
@@ -298,7 +320,7 @@ impl Session {
                 prepared.fields = Some(text_fields(&["name", "setting", "description"]).into());
             }
             Some(Statement::Show(name)) => {
-                self.settings_view().show(name)?;
+                self.settings_view().show_to(name, self.authority(&self.last_catalog()))?;
                 prepared.fields = Some(text_fields(&[&Settings::spelling(name)]).into());
             }
             Some(Statement::Explain(_)) => {

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::context::{ExecContext, SessionFacts};
+use super::temporary::{NO_TEMPORARY, is_temporary};
 use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::bug;
 use crate::row::eval::SessionInfo;
-use crate::sql::catalog::authorize::{Authority, Operation, Requirement};
-use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::catalog::authorize::{Authority, Operation, Reach, Requirement};
+use crate::sql::catalog::snapshot::{Catalog, DATABASE_OWNER};
 use crate::sql::plan::RowCheck;
 
 /// Most roles for which a plan keeps its result.
@@ -24,6 +25,8 @@ pub(crate) struct PlanAccess {
     pub(crate) role: Option<u32>,
     pub(crate) has_policies: bool,
     pub(crate) checks: Vec<RowCheck>,
+    /// The number of its lists of assignments.
+    pub(crate) updates: usize,
     /// The roles that were authorized with the catalog of the plan. Another catalog has another plan.
     authorized: RefCell<Vec<u32>>,
 }
@@ -50,7 +53,23 @@ impl ExecContext {
         operation: Operation,
         oid: u32,
     ) -> Result<(), SqlError> {
-        self.authority(catalog).authorize(operation, oid)
+        self.authority(catalog).authorize(operation, oid)?;
+        self.open.note_permitted(self.facts.user.oid, operation, oid);
+        Ok(())
+    }
+
+    /// Call this before a statement changes the catalog. The commit then checks the privileges again.
+    pub(crate) fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
+        self.open.note_definition(
+            catalog,
+            (self.facts.database.oid, self.facts.user.oid),
+            may_restrict,
+        );
+    }
+
+    /// The role whose privileges and policies apply to the plan of the statement.
+    pub(crate) fn plan_role(&self) -> u32 {
+        self.nesting.plan_role.unwrap_or(self.facts.user.oid)
     }
 
     pub(crate) fn denied(&self, message: impl Into<String>) -> SqlError {
@@ -59,8 +78,8 @@ impl ExecContext {
 
     /// Authorizes all operations of a plan that was made with this version of the catalog.
     pub(crate) fn authorize_plan(&self, access: &PlanAccess, version: u64) -> Result<(), SqlError> {
-        let (role, is_shared) = (
-            self.facts.user.oid,
+        let (role, mut is_shared) = (
+            self.plan_role(),
             !self.open.has_own_catalog() && self.open.txn.catalog_version() == version,
         );
         let is_known = is_shared
@@ -75,9 +94,11 @@ impl ExecContext {
             for needed in &access.requirements {
                 let authority =
                     Authority { role: needed.role.unwrap_or(role), ..self.authority(&catalog) };
-                authority
-                    .authorize(needed.operation, needed.object)
-                    .map_err(|error| self.denied(error.message))?;
+                match authority.authorize(needed.operation, needed.object) {
+                    // No role has a privilege for this schema, and other sessions must not use it.
+                    Err(_) if self.is_own_schema(&catalog, needed.object) => is_shared = false,
+                    result => result?,
+                }
             }
             if !access.is_for(role) {
                 return Err(self.denied("the plan has the policies of another role"));
@@ -95,11 +116,17 @@ impl ExecContext {
         Ok(())
     }
 
+    fn is_own_schema(&self, catalog: &Catalog, oid: u32) -> bool {
+        let own = catalog.schema(self.facts.database.oid, &self.facts.temporary.schema());
+        own.is_some_and(|schema| schema.oid == oid)
+    }
+
     /// Continues as the owner of the code that will run. That code cannot change the role.
     pub(crate) fn become_owner(&mut self, catalog: &Catalog, owner: u32) {
         self.nesting.has_fixed_role = true;
         self.facts.set_user(
             catalog
+                .present()
                 .security
                 .roles
                 .get(&owner)
@@ -112,7 +139,25 @@ impl ExecContext {
     pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
         let mut child = self.child(Rc::from([]));
         child.become_owner(catalog, owner);
+        child.nesting.caller = self.nesting.caller.or(Some(self.facts.user.oid));
+        if !self.authority(catalog).reaches(owner, Reach::Privileges) {
+            child.facts.search_path = child.trusted_path(catalog);
+        }
         child
+    }
+
+    /// The search path without the schemas of other ordinary roles and without temporary objects. With them, a caller
+    /// could choose what the names in an owner's code refer to.
+    fn trusted_path(&self, catalog: &Catalog) -> Rc<[String]> {
+        let authority = self.authority(catalog);
+        let is_trusted = |name: &&String| {
+            catalog.present().schema(authority.database, name).is_some_and(|schema| {
+                [authority.role, DATABASE_OWNER].contains(&schema.owner)
+                    || Authority { role: schema.owner, ..authority }.is_superuser()
+            })
+        };
+        let path = self.facts.search_path.iter().filter(|name| !is_temporary(name));
+        path.filter(is_trusted).cloned().chain([NO_TEMPORARY.to_owned()]).collect()
     }
 }
 

@@ -6,10 +6,13 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::detail::ErrorReaders;
 use super::wire::text_of;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{IndexId, TableId};
 use crate::base::key::Key;
+use crate::sql::catalog::descriptor::IndexDescriptor;
+use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::table_access::TableAccess;
 
 /// Maximum number of constraints in one transaction.
@@ -18,29 +21,36 @@ const CONSTRAINTS_MAX: usize = 100_000;
 /// The constraint for each tag, and the largest bulk key of each index.
 #[derive(Debug, Default)]
 pub(crate) struct BulkKeys {
-    constraints: Vec<(Rc<TableAccess>, usize)>,
+    constraints: Vec<(Rc<TableAccess>, usize, ErrorReaders)>,
     largest: BTreeMap<(TableId, IndexId), Key>,
 }
 
 impl BulkKeys {
     /// Returns the tag for an index, which is given by its position in `indexes`.
-    pub(crate) fn tag(&mut self, access: &Rc<TableAccess>, index: usize) -> u32 {
+    pub(crate) fn tag(
+        &mut self,
+        access: &Rc<TableAccess>,
+        index: usize,
+        readers: ErrorReaders,
+    ) -> u32 {
         // The transaction may have dropped, added or renamed an index meanwhile.
         let name = |access: &TableAccess| {
             access.descriptor.indexes.get(index).map(|index| index.name.clone())
         };
-        let same = |(held, at): &(Rc<TableAccess>, usize)| {
+        let same = |(held, at, own): &(Rc<TableAccess>, usize, ErrorReaders)| {
             *at == index
                 && held.descriptor.id == access.descriptor.id
+                && (*own, held.descriptor.partition) == (readers, access.descriptor.partition)
                 && (held.descriptor.version == access.descriptor.version
                     || name(held) == name(access))
         };
         let known = self.constraints.iter().rposition(same);
         let at = known.unwrap_or_else(|| {
-            if self.constraints.len() < CONSTRAINTS_MAX {
-                self.constraints.push((Rc::clone(access), index));
+            let next = self.constraints.len();
+            if next < CONSTRAINTS_MAX {
+                self.constraints.push((Rc::clone(access), index, readers));
             }
-            self.constraints.len() - 1
+            next
         });
         u32::try_from(at).unwrap_or(u32::MAX)
     }
@@ -77,10 +87,12 @@ impl BulkKeys {
     }
 
     /// Returns the error for a duplicate key that a shard has reported.
-    pub(crate) fn duplicate(&self, tag: u32, key: &Key) -> SqlError {
+    pub(crate) fn duplicate(&self, tag: u32, key: &Key, catalog: &Catalog) -> SqlError {
         let constraint = usize::try_from(tag).ok().and_then(|tag| self.constraints.get(tag));
         match constraint {
-            Some((access, index)) => duplicate_key(access, *index, key),
+            Some((access, at, readers)) => duplicate_key(access, *at, key, |index| {
+                readers.may_read_key(catalog, &access.descriptor, index)
+            }),
             None => SqlError::new(
                 sqlstate::UNIQUE_VIOLATION,
                 "duplicate key value violates unique constraint",
@@ -89,8 +101,13 @@ impl BulkKeys {
     }
 }
 
-/// Returns the error 23505 with PostgreSQL's message.
-pub(crate) fn duplicate_key(access: &TableAccess, index: usize, key: &Key) -> SqlError {
+/// Returns the error 23505 with PostgreSQL's message. It contains the key only if `may_show` returns true.
+pub(crate) fn duplicate_key(
+    access: &TableAccess,
+    index: usize,
+    key: &Key,
+    may_show: impl FnOnce(&IndexDescriptor) -> bool,
+) -> SqlError {
     let table = &access.descriptor;
     let Some(index) = table.indexes.get(index) else {
         let message = format!("duplicate row key in table \"{}\"", table.name);
@@ -99,18 +116,14 @@ pub(crate) fn duplicate_key(access: &TableAccess, index: usize, key: &Key) -> Sq
     let message = format!("duplicate key value violates unique constraint \"{}\"", index.name);
     let error =
         SqlError::new(sqlstate::UNIQUE_VIOLATION, message).constraint(&table.name, &index.name);
-    match key_detail(access, index, key) {
+    match key_detail(access, index, key).filter(|_| may_show(index)) {
         Some(pair) => error.detail(format!("Key {pair} already exists.")),
         None => error,
     }
 }
 
 /// Returns the columns and values of a key in the form `(a, b)=(1, 2)`.
-pub(crate) fn key_detail(
-    access: &TableAccess,
-    index: &crate::sql::catalog::descriptor::IndexDescriptor,
-    key: &Key,
-) -> Option<String> {
+fn key_detail(access: &TableAccess, index: &IndexDescriptor, key: &Key) -> Option<String> {
     let values = access.key_values(index, key).ok()?;
     let (table, keys) = (&access.descriptor, index.columns.iter().take(values.len()));
     let names: Vec<_> = keys.clone().map(|key| index.key_name(table, key.column)).collect();

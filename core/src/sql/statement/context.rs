@@ -9,7 +9,7 @@ use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
 use super::services::{ClientInfo, Services};
-use super::settings::role::is_role;
+use super::settings::role::{authorize_change, is_for_superusers, is_role};
 use super::settings::{SettingsView, search_path_of};
 use super::temporary::{TemporaryObjects, is_temporary};
 use super::transaction::OpenTransaction;
@@ -178,6 +178,14 @@ impl ExecContext {
     ///
     /// Those of SET; 54000 if the statement changes too many settings.
     pub(crate) fn change_setting(&self, change: Setting) -> Result<(), SqlError> {
+        if is_for_superusers(&change.name) {
+            authorize_change(&change.name, self.authority(&*self.catalog()?))?;
+        }
+        self.adopt_setting(change)
+    }
+
+    /// Changes a setting for which the current role or that of a routine was authorized.
+    fn adopt_setting(&self, change: Setting) -> Result<(), SqlError> {
         let (name, value) = (&change.name, change.value.as_deref());
         let changed = match is_role(name) {
             true if self.nesting.has_fixed_role => {
@@ -383,11 +391,16 @@ impl ExecContext {
 
     /// Takes over the notices and changed settings of a child.
     pub(crate) fn absorb(&self, child: &Self) -> Result<(), SqlError> {
+        self.absorb_notices(child);
+        child.take_setting_changes().into_iter().try_for_each(|change| self.adopt_setting(change))
+    }
+
+    /// Takes over the notices of a child.
+    pub(crate) fn absorb_notices(&self, child: &Self) {
         child
             .take_notices()
             .into_iter()
             .for_each(|(severity, notice)| self.notice(severity, notice));
-        child.take_setting_changes().into_iter().try_for_each(|change| self.change_setting(change))
     }
 
     /// Allows the routines that this statement calls to change rows.
@@ -420,7 +433,8 @@ impl ExecContext {
             .iter()
             .filter(|(process, client)| is_chosen(**process, client))
         {
-            let other = catalog.principal(&client.user).filter(|other| !other.superuser);
+            let other =
+                catalog.present().security.roles.get(&client.role).filter(|other| !other.superuser);
             if !self.authority(&catalog).is_superuser()
                 && !other.is_some_and(|other| reaches(other.oid) || reaches(SIGNAL_BACKEND))
             {

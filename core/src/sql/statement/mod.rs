@@ -7,6 +7,7 @@ pub(crate) mod authority;
 pub(crate) mod bulk_keys;
 pub(crate) mod column_cache;
 pub(crate) mod context;
+pub(crate) mod detail;
 pub(crate) mod file_space;
 pub(crate) mod modes;
 pub(crate) mod nesting;

@@ -23,6 +23,8 @@ pub(crate) struct TriggerEvent {
     /// The position among the table's triggers.
     pub(crate) trigger: usize,
     pub(crate) event: u8,
+    /// The role that has changed the row. The trigger runs as this role.
+    pub(crate) role: u32,
     pub(crate) old: Option<Row>,
     pub(crate) new: Option<Row>,
 }
@@ -47,6 +49,10 @@ pub(crate) struct Nesting {
     pub(crate) replaced_outside: Vec<Rc<RefCell<BTreeSet<Key>>>>,
     /// The statement runs with the privileges of an owner.
     pub(crate) has_fixed_role: bool,
+    /// The role for which it does so, if the role has not called a routine of this owner. It receives the errors.
+    pub(crate) caller: Option<u32>,
+    /// For the condition of a policy: the role whose privileges its subqueries have.
+    pub(crate) plan_role: Option<u32>,
     /// That of the plan, while it changes rows.
     pub(crate) access: RefCell<Option<Rc<PlanAccess>>>,
     /// The object numbers that the statement has drawn.
@@ -57,6 +63,8 @@ impl Nesting {
     pub(super) fn child(&self) -> Self {
         Self {
             has_fixed_role: self.has_fixed_role,
+            caller: self.caller,
+            plan_role: self.plan_role,
             triggers: self.triggers,
             is_read_only: self.is_read_only || !self.allows_writes.get(),
             tables: self.tables.clone(),

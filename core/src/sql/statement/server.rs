@@ -39,6 +39,8 @@ pub struct ServerSettings {
     pub login_timeout: Duration,
     /// Most sessions that have logged in.
     pub sessions_max: usize,
+    /// Most transactions of the cluster that wait for COMMIT PREPARED.
+    pub prepared_transactions_max: usize,
     /// Limits of analytic queries.
     pub analytic: AnalyticSettings,
 }
@@ -50,6 +52,7 @@ impl Default for ServerSettings {
             plans_max: 4_096,
             analytic: AnalyticSettings::default(),
             sessions_max: 1_000,
+            prepared_transactions_max: 0,
             login_timeout: Duration::from_secs(10),
             keys: Vec::new(),
         }

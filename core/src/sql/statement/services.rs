@@ -59,7 +59,8 @@ pub struct InstanceConfig {
 
 /// A connected client.
 pub(crate) struct ClientInfo {
-    pub(crate) user: String,
+    /// The role that has logged in.
+    pub(crate) role: u32,
     pub(crate) database: String,
     pub(crate) application: String,
     pub(crate) activity: Rc<Activity>,

@@ -24,6 +24,7 @@ use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::Zone;
 use crate::row::style::TextStyle;
+use crate::sql::catalog::authorize::Authority;
 use crate::sql::error::CANT_CHANGE_RUNTIME_PARAM;
 use crate::sql::optimize::DisabledMethods;
 
@@ -146,7 +147,11 @@ impl Settings {
     }
 
     /// Applies the start-up packet's `options`: `-c name=value` or `--name=value`, with backslash escapes.
-    pub(crate) fn start_up_options(&mut self, options: &str) -> Result<(), SqlError> {
+    pub(crate) fn start_up_options(
+        &mut self,
+        options: &str,
+        authority: Authority<'_>,
+    ) -> Result<(), SqlError> {
         let mut words = split_options(options).into_iter();
         while let Some(word) = words.next() {
             let pair = match word.strip_prefix("-c") {
@@ -165,12 +170,15 @@ impl Settings {
                 let message = format!("-c {pair} requires a value");
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
             };
-            self.start_up(&name.replace('-', "_"), value)?;
+            let name = name.replace('-', "_");
+            role::authorize_change(&name, authority)?;
+            self.start_up(&name, value)?;
         }
         Ok(())
     }
 
-    /// SET. `in_block` means that a ROLLBACK must restore the old value.
+    /// SET. `in_block` means that a ROLLBACK must restore the old value. The caller authorizes the change with
+    /// [`role::authorize_change`].
     pub(crate) fn set(
         &mut self,
         name: &str,
@@ -186,10 +194,6 @@ impl Settings {
             return self.set_custom(name, value, scope, in_block);
         };
         let canonical = canonical_change(&SETTINGS[at], self.now.get(at), value)?;
-        if SETTINGS[at].access == Access::Superuser && self.now.of("is_superuser") != "on" {
-            let message = format!("permission denied to set parameter \"{}\"", SETTINGS[at].name);
-            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
-        }
         self.save_for_rollback(in_block);
         self.store(scope, |values| values.known[at] = Some(Rc::from(canonical.as_str())));
         Ok(())
@@ -351,6 +355,10 @@ impl Settings {
     pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
         self.store(Scope::Session, |values| values.server = Rc::clone(server));
         self.force("statement_timeout", &server.borrow().statement_timeout.as_millis().to_string());
+        self.force(
+            "max_prepared_transactions",
+            &server.borrow().prepared_transactions_max.to_string(),
+        );
         if let Some(key) = server.borrow().key("sql.max_connections") {
             self.force("max_connections", &key.value);
         }
@@ -425,14 +433,7 @@ impl SettingsView {
             Some(at) => Ok(displayed(&SETTINGS[at], self.value(at))),
             None => match self.now.custom.get(&name.to_ascii_lowercase()) {
                 Some(value) => Ok(value.to_string()),
-                None => self
-                    .now
-                    .server
-                    .borrow()
-                    .key(name)
-                    .filter(|_| self.now.roles.current.superuser)
-                    .map(|key| key.value.clone())
-                    .ok_or_else(|| unrecognized(name)),
+                None => Err(unrecognized(name)),
             },
         }
     }

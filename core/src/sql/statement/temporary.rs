@@ -11,6 +11,8 @@ use crate::sql::parse::ast::OnCommit;
 
 /// The name that a session uses for its schema of temporary objects.
 pub(crate) const PG_TEMP: &str = "pg_temp";
+/// A schema of temporary objects that never exists. In a search path it takes the place of the session's.
+pub(super) const NO_TEMPORARY: &str = "pg_temp_none";
 /// Begins the names of the schemas of temporary objects.
 const PREFIX: &str = "pg_temp_";
 

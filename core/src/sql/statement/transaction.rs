@@ -12,6 +12,7 @@ use super::services::Services;
 use super::volatile::VolatileEffects;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
+use crate::base::key::Key;
 use crate::base::time::Wall;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
@@ -23,8 +24,10 @@ use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{Isolation, TxnOptions};
 
+mod authority;
 mod savepoint;
 
+use authority::HeldAuthority;
 use savepoint::SavedState;
 use smallvec::SmallVec;
 
@@ -48,6 +51,7 @@ pub(crate) struct OpenTransaction {
     /// The catalog before the last change. Its unchanged parts are used again.
     outdated: RefCell<Option<Rc<Catalog>>>,
     catalog_is_own: Cell<bool>,
+    authority: HeldAuthority,
     statements: Cell<u64>,
     changed_catalog: Cell<bool>,
     /// Tables whose storage this transaction has created, and whether their rows are written as a bulk load.
@@ -96,6 +100,7 @@ impl OpenTransaction {
             catalog: RefCell::default(),
             outdated: RefCell::default(),
             catalog_is_own: Cell::new(false),
+            authority: HeldAuthority::default(),
             statements: Cell::new(0),
             changed_catalog: Cell::new(false),
             new_tables: RefCell::default(),
@@ -129,6 +134,9 @@ impl OpenTransaction {
             self.txn.begin_statement().await?;
         }
         self.renew_catalog(services).await?;
+        if !moves {
+            self.renew_authority(services).await?;
+        }
         self.statements.set(self.statements.get() + 1);
         Ok(())
     }
@@ -138,8 +146,12 @@ impl OpenTransaction {
     pub(crate) fn try_begin_statement(&self, catalog_version: u64) -> bool {
         let moves = self.isolation == Isolation::ReadCommitted;
         if !self.has_begun()
-            || self.catalog_is_own.get()
-            || moves && self.txn.try_begin_statement().is_none()
+            || self.has_own_catalog()
+            || if moves {
+                self.txn.try_begin_statement().is_none()
+            } else {
+                !self.has_newest_authority()
+            }
         {
             return false;
         }
@@ -159,6 +171,7 @@ impl OpenTransaction {
             Catalog::load(&self.txn, self.txn.catalog_version(), self.outdated.take().as_deref())
                 .await?,
         );
+        let own = self.with_authority(own).await?;
         *self.catalog.borrow_mut() = Some(Rc::clone(&own));
         Ok(own)
     }
@@ -171,7 +184,7 @@ impl OpenTransaction {
         }
         let renewed = match self.catalog_is_own.get() {
             true => None, // loaded on the next access
-            false => Some(services.catalog.of(&self.txn).await?),
+            false => Some(self.with_authority(services.catalog.of(&self.txn).await?).await?),
         };
         *self.catalog.borrow_mut() = renewed;
         Ok(())
@@ -182,9 +195,10 @@ impl OpenTransaction {
         self.catalog.borrow().clone()
     }
 
-    /// Whether this transaction has changed the catalog. Plans for such a catalog are not cached.
+    /// Whether this transaction has changed the catalog, or combines two versions. Plans for such a catalog are not
+    /// cached.
     pub(crate) fn has_own_catalog(&self) -> bool {
-        self.catalog_is_own.get()
+        self.catalog_is_own.get() || self.authority.is_ahead()
     }
 
     /// Whether a statement has begun to change the catalog.
@@ -326,17 +340,10 @@ impl OpenTransaction {
         self.undo_numbers.borrow_mut().push(oid);
     }
 
-    /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.
-    pub(crate) async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
-        let present = self.catalog().await?;
-        let mut earlier =
-            Catalog::load(&self.txn, self.txn.catalog_version(), Some(&present)).await?;
-        let then = Catalog::load(&self.txn, self.txn.catalog_version(), Some(&earlier)).await?;
-        earlier.security = Rc::clone(&present.security);
-        earlier.then_and_now = Some([Rc::new(then), present]);
-        self.catalog_is_own.set(true);
-        self.catalog.replace(Some(Rc::new(earlier)));
-        Ok(())
+    /// Returns the error for a duplicate key that a shard has reported.
+    pub(crate) fn duplicate(&self, tag: u32, key: &Key) -> SqlError {
+        let catalog = self.held_catalog().or_else(|| self.outdated.borrow().clone());
+        self.bulk_keys.borrow().duplicate(tag, key, &catalog.unwrap_or_default())
     }
 
     /// Counts changed rows of a table for its statistics.
@@ -354,8 +361,19 @@ impl OpenTransaction {
     ///
     /// # Errors
     ///
-    /// 40001 for a conflict, 23505 for a duplicate key, and 40003 if the outcome is unknown.
+    /// 40001 for a conflict, 23505 for a duplicate key, 42501 if a change of the catalog is no longer permitted, and
+    /// 40003 if the outcome is unknown.
     pub(crate) async fn commit(&self, services: &Services) -> Result<(), SqlError> {
+        let mut restricts = false;
+        if self.changed_catalog.get() {
+            match Box::pin(self.confirm_authority(services)).await {
+                Ok(may_restrict) => restricts = may_restrict,
+                Err(error) => {
+                    Box::pin(self.abort(services)).await;
+                    return Err(error);
+                }
+            }
+        }
         let result = match self.has_begun() {
             true => self.write_and_commit().await,
             false => self.txn.rollback().await,
@@ -369,10 +387,11 @@ impl OpenTransaction {
         if !matches!(result, Ok(()) | Err(TxnError::Unknown)) {
             self.publish_fenced(services).await;
         }
+        if restricts && result.is_ok() {
+            Box::pin(services.source.oracle().await_catalog_leases()).await;
+        }
         match result {
-            Err(TxnError::Duplicate { tag, key }) => {
-                Err(self.bulk_keys.borrow().duplicate(tag, &key))
-            }
+            Err(TxnError::Duplicate { tag, key }) => Err(self.duplicate(tag, &key)),
             other => Ok(other?),
         }
     }

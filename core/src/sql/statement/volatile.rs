@@ -10,7 +10,8 @@ const DRAWS_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub(crate) struct SequenceMemory {
     pub(crate) values: RefCell<BTreeMap<u32, i64>>,
-    pub(crate) last: Cell<Option<i64>>,
+    /// The sequence of the last `nextval`, and its result.
+    pub(crate) last: Cell<Option<(u32, i64)>>,
 }
 
 /// A call of `nextval`, and the results of `currval` and `lastval` before it.
@@ -19,7 +20,7 @@ struct Draw {
     sequence: u32,
     value: i64,
     current: Option<i64>,
-    last: Option<i64>,
+    last: Option<(u32, i64)>,
 }
 
 /// The effects of one transaction.
@@ -44,7 +45,7 @@ impl VolatileEffects {
     /// Records a number from a sequence, here and in the session.
     pub(crate) fn drawn(&self, memory: &SequenceMemory, sequence: u32, value: i64) {
         let current = memory.values.borrow_mut().insert(sequence, value);
-        let last = memory.last.replace(Some(value));
+        let last = memory.last.replace(Some((sequence, value)));
         let mut draws = self.draws.borrow_mut();
         if draws.len() < DRAWS_MAX {
             draws.push(Draw { sequence, value, current, last });

@@ -165,7 +165,6 @@ pub(super) async fn remove(
     catalog: &Catalog,
     targets: &[Target],
 ) -> Result<(), SqlError> {
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
     for target in targets {
         let (Object::Schema(oid)
         | Object::Relation(oid)
@@ -176,10 +175,26 @@ pub(super) async fn remove(
         };
         let indexes = catalog.table_by_oid(oid).map_or(&[][..], |table| &table.indexes);
         for oid in indexes.iter().map(|index| index.oid).chain([oid]) {
-            for comment in catalog.comments_on(oid) {
-                store::remove(txn, CommentDescriptor::TABLE, comment.key(), wait).await?;
-            }
+            remove_on(context, catalog, oid).await?;
         }
+    }
+    Ok(())
+}
+
+/// Removes the comments on one object.
+pub(super) async fn remove_on(
+    context: &ExecContext,
+    catalog: &Catalog,
+    oid: u32,
+) -> Result<(), SqlError> {
+    for comment in catalog.comments_on(oid) {
+        store::remove(
+            &context.open.txn,
+            CommentDescriptor::TABLE,
+            comment.key(),
+            context.facts.wait,
+        )
+        .await?;
     }
     Ok(())
 }

@@ -335,9 +335,10 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) async fn write(mut self) -> Result<(), SqlError> {
+        let inherited = self.table.checks.len();
         self.settle().await?;
-        // No rows exist, so NOT VALID has no effect.
-        self.table.checks.iter_mut().for_each(|check| check.valid = true);
+        // No rows exist, so NOT VALID has no effect. Only a detached partition has rows and earlier checks.
+        self.table.checks[inherited..].iter_mut().for_each(|check| check.valid = true);
         self.keys.sort_by_key(|(_, _, primary, _)| !primary);
         let mut taken: Vec<String> = vec![self.table.name.clone()];
         for (name, columns, primary, options) in std::mem::take(&mut self.keys) {

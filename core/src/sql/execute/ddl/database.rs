@@ -14,6 +14,7 @@ use crate::sql::parse::ast::{CreateDatabase, Name, ObjectName, Setting};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::settings::Settings;
+use crate::sql::statement::settings::role::authorize_change;
 use crate::txn::error::TxnError;
 
 pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Result<(), SqlError> {
@@ -210,17 +211,19 @@ pub(super) async fn set_default(
             )
         })
     })?;
+    let permit = |name: &str| authorize_change(name, context.authority(&catalog));
+    setting.map(|setting| permit(&setting.name)).transpose()?;
     context.open.change_catalog()?;
     remove_defaults(context, &catalog, |own| {
+        // RESET ALL keeps what the role may not change.
         (own.role, own.database) == (role, database)
+            && permit(&own.name).is_ok()
             && setting.is_none_or(|setting| setting.name == own.name)
     })
     .await?;
     if let Some(Setting { name, value: Some(value), .. }) = setting {
         // A wrong value would prevent all logins.
-        let mut settings = Settings::new("");
-        settings.log_in(Rc::clone(&context.facts.user));
-        settings.start_up(name, value)?;
+        Settings::new("").start_up(name, value)?;
         let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
         store::put(
             &context.open.txn,

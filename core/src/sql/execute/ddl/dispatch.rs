@@ -9,7 +9,6 @@ use super::{
 };
 use super::{names, partition};
 use crate::base::error::SqlError;
-use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
 use crate::sql::execute::analyze::analyze;
@@ -35,6 +34,7 @@ pub(crate) async fn run(
 
 async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
     let before = context.open.catalog().await?;
+    context.note_definition(&before, may_restrict(statement));
     permit::authorize(statement, context, &before)?;
     let tag = Box::pin(perform(statement, context)).await?;
     if before.version() != context.open.txn.catalog_version()
@@ -52,6 +52,21 @@ async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<
         policy::remove_unused(statement, &before, context).await?;
     }
     Ok(tag)
+}
+
+/// False for statements that cannot take access away from a transaction of another session.
+fn may_restrict(statement: &Statement) -> bool {
+    !matches!(
+        statement,
+        Statement::CreateTable(_)
+            | Statement::CreateTableAs(_)
+            | Statement::CreateIndex(_)
+            | Statement::CreateSequence(_)
+            | Statement::Comment(_)
+            | Statement::Truncate { .. }
+            | Statement::Lock(_)
+            | Statement::Analyze(_)
+    )
 }
 
 async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<String, SqlError> {
@@ -126,7 +141,7 @@ async fn vacuum(
     tag: &'static str,
 ) -> Result<String, SqlError> {
     for name in &vacuum.tables {
-        super::used_table(context, name, TableUse::Read, context.facts.wait).await?;
+        names::table(context, &*context.open.catalog().await?, name)?;
     }
     if tag == "VACUUM" {
         // It removes the earlier states of all tables.

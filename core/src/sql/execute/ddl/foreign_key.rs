@@ -12,10 +12,12 @@ use std::rc::Rc;
 
 use super::fill::Rows;
 use super::{alter, lock, names, permit};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::TableUse;
 use crate::row::datum::Datum;
 use crate::row::types::{CastContext, DataType, can_cast};
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
 use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
@@ -26,6 +28,7 @@ use crate::sql::execute::reference::{ForeignLink, find_missing};
 use crate::sql::parse::ast::{Name, ReferenceAction, References};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{encoded, values_of};
+use crate::sql::statement::temporary::is_temporary;
 
 /// A foreign key that is not part of a descriptor yet.
 pub(super) struct ReferenceDraft {
@@ -46,7 +49,17 @@ pub(super) async fn add(
     let locked = match is_own {
         true => None,
         false => {
-            let find = |catalog: &Catalog| names::table(context, catalog, &clause.table).map(Some);
+            let find = |catalog: &Catalog| {
+                let parent = names::table(context, catalog, &clause.table)?;
+                check_persistence(table, &parent)?;
+                // The lock would stop the writers of the table.
+                context.authorize(
+                    catalog,
+                    Operation::AnyColumn(privilege::REFERENCES),
+                    parent.oid,
+                )?;
+                Ok(Some(parent))
+            };
             lock::bind_against(context, TableUse::Write, find).await?
         }
     };
@@ -61,6 +74,36 @@ pub(super) async fn add(
     }
     table.foreign_keys.push(key);
     Ok(())
+}
+
+/// Gives a new table a copy of a foreign key. The rows that it gets must satisfy the original.
+pub(super) async fn copy(
+    context: &ExecContext,
+    table: &mut TableDescriptor,
+    key: &ForeignKeyDescriptor,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(key.table).cloned());
+    let locked = lock::bind_against(context, TableUse::Write, find).await?;
+    if let Some(locked) = locked.filter(|locked| !context.open.is_new(locked.value.id)) {
+        raise_version(context, &locked).await?;
+    }
+    table
+        .foreign_keys
+        .push(ForeignKeyDescriptor { oid: context.new_number().await?, ..key.clone() });
+    Ok(())
+}
+
+/// Fails with 42P16 unless both tables are permanent, or belong to the same session.
+fn check_persistence(table: &TableDescriptor, parent: &TableDescriptor) -> Result<(), SqlError> {
+    let message = match (is_temporary(&table.schema), is_temporary(&parent.schema)) {
+        (false, true) => "constraints on permanent tables may reference only permanent tables",
+        (true, false) => "constraints on temporary tables may reference only temporary tables",
+        (true, true) if table.schema != parent.schema => {
+            "constraints on temporary tables must involve temporary tables of this session"
+        }
+        (false, false) | (true, true) => return Ok(()),
+    };
+    Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
 }
 
 /// Makes the shards of a table refuse writers with plans of earlier statements.
@@ -255,7 +298,7 @@ pub(super) async fn validate(
         }
         let values: Vec<_> = values.into_values().collect();
         if let Some(missing) = find_missing(&link, &values, false, context).await? {
-            return Err(link.missing(missing));
+            return Err(link.missing(missing, context));
         }
     }
     Ok(())

@@ -14,12 +14,14 @@
 
 use std::rc::Rc;
 
-use super::names;
+use super::{names, permit};
 use crate::auth::principal::Principal;
+use crate::auth::privilege::{self, Rights};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
 use crate::bug;
 use crate::replica::request::TableUse;
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
@@ -114,18 +116,41 @@ pub(super) async fn bind_against<D: Lockable>(
 }
 
 /// Returns the table with this name and records that the transaction uses it until it ends. Waits while a schema
-/// change has closed the table.
+/// change has closed the table. The role needs one of `rights` for a part of the table.
 pub(crate) async fn used_table(
     context: &ExecContext,
     name: &ObjectName,
-    what: TableUse,
+    (what, rights): (TableUse, Rights),
     wait: LockWait,
 ) -> Result<Rc<TableDescriptor>, SqlError> {
+    let find = |catalog: &Catalog| {
+        let table = names::table(context, catalog, name)?;
+        permit::authorize_schema(context, catalog, &table.schema, privilege::USAGE)?;
+        context.authorize(catalog, Operation::AnyColumn(rights), table.oid).map(|()| Some(table))
+    };
+    used(context, (what, wait), find).await?.ok_or_else(|| names::undefined(name))
+}
+
+/// As [`used_table`], for a table that the caller may read. Returns `None` if it was dropped meanwhile.
+pub(crate) async fn used_oid(
+    context: &ExecContext,
+    oid: u32,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+    used(context, (TableUse::Read, context.facts.wait), find).await
+}
+
+async fn used(
+    context: &ExecContext,
+    (what, wait): (TableUse, LockWait),
+    find: impl Fn(&Catalog) -> Result<Option<Rc<TableDescriptor>>, SqlError>,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let open = &context.open;
     for _ in 0..BINDS_MAX {
-        let table = names::table(context, &*open.catalog().await?, name)?;
+        let catalog = open.catalog().await?;
+        let Some(table) = find(&catalog)? else { return Ok(None) };
         if open.txn.use_table(table.id, what) {
-            return Ok(open.catalog().await?.storage_of(table));
+            return Ok(Some(catalog.storage_of(table)));
         }
         open.txn.await_table(table.id, wait).await?;
         open.renew_catalog(&context.services).await?;

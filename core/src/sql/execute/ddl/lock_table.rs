@@ -6,6 +6,7 @@
 
 use super::lock::{BINDS_MAX, used_table};
 use super::names;
+use crate::auth::privilege::{self, Rights};
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::TableUse;
 use crate::sql::parse::ast::{LockTables, ObjectName, TableLockMode};
@@ -27,6 +28,16 @@ pub(super) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Res
     Ok(())
 }
 
+/// The privileges of which a mode needs one.
+pub(super) fn rights(mode: TableLockMode) -> Rights {
+    let writes = privilege::UPDATE | privilege::DELETE | privilege::TRUNCATE;
+    match mode {
+        TableLockMode::AccessShare => privilege::SELECT,
+        TableLockMode::RowExclusive => privilege::INSERT | writes,
+        _ => writes, // the modes that exclude writers
+    }
+}
+
 async fn lock_one(
     name: &ObjectName,
     lock: &LockTables,
@@ -35,10 +46,14 @@ async fn lock_one(
     let wait = if lock.nowait { LockWait::No } else { context.facts.wait };
     let against = match lock.mode {
         TableLockMode::AccessShare | TableLockMode::RowShare => {
-            return used_table(context, name, TableUse::Read, wait).await.map(|_| ());
+            return used_table(context, name, (TableUse::Read, rights(lock.mode)), wait)
+                .await
+                .map(|_| ());
         }
         TableLockMode::RowExclusive => {
-            return used_table(context, name, TableUse::Write, wait).await.map(|_| ());
+            return used_table(context, name, (TableUse::Write, rights(lock.mode)), wait)
+                .await
+                .map(|_| ());
         }
         TableLockMode::ShareUpdateExclusive
         | TableLockMode::Share

@@ -6,6 +6,7 @@
 mod alter;
 mod alter_column;
 mod alter_table;
+mod attachable;
 mod change;
 mod check;
 mod comment;
@@ -44,10 +45,10 @@ mod truncate;
 mod view;
 
 pub(crate) use dispatch::{constant, run};
-pub(crate) use lock::used_table;
+pub(crate) use lock::{used_oid, used_table};
+pub(crate) use names::table;
 pub(crate) use temporary::{clear_schema, end_transaction};
 
 pub(crate) use table_as::create_from;
 
 pub(crate) use grant::apply_defaults;
-pub(crate) use permit::authorize_schema;

@@ -24,12 +24,6 @@ use crate::txn::error::TxnError;
 /// Maximum length of a generated name in bytes.
 const NAME_BYTES_MAX: usize = 63;
 
-/// Returns a name with its schema, for an object of the catalog.
-pub(super) fn qualified(schema: &str, name: &str) -> ObjectName {
-    let part = |text: &str| Name { text: text.to_owned(), position: 0 };
-    ObjectName { parts: vec![part(schema), part(name)] }
-}
-
 /// Returns a name without a schema.
 pub(super) fn single(name: &str) -> ObjectName {
     ObjectName { parts: vec![Name { text: name.to_owned(), position: 0 }] }

@@ -1,15 +1,18 @@
 //! Creates, attaches, detaches and empties partitions. Each of these locks the whole table.
+//!
+//! A table that becomes a partition keeps its OID, and so does a partition that becomes a table. So privileges,
+//! policies, comments and views remain with it.
 
 use super::create_table::{Draft, key_columns};
-use super::depend::Object;
 use super::fill::Rows;
-use super::{alter, depend, lock, names};
+use super::{alter, attachable, comment, foreign_key, lock, names};
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::id::TableId;
 use crate::row::datum::Datum;
 use crate::row::eval::eval;
 use crate::row::types::DataType;
-use crate::sql::bind::{StoredKind, bind_stored, bind_written};
-use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::sql::bind::{StoredKind, bind_written};
+use crate::sql::catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::partition::{Partitioning, TablePartition};
 use crate::sql::catalog::store::Locked;
 use crate::sql::catalog::table_access::TableAccess;
@@ -19,12 +22,11 @@ use crate::sql::execute::reference;
 use crate::sql::execute::run::evaluated;
 use crate::sql::execute::write::{OldRow, TableWriter};
 use crate::sql::parse::ast::{
-    AlterTableAction, ColumnChange, Expr, LikePart, Name, ObjectName, PartitionBound, Statement,
-    TableConstraint, TableConstraintKind, TableLike,
+    AlterTableAction, ColumnChange, Expr, Name, ObjectName, PartitionBound, Statement,
+    TableConstraint, TableConstraintKind,
 };
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::is_temporary;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// Maximum number of partitions of a table. A row is compared with their bounds one by one.
@@ -129,15 +131,34 @@ async fn each_row(
     Ok(())
 }
 
-/// A writer for rows that only move: no trigger fires.
-fn quiet_writer<'a>(table: &TableDescriptor, context: &'a ExecContext) -> TableWriter<'a> {
-    TableWriter::for_changes(
-        context,
-        Rc::new(TableAccess::new(Rc::new(TableDescriptor {
-            triggers: Vec::new(),
-            ..table.clone()
-        }))),
-    )
+/// A table whose rows only move. No trigger fires, and its expressions run as its owner.
+struct QuietTable {
+    owners: Rc<ExecContext>,
+    access: Rc<TableAccess>,
+}
+
+impl QuietTable {
+    async fn new(table: &TableDescriptor, context: &ExecContext) -> Result<Self, SqlError> {
+        let owners = Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
+        let table = TableDescriptor { triggers: Vec::new(), ..table.clone() };
+        Ok(Self { owners, access: Rc::new(TableAccess::new(Rc::new(table))) })
+    }
+
+    fn writer(&self) -> TableWriter<'_> {
+        TableWriter::for_changes(&self.owners, Rc::clone(&self.access))
+    }
+
+    /// Stores the remaining rows of a writer, and checks the keys of all.
+    async fn finish(
+        &self,
+        mut writer: TableWriter<'_>,
+        context: &ExecContext,
+    ) -> Result<(), SqlError> {
+        writer.finish().await?;
+        reference::settle(&self.owners).await?;
+        context.absorb_notices(&self.owners);
+        Ok(())
+    }
 }
 
 /// Stores a table with other partitions. Returns the new descriptor.
@@ -159,11 +180,11 @@ async fn change_parts(
 /// Adds a partition without rows. Returns the descriptor with which its rows are written.
 async fn add(
     table: &ObjectName,
-    (schema, name): (&str, &str),
+    (oid, schema, name): (u32, &str, &str),
     bound: &PartitionBound<Box<Expr>>,
     context: &Rc<ExecContext>,
 ) -> Result<TableDescriptor, SqlError> {
-    let (locked, oid) = (lock::named_table(context, table).await?, context.new_number().await?);
+    let locked = lock::named_table(context, table).await?;
     let bound = new_bound(&locked.value, name, bound, context).await?;
     if is_temporary(schema) {
         let message = "a partition cannot be temporary";
@@ -178,7 +199,15 @@ async fn add(
     if let Some(default) =
         locked.value.partitions().iter().find(|part| part.bound == PartitionBound::Default)
     {
-        each_row(&new, context, async |row| { if new.partition_for(&row.values) == Some(oid) { let message = format!("updated partition constraint for default partition \"{}\" would be violated by some row", default.name); return Err(SqlError::new(sqlstate::CHECK_VIOLATION, message)); } Ok(()) }).await?;
+        let message = format!(
+            "updated partition constraint for default partition \"{}\" would be violated by some row",
+            default.name
+        );
+        let check = async |row: OldRow| match new.partition_for(&row.values) == Some(oid) {
+            true => Err(SqlError::new(sqlstate::CHECK_VIOLATION, message.clone())),
+            false => Ok(()),
+        };
+        each_row(&new, context, check).await?;
     }
     Ok(TableDescriptor { name: name.to_owned(), partition: Some((new.oid, oid)), ..(*new).clone() })
 }
@@ -197,85 +226,36 @@ pub(super) async fn create(
         return names::skip_or_fail(context, names::exists_already(name), if_not_exists);
     }
     names::check_no_type(context, &catalog, &schema, name)?;
-    add(table, (&schema, name), bound, context).await.map(drop)
+    add(table, (context.new_number().await?, &schema, name), bound, context).await.map(drop)
 }
 
-/// Whether two columns, each with its table, have the same default or are computed in the same way.
-fn has_same_default(
-    columns: [(&Rc<TableDescriptor>, &ColumnDescriptor); 2],
-    facts: &PlanFacts,
-) -> bool {
-    let [one, other] = columns.map(|(table, column)| {
-        let kind = match table.ordinal(&column.name).filter(|_| column.is_computed()) {
-            Some(at) => StoredKind::Computed(table, at),
-            None => StoredKind::Default(&column.ty, &column.name),
-        };
-        column.default.as_ref().map(|own| bind_stored(own, kind, facts).ok())
-    });
-    one == other
-}
-
-/// ATTACH PARTITION: drops the attached table, and copies its rows.
+/// ATTACH PARTITION: copies the rows of the attached table, and removes its storage.
 pub(super) async fn attach(
     table: &ObjectName,
     name: &ObjectName,
     bound: &PartitionBound<Box<Expr>>,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let (parent, old) = (
-        lock::named_table(context, table).await?.value,
-        lock::named_table(context, name).await?.value,
-    );
-    let facts = PlanFacts::of(context).await?;
-    let fits = |(own, wanted): (&ColumnDescriptor, &ColumnDescriptor)| {
-        (&own.name, &own.ty, own.nullable, own.is_computed())
-            == (&wanted.name, &wanted.ty, wanted.nullable, wanted.is_computed())
-            // pg_dump sets a default of the table after ATTACH.
-&& (own.default.is_none() || wanted.default.is_none() || has_same_default([(&old, own), (&parent, wanted)], &facts))
-    };
-    if old.columns.len() != parent.columns.len()
-        || !old.columns.iter().zip(&parent.columns).all(fits)
-    {
-        let message = format!("table \"{name}\" does not have the columns of table \"{table}\"");
-        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+    let parent = lock::named_table(context, table).await?.value;
+    let locked = lock::named_table(context, name).await?;
+    let (old, catalog) = (&locked.value, context.open.catalog().await?);
+    attachable::check_table(old, &parent, &PlanFacts::held(context)?)?;
+    let checks = attachable::own_checks(old, &parent, context)?;
+    let parts = old.indexes.iter().map(|own| own.oid).chain(old.checks.iter().map(|own| own.oid));
+    for oid in parts.chain(old.foreign_keys.iter().map(|own| own.oid)) {
+        comment::remove_on(context, &catalog, oid).await?;
     }
-    let keys = |own: &TableDescriptor| {
-        own.indexes
-            .iter()
-            .filter(|index| index.unique || index.constraint)
-            .map(|index| {
-                index
-                    .columns
-                    .iter()
-                    .map(|key| index.key_name(own, key.column))
-                    .chain(index.options.predicate.iter().map(|predicate| predicate.over(own)))
-                    .chain(index.options.operators.clone())
-                    .collect()
-            })
-            .collect::<BTreeSet<Vec<_>>>()
-    };
-    if old.partitioning.is_some()
-        || old.materialized.is_some()
-        || !old.triggers.is_empty()
-        || !old.foreign_keys.is_empty()
-        || !keys(&old).is_subset(&keys(&parent))
-    {
-        return Err(SqlError::unsupported("a partition with its own keys, triggers or partitions"));
-    }
-    super::drop::drop_objects(
-        &|_| Ok((vec![Object::Relation(old.oid)], Vec::new())),
-        false,
-        context,
-    )
-    .await?;
-    let mut writer =
-        quiet_writer(&add(table, (&old.schema, &old.name), bound, context).await?, context);
-    each_row(&old, context, async |row| writer.insert(&row.values).await).await?;
-    writer.finish().await?;
-    reference::settle(context).await
+    super::drop::remove_table(context, &locked).await?;
+    context.open.catalog_changed();
+    let part = add(table, (old.oid, &old.schema, &old.name), bound, context).await?;
+    attachable::check_implied(&checks, &part)?;
+    let target = QuietTable::new(&part, context).await?;
+    let mut writer = target.writer();
+    each_row(old, context, async |row| writer.insert(&row.values).await).await?;
+    target.finish(writer, context).await
 }
 
-/// DETACH PARTITION: moves the rows to a new table.
+/// DETACH PARTITION: moves the rows to storage of their own.
 pub(super) async fn detach(
     table: &ObjectName,
     name: &ObjectName,
@@ -288,51 +268,58 @@ pub(super) async fn detach(
         let message = format!("relation \"{name}\" is not a partition of relation \"{table}\"");
         return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
     };
-    depend::report(
-        context,
-        &catalog,
-        &depend::targets(&catalog, part.database, &[Object::Relation(part.oid)]),
-        false,
-    )?;
     remove(oids, context).await?;
+    create_detached(&part, &parent, context).await?;
     let catalog = context.open.catalog().await?;
-    let mut draft = Draft::new(context, &catalog, &part.schema, &part.name).await?;
-    draft.like(&TableLike {
-        source: table.clone(),
-        before: 0,
-        including: [
-            LikePart::Defaults,
-            LikePart::Constraints,
-            LikePart::Generated,
-            LikePart::Indexes,
-        ]
-        .into(),
-    })?;
-    draft.write().await?;
-    let catalog = context.open.catalog().await?;
-    let mut writer = quiet_writer(&*names::table(context, &catalog, name)?, context);
-    take_rows(
-        &names::table(context, &catalog, table)?,
-        &|row| parent.partition_for(row) == Some(part.oid),
-        Some(&mut writer),
-        context,
-    )
-    .await?;
-    writer.finish().await?;
-    reference::settle(context).await
+    let stored = |oid| catalog.table_by_oid(oid).ok_or_else(|| names::undefined(name));
+    let target = QuietTable::new(stored(part.oid)?, context).await?;
+    let mut writer = target.writer();
+    let is_taken = |row: &[Datum]| parent.partition_for(row) == Some(part.oid);
+    take_rows(stored(parent.oid)?, &is_taken, Some(&mut writer), context).await?;
+    target.finish(writer, context).await
 }
 
-/// Deletes some rows of a locked table, and inserts them with `target`.
+/// Creates the table that a partition becomes. Its columns keep their numbers, to which privileges refer.
+async fn create_detached(
+    part: &TableDescriptor,
+    parent: &TableDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let mut table = TableDescriptor {
+        id: TableId(context.new_number().await?),
+        columns: part.columns.clone(),
+        dropped: part.dropped.clone(),
+        ..TableDescriptor::new(part.oid, part.database, (&part.schema, &part.name), part.owner)
+    };
+    for check in &parent.checks {
+        table.checks.push(CheckDescriptor { oid: context.new_number().await?, ..check.clone() });
+    }
+    for key in &parent.foreign_keys {
+        foreign_key::copy(context, &mut table, key).await?;
+    }
+    let catalog = context.open.catalog().await?;
+    let mut draft = Draft::extending(context, &catalog, table);
+    for index in &parent.indexes {
+        if index.constraint {
+            let columns = index.columns.iter().map(|key| key.column).collect();
+            draft.key(None, columns, index.primary, index.options.clone())?;
+        } else {
+            draft.indexes.push(index.clone());
+        }
+    }
+    draft.write().await
+}
+
+/// Deletes some rows of a locked table, and inserts them with `target`, whose table has the same constraints.
 async fn take_rows(
     table: &Rc<TableDescriptor>,
     is_taken: &dyn Fn(&[Datum]) -> bool,
     mut target: Option<&mut TableWriter<'_>>,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let (is_referenced, mut writer) = (
-        !context.open.catalog().await?.references_to(table.oid).is_empty(),
-        quiet_writer(table, context),
-    );
+    let is_referenced = !context.open.catalog().await?.references_to(table.oid).is_empty();
+    let source = QuietTable::new(table, context).await?;
+    let mut writer = source.writer();
     each_row(table, context, async |row| {
         if !is_taken(&row.values) {
             return Ok(());
@@ -344,12 +331,12 @@ async fn take_rows(
             .hint("Delete the rows first."));
         }
         if let Some(target) = &mut target {
-            target.insert(&row.values).await?;
+            target.insert_unchecked(&row.values).await?;
         }
         writer.delete(&row).await.map(drop)
     })
     .await?;
-    writer.finish().await
+    source.finish(writer, context).await
 }
 
 /// Deletes the rows of a partition. The new version of the table makes the shards refuse rows that others are inserting.
@@ -419,7 +406,7 @@ pub(super) async fn is_inherited(
                 Some(column) => {
                     let default = super::default::of_column(value, column, context).await?;
                     let new = ColumnDescriptor { default, ..column.clone() };
-                    has_same_default([(&table, column), (&table, &new)], &facts)
+                    attachable::has_same_default([(&table, column), (&table, &new)], &facts)
                 }
                 None => false,
             }

@@ -16,7 +16,7 @@ use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::parse::ast::{
     AlterTableAction, CommentTarget, CreateRole, Drop, GrantTarget, MemberChange, Name,
     ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart, RoutineName,
-    SecurityStatement, SequenceOptions, Statement, TableLockMode,
+    SecurityStatement, SequenceOptions, Statement,
 };
 use crate::sql::statement::context::ExecContext;
 
@@ -79,12 +79,7 @@ impl Permit<'_> {
                 self.relation(name, Operation::Whole(privilege::TRUNCATE))
             }),
             Statement::Lock(lock) => {
-                let writes = privilege::UPDATE | privilege::DELETE | privilege::TRUNCATE;
-                let rights = match lock.mode {
-                    TableLockMode::AccessShare => privilege::SELECT,
-                    TableLockMode::RowExclusive => privilege::INSERT | writes,
-                    _ => writes,
-                };
+                let rights = super::lock_table::rights(lock.mode);
                 lock.tables
                     .iter()
                     .try_for_each(|name| self.relation(name, Operation::Whole(rights)))
@@ -213,6 +208,10 @@ impl Permit<'_> {
             .any(|given| if role.alter { given.is_some() } else { *given == Some(true) })
         {
             self.attribute(|_| false, "set SUPERUSER, REPLICATION or BYPASSRLS")?;
+        }
+        let is_replication = self.find_role(&role.name).is_some_and(|own| own.options.replication);
+        if role.alter && role.renamed.is_none() && is_replication {
+            self.attribute(|_| false, "alter a role with REPLICATION")?;
         }
         let only_password = others == [None; 4]
             && role.connection_limit.is_none()

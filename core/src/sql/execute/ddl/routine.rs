@@ -30,7 +30,15 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
     };
     names::hold_schema(context, &schema).await?;
     let parameters = parameters(&create.parameters, context).await?;
-    let returns = result(create, &parameters, &PlanFacts::of(context).await?)?;
+    let facts = PlanFacts::of(context).await?;
+    let returns = result(create, &parameters, &facts)?;
+    let domain = create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain);
+    let types = parameters.iter().map(|own| own.domain.or(own.ty.user_oid()));
+    for used in types.chain([domain.or(returns.user_oid())]) {
+        // The row type of a table has no descriptor of its own.
+        names::hold_type(context, used.filter(|oid| facts.catalog.type_by_oid(*oid).is_some()))
+            .await?;
+    }
     let (oid, database, owner) =
         (context.new_number().await?, context.facts.database.oid, context.facts.user.oid);
     let new = RoutineDescriptor {

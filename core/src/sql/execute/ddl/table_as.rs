@@ -33,6 +33,7 @@ pub(crate) async fn create_from(
     planned: &Rc<Planned>,
     context: &Rc<ExecContext>,
 ) -> Result<Option<u64>, SqlError> {
+    context.note_definition(&context.open.catalog().await?, false);
     let fields = planned.fields.as_deref().unwrap_or_default();
     let Some(oid) = table(create, fields, context).await? else {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! Temporary tables: their schema, and what happens to them at the end of a transaction.
 
 use super::depend::Object;
-use super::{drop, names, schema, truncate};
+use super::{drop, schema, truncate};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::Operation;
@@ -53,7 +53,8 @@ pub(crate) async fn clear_schema(context: &ExecContext, name: &str) -> Result<()
     }
 }
 
-/// Applies ON COMMIT to temporary tables, before the transaction commits.
+/// Applies ON COMMIT to temporary tables, before the transaction commits. No trigger fires, because the role of the
+/// session need not be the one that has created the table.
 pub(crate) async fn end_transaction(
     context: &ExecContext,
     due: &[(u32, OnCommit)],
@@ -67,8 +68,15 @@ pub(crate) async fn end_transaction(
         match action {
             OnCommit::PreserveRows => {}
             OnCommit::DeleteRows => {
-                let name = names::qualified(&table.schema, &table.name);
-                truncate::truncate(&[(name, false)], false, false, context).await?;
+                let mut others = catalog.references_to(*oid).iter().map(|(other, _)| other);
+                if let Some(other) = others.find(|other| !due.contains(&(other.oid, *action))) {
+                    let message = "unsupported ON COMMIT and foreign key combination";
+                    return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(format!(
+                        "Table \"{}\" references \"{}\", but they do not have the same ON COMMIT setting.",
+                        other.name, table.name
+                    )));
+                }
+                truncate::empty(*oid, context).await?;
             }
             OnCommit::Drop => drop::remove_all(context, &[Object::Relation(*oid)]).await?,
         }

@@ -7,7 +7,7 @@ use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
 use crate::sql::catalog::authorize::Operation;
-use crate::sql::catalog::descriptor::SequenceDescriptor;
+use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store;
 use crate::sql::error::SUCCESS;
@@ -43,23 +43,8 @@ pub(super) async fn truncate(
     add_referring(&mut all, cascade, context).await?;
     fire(&all, TriggerKind::BEFORE, context).await?;
     for oid in all.iter().copied() {
-        let find = |catalog: &Catalog| match catalog.relation_by_oid(oid) {
-            Some(Relation::Table(table)) => Ok(Some(Rc::clone(table))),
-            _ => Ok(None), // dropped meanwhile
-        };
-        let Some(locked) = lock::bind(context, find).await? else { continue };
-        let (catalog, table) = (context.open.catalog().await?, &locked.value);
-        lock::fence(context, &locked).await?;
-        let mut new = (**table).clone();
-        new.id = TableId(context.new_number().await?);
-        new.version += 1;
-        context.open.made_table(new.id);
-        let rows = context.services.statistics.current(oid).map_or(0.0, |known| known.rows);
-        context.open.count_rows(oid, rows, -rows);
-        alter::replace(context, &locked, &new).await?;
-        if !restart_identity {
-            continue;
-        }
+        let Some(table) = empty(oid, context).await?.filter(|_| restart_identity) else { continue };
+        let catalog = context.open.catalog().await?;
         for relation in catalog.relations(table.database) {
             if let Relation::Sequence(sequence) = relation
                 && sequence.owned_by.is_some_and(|(owner, _)| owner == table.oid)
@@ -70,6 +55,23 @@ pub(super) async fn truncate(
         context.open.catalog_changed();
     }
     fire(&all, 0, context).await
+}
+
+/// Removes all rows of a table, without triggers. Returns the old descriptor, or `None` if the table was dropped.
+pub(super) async fn empty(
+    oid: u32,
+    context: &ExecContext,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
+    let Some(locked) = lock::table(context, oid).await? else { return Ok(None) };
+    lock::fence(context, &locked).await?;
+    let mut new = (*locked.value).clone();
+    new.id = TableId(context.new_number().await?);
+    new.version += 1;
+    context.open.made_table(new.id);
+    let rows = context.services.statistics.current(oid).map_or(0.0, |known| known.rows);
+    context.open.count_rows(oid, rows, -rows);
+    alter::replace(context, &locked, &new).await?;
+    Ok(Some(locked.value))
 }
 
 async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), SqlError> {

@@ -10,6 +10,7 @@ use crate::row::datum::{Datum, Row};
 use crate::sql::catalog::foreign_key::ReferentialAction;
 use crate::sql::catalog::snapshot::Relation;
 use crate::sql::execute::planned::{self, PlanFacts};
+use crate::sql::execute::routine::trigger;
 use crate::sql::execute::write::{OldRow, TableWriter};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{ReplacedRow, encoded};
@@ -53,16 +54,14 @@ pub(super) async fn perform(
             continue;
         }
         // The owner of the referring table has chosen its triggers, checks and defaults.
+        trigger::prepare(&link.child.descriptor, context);
         let owners = Rc::new(context.as_owner(&catalog, owner));
         owners.nesting.allows_writes.set(true);
         owners.references.swap(&context.references);
         run(&link, action, removed, &owners).await?;
         context.references.swap(&owners.references);
         context.nesting.events.borrow_mut().extend(owners.nesting.events.take());
-        owners
-            .take_notices()
-            .into_iter()
-            .for_each(|(severity, notice)| context.notice(severity, notice));
+        context.absorb_notices(&owners);
     }
     Ok(())
 }
@@ -112,7 +111,7 @@ async fn run(
         ReferentialAction::Restrict => {
             let _view = context.open.txn.view_newest().await?;
             match link.referring(&removed.old, true, context).await?.first() {
-                Some((at, _)) => Err(link.still_referenced(&removed.old[*at])),
+                Some((at, _)) => Err(link.still_referenced(&removed.old[*at], context)),
                 None => Ok(()),
             }
         }

@@ -67,7 +67,7 @@ pub(super) async fn check_added(
         let has_null = missing.iter().any(Datum::is_null);
         let values = vec![(0, missing.clone())];
         if has_null || !link.rows_with(values, true, context).await?.is_empty() {
-            return Err(link.missing(missing));
+            return Err(link.missing(missing, context));
         }
         let at = rest.iter().position(|row| std::ptr::eq(row, missing));
         rest = &rest[at.map_or(rest.len(), |at| at + 1)..];
@@ -106,7 +106,7 @@ pub(in crate::sql::execute) async fn check_early(
         }
         let lock = locks_parent(&link, context)?;
         if let Some(missing) = find_missing(&link, &values.rows, lock, context).await? {
-            return Err(link.missing(missing));
+            return Err(link.missing(missing, context));
         }
     }
     Ok(())

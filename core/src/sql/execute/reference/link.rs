@@ -207,13 +207,17 @@ impl ForeignLink {
     }
 
     /// Returns the error 23503 for new values without a referenced row.
-    pub(in crate::sql::execute) fn missing(&self, values: &[Datum]) -> SqlError {
+    pub(in crate::sql::execute) fn missing(
+        &self,
+        values: &[Datum],
+        context: &ExecContext,
+    ) -> SqlError {
         let detail = match values.iter().any(Datum::is_null) {
             true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
             false => {
-                let key = self.shown(&self.child, &self.child_columns, values);
+                let key = Self::shown(&self.child, &self.child_columns, values, context);
                 let table = &self.parent.descriptor.name;
-                format!("Key {key} is not present in table \"{table}\".")
+                format!("{key} is not present in table \"{table}\".")
             }
         };
         let (table, name) = (&self.child.descriptor.name, &self.key.name);
@@ -226,24 +230,32 @@ impl ForeignLink {
     }
 
     /// Returns the error 23503 for a removed key with referring rows.
-    pub(super) fn still_referenced(&self, values: &[Datum]) -> SqlError {
+    pub(super) fn still_referenced(&self, values: &[Datum], context: &ExecContext) -> SqlError {
         let (child, parent) = (&self.child.descriptor.name, &self.parent.descriptor.name);
         let name = &self.key.name;
         let message = format!(
             "update or delete on table \"{parent}\" violates foreign key constraint \"{name}\" on \
              table \"{child}\""
         );
-        let key = self.shown(&self.parent, &self.parent_columns, values);
+        let key = Self::shown(&self.parent, &self.parent_columns, values, context);
         SqlError::new(sqlstate::FOREIGN_KEY_VIOLATION, message)
-            .detail(format!("Key {key} is still referenced from table \"{child}\"."))
+            .detail(format!("{key} is still referenced from table \"{child}\"."))
             .constraint(child, name)
     }
 
-    /// Returns columns and values in the form `(a, b)=(1, 2)`.
-    fn shown(&self, table: &TableAccess, ordinals: &[usize], values: &[Datum]) -> String {
+    /// Returns columns and values in the form `Key (a, b)=(1, 2)`, or only `Key` if the role may not read them.
+    fn shown(
+        table: &TableAccess,
+        ordinals: &[usize],
+        values: &[Datum],
+        context: &ExecContext,
+    ) -> String {
+        if !context.may_show(&table.descriptor, ordinals) {
+            return "Key".to_owned();
+        }
         let columns = || ordinals.iter().map(|at| &table.descriptor.columns[*at]);
         let names: Vec<&str> = columns().map(|column| column.name.as_str()).collect();
         let texts = columns().zip(values).map(|(column, value)| text_of(value, &column.ty));
-        format!("({})=({})", names.join(", "), texts.collect::<Vec<_>>().join(", "))
+        format!("Key ({})=({})", names.join(", "), texts.collect::<Vec<_>>().join(", "))
     }
 }

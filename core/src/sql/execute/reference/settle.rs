@@ -126,7 +126,7 @@ async fn check_removed(
     let gone = rows.into_iter().zip(found).filter(|(_, found)| found.is_none());
     let gone: Vec<Row> = gone.map(|(row, _)| row).collect();
     match link.referring(&gone, true, context).await?.first() {
-        Some((at, _)) => Err(link.still_referenced(&gone[*at])),
+        Some((at, _)) => Err(link.still_referenced(&gone[*at], context)),
         None => Ok(()),
     }
 }

@@ -59,7 +59,7 @@ pub(in crate::sql::execute) async fn call(
         return Box::pin(restrict(&known.descriptor, args.pop().unwrap_or(Datum::Null), context))
             .await;
     }
-    if catalog.routine(oid).is_none() && catalog.security.condition(oid).is_some() {
+    if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
         return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
     }
     let routine = find(&catalog, oid)?;
@@ -101,14 +101,21 @@ pub(in crate::sql::execute) async fn call(
 }
 
 /// Runs the query of a policy's condition for a row.
-async fn policy_holds(oid: u32, row: Vec<Datum>, context: &ExecContext) -> Result<bool, SqlError> {
+/// After the row follows the role whose privileges the subqueries have.
+async fn policy_holds(
+    oid: u32,
+    mut row: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let role = row.pop().and_then(|role| role.as_i64()?.try_into().ok());
     let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), || {
         let query = Statement::Query(Box::new(Query::of_stored(oid)));
         Ok(sql_code([query], "", &vec![""; row.len()]))
     })?;
     let values = row.into_iter().map(|value| (value, DataType::Text)).collect();
-    let found = CallFrame::new(compiled, values, DataType::Bool, context)?.run(context).await?;
-    Ok(found == Datum::Bool(true))
+    let mut frame = CallFrame::new(compiled, values, DataType::Bool, context)?;
+    frame.context.nesting.plan_role = role;
+    Ok(frame.run(context).await? == Datum::Bool(true))
 }
 
 /// Runs a DO block.

@@ -118,7 +118,8 @@ impl CallFrame {
         returns: DataType,
         caller: &ExecContext,
     ) -> Result<Self, SqlError> {
-        let context = caller.child(Rc::from([]));
+        let mut context = caller.child(Rc::from([]));
+        context.nesting.plan_role = None;
         context.nesting.allows_writes.set(true);
         context.charge(arguments.iter().map(|(value, _)| value.size_bytes()).sum())?;
         let parameters = arguments.len();

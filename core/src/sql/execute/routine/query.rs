@@ -147,6 +147,7 @@ impl CallFrame {
                 open.isolation == Isolation::ReadCommitted && !self.context.nesting.is_read_only;
             for _ in 0..ATTEMPTS_MAX {
                 self.context.tick(4 + values.len() / 8).await;
+                open.renew_authority(&self.context.services).await?;
                 let (context, writes) =
                     (Rc::new(self.context.child(Rc::clone(&values))), open.txn.write_count());
                 if statement.properties().runner != Runner::Plan
@@ -160,6 +161,9 @@ impl CallFrame {
                 if !planned.tables.is_empty() && std::mem::take(&mut is_stale) {
                     Box::pin(open.begin_statement(&context.services)).await?;
                     continue;
+                }
+                if !planned.tables.is_empty() {
+                    context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }
                 if let Some(table) = open.use_tables(&planned.tables, false) {
                     Box::pin(open.txn.await_table(table, context.facts.wait)).await?;
@@ -191,9 +195,6 @@ impl CallFrame {
                         if error.state == STATEMENT_RETRY && writes == open.txn.write_count() =>
                     {
                         is_stale = true
-                    }
-                    Err(error) => {
-                        return Err(context.authority(&*open.catalog().await?).redact(error));
                     }
                     result => return result,
                 }

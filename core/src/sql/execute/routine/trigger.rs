@@ -94,6 +94,7 @@ pub(in crate::sql::execute) fn fire<'a>(
                 table: Rc::clone(table),
                 trigger: at,
                 event,
+                role: context.facts.user.oid,
                 old: old.map(Vec::from),
                 new: new.as_deref().map(Vec::from),
             };
@@ -132,7 +133,16 @@ pub(in crate::sql::execute) async fn fire_queued(context: &ExecContext) -> Resul
         if bug!(context.services.config.faults, 78, due.new.is_none(), false) {
             continue;
         }
-        run(&due, context).await?;
+        if due.role == context.facts.user.oid {
+            run(&due, context).await?;
+            continue;
+        }
+        // The action of a foreign key has changed the row, as the owner of its table.
+        let owners = Box::new(context.as_owner(&*context.open.catalog().await?, due.role));
+        owners.nesting.allows_writes.set(true);
+        let result = Box::pin(run(&due, &owners)).await;
+        context.absorb_notices(&owners);
+        result?;
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ impl TableWriter<'_> {
             return Ok(());
         }
         let put = batch.put(key, hash, row);
-        put.map_err(|key| duplicate_key(&self.access, at, &key))
+        put.map_err(|key| self.duplicate(at, &key))
     }
 
     pub(super) async fn flush_bulk(&mut self) -> Result<(), SqlError> {
@@ -141,9 +141,17 @@ impl TableWriter<'_> {
             if let Some(found) = found.into_iter().flatten().next() {
                 let indexes = &self.access.descriptor.indexes;
                 let at = indexes.iter().position(|candidate| candidate.id == index);
-                return Err(duplicate_key(&self.access, at.unwrap_or(usize::MAX), &found.key));
+                return Err(self.duplicate(at.unwrap_or(usize::MAX), &found.key));
             }
         }
         Ok(())
+    }
+}
+
+impl TableWriter<'_> {
+    /// Returns the error 23505 for the index at this position.
+    fn duplicate(&self, at: usize, key: &Key) -> SqlError {
+        let table = &self.access.descriptor;
+        duplicate_key(&self.access, at, key, |index| self.context.may_show_key(table, index))
     }
 }

@@ -76,6 +76,9 @@ impl Statement {
                 Properties::new("CREATE INDEX CONCURRENTLY", Schema).outside_blocks()
             }
             Self::CreateIndex(_) => Properties::new("CREATE INDEX", Schema),
+            Self::AlterTable(alter) if alter.is_materialized => {
+                Properties::new("ALTER MATERIALIZED VIEW", Schema)
+            }
             Self::AlterTable(_) => Properties::new("ALTER TABLE", Schema),
             Self::AlterSequence(_) => Properties::new("ALTER SEQUENCE", Schema),
             Self::Rename(rename) => altering(rename.kind),

@@ -12,7 +12,10 @@ use crate::sql::parse::ast::{
 use crate::sql::parse::cursor::Cursor;
 
 /// Parses the rest of `ALTER TABLE`.
-pub(super) fn alter_table(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn alter_table(
+    cursor: &mut Cursor<'_>,
+    is_materialized: bool,
+) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     cursor.eat("only");
     let name = cursor.object_name()?;
@@ -43,7 +46,7 @@ pub(super) fn alter_table(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError
         return Ok(Statement::Object(Box::new(detach)));
     }
     let actions = cursor.list(action)?;
-    Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions })))
+    Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions, is_materialized })))
 }
 
 /// Parses the rest of `ALTER INDEX`.

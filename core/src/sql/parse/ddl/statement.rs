@@ -193,8 +193,9 @@ fn alter(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     if let Some(statement) = object::alter(cursor)? {
         return Ok(statement);
     }
-    if cursor.eat("table") || cursor.eat_all(&["materialized", "view"]) {
-        return alter::alter_table(cursor);
+    let is_materialized = cursor.eat_all(&["materialized", "view"]);
+    if is_materialized || cursor.eat("table") {
+        return alter::alter_table(cursor, is_materialized);
     }
     if cursor.eat("index") {
         return alter::alter_index(cursor);

@@ -1,4 +1,5 @@
-//! SET ROLE and SET SESSION AUTHORIZATION. The roles are stored with the settings, so a rollback restores them.
+//! SET ROLE, SET SESSION AUTHORIZATION, and the parameters for superusers. The roles are stored with the settings, so
+//! a rollback restores them.
 
 use std::rc::Rc;
 
@@ -7,7 +8,7 @@ use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::{Authority, Reach};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::statement::setting_table::find;
+use crate::sql::statement::setting_table::{Access, SETTINGS, find};
 
 /// The roles of a session.
 #[derive(Clone, Debug)]
@@ -26,6 +27,20 @@ impl SessionRoles {
 /// Whether a parameter names a role.
 pub(crate) fn is_role(name: &str) -> bool {
     name.eq_ignore_ascii_case("role") || name.eq_ignore_ascii_case("session_authorization")
+}
+
+/// Whether only superusers may change a parameter.
+pub(crate) fn is_for_superusers(name: &str) -> bool {
+    find(name).is_some_and(|at| SETTINGS[at].access == Access::Superuser)
+}
+
+/// Fails with 42501 unless the role may set and reset a parameter.
+pub(crate) fn authorize_change(name: &str, authority: Authority<'_>) -> Result<(), SqlError> {
+    if !is_for_superusers(name) || authority.is_superuser() {
+        return Ok(());
+    }
+    let message = format!("permission denied to set parameter \"{}\"", Settings::spelling(name));
+    Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
 }
 
 impl Settings {
@@ -64,7 +79,7 @@ impl Settings {
         let (mut roles, is_session) = (self.roles().clone(), !name.eq_ignore_ascii_case("role"));
         roles.current = Rc::clone(if is_session { &roles.login } else { &roles.session });
         if let Some(value) = value.filter(|value| *value != "none") {
-            let Some(wanted) = catalog.principal(value) else {
+            let Some(wanted) = catalog.present().principal(value) else {
                 let message = format!("role \"{value}\" does not exist");
                 return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
             };
@@ -92,6 +107,20 @@ impl Settings {
 impl SettingsView {
     pub(crate) fn roles(&self) -> &SessionRoles {
         &self.now.roles
+    }
+
+    /// Whether a name is a key of the configuration file.
+    pub(crate) fn is_configured(&self, name: &str) -> bool {
+        self.now.server.borrow().key(name).is_some()
+    }
+
+    /// As [`Self::show`]. A superuser also sees the keys of the configuration file.
+    pub(crate) fn show_to(&self, name: &str, authority: Authority<'_>) -> Result<String, SqlError> {
+        self.show(name).or_else(|error| {
+            let server = self.now.server.borrow();
+            let key = server.key(name).filter(|_| authority.is_superuser());
+            key.map(|key| key.value.clone()).ok_or(error)
+        })
     }
 
     pub(crate) fn with_role(

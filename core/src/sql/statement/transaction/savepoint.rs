@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::OpenTransaction;
 use crate::base::error::SqlError;
 use crate::base::id::TableId;
+use crate::replica::request::TableUse;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::numbers::Restarted;
 use crate::sql::catalog::publish;
@@ -26,6 +27,7 @@ pub(super) struct SavedState {
     new_tables: BTreeMap<TableId, bool>,
     /// The lowest accepted descriptor versions of the tables in `fenced`, by oid.
     fences: BTreeMap<u32, u32>,
+    tables: Rc<[(TableId, TableUse)]>,
     new_sequences: BTreeSet<u32>,
     restarted: BTreeMap<u32, Restarted>,
     notifications: NotificationMark,
@@ -38,7 +40,9 @@ impl OpenTransaction {
     /// A bulk load cannot be undone. So rows of tables that exist now are buffered from now on.
     pub(crate) fn set_savepoint(&self) {
         self.new_tables.borrow_mut().values_mut().for_each(|is_bulk| *is_bulk = false);
+        let tables = self.table_uses();
         self.savepoints.borrow_mut().push(Rc::new(SavedState {
+            tables,
             catalog_is_own: self.catalog_is_own.get(),
             changed_catalog: self.changed_catalog.get(),
             new_tables: self.new_tables.borrow().clone(),
@@ -98,6 +102,7 @@ impl OpenTransaction {
         self.constraint_modes.borrow_mut().clone_from(&state.constraint_modes);
         if self.fences() == state.fences {
             self.txn.release_locks(savepoint).await;
+            self.txn.restore_table_uses(&state.tables);
         } else {
             // The locks on the descriptors are still needed.
             self.replace_refused().await?;
@@ -106,6 +111,14 @@ impl OpenTransaction {
             self.renew_catalog(services).await?;
         }
         Ok(())
+    }
+
+    /// Returns the tables that the transaction uses. Savepoints share a list that has not changed.
+    fn table_uses(&self) -> Rc<[(TableId, TableUse)]> {
+        let used = self.txn.used_tables().into_iter().filter(|(.., is_closed)| !is_closed);
+        let used: Rc<[_]> = used.map(|(table, what, _)| (table, what)).collect();
+        let last = self.savepoints.borrow().last().map(|state| Rc::clone(&state.tables));
+        last.filter(|last| *last == used).unwrap_or(used)
     }
 
     fn fences(&self) -> BTreeMap<u32, u32> {

@@ -82,6 +82,7 @@ pub const BUGS: &[Bug] = &[
     may(82, "a cached column block is used after a write"),
     may(83, "a reader of cached blocks does not protect its span"),
     may(84, "an appended batch replaces existing rows"),
+    may(85, "a statement finds its own spilled writes"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -124,5 +124,5 @@ formats! {
     /// Rows of a backup.
     BACKUP_BLOCK: "backup-block", version 1, oldest 1;
     /// A message between nodes: `node::message`. Nodes whose versions differ by more than this do not communicate.
-    PEER_MESSAGE: "peer-message", version 5, oldest 5;
+    PEER_MESSAGE: "peer-message", version 6, oldest 6;
 }

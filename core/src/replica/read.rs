@@ -33,6 +33,7 @@ use crate::mvcc::read::{
 use crate::mvcc::version::is_tombstone;
 use crate::shard::routing::IndexRef;
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
+use crate::storage::provisional::BatchReader;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -58,7 +59,7 @@ impl Replica {
     pub(super) async fn get(&self, body: &GetBody) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
         if body.lock == LockMode::None {
-            let reader = body.txn.id;
+            let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
             let versions = self.read_keys(term, body.place, &body.keys, body.at, reader).await?;
             return Ok(ShardResponse::Versions { versions, tokens: Vec::new() });
         }
@@ -150,13 +151,13 @@ impl Replica {
         place: IndexRef,
         keys: &[Key],
         at: Timestamp,
-        reader: TxnId,
+        reader: BatchReader,
     ) -> Result<Vec<Option<StoredVersion>>, ReplicaError> {
         self.confirm(term).await?;
         {
             let mut leader = self.leader.borrow_mut();
             for key in keys {
-                leader.tscache.raise(key, at, Some(reader));
+                leader.tscache.raise(key, at, Some(reader.txn));
             }
         }
         self.wait_for_keys(term, keys, at).await?;
@@ -222,7 +223,7 @@ impl Replica {
         term: u64,
         body: &GetBody,
     ) -> Result<(Vec<Option<StoredVersion>>, Vec<LockToken>), ReplicaError> {
-        let GetBody { txn, place, ref keys, at, lock, wait } = *body;
+        let GetBody { txn, place, ref keys, at, last_batch, lock, wait } = *body;
         if wait == Wait::No {
             // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
@@ -239,7 +240,8 @@ impl Replica {
             let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
             // Between two reads of the store a batch may be applied, so only a single read can omit the states.
             let versions = if self.are_spilled(keys, at) || limit::KEYS_READ_MAX < keys.len() {
-                let newest = Box::pin(self.newest_filtered(term, keys, txn.id, at)).await?;
+                let reader = BatchReader { txn: txn.id, last_batch };
+                let newest = Box::pin(self.newest_filtered(term, keys, reader, at)).await?;
                 for ((_, owner), before) in newest.iter().zip(&mut before) {
                     blocker = blocker.or(*owner);
                     // A stronger lock on a pending version was granted to an earlier copy of this request.
@@ -273,7 +275,7 @@ impl Replica {
         &self,
         term: u64,
         request: ReadRequest,
-        (key, reader, at): (&Key, TxnId, Timestamp),
+        (key, reader, at): (&Key, BatchReader, Timestamp),
     ) -> Result<ReadReply, ReplicaError> {
         match self.is_spilled(key, at) {
             true => Ok(Box::pin(self.read_filtered(term, request, reader, at)).await?.0),
@@ -355,9 +357,10 @@ impl Replica {
             return Ok(ShardResponse::Rows { rows, tokens: Vec::new(), resume });
         }
         let keys: Vec<Key> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let ScanBody { txn, place, at, lock, wait, .. } = *body;
-        let (newest, tokens) =
-            self.lock_and_read(term, &GetBody { txn, place, keys, at, lock, wait }).await?;
+        let ScanBody { txn, place, at, last_batch, lock, wait, .. } = *body;
+        let (newest, tokens) = self
+            .lock_and_read(term, &GetBody { txn, place, keys, at, last_batch, lock, wait })
+            .await?;
         let newer = newest.iter().flatten().map(|version| version.at).max();
         if let Some(newer) = newer.filter(|newer| body.at < *newer) {
             return Ok(ShardResponse::Newer(newer));
@@ -405,7 +408,8 @@ impl Replica {
         let stamp = self.ports.machine.newest().borrow().ranges().stamp();
         let family = family_of(body.place.index);
         let request = scan_at(family, body.span.clone(), body.at, body.reverse, rows_max);
-        let reply = self.read_at(term, request, (&body.span.start, body.txn.id, body.at)).await?;
+        let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
+        let reply = self.read_at(term, request, (&body.span.start, reader, body.at)).await?;
         let (rows, resume, newest) = expect_rows(reply);
         if newest {
             let covered = body.span.scanned(resume.as_ref(), body.reverse);
@@ -519,7 +523,9 @@ impl Replica {
         let (family, span, after) = (family_of(read.place.index), read.span.clone(), read.from);
         let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
         let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {
-            true => Box::pin(self.read_filtered(term, request, txn, up_to)).await?,
+            true => {
+                Box::pin(self.read_filtered(term, request, BatchReader::of(txn), up_to)).await?
+            }
             false => (self.pinned(term, request).await?, false),
         };
         let (found, resume) = expect_changed(reply);
@@ -550,7 +556,7 @@ impl Replica {
         term: u64,
         family: Family,
         keys: &[Key],
-        reader: TxnId,
+        reader: BatchReader,
         at: Timestamp,
     ) -> Result<Vec<Option<Version>>, ReplicaError> {
         let mut all = Vec::with_capacity(keys.len());

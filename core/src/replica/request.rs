@@ -321,6 +321,8 @@ pub struct GetBody {
     pub keys: Vec<Key>,
     /// The reader's timestamp. A locking read returns the newest version, even if it is above this timestamp.
     pub at: Timestamp,
+    /// The last one of the reader's own batches that it finds.
+    pub last_batch: Timestamp,
     /// The lock to take on each key.
     pub lock: LockMode,
     /// How long to wait for locks.
@@ -338,6 +340,8 @@ pub struct ScanBody {
     pub span: Span,
     /// The reader's timestamp.
     pub at: Timestamp,
+    /// The last one of the reader's own batches that it finds.
+    pub last_batch: Timestamp,
     /// Whether to scan from the end to the start.
     pub reverse: bool,
     /// The maximum number of rows.

@@ -36,7 +36,7 @@ use crate::mvcc::read::{expect_versions, family_of, versions_at};
 use crate::mvcc::version::{self, VersionHeader};
 use crate::shard::routing::IndexRef;
 use crate::storage::port::Family;
-use crate::storage::provisional::OWN_VERSION;
+use crate::storage::provisional::{BatchReader, OWN_VERSION};
 
 fn version_write(place: IndexRef, hash: u16, key: &Key, row: Option<&[u8]>) -> VersionWrite {
     let header = VersionHeader { tombstone: row.is_none(), schema: place.version, hash };
@@ -257,7 +257,9 @@ impl Replica {
             };
             let needed: Vec<usize> = (0..all.len()).filter(is_needed).collect();
             let keys: Vec<Key> = needed.iter().map(|at| all[*at].1.clone()).collect();
-            let versions = self.newest_filtered(term, &keys, body.txn.id, Timestamp::ZERO).await?;
+            let versions = self
+                .newest_filtered(term, &keys, BatchReader::of(body.txn.id), Timestamp::ZERO)
+                .await?;
             for (at, (version, owner)) in needed.into_iter().zip(versions) {
                 found[at] = newest_of(version.as_ref());
                 pending = pending.or(owner.filter(|_| at < body.writes.len()));

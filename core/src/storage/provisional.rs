@@ -42,13 +42,29 @@ pub enum BatchState {
 /// The states of a shard's batches, by the timestamp under which their versions are stored.
 pub type BatchStates = Arc<BTreeMap<Timestamp, BatchState>>;
 
+/// The transaction that reads, and which of its own batches it finds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct BatchReader {
+    /// The transaction.
+    pub txn: TxnId,
+    /// Its later batches are hidden.
+    pub last_batch: Timestamp,
+}
+
+impl BatchReader {
+    /// Returns a reader that finds all its batches.
+    pub fn of(txn: TxnId) -> Self {
+        Self { txn, last_batch: Timestamp::MAX }
+    }
+}
+
 /// A read that respects the states of batches.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FilteredRead {
     /// The read.
     pub request: ReadRequest,
     /// The reading transaction.
-    pub reader: TxnId,
+    pub reader: BatchReader,
     /// The states at the time of the read.
     pub states: BatchStates,
 }
@@ -137,8 +153,8 @@ impl Filter<'_> {
                 None => Some(stored),
                 Some(BatchState::Committed(at)) => (*at <= self.at).then_some(stored),
                 Some(BatchState::Aborted) => None,
-                Some(BatchState::Pending(txn)) if *txn == self.read.reader => {
-                    self.finds_own.then_some(OWN_VERSION)
+                Some(BatchState::Pending(txn)) if *txn == self.read.reader.txn => {
+                    (self.finds_own && stored <= self.read.reader.last_batch).then_some(OWN_VERSION)
                 }
                 Some(BatchState::Pending(_)) if self.at == Timestamp::MAX => Some(stored),
                 Some(BatchState::Pending(_)) => {

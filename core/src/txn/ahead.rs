@@ -50,7 +50,15 @@ impl Transaction {
         }
         self.source.read_times.begin(self.id);
         let (txn, keys) = (self.as_ref(), vec![key.clone()]);
-        let read = GetBody { txn, place, keys, at: Timestamp::ZERO, lock, wait: Wait::No };
+        let read = GetBody {
+            txn,
+            place,
+            keys,
+            at: Timestamp::ZERO,
+            last_batch: Timestamp::MAX,
+            lock,
+            wait: Wait::No,
+        };
         let asked = self.source.router.clock().now().mono;
         match self.source.ask(shard, RequestBody::BeginAndGet { read, catalog_version }).await? {
             ShardResponse::Begun(grant, response) => {
@@ -75,10 +83,14 @@ impl Transaction {
     }
 
     /// Returns the response to the statement's first read, if it is the expected one.
-    pub(super) fn take_read_ahead(&self, keys: &[Key], lock: LockMode) -> Option<ShardResponse> {
-        let mut state = self.state.borrow_mut();
-        let ahead = state.ahead.take()?;
-        let is_expected = keys == [ahead.key] && (ahead.lock, ahead.at) == (lock, state.at);
+    pub(super) fn take_read_ahead(
+        &self,
+        keys: &[Key],
+        lock: LockMode,
+        at: Timestamp,
+    ) -> Option<ShardResponse> {
+        let ahead = self.state.borrow_mut().ahead.take()?;
+        let is_expected = keys == [ahead.key] && (ahead.lock, ahead.at) == (lock, at);
         ahead.response.filter(|_| is_expected).map(|response| *response)
     }
 }

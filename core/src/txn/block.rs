@@ -1,8 +1,9 @@
 //! Reads a table in large blocks, and finds out which blocks have changed.
 
+use super::command::ReadPoint;
 use super::error::TxnError;
 use super::transaction::{Transaction, unexpected};
-use super::types::{LockWait, ScanRequest};
+use super::types::{CommandNumber, LockWait, ScanRequest};
 use crate::base::codec::CodecError;
 use crate::base::id::ShardId;
 use crate::base::key::{Key, Span};
@@ -78,15 +79,19 @@ impl Transaction {
         place: IndexRef,
         span: &Span,
         rows_max: usize,
+        command: CommandNumber,
         request: fn(ScanBody) -> RequestBody,
     ) -> Result<Vec<(ShardId, ShardResponse)>, TxnError> {
-        let (at, shards) =
-            (self.timestamp().await?, self.source.router.cache().map().route(place, Route::All));
+        let (ReadPoint { at, last_batch }, shards) = (
+            self.read_point(command).await?,
+            self.source.router.cache().map().route(place, Route::All),
+        );
         let body = ScanBody {
             txn: self.as_ref(),
             place,
             span: span.clone(),
             at,
+            last_batch,
             reverse: false,
             rows_max: rows_max.div_ceil(shards.len()) as u32,
             lock: LockMode::None,
@@ -104,9 +109,12 @@ impl Transaction {
         &self,
         place: IndexRef,
         span: &Span,
+        command: CommandNumber,
     ) -> Result<WriteTimes, TxnError> {
-        let mut times = WriteTimes { at: self.timestamp().await?, shards: Vec::new() };
-        for (shard, response) in self.ask_shards(place, span, 0, RequestBody::WriteTimes).await? {
+        let mut times = WriteTimes { at: self.read_point(command).await?.at, shards: Vec::new() };
+        for (shard, response) in
+            self.ask_shards(place, span, 0, command, RequestBody::WriteTimes).await?
+        {
             let ShardResponse::WriteTimes(parts) = response else {
                 return Err(unexpected(&response));
             };
@@ -124,16 +132,19 @@ impl Transaction {
         state.buffer.touches(span) || !state.spill.shards.is_empty()
     }
 
-    /// Reads about `rows_max` rows from the start of a span, with the transaction's own writes. The commit does not
+    /// Reads about `rows_max` rows from the start of a span, with the transaction's writes before a command. The commit does not
     /// check this read, unless [`Self::write_times`] has covered it.
     pub(crate) async fn read_block(
         &self,
         place: IndexRef,
         span: Span,
         rows_max: usize,
+        command: CommandNumber,
     ) -> Result<StoredBlock, TxnError> {
         let mut block = StoredBlock { parts: Vec::new(), end: span.end.clone() };
-        for (_, response) in self.ask_shards(place, &span, rows_max, RequestBody::Block).await? {
+        for (_, response) in
+            self.ask_shards(place, &span, rows_max, command, RequestBody::Block).await?
+        {
             let ShardResponse::Block(rows, resume) = response else {
                 return Err(unexpected(&response));
             };
@@ -156,15 +167,18 @@ impl Transaction {
         );
         while let Some(span) = rest {
             let batch = self
-                .scan(ScanRequest {
-                    place,
-                    route: Route::All,
-                    span,
-                    reverse: false,
-                    rows_max,
-                    lock: LockMode::None,
-                    wait: LockWait::Forever,
-                })
+                .scan_as_of(
+                    ScanRequest {
+                        place,
+                        route: Route::All,
+                        span,
+                        reverse: false,
+                        rows_max,
+                        lock: LockMode::None,
+                        wait: LockWait::Forever,
+                    },
+                    command,
+                )
                 .await?;
             batch
                 .rows

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * There is one write for each key. A later write to the same key replaces the row and keeps the first expectation,
-//!   because that describes the stored version.
+//! * The commit has one write for each key. A later write to the same key replaces the row and keeps the first
+//!   expectation, because that describes the stored version.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,8 +11,9 @@ use std::ops::Bound;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::command::Commands;
 use super::error::TxnError;
-use super::types::{Found, RowWrite, WriteKind};
+use super::types::{CommandNumber, Found, RowWrite, WriteKind};
 use crate::base::id::{ShardId, TableId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
@@ -23,12 +24,15 @@ use crate::shard::routing::IndexRef;
 mod layers;
 mod undo;
 
-use undo::UndoLog;
+pub(super) use layers::Layer;
+use undo::UndoEntry;
 
 /// Writes for which the first share reserves space.
 const RESERVED_MAX: usize = 1_024;
 /// Estimated overhead of a write in bytes, beyond its key and row.
 const WRITE_BYTES: usize = 96;
+/// Estimated size of an entry of the undo log in bytes.
+const ENTRY_BYTES: usize = 48;
 
 #[derive(Clone, Debug)]
 pub(super) struct Buffered {
@@ -38,13 +42,17 @@ pub(super) struct Buffered {
     pub(super) expect: Expect,
     pub(super) tag: u32,
     pub(super) shard: ShardId,
-    /// The number of the newest savepoint at the time of the write, or 0.
-    savepoint: u64,
+    pub(super) command: CommandNumber,
 }
 
 impl Buffered {
     fn row_bytes(&self) -> usize {
         self.row.as_ref().map_or(0, Bytes::len)
+    }
+
+    /// Returns the estimated size of a replaced write in bytes.
+    fn kept_bytes(&self) -> usize {
+        WRITE_BYTES + self.row_bytes()
     }
 }
 
@@ -53,8 +61,12 @@ impl Buffered {
 pub(super) struct Buffer {
     writes: BTreeMap<Key, Buffered>,
     bytes: usize,
-    undo: UndoLog,
-    /// The size of the writes and of their undo log that the last spill has left.
+    /// The earlier writes of keys that are still needed, the oldest one first.
+    replaced: BTreeMap<Key, Vec<Buffered>>,
+    replaced_bytes: usize,
+    undo: Vec<UndoEntry>,
+    pub(super) commands: Commands,
+    /// The size of all that the last spill has left.
     bytes_after_spill: usize,
 }
 
@@ -79,8 +91,24 @@ impl Buffer {
         self.writes.is_empty()
     }
 
+    /// Returns the newest write of a key.
     pub(super) fn get(&self, key: &Key) -> Option<&Buffered> {
         self.writes.get(key)
+    }
+
+    /// Returns the last write of a key before a command.
+    pub(super) fn as_of(&self, key: &Key, command: CommandNumber) -> Option<&Buffered> {
+        let newest = self.writes.get(key)?;
+        if newest.command < command { Some(newest) } else { self.replaced_before(key, command) }
+    }
+
+    fn replaced_before(&self, key: &Key, command: CommandNumber) -> Option<&Buffered> {
+        let writes = self.replaced.get(key)?;
+        writes[..writes.partition_point(|write| write.command < command)].last()
+    }
+
+    fn all_bytes(&self) -> usize {
+        self.bytes + self.replaced_bytes + ENTRY_BYTES * self.undo.len()
     }
 
     /// Adds a write. `checked` is the state of the key that the check of an insert has found.
@@ -98,8 +126,11 @@ impl Buffer {
         let (row, insert) = match kind {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) => (Some(row), true),
             WriteKind::Put(row) => (Some(row), false),
-            WriteKind::Delete => (None, false),
+            WriteKind::Delete | WriteKind::Free => (None, false),
         };
+        if !self.replaced.is_empty() {
+            self.drop_unneeded(&key);
+        }
         let known = self.writes.get(&key);
         if insert && known.is_some_and(|known| known.row.is_some()) {
             return Err(TxnError::Duplicate { tag, key });
@@ -111,21 +142,25 @@ impl Buffer {
             (None, None, Some(seen)) => Expect::Seen(Some(seen)),
             (None, None, None) => Expect::Any,
         };
-        let savepoint = self.undo.number();
-        let new = Buffered { place, hash, row, expect, tag, shard, savepoint };
-        let before = known.map_or(0, |known| cost(&key, known));
-        let bytes = self.bytes - before + cost(&key, &new);
+        let (command, replaced) = (self.commands.current(), known.map(|known| known.command));
+        let new = Buffered { place, hash, row, expect, tag, shard, command };
+        let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
         let count = self.writes.len() + usize::from(known.is_none());
-        let undo_bytes = self.undo.bytes_with(known);
-        if limit::TXN_BYTES_MAX < bytes + undo_bytes || limit::TXN_WRITES_MAX < count {
+        let kept = known.filter(|known| self.commands.boundary_after(known.command) <= command);
+        let replaced_bytes = self.replaced_bytes + kept.map_or(0, Buffered::kept_bytes);
+        if limit::TXN_BYTES_MAX < bytes + replaced_bytes + ENTRY_BYTES * self.undo.len()
+            || limit::TXN_WRITES_MAX < count
+        {
             return Err(TxnError::TooLarge);
         }
-        self.bytes = bytes;
-        let undone = self.undo.needs(known).then(|| key.clone());
-        let old = self.writes.insert(key, new);
-        if let Some(key) = undone {
-            self.undo.push(key, old);
+        if let Some(kept) = kept {
+            self.replaced.entry(key.clone()).or_default().push(kept.clone());
         }
+        if self.must_log(replaced) {
+            self.undo.push(UndoEntry { key: key.clone(), command, replaced });
+        }
+        (self.bytes, self.replaced_bytes) = (bytes, replaced_bytes);
+        self.writes.insert(key, new);
         Ok(())
     }
 
@@ -137,14 +172,19 @@ impl Buffer {
             && self.writes.range::<Key, _>(range()).next().is_some()
     }
 
-    /// Returns the writes in a span, in key order.
-    pub(super) fn within(&self, span: &Span) -> Vec<(Key, Option<Bytes>)> {
+    /// Returns the last writes before a command in a span, in key order.
+    pub(super) fn within(&self, span: &Span, command: CommandNumber) -> Vec<(Key, Option<Bytes>)> {
         if self.writes.is_empty() || span.is_empty() {
             return Vec::new();
         }
         let range = (Bound::Included(&span.start), Bound::Excluded(&span.end));
         let writes = self.writes.range::<Key, _>(range);
-        writes.map(|(key, write)| (key.clone(), write.row.clone())).collect()
+        let found = writes.filter_map(|(key, newest)| {
+            let write =
+                if newest.command < command { newest } else { self.replaced_before(key, command)? };
+            Some((key.clone(), write.row.clone()))
+        });
+        found.collect()
     }
 
     /// Returns all writes for the commit requests. Each request contains writes of one shard, at most about
@@ -155,7 +195,8 @@ impl Buffer {
 
     /// Raises the descriptor version of the writes to a table, because its shards refuse the old one.
     pub(super) fn raise_version(&mut self, table: TableId, version: u32) {
-        for write in self.writes.values_mut().filter(|write| write.place.table == table) {
+        let all = self.writes.values_mut().chain(self.replaced.values_mut().flatten());
+        for write in all.filter(|write| write.place.table == table) {
             write.place.version = write.place.version.max(version);
         }
     }

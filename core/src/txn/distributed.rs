@@ -263,7 +263,15 @@ impl Transaction {
             let left = attempt.deadline.since(self.source.router.clock().now().mono);
             let body = |wait| {
                 let (place, keys) = (write.place, vec![write.key.clone()]);
-                RequestBody::Get(GetBody { txn, place, keys, at, lock, wait })
+                RequestBody::Get(GetBody {
+                    txn,
+                    place,
+                    keys,
+                    at,
+                    last_batch: Timestamp::MAX,
+                    lock,
+                    wait,
+                })
             };
             self.ask_waiting(share.shard, lock, LockWait::Timeout(left), body).await?;
         }

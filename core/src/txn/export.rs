@@ -14,6 +14,7 @@ use super::types::LockWait;
 use crate::base::codec::{CodecError, Reader, put_blob, put_varint, split_version};
 use crate::base::id::SYSTEM_SHARD;
 use crate::base::key::{Key, Span};
+use crate::base::timestamp::Timestamp;
 use crate::base::{format, limit};
 use crate::mvcc::version;
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
@@ -93,6 +94,7 @@ impl Transaction {
                     let lock = LockMode::None;
                     let body = |wait| {
                         RequestBody::Scan(ScanBody {
+                            last_batch: Timestamp::MAX,
                             txn,
                             place,
                             span: span.clone(),

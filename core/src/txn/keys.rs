@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::error::TxnError;
 use super::statement::live_row;
 use super::transaction::Transaction;
-use super::types::{Found, LockWait};
+use super::types::{CommandNumber, Found, LockWait};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
 use crate::replica::request::LockMode;
@@ -29,12 +29,27 @@ impl Transaction {
         lock: LockMode,
         wait: LockWait,
     ) -> Result<Vec<Option<Found>>, TxnError> {
+        self.get_routed_as_of(place, keys, (lock, wait), CommandNumber::NEWEST).await
+    }
+
+    /// As [`Self::get_routed`], without the writes since a command began.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get_routed`].
+    pub async fn get_routed_as_of(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut found = vec![None; keys.len()];
-        for (shard, places) in self.others_by_shard(place, keys, &mut found) {
+        for (shard, places) in self.others_by_shard(place, keys, command, &mut found) {
             let asked: Vec<Key> = places.iter().map(|at| keys[*at].0.clone()).collect();
-            let versions = match lock {
-                LockMode::None => self.read_keys(shard, place, &asked, lock, wait).await?,
-                _ => self.lock_newest(shard, place, &asked, lock, wait).await?, // a lock of any strength
+            let versions = match how.0 {
+                LockMode::None => self.read_keys(shard, place, &asked, how, command).await?,
+                _ => self.lock_newest(shard, place, &asked, how, command).await?, // a lock of any strength
             };
             for ((at, key), version) in places.into_iter().zip(asked).zip(versions) {
                 let Some(version) = version else { continue };
@@ -51,12 +66,13 @@ impl Transaction {
         &self,
         place: IndexRef,
         keys: &[RoutedKey],
+        command: CommandNumber,
         found: &mut [Option<Found>],
     ) -> BTreeMap<ShardId, Vec<usize>> {
         let mut others: BTreeMap<ShardId, Vec<usize>> = BTreeMap::new();
         let state = self.state.borrow();
         for (at, (key, hash)) in keys.iter().enumerate() {
-            match state.buffer.get(key) {
+            match state.buffer.as_of(key, command) {
                 Some(own) => {
                     let row = |row| Found { key: key.clone(), row, version: None };
                     found[at] = own.row.clone().map(row);

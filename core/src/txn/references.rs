@@ -27,7 +27,7 @@ use super::keys::RoutedKey;
 use super::reads::Reads;
 use super::statement::live_row;
 use super::transaction::{Transaction, unexpected};
-use super::types::LockWait;
+use super::types::{CommandNumber, LockWait};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
@@ -121,7 +121,8 @@ impl Transaction {
             shards.entry(shard).or_default().push(key.clone());
         }
         for (shard, keys) in shards {
-            self.ask_keys(shard, place, &keys, LockMode::Exclusive, wait).await?;
+            self.ask_keys(shard, place, &keys, (LockMode::Exclusive, wait), CommandNumber::NEWEST)
+                .await?;
         }
         let mut state = self.state.borrow_mut();
         for (key, _) in keys {
@@ -177,7 +178,15 @@ impl Transaction {
         let mut rest = keys;
         while !rest.is_empty() {
             let (txn, lock, wait) = (self.as_ref(), LockMode::KeyShared, Wait::No);
-            let body = GetBody { txn, place, keys: rest.to_vec(), at, lock, wait };
+            let body = GetBody {
+                txn,
+                place,
+                keys: rest.to_vec(),
+                at,
+                last_batch: Timestamp::MAX,
+                lock,
+                wait,
+            };
             let versions = match self.source.ask(shard, RequestBody::Get(body)).await {
                 Ok(ShardResponse::Versions { versions, .. }) if !versions.is_empty() => versions,
                 Ok(other) => return Err(unexpected(&other)),

@@ -1,10 +1,11 @@
 //! Scans of a transaction: merges the rows of several shards with the transaction's own writes.
 
 use super::buffer::overlay;
+use super::command::ReadPoint;
 use super::error::TxnError;
 use super::statement::{MOVES_MAX, live_row};
 use super::transaction::{Locked, Phase, Transaction, unexpected};
-use super::types::{Found, ScanBatch, ScanRequest};
+use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use crate::base::id::ShardId;
 use crate::base::key::Span;
 use crate::base::limit;
@@ -29,11 +30,28 @@ impl Transaction {
     ///
     /// [`TxnError`] if a shard cannot serve the scan, or a locked row conflicts with earlier reads.
     pub async fn scan(&self, request: ScanRequest) -> Result<ScanBatch, TxnError> {
-        // Boxed, so that the futures of operators stay small.
-        Box::pin(self.scan_shards(request)).await
+        self.scan_as_of(request, CommandNumber::NEWEST).await
     }
 
-    async fn scan_shards(&self, request: ScanRequest) -> Result<ScanBatch, TxnError> {
+    /// As [`Self::scan`], without the writes since a command began.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::scan`].
+    pub async fn scan_as_of(
+        &self,
+        request: ScanRequest,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
+        // Boxed, so that the futures of operators stay small.
+        Box::pin(self.scan_shards(request, command)).await
+    }
+
+    async fn scan_shards(
+        &self,
+        request: ScanRequest,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
         self.timestamp().await?;
         if request.span.is_empty() {
             return Ok(ScanBatch::default());
@@ -43,7 +61,7 @@ impl Transaction {
         let mut pieces = Vec::with_capacity(shards.len());
         let mut resume = None;
         for shard in shards {
-            let (rows, rest) = self.scan_shard(shard, &request, rows_max).await?;
+            let (rows, rest) = self.scan_shard(shard, &request, rows_max, command).await?;
             resume = longer(resume, rest, request.reverse);
             pieces.push(rows);
         }
@@ -54,7 +72,7 @@ impl Transaction {
             // Drop rows beyond the end of the shortest piece. The next batch reads them again.
             rows.retain(|row| covered.contains(row.key.as_ref()));
         }
-        let own = self.state.borrow().buffer.within(&covered);
+        let own = self.state.borrow().buffer.within(&covered, command);
         let mut rows = overlay(rows, own, request.reverse);
         if rows_max < rows.len() {
             rows.truncate(rows_max);
@@ -78,6 +96,7 @@ impl Transaction {
     pub fn try_scan(
         &self,
         request: &ScanRequest,
+        command: CommandNumber,
         visit: &mut dyn FnMut(&[u8]),
     ) -> Option<Option<Span>> {
         let ScanRequest { place, route, span, reverse, .. } = request;
@@ -87,7 +106,7 @@ impl Transaction {
         let at = {
             let state = self.state.borrow();
             let free = state.phase == Phase::Active && !state.buffer.touches(span);
-            Some(state.at).filter(|at| free && *at != Timestamp::ZERO)?
+            Some(state.read_point(command).at).filter(|at| free && *at != Timestamp::ZERO)?
         };
         let mut sound = true;
         let mut show = |row: RowRef<'_>| match version::split(row.value) {
@@ -110,20 +129,31 @@ impl Transaction {
         shard: ShardId,
         request: &ScanRequest,
         rows_max: usize,
+        command: CommandNumber,
     ) -> Result<(Vec<Found>, Option<Span>), TxnError> {
         let ScanRequest { place, reverse, lock, wait, .. } = *request;
         for _ in 0..MOVES_MAX {
-            let at = self.timestamp().await?;
+            let ReadPoint { at, last_batch } = self.read_point(command).await?;
             let txn = self.as_ref();
             let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);
             let body = |wait| {
                 let span = request.span.clone();
-                RequestBody::Scan(ScanBody { txn, place, span, at, reverse, rows_max, lock, wait })
+                RequestBody::Scan(ScanBody {
+                    txn,
+                    place,
+                    span,
+                    at,
+                    last_batch,
+                    reverse,
+                    rows_max,
+                    lock,
+                    wait,
+                })
             };
             let (stored, tokens, resume) = match self.ask_waiting(shard, lock, wait, body).await? {
                 ShardResponse::Rows { rows, tokens, resume } => (rows, tokens, resume),
                 ShardResponse::Newer(newer) => {
-                    self.advance_past(place, newer).await?;
+                    self.advance_past(place, newer, command).await?;
                     continue;
                 }
                 other => return Err(unexpected(&other)),

@@ -1,7 +1,7 @@
 //! Spilling: a transaction whose buffer is full sends its rows to their shards before the commit.
 //!
 //! Each batch has a new timestamp, so a later write of a key replaces an earlier one. The writes before and after a
-//! savepoint are in different batches. The shards store the batches as provisional versions (`replica::spill`), which
+//! savepoint or an open command are in different batches. The shards store the batches as provisional versions (`replica::spill`), which
 //! also replace the locks on their keys. So the memory of a transaction does not grow with its rows.
 //!
 //! # Invariants
@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::buffer::Share;
+use super::buffer::{Layer, Share};
 use super::coordinator::{TRIES_MAX, duplicate, pushed_too_often};
 use super::error::TxnError;
 use super::references::Purpose;
@@ -63,19 +63,16 @@ impl Transaction {
             }
             buffer.take_layers(limit::SPILL_BATCH_BYTES)
         };
-        for (level, shares) in layers.into_iter().enumerate() {
-            for share in shares {
-                self.state.borrow_mut().spill.incomplete = Some(level);
-                work::charge(work::WRITE * share.writes.len() as u64);
-                self.send_batch(level, share).await?;
-            }
+        for (layer, share) in layers {
+            self.state.borrow_mut().spill.incomplete = Some(layer.level);
+            work::charge(work::WRITE * share.writes.len() as u64);
+            self.send_batch(layer, share).await?;
         }
         self.state.borrow_mut().spill.incomplete = None;
         Ok(())
     }
 
-    /// Sends writes that follow `level` savepoints.
-    async fn send_batch(&self, level: usize, share: Share) -> Result<(), TxnError> {
+    async fn send_batch(&self, Layer { level, end }: Layer, share: Share) -> Result<(), TxnError> {
         let (shard, txn) = (share.shard, self.as_ref());
         let kept = self.state.borrow().savepoints.last_lock_before(level, shard);
         let locked = self.removed_keys(&share);
@@ -86,6 +83,7 @@ impl Transaction {
                 state.spill.shards.insert(shard);
                 state.spill.last = at;
                 state.savepoints.note_batch(level, at);
+                state.buffer.commands.note_batch(end, at);
             }
             let body = |wait| {
                 let (writes, locked) = (share.writes.clone(), locked.clone());

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::command::ReadPoint;
 use super::error::TxnError;
 use super::router::{Repeat, SLICE, SendError};
 use super::source::TxnSource;
 use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, Transaction, unexpected};
-use super::types::{Found, GetRequest, Isolation, LockWait, ReadMark};
+use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, ReadMark};
 use super::waits::Slices;
 use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::{Key, Span};
@@ -92,11 +93,24 @@ impl Transaction {
     /// [`TxnError`] if a shard cannot serve the read, a lock is not available, or the transaction cannot move to a
     /// later timestamp.
     pub async fn get(&self, request: GetRequest) -> Result<Vec<Option<Found>>, TxnError> {
-        // Boxed, so that the futures of operators stay small.
-        Box::pin(self.get_from_shards(request)).await
+        self.get_as_of(request, CommandNumber::NEWEST).await
     }
 
-    /// Reads one key. Does not wait if its row is cached and its lock is free.
+    /// As [`Self::get`], without the writes since a command began.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get`].
+    pub async fn get_as_of(
+        &self,
+        request: GetRequest,
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        // Boxed, so that the futures of operators stay small.
+        Box::pin(self.get_from_shards(request, command)).await
+    }
+
+    /// Reads one key as of a command. Does not wait if its row is cached and its lock is free.
     ///
     /// # Errors
     ///
@@ -106,28 +120,34 @@ impl Transaction {
         (place, route, key): (IndexRef, Route, &Key),
         lock: LockMode,
         wait: LockWait,
+        command: CommandNumber,
     ) -> Result<Option<Found>, TxnError> {
         let found = match lock {
-            LockMode::None => self.try_get(place, route, key).map(Ok),
-            _ => self.try_lock(place, route, key, lock), // a lock of any strength
+            LockMode::None => self.try_get(place, route, key, command).map(Ok),
+            _ => self.try_lock(place, route, key, lock, command), // a lock of any strength
         };
         if let Some(found) = found {
             return found;
         }
         let request = GetRequest { place, route, keys: vec![key.clone()], lock, wait };
-        Ok(self.get(request).await?.pop().flatten())
+        Ok(self.get_as_of(request, command).await?.pop().flatten())
     }
 
-    async fn get_from_shards(&self, request: GetRequest) -> Result<Vec<Option<Found>>, TxnError> {
+    async fn get_from_shards(
+        &self,
+        request: GetRequest,
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
-        let (mut rows, others) = self.own_rows(&request.keys);
+        let (mut rows, others) = self.own_rows(&request.keys, command);
         if others.keys.is_empty() {
             return Ok(rows);
         }
         let shards = self.source.router.cache().map().route(request.place, request.route);
         for shard in shards {
             let (place, lock, wait) = (request.place, request.lock, request.wait);
-            let versions = self.read_keys(shard, place, &others.keys, lock, wait).await?;
+            let versions =
+                self.read_keys(shard, place, &others.keys, (lock, wait), command).await?;
             others.place_into(&mut rows, versions)?;
         }
         Ok(rows)
@@ -140,31 +160,40 @@ impl Transaction {
 
     /// Locks rows and returns their newest versions in the requested order, or `None` for rows that do not exist. The
     /// transaction's timestamp does not change, so a version may be newer than it. Call [`Self::look_again`] if the
-    /// statement must see one consistent snapshot.
+    /// statement must see one consistent snapshot. The transaction's own writes count as of the command.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if a lock is not available.
-    pub async fn lock(&self, request: GetRequest) -> Result<Vec<Option<Found>>, TxnError> {
+    pub async fn lock(
+        &self,
+        request: GetRequest,
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
         let GetRequest { place, route, keys, lock, .. } = &request;
         if let [key] = keys.as_slice()
-            && let Some(found) = self.try_lock(*place, *route, key, *lock)
+            && let Some(found) = self.try_lock(*place, *route, key, *lock, command)
         {
             return Ok(vec![found?]);
         }
-        Box::pin(self.lock_in_shards(request)).await
+        Box::pin(self.lock_in_shards(request, command)).await
     }
 
-    async fn lock_in_shards(&self, request: GetRequest) -> Result<Vec<Option<Found>>, TxnError> {
+    async fn lock_in_shards(
+        &self,
+        request: GetRequest,
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
-        let (mut rows, others) = self.own_rows(&request.keys);
+        let (mut rows, others) = self.own_rows(&request.keys, command);
         if others.keys.is_empty() {
             return Ok(rows);
         }
         let shards = self.source.router.cache().map().route(request.place, request.route);
         for shard in shards {
             let (place, lock, wait) = (request.place, request.lock, request.wait);
-            let versions = self.lock_newest(shard, place, &others.keys, lock, wait).await?;
+            let versions =
+                self.lock_newest(shard, place, &others.keys, (lock, wait), command).await?;
             others.place_into(&mut rows, versions)?;
         }
         Ok(rows)
@@ -176,10 +205,10 @@ impl Transaction {
         shard: ShardId,
         place: IndexRef,
         keys: &[Key],
-        lock: LockMode,
-        wait: LockWait,
+        (lock, wait): (LockMode, LockWait),
+        command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let versions = self.ask_keys(shard, place, keys, lock, wait).await?;
+        let versions = self.ask_keys(shard, place, keys, (lock, wait), command).await?;
         let newest = versions.iter().flatten().map(|version| version.at).max();
         let mut state = self.state.borrow_mut();
         state.locked_floor = state.locked_floor.max(newest.unwrap_or_default());
@@ -236,12 +265,12 @@ impl Transaction {
     }
 
     /// Returns the rows that the transaction has written itself, in the requested order, and the other keys.
-    fn own_rows(&self, keys: &[Key]) -> (Vec<Option<Found>>, Others) {
+    fn own_rows(&self, keys: &[Key], command: CommandNumber) -> (Vec<Option<Found>>, Others) {
         let mut rows: Vec<Option<Found>> = vec![None; keys.len()];
         let mut others = Others::default();
         let state = self.state.borrow();
         for (at, key) in keys.iter().enumerate() {
-            match state.buffer.get(key) {
+            match state.buffer.as_of(key, command) {
                 Some(own) => {
                     let found = |row| Found { key: key.clone(), row, version: None };
                     rows[at] = own.row.clone().map(found);
@@ -255,19 +284,32 @@ impl Transaction {
         (rows, others)
     }
 
-    /// Returns the shard and the timestamp for a read of one key. Returns `None` if the transaction has written the
+    /// Returns the shard and the timestamps for a read of one key. Returns `None` if the transaction has written the
     /// key itself or has no timestamp yet.
-    fn target_now(&self, place: IndexRef, route: Route, key: &Key) -> Option<(ShardId, Timestamp)> {
+    fn target_now(
+        &self,
+        place: IndexRef,
+        route: Route,
+        key: &Key,
+        command: CommandNumber,
+    ) -> Option<(ShardId, ReadPoint)> {
         let Route::Hash(hash) = route else { return None };
         let state = self.state.borrow();
         let free = state.phase == Phase::Active && state.buffer.get(key).is_none();
-        let at = Some(state.at).filter(|at| free && *at != Timestamp::ZERO)?;
-        Some((self.source.router.cache().map().route_row(place, hash), at))
+        let point =
+            Some(state.read_point(command)).filter(|point| free && point.at != Timestamp::ZERO)?;
+        Some((self.source.router.cache().map().route_row(place, hash), point))
     }
 
     /// As [`Self::get`] for one key without a lock. Returns `None` if it would have to wait.
-    pub fn try_get(&self, place: IndexRef, route: Route, key: &Key) -> Option<Option<Found>> {
-        let (shard, at) = self.target_now(place, route, key)?;
+    pub fn try_get(
+        &self,
+        place: IndexRef,
+        route: Route,
+        key: &Key,
+        command: CommandNumber,
+    ) -> Option<Option<Found>> {
+        let (shard, ReadPoint { at, .. }) = self.target_now(place, route, key, command)?;
         let router = &self.source.router;
         let found = found_at(router.try_read(shard, self.id, key, at)?, key, at)?;
         if !self.options.read_only {
@@ -286,11 +328,12 @@ impl Transaction {
         route: Route,
         key: &Key,
         lock: LockMode,
+        command: CommandNumber,
     ) -> Option<Result<Option<Found>, TxnError>> {
-        let (shard, at) = self.target_now(place, route, key)?;
+        let (shard, ReadPoint { at, last_batch }) = self.target_now(place, route, key, command)?;
         self.may_lock_in(shard);
         let (txn, keys) = (self.as_ref(), vec![key.clone()]);
-        let body = GetBody { txn, place, keys, at, lock, wait: Wait::No };
+        let body = GetBody { txn, place, keys, at, last_batch, lock, wait: Wait::No };
         let (version, token) = match self.source.router.try_send(shard, RequestBody::Get(body))? {
             Ok(ShardResponse::Versions { mut versions, mut tokens }) => {
                 (versions.pop()?, tokens.pop()?)
@@ -317,11 +360,11 @@ impl Transaction {
         shard: ShardId,
         place: IndexRef,
         keys: &[Key],
-        lock: LockMode,
-        wait: LockWait,
+        (lock, wait): (LockMode, LockWait),
+        command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let at = self.timestamp().await?;
-        let versions = self.ask_keys(shard, place, keys, lock, wait).await?;
+        let at = self.read_point(command).await?.at;
+        let versions = self.ask_keys(shard, place, keys, (lock, wait), command).await?;
         let mut newest = Timestamp::ZERO;
         for (key, version) in keys.iter().zip(&versions) {
             let seen = version.as_ref().map_or(Timestamp::ZERO, |version| version.at);
@@ -332,7 +375,7 @@ impl Transaction {
             }
         }
         if at < newest {
-            self.advance_past(place, newest).await?;
+            self.advance_past(place, newest, command).await?;
         }
         Ok(versions)
     }
@@ -344,16 +387,16 @@ impl Transaction {
         shard: ShardId,
         place: IndexRef,
         keys: &[Key],
-        lock: LockMode,
-        wait: LockWait,
+        (lock, wait): (LockMode, LockWait),
+        command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let mut versions = self.ask_first_keys(shard, place, keys, lock, wait).await?;
+        let mut versions = self.ask_first_keys(shard, place, keys, (lock, wait), command).await?;
         let mut count = versions.len();
         while versions.len() < keys.len() {
             // Ask for about twice as many keys as the last response contained.
             let rest = &keys[versions.len()..];
             let next = &rest[..rest.len().min(2 * count)];
-            let more = self.ask_first_keys(shard, place, next, lock, wait).await?;
+            let more = self.ask_first_keys(shard, place, next, (lock, wait), command).await?;
             count = more.len();
             versions.extend(more);
         }
@@ -366,15 +409,15 @@ impl Transaction {
         shard: ShardId,
         place: IndexRef,
         keys: &[Key],
-        lock: LockMode,
-        wait: LockWait,
+        (lock, wait): (LockMode, LockWait),
+        command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let at = self.timestamp().await?;
+        let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let body = |wait| {
             let (txn, keys) = (self.as_ref(), keys.to_vec());
-            RequestBody::Get(GetBody { txn, place, keys, at, lock, wait })
+            RequestBody::Get(GetBody { txn, place, keys, at, last_batch, lock, wait })
         };
-        let response = match self.take_read_ahead(keys, lock) {
+        let response = match self.take_read_ahead(keys, lock, at) {
             Some(response) => response,
             None => self.ask_waiting(shard, lock, wait, body).await?,
         };

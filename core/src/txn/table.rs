@@ -8,12 +8,13 @@ use super::error::TxnError;
 use super::router::SLICE;
 use super::source::TxnSource;
 use super::transaction::Transaction;
-use super::types::LockWait;
+use super::types::{Isolation, LockWait};
 use super::waits::Slices;
 use crate::base::border::critical;
 use crate::base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
 use crate::base::key::Key;
 use crate::base::time::Mono;
+use crate::base::timestamp::Timestamp;
 use crate::replica::request::{
     CloseBody, FenceBody, GetBody, LockMode, RequestBody, ShardResponse, TableUse, Wait,
 };
@@ -56,14 +57,26 @@ impl Transaction {
         self.source.uses.is_closed(self.id, table, what)
     }
 
-    /// Waits for the end of a schema change and moves the transaction to a new timestamp.
+    /// Waits for the end of a schema change and moves the transaction to a new timestamp. A table remains closed until
+    /// its next use, so the change may have ended before the snapshot. The snapshot is kept then.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
     pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
-        self.queue_for_table(table, LockMode::Shared, wait).await?;
+        let has_waited = match self.queue_for_table(table, LockMode::Shared, LockWait::No).await {
+            Err(TxnError::LockTimeout) => {
+                self.queue_for_table(table, LockMode::Shared, wait).await.map(|()| true)?
+            }
+            other => other.map(|()| false)?,
+        };
         critical(|| self.source.uses.open(table));
+        if !has_waited && self.options.isolation != Isolation::ReadCommitted {
+            let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+            if now.catalog_version == self.catalog_version() {
+                return Ok(());
+            }
+        }
         self.advance(self.read_timestamp()).await.map(|_| ())
     }
 
@@ -135,7 +148,15 @@ impl Transaction {
         let (txn, keys) = (self.as_ref(), vec![table_lock_key(table)]);
         let body = |wait| {
             let (place, keys) = (TABLE_LOCKS, keys.clone());
-            RequestBody::Get(GetBody { txn, place, keys, at, lock, wait })
+            RequestBody::Get(GetBody {
+                txn,
+                place,
+                keys,
+                at,
+                last_batch: Timestamp::MAX,
+                lock,
+                wait,
+            })
         };
         self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await.map(|_| ())
     }

@@ -22,7 +22,7 @@ use super::router::Repeat;
 use super::savepoint::Savepoints;
 use super::source::TxnSource;
 use super::spill::{SpillProgress, WRITES_LOST};
-use super::types::{Isolation, LockWait, TxnOptions};
+use super::types::{CommandNumber, Isolation, LockWait, TxnOptions};
 use crate::base::border::critical;
 use crate::base::id::{ShardId, TxnId};
 use crate::base::key::{Key, Span};
@@ -259,7 +259,10 @@ impl Transaction {
             state.first_catalog_version = grant.catalog_version;
             self.source.read_times.began(self.id, grant.first);
         }
-        state.at = grant.first;
+        let earlier = std::mem::replace(&mut state.at, grant.first);
+        if earlier != Timestamp::ZERO {
+            state.buffer.commands.keep_timestamp(earlier);
+        }
         state.catalog_version = grant.catalog_version;
         state.ahead = None;
         state.reads.clear();
@@ -326,11 +329,12 @@ impl Transaction {
         &self,
         place: IndexRef,
         newer: Timestamp,
+        command: CommandNumber,
     ) -> Result<(), TxnError> {
         if self.keeps_snapshot(place) {
             return Err(CHANGED_SINCE_SNAPSHOT);
         }
-        self.advance(newer).await.map(|_| ())
+        self.advance(newer).await.map(|_| self.move_command(command))
     }
 
     /// Whether newer versions of rows do not move the transaction to a later timestamp.

@@ -72,6 +72,12 @@ impl Found {
     pub fn is_own(&self) -> bool {
         self.version.is_none_or(|version| version == OWN_VERSION)
     }
+
+    /// Whether this is the version that an earlier read as of the same command has found. A write of the transaction may
+    /// have been spilled in between.
+    pub fn has_version(&self, earlier: Option<Timestamp>) -> bool {
+        self.version.unwrap_or(OWN_VERSION) == earlier.unwrap_or(OWN_VERSION)
+    }
 }
 
 /// A position in a transaction's read set, from
@@ -82,6 +88,22 @@ pub struct ReadMark {
     pub(super) era: u32,
     /// Number of pieces before the mark.
     pub(super) pieces: u32,
+}
+
+/// A position among the writes of a transaction, from
+/// [`Transaction::begin_command`](super::transaction::Transaction::begin_command). A read as of it finds the earlier writes.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct CommandNumber(pub(super) u64);
+
+impl CommandNumber {
+    /// A read as of this number finds all writes of its transaction.
+    pub const NEWEST: Self = Self(u64::MAX);
+}
+
+impl Default for CommandNumber {
+    fn default() -> Self {
+        Self::NEWEST
+    }
 }
 
 /// A read of single keys.
@@ -139,6 +161,15 @@ pub enum WriteKind {
     Put(Bytes),
     /// Deletes the row.
     Delete,
+    /// Deletes an entry of a unique index. Its key is locked first, so that inserts of it wait for the transaction.
+    Free,
+}
+
+impl WriteKind {
+    /// Whether the key has no row afterwards.
+    pub(super) fn is_delete(&self) -> bool {
+        matches!(self, Self::Delete | Self::Free)
+    }
 }
 
 /// A write to be buffered.

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::error::TxnError;
+use super::keys::RoutedKey;
 use super::statement::live_row;
 use super::transaction::{State, Transaction};
-use super::types::{BulkRow, Isolation, RowWrite, WriteKind};
+use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
 use crate::base::id::{IndexId, ShardId};
 use crate::base::key::Key;
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::load::{self, LoadPacker};
 use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
+use crate::shard::routing::IndexRef;
 use crate::storage::provisional::OWN_VERSION;
 
 impl Transaction {
@@ -23,7 +25,7 @@ impl Transaction {
     /// [`TxnError::Duplicate`], [`TxnError::TooLarge`], and the errors of [`Self::get`] for the locks.
     pub async fn write(&self, writes: Vec<RowWrite>) -> Result<(), TxnError> {
         self.check_space(|| {
-            writes.iter().any(|write| write.kind != WriteKind::Delete && !write.place.is_system())
+            writes.iter().any(|write| !write.kind.is_delete() && !write.place.is_system())
         })?;
         if self.needs_no_check(&writes) {
             self.buffer_all(writes, BTreeMap::new())?;
@@ -34,12 +36,28 @@ impl Transaction {
             let checks_at_commit = self.checks_at_commit(&self.state.borrow());
             let checked = match checks_at_commit {
                 true => BTreeMap::new(),
-                false => self.check_inserts(&writes).await?,
+                false => {
+                    self.lock_freed(&writes).await?;
+                    self.check_inserts(&writes).await?
+                }
             };
             self.buffer_all(writes, checked)?;
             self.spill_if_full().await
         })
         .await
+    }
+
+    /// Locks the entries of unique indexes that these writes delete.
+    async fn lock_freed(&self, writes: &[RowWrite]) -> Result<(), TxnError> {
+        let mut groups: BTreeMap<(u32, u32), (IndexRef, Vec<RoutedKey>)> = BTreeMap::new();
+        for write in writes.iter().filter(|write| write.kind == WriteKind::Free) {
+            let group = groups.entry((write.place.table.0, write.place.index.0));
+            group.or_insert((write.place, Vec::new())).1.push((write.key.clone(), write.hash));
+        }
+        for (place, keys) in groups.into_values() {
+            self.get_routed(place, &keys, LockMode::Exclusive, self.lock_wait.get()).await?;
+        }
+        Ok(())
     }
 
     /// Locks the keys of inserts and checks that they have no live row. Returns the version of each key for the check
@@ -51,7 +69,7 @@ impl Transaction {
             // An update that changes a key deletes an entry of a unique index and inserts it again.
             let mut deleted = BTreeSet::new();
             for write in writes {
-                if write.kind == WriteKind::Delete {
+                if write.kind.is_delete() {
                     deleted.insert(&write.key);
                 }
                 let is_insert = matches!(write.kind, WriteKind::Insert(_));
@@ -75,8 +93,13 @@ impl Transaction {
                 limit::KEYS_READ_MAX <= keys.len() && self.state.borrow().savepoints.is_empty();
             let is_serializable = self.options.isolation == Isolation::Serializable;
             let versions = match !place.is_system() && (is_large || !is_serializable) {
-                true => self.lock_newest(shard, place, &keys, lock, wait).await?,
-                false => self.read_keys(shard, place, &keys, lock, wait).await?,
+                true => {
+                    self.lock_newest(shard, place, &keys, (lock, wait), CommandNumber::NEWEST)
+                        .await?
+                }
+                false => {
+                    self.read_keys(shard, place, &keys, (lock, wait), CommandNumber::NEWEST).await?
+                }
             };
             let newest =
                 versions.iter().flatten().map(|version| version.at).max().unwrap_or_default();
@@ -147,11 +170,12 @@ impl Transaction {
         self.source.ask(shard, RequestBody::Ingest(body)).await.map(|_| ())
     }
 
-    /// Whether none of these writes is an insert whose key must be locked and checked first.
+    /// Whether none of these writes has a key that must be locked first.
     fn needs_no_check(&self, writes: &[RowWrite]) -> bool {
         let state = self.state.borrow();
         let is_checked = |write: &RowWrite| {
-            !matches!(write.kind, WriteKind::Insert(_)) || state.buffer.get(&write.key).is_some()
+            !matches!(write.kind, WriteKind::Insert(_) | WriteKind::Free)
+                || state.buffer.get(&write.key).is_some()
         };
         let has_begun = self.active().is_ok() && state.at != Timestamp::ZERO;
         has_begun && (self.checks_at_commit(&state) || writes.iter().all(is_checked))
@@ -188,7 +212,7 @@ impl Transaction {
                     let state = self.state.borrow();
                     state.locked.get(&write.key).map(|locked| Expect::Seen(locked.seen))
                 }
-                WriteKind::Insert(_) | WriteKind::Put(_) | WriteKind::Delete => {
+                WriteKind::Insert(_) | WriteKind::Put(_) | WriteKind::Delete | WriteKind::Free => {
                     checked.remove(&write.key)
                 }
             };

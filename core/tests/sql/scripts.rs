@@ -117,6 +117,14 @@ fn locks() {
 }
 
 #[test]
+fn a_statement_reads_as_of_its_command() {
+    let script = include_str!("../slt/commands.slt");
+    run(script);
+    let config = CoreConfig { initial_shard_count: 4, spill_bytes: 600, ..CoreConfig::default() };
+    run_in(World::with(config), script);
+}
+
+#[test]
 fn upsert() {
     run(include_str!("../slt/upsert.slt"));
 }

@@ -88,6 +88,11 @@ fn uncommitted_writes() {
 }
 
 #[test]
+fn statements_and_cursors_keep_their_snapshots_and_wait_for_keys() {
+    run(include_str!("../sessions/commands.txt"));
+}
+
+#[test]
 fn prepared_transactions() {
     run(include_str!("../sessions/two_phase.txt"));
 }

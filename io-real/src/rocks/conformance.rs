@@ -25,7 +25,7 @@ use shardforge_core::storage::port::{
     Collection, Family, ReadReply, ReadRequest, SnapshotPairs, StorageEffect, StorageEvent,
     WriteBatch, WriteOp,
 };
-use shardforge_core::storage::provisional::{BatchState, FilteredRead};
+use shardforge_core::storage::provisional::{BatchReader, BatchState, FilteredRead};
 use shardforge_core::storage::versioned::{answer, physical_key};
 
 use super::behind::touches;
@@ -144,7 +144,7 @@ fn any_question(rng: &mut Rng) -> ReadRequest {
     let states = states.into_iter().map(|state| (Timestamp(rng.between(2, 39)), state)).collect();
     ReadRequest::Filtered(Box::new(FilteredRead {
         request,
-        reader,
+        reader: BatchReader { txn: reader, last_batch: Timestamp(rng.between(2, 60)) },
         states: std::sync::Arc::new(states),
     }))
 }

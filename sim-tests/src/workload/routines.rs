@@ -1,4 +1,4 @@
-//! Routine workload: functions, triggers, MERGE, changes in WITH, partial indexes and a materialized view.
+//! Routine workload: functions, triggers, MERGE, changes in WITH, partial indexes, a materialized view and command numbers.
 //!
 //! `routines.sql` describes the tables. A statement returns rows only if something is wrong.
 
@@ -18,7 +18,8 @@ const NAMES: u64 = 6;
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
 /// Pairs of queries that must return the same rows, with a name.
-const EQUAL: [(&str, &str, &str); 11] = [
+const EQUAL: [(&str, &str, &str); 12] = [
+    ("dials", "SELECT mark FROM dials", "SELECT generate_series(0, 7)"),
     (
         "bookings",
         "SELECT id FROM bookings",
@@ -55,6 +56,26 @@ const EQUAL: [(&str, &str, &str); 11] = [
         "SELECT * FROM members WHERE active AND lower(name) BETWEEN 'a' AND 'z'",
         "SELECT * FROM members WHERE active::int = 1",
     ),
+];
+
+/// Turns all dials. The STABLE function must see none of the statement's rows, and the VOLATILE one the row just written.
+const TURN: &str = "WITH turned AS (UPDATE dials SET mark = (mark + 1) % 8 \
+    RETURNING id, mark = mark_now(id) AS is_written, marks_differ() AS is_hidden) \
+    SELECT 'turn', * FROM turned WHERE NOT is_written OR NOT is_hidden";
+
+/// Reads the dials one by one, between statements that have snapshots of their own.
+const READ_DIALS: &str = "SELECT 'snapshot' FROM generate_series(0, 7) g \
+    HAVING count(DISTINCT mark_before(after_a_read(g))) <> 8";
+
+/// A cursor must see the turn before it, and not the change after it.
+const CURSOR: [&str; 7] = [
+    TURN,
+    "DECLARE early CURSOR FOR SELECT 'cursor' FROM dials HAVING count(DISTINCT mark) <> 8",
+    "SAVEPOINT damage",
+    "UPDATE dials SET mark = 0 WHERE id < 5",
+    "FETCH ALL FROM early",
+    "ROLLBACK TO damage",
+    TURN,
 ];
 
 /// The query for the receipts that transfers have written.
@@ -173,7 +194,9 @@ _ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket
         match rng.below(100) {
             0 => define_pay(rng.between(1, 3)),
             1 => "REFRESH MATERIALIZED VIEW old_purses".to_owned(),
-            2..20 => audit(&EQUAL[rng.below(EQUAL.len() as u64) as usize]),
+            2..6 => TURN.to_owned(),
+            6..9 => READ_DIALS.to_owned(),
+            9..20 => audit(&EQUAL[rng.below(EQUAL.len() as u64) as usize]),
             20..45 => self.transfer(rng),
             45..70 => self.booking(rng),
             _ => self.membership(rng),
@@ -188,6 +211,7 @@ impl Work for Treasurer {
             // The level of later statements outside of blocks.
             0 => vec![format!("SET SESSION CHARACTERISTICS AS {level}")],
             1..=10 => vec![self.draw(rng)],
+            11 => [format!("SET {level}")].into_iter().chain(CURSOR.map(String::from)).collect(),
             _ => {
                 let drawn = (0..=rng.below(3)).map(|_| self.draw(rng));
                 [format!("SET {level}")].into_iter().chain(drawn).collect()

@@ -56,3 +56,14 @@ CREATE TABLE visits (id int PRIMARY KEY, day int) PARTITION BY RANGE (day);
 CREATE TABLE early_visits PARTITION OF visits FOR VALUES FROM (0) TO (5);
 CREATE TABLE late_visits PARTITION OF visits DEFAULT;
 INSERT INTO visits SELECT g, g FROM generate_series(0, 7) g;
+
+-- The marks of the eight dials differ. A turn changes all of them, so a statement that sees a part of one finds two equal marks.
+CREATE TABLE dials (id int PRIMARY KEY, mark int);
+CREATE INDEX dials_mark ON dials (mark);
+INSERT INTO dials SELECT g, g FROM generate_series(0, 7) g;
+CREATE FUNCTION marks_differ() RETURNS bool STABLE LANGUAGE sql AS
+    'SELECT count(*) = 8 AND count(DISTINCT mark) = 8 FROM dials WHERE mark BETWEEN 0 AND 7';
+CREATE FUNCTION mark_before(dial int) RETURNS int STABLE LANGUAGE sql AS 'SELECT mark FROM dials WHERE id = dial';
+CREATE FUNCTION mark_now(dial int) RETURNS int LANGUAGE sql AS 'SELECT mark FROM dials WHERE id = dial';
+-- At READ COMMITTED its statement takes a new timestamp.
+CREATE FUNCTION after_a_read(dial int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN PERFORM FROM dials; RETURN dial; END $$;

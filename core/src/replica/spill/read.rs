@@ -15,7 +15,7 @@ use crate::replica::error::ReplicaError;
 use crate::replica::replica::Replica;
 use crate::replica::request::{LockMode, ShardResponse, TxnRef, Wait};
 use crate::storage::port::{ReadReply, ReadRequest, Version};
-use crate::storage::provisional::{BatchState, FilteredRead, commit_timestamp};
+use crate::storage::provisional::{BatchReader, BatchState, FilteredRead, commit_timestamp};
 
 /// How often a waiting request checks whether a spilled transaction has ended.
 const POLL: Duration = Duration::from_millis(10);
@@ -35,7 +35,7 @@ impl Replica {
         &self,
         term: u64,
         request: ReadRequest,
-        reader: TxnId,
+        reader: BatchReader,
         at: Timestamp,
     ) -> Result<(ReadReply, bool), ReplicaError> {
         // A refresh belongs to a commit, which may delay readers itself.
@@ -81,7 +81,7 @@ impl Replica {
         &self,
         term: u64,
         keys: &[Key],
-        reader: TxnId,
+        reader: BatchReader,
         at: Timestamp,
     ) -> Result<Vec<NewestOrPending>, ReplicaError> {
         let mut all = Vec::with_capacity(keys.len());

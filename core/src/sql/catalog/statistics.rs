@@ -19,6 +19,7 @@ use crate::base::timestamp::Timestamp;
 use crate::row::datum::Datum;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
+use crate::txn::types::CommandNumber;
 use crate::txn::types::WriteKind;
 
 /// A relative change from which on cached plans are made again.
@@ -184,7 +185,7 @@ impl StatisticsCache {
         let (table, since) = (SystemTable::Statistics, self.loaded_at.get());
         let span = table.span();
         if since == Timestamp::ZERO
-            || !txn.write_times(table.place(), &span).await?.is_unchanged(
+            || !txn.write_times(table.place(), &span, CommandNumber::NEWEST).await?.is_unchanged(
                 &span.start,
                 &span.end,
                 since,

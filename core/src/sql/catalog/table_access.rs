@@ -33,7 +33,7 @@ use crate::sql::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDe
 use crate::txn::error::TxnError;
 use crate::txn::keys::RoutedKey;
 use crate::txn::transaction::Transaction;
-use crate::txn::types::{Found, GetRequest, LockWait};
+use crate::txn::types::{CommandNumber, Found, GetRequest, LockWait};
 
 /// Length of table id and index id in bytes.
 const PREFIX_BYTES: usize = 8;
@@ -192,19 +192,23 @@ impl TableAccess {
         txn: &Rc<Transaction>,
         keys: Vec<Key>,
         (lock, wait): (LockMode, LockWait),
+        command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, SqlError> {
         let failed = |failure| lock_failure(failure, wait, &self.descriptor.name);
         let place = self.rows();
         if let [key] = keys.as_slice() {
             let route = self.route_of(key)?;
-            return txn.lock(GetRequest { place, route, keys, lock, wait }).await.map_err(failed);
+            return txn
+                .lock(GetRequest { place, route, keys, lock, wait }, command)
+                .await
+                .map_err(failed);
         }
         let mut routed = Vec::with_capacity(keys.len());
         for key in keys {
             let hash = hash_of_route(self.route_of(&key)?)?;
             routed.push((key, hash));
         }
-        Box::pin(txn.get_routed(place, &routed, lock, wait)).await.map_err(failed)
+        Box::pin(txn.get_routed_as_of(place, &routed, (lock, wait), command)).await.map_err(failed)
     }
 
     /// Returns the key of a unique index for these values, which are in the order of its columns. Returns `None` if one of

@@ -23,7 +23,7 @@ use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::services::Services;
 use crate::txn::transaction::Transaction;
-use crate::txn::types::{LockWait, TxnOptions};
+use crate::txn::types::{CommandNumber, LockWait, TxnOptions};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The stored statistics are read at every so many checks.
@@ -39,7 +39,8 @@ async fn collect(
     let (mut span, mut sampling) =
         (access.span(IndexId(0)), services.compute(|| Ok(RowSample::default())));
     while !span.is_empty() {
-        let block = txn.read_block(access.rows(), span.clone(), VECTOR_ROWS).await?;
+        let block =
+            txn.read_block(access.rows(), span.clone(), VECTOR_ROWS, CommandNumber::NEWEST).await?;
         span.start = block.end.clone();
         let mut sample = sampling.await?;
         sampling = services.compute(move || {

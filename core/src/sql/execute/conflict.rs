@@ -14,9 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::dml::{Changed, key_columns, reads};
+use super::dml::{Changed, key_columns};
 use super::find::{LOOKS_MAX, changed_too_often};
-use super::operators::{build, collect};
+use super::operators::build;
 use super::run::Run;
 use super::subquery::Subqueries;
 use super::write::{OldRow, TableWriter};
@@ -31,7 +31,7 @@ use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan};
 use crate::txn::keys::RoutedKey;
-use crate::txn::types::Isolation;
+use crate::txn::types::{CommandNumber, Isolation};
 
 /// Estimated memory of a written key in bytes, beyond its content.
 const KEY_BYTES: usize = 64;
@@ -43,31 +43,11 @@ pub(super) async fn insert(
     access: Rc<TableAccess>,
     run: &Run,
 ) -> Result<Changed, SqlError> {
-    if run
-        .context
-        .nesting
-        .held
-        .borrow()
-        .iter()
-        .flatten()
-        .any(|write| write.place.table == plan.table.id)
-    {
-        return Err(SqlError::unsupported(
-            "ON CONFLICT after another change of a table that the statement also reads",
-        )
-        .hint("Use two statements."));
-    }
     let mut upsert = Upsert::new(conflict, access, run);
     let (mut changed, returning) = (Changed::default(), plan.returning.as_deref());
     let mut source = build(&plan.source);
-    if reads(&plan.source, plan.table.id) || !run.plan.ctes.is_empty() {
-        // Read all rows first, so that the statement does not read rows that it writes.
-        let rows = collect(&mut source, run).await?;
+    while let Some(rows) = source.next(run).await? {
         upsert.add(rows, returning, &mut changed).await?;
-    } else {
-        while let Some(rows) = source.next(run).await? {
-            upsert.add(rows, returning, &mut changed).await?;
-        }
     }
     upsert.writer.finish().await?;
     Ok(changed)
@@ -112,8 +92,7 @@ impl<'a> Upsert<'a> {
     ) -> Result<(), SqlError> {
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
-            let count =
-                if self.run.context.nesting.allows_writes.get() { 1 } else { limit::KEYS_READ_MAX };
+            let count = if self.writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
             let mut batch = Vec::new();
             for mut row in rows.by_ref().take(count) {
                 if self.writer.complete(&mut row).await? {
@@ -132,7 +111,8 @@ impl<'a> Upsert<'a> {
         changed: &mut Changed,
     ) -> Result<(), SqlError> {
         if self.plan.update.is_none() && self.run.context.nesting.has_nested_writes.get() {
-            // A routine may have deleted these rows. The transaction has received all writes.
+            // A routine may have deleted these rows.
+            self.writer.finish().await?;
             self.own.clear();
         }
         let mut wanted = Wanted::new();
@@ -170,8 +150,10 @@ impl<'a> Upsert<'a> {
             };
             return match (&self.plan.update, found) {
                 (None, _) => Ok(None),
-                (Some(update), Some(old)) => self.update(update, old, &row).await,
-                (Some(_), None) => {
+                (Some(update), Some(old)) if self.is_older(old).await? => {
+                    self.update(update, old, &row).await
+                }
+                (Some(_), _) => {
                     let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
                     Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message).hint(
                         "Ensure that no rows proposed for insertion within the same command have \
@@ -183,6 +165,22 @@ impl<'a> Upsert<'a> {
         self.writer.insert(&row).await?;
         self.note(&row, true).await?;
         Ok(Some(row))
+    }
+
+    /// Whether a row was written before the statement began, and not by one of its routines or of its changes in WITH.
+    async fn is_older(&self, row: &OldRow) -> Result<bool, SqlError> {
+        let (context, command) = (&self.run.context, self.run.command);
+        if !context.nesting.has_nested_writes.get() && !context.nesting.has_parts()
+            || !context.open.txn.may_have_written_since(command, &row.key)
+        {
+            return Ok(true);
+        }
+        let how = (self.lock, context.facts.wait);
+        let then =
+            Box::pin(self.access.lock(&context.open.txn, vec![row.key.clone()], how, command))
+                .await?;
+        let Some(Some(then)) = then.first() else { return Ok(false) };
+        Ok(then.has_version(row.version) && self.access.decode(&then.row)? == row.values)
     }
 
     async fn update(
@@ -246,7 +244,7 @@ impl<'a> Upsert<'a> {
     async fn existing(&self, wanted: &Wanted) -> Result<BTreeMap<Key, Option<Existing>>, SqlError> {
         let mut changed = BTreeSet::new();
         for _ in 0..LOOKS_MAX {
-            let look = self.run.begin_look();
+            let mark = self.run.context.open.txn.mark_reads();
             let keys = self.taken_keys(wanted, &changed).await?;
             if let Some(keys) = keys
                 && let Some(rows) = self.lock_rows(keys, &mut changed).await?
@@ -254,7 +252,7 @@ impl<'a> Upsert<'a> {
                 return Ok(rows);
             }
             if self.run.context.open.isolation != Isolation::ReadCommitted {
-                self.run.look_again(look).await?;
+                self.run.context.open.txn.look_again(mark).await?;
             }
         }
         Err(changed_too_often())
@@ -309,7 +307,8 @@ impl<'a> Upsert<'a> {
         }
         let rows: Vec<Key> = taken.values().map(|(_, row)| row.clone()).collect();
         let how = (self.lock, self.run.context.facts.wait);
-        let newest = self.access.lock(&self.run.context.open.txn, rows, how).await?;
+        let newest =
+            self.access.lock(&self.run.context.open.txn, rows, how, CommandNumber::NEWEST).await?;
         let (mut existing, mut is_same) = (BTreeMap::new(), true);
         for ((key, (at, _)), found) in taken.into_iter().zip(newest) {
             let row = match found {

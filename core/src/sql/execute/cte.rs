@@ -7,8 +7,9 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::columnar::spill::RowStore;
+use super::dml;
 use super::operators::{BoxOperator, Operator, build};
-use super::run::{Pending, Run, bytes_of};
+use super::run::{Pending, Run, StackChecked, bytes_of};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Row;
 
@@ -31,6 +32,7 @@ pub(super) struct Ctes {
     work: RefCell<BTreeMap<usize, Rc<Vec<Row>>>>,
     /// Memory of all expressions in bytes.
     bytes: Cell<usize>,
+    have_written: Cell<bool>,
 }
 
 impl fmt::Debug for Ctes {
@@ -48,6 +50,11 @@ impl Ctes {
     /// Returns the memory of the rows in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// Whether the computation of an expression has changed rows. It must not be repeated then.
+    pub(super) fn have_written(&self) -> bool {
+        self.have_written.get()
     }
 
     /// Drops all rows. The charged memory does not change.
@@ -81,7 +88,9 @@ impl Run {
                 None => build(self.plan.ctes.get(number).ok_or_else(no_plan)?),
             };
             let before = (self.context.memory_bytes(), self.ctes.bytes());
+            let writes = self.context.open.txn.write_count();
             let batch = operator.next(self).await?;
+            self.note_writes_since(writes);
             let has_more = batch.is_some();
             let mut store = std::mem::take(&mut self.ctes.all.borrow_mut()[number].batches);
             store.push(batch.unwrap_or_default(), self).await?;
@@ -102,6 +111,27 @@ impl Run {
                 self.context.release(freed);
             }
         }
+    }
+
+    /// Runs the change in WITH with this number, if there is one and it has not run yet.
+    pub(super) async fn finish_change(&self, number: usize) -> Result<(), SqlError> {
+        let change = self.plan.changes.iter().find(|(own, _)| *own == number);
+        let Some((_, root)) = change.filter(|_| !self.ctes.work.borrow().contains_key(&number))
+        else {
+            return Ok(());
+        };
+        self.context.send_writes().await?;
+        let writes = self.context.open.txn.write_count();
+        let (_, changed) = StackChecked(Box::pin(dml::change(root, None, self))).await?;
+        self.set_work(number, changed.rows);
+        self.note_writes_since(writes);
+        Ok(())
+    }
+
+    fn note_writes_since(&self, count: u64) {
+        self.ctes
+            .have_written
+            .update(|before| before || count != self.context.open.txn.write_count());
     }
 
     /// Returns the memory of the rows of common table expressions, in bytes.

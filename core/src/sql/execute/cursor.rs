@@ -17,8 +17,10 @@ use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::sql::plan::{Field, PlanRoot};
+use crate::sql::statement::command::RunningCommand;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::{Encoder, Formats};
+use crate::txn::types::CommandNumber;
 
 /// The next rows, or the end of the result.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub(crate) struct Cursor {
     /// The number of rows returned, or written if the statement writes.
     count: u64,
     counts_rows: bool,
+    /// The command of a query that runs as its rows are fetched.
+    command: Option<RunningCommand>,
 }
 
 impl Cursor {
@@ -52,6 +56,12 @@ impl Cursor {
         }
         context.authorize_plan(&planned.needs, planned.catalog_version)?;
         context.nesting.access.replace(Some(Rc::clone(&planned.needs)));
+        let has_command = context.nesting.command.get() != CommandNumber::NEWEST;
+        let command = (!has_command).then(|| RunningCommand::begin(context));
+        context.nesting.goes_row_by_row.set(planned.calls_volatile);
+        if planned.may_read_target {
+            planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
+        }
         let run = Run::new(&planned.plan, context);
         let mut cursor = Self {
             planned: Rc::clone(planned),
@@ -61,6 +71,7 @@ impl Cursor {
             verb: "SELECT",
             count: 0,
             counts_rows: true,
+            command: None,
         };
         if planned.calls_writers {
             context.allow_nested_writes();
@@ -71,17 +82,15 @@ impl Cursor {
                 .extend(planned.tables.iter().map(|(table, _)| *table));
         }
         let (verb, changed) = match &planned.plan.root {
-            _ if !planned.plan.changes.is_empty() => {
-                Box::pin(dml::change_all(planned, &cursor.run)).await?
-            }
+            _ if !planned.plan.changes.is_empty() => Box::pin(dml::change_all(&cursor.run)).await?,
             PlanRoot::Query(plan) if !planned.calls_writers => {
                 match point::rows(plan, planned, &cursor.run).await? {
                     Some(rows) => cursor.held = rows.into(),
-                    None => cursor.operator = Some(build(plan)),
+                    None => (cursor.operator, cursor.command) = (Some(build(plan)), command),
                 }
                 return Ok(cursor);
             }
-            root => dml::change(root, planned, &cursor.run).await?,
+            root => dml::change(root, planned.access.as_ref(), &cursor.run).await?,
         };
         cursor.verb = verb;
         context.nesting.access.take(); // policies do not apply to the actions of foreign keys
@@ -93,12 +102,12 @@ impl Cursor {
         Ok(cursor)
     }
 
-    /// Reads all remaining rows into memory, before a later statement changes them or moves the transaction to
-    /// another timestamp.
+    /// Reads all remaining rows into memory, before a later statement changes the definitions of their tables.
     pub(crate) async fn finish_reading(&mut self) -> Result<(), SqlError> {
         if let Some(operator) = self.operator.take() {
             self.operator = Some(buffered(operator, &self.run).await?);
         }
+        self.command = None;
         Ok(())
     }
 
@@ -137,6 +146,9 @@ impl Cursor {
                 Some(operator) => operator.next(&self.run).await?,
                 None => None,
             };
+            if next.is_none() {
+                self.command = None;
+            }
             match next {
                 Some(rows) => self.held = rows.into(),
                 None if self.planned.is_call => return Ok(Started::Finished("CALL".to_owned())),

@@ -1,19 +1,18 @@
 //! INSERT, UPDATE and DELETE.
 //!
-//! UPDATE and DELETE find and lock their rows, then write them. A statement never reads its own writes (module `find`).
+//! UPDATE and DELETE find and lock their rows, then write them. A statement reads as of its command, so it never finds its
+//! own writes.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::columnar::spill::buffered;
 use super::conflict;
 use super::find::{RowFinder, WideRow};
 use super::operators::{build, collect};
-use super::planned::Planned;
 use super::routine::trigger;
 use super::run::{Run, row_bytes};
-use super::write::{FLUSH_WRITES, TableWriter, submit};
+use super::write::TableWriter;
 use crate::base::error::SqlError;
-use crate::base::id::TableId;
 use crate::base::limit;
 use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
@@ -22,7 +21,6 @@ use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::plan::{ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan};
-use crate::sql::statement::context::ExecContext;
 
 /// The result of a statement that writes.
 #[derive(Debug, Default)]
@@ -50,11 +48,12 @@ impl Changed {
     }
 }
 
+/// Returns the access to a table. `known` is the one that the plan keeps.
 pub(super) fn access_of(
-    planned: &Planned,
+    known: Option<&Rc<TableAccess>>,
     table: &Rc<crate::sql::catalog::descriptor::TableDescriptor>,
 ) -> Rc<TableAccess> {
-    match &planned.access {
+    match known {
         Some(access)
             if access.descriptor.id == table.id
                 && access.descriptor.partition == table.partition =>
@@ -67,15 +66,15 @@ pub(super) fn access_of(
 
 pub(super) async fn insert(
     plan: &InsertPlan,
-    planned: &Planned,
+    known: Option<&Rc<TableAccess>>,
     run: &Run,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("INSERT")?;
-    let access = access_of(planned, &plan.table);
+    let access = access_of(known, &plan.table);
     if let Some(conflict) = &plan.conflict {
         return Box::pin(conflict::insert(plan, conflict, access, run)).await;
     }
-    let mut writer = TableWriter::new(&run.context, access);
+    let mut writer = TableWriter::for_insert(&run.context, access);
     let mut changed = Changed::default();
     let returning = plan.returning.as_deref();
     if let PhysicalPlan::Values { rows, .. } = &plan.source {
@@ -91,10 +90,6 @@ pub(super) async fn insert(
         return Ok(changed);
     }
     let (mut source, mut writer) = (build(&plan.source), writer.for_many_rows());
-    if reads(&plan.source, plan.table.id) || !run.plan.ctes.is_empty() {
-        // The statement must not read its own rows.
-        source = Box::pin(buffered(source, run)).await?;
-    }
     while let Some(mut rows) = source.next(run).await? {
         for row in &mut rows {
             if writer.complete(row).await? {
@@ -107,24 +102,14 @@ pub(super) async fn insert(
     Ok(changed)
 }
 
-/// Whether a plan reads a table.
-pub(super) fn reads(plan: &PhysicalPlan, table: TableId) -> bool {
-    match plan {
-        PhysicalPlan::CteScan { .. } => true, // its plan is not visible here, so assume that it does
-        PhysicalPlan::Scan(scan) => scan.table.id == table,
-        _ => plan.inputs().into_iter().any(|input| reads(input, table)),
-    }
-}
-
 pub(super) async fn update(
     plan: &UpdatePlan,
-    planned: &Planned,
+    known: Option<&Rc<TableAccess>>,
     run: &Run,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("UPDATE")?;
-    let access = access_of(planned, plan.source.table());
-    let mut finder =
-        RowFinder::new(&plan.source, &access, LockMode::NoKeyExclusive, &plan.assignments);
+    let access = access_of(known, plan.source.table());
+    let mut finder = RowFinder::new(&plan.source, &access, LockMode::NoKeyExclusive);
     let mut changed = Changed::default();
     while let Some(rows) = finder.next(run).await? {
         if !rows.is_empty() {
@@ -145,11 +130,8 @@ async fn update_rows(
     let keys: Vec<usize> = key_columns(access, &plan.assignments);
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
-        let count = if keys.is_empty() || run.context.nesting.allows_writes.get() {
-            1
-        } else {
-            limit::KEYS_READ_MAX
-        };
+        let count =
+            if keys.is_empty() || writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
         let (mut batch, mut with_new_keys) = (Vec::new(), Vec::new());
         for (old, wide) in rows.by_ref().take(count) {
             let mut new = old.values.clone();
@@ -170,7 +152,7 @@ async fn update_rows(
         }
         if !with_new_keys.is_empty() {
             let how = (LockMode::Exclusive, run.context.facts.wait);
-            access.lock(&run.context.open.txn, with_new_keys, how).await?;
+            access.lock(&run.context.open.txn, with_new_keys, how, run.command).await?;
         }
         for (old, new, mut wide) in batch {
             writer.update(&old, &new).await?;
@@ -201,12 +183,12 @@ pub(super) fn key_columns(access: &TableAccess, assignments: &[(usize, Expr)]) -
 
 pub(super) async fn delete(
     plan: &DeletePlan,
-    planned: &Planned,
+    known: Option<&Rc<TableAccess>>,
     run: &Run,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("DELETE")?;
-    let access = access_of(planned, plan.source.table());
-    let mut finder = RowFinder::new(&plan.source, &access, LockMode::Exclusive, &[]);
+    let access = access_of(known, plan.source.table());
+    let mut finder = RowFinder::new(&plan.source, &access, LockMode::Exclusive);
     let mut changed = Changed::default();
     while let Some(rows) = finder.next(run).await? {
         if rows.is_empty() {
@@ -227,22 +209,18 @@ pub(super) async fn delete(
 /// Runs a statement that changes rows, with its statement triggers. Returns the first words of its command tag.
 pub(super) async fn change(
     root: &PlanRoot,
-    planned: &Planned,
+    known: Option<&Rc<TableAccess>>,
     run: &Run,
 ) -> Result<(&'static str, Changed), SqlError> {
     let table = root.target().filter(|table| !table.triggers.is_empty());
     if let Some(table) = table {
         trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
-        // No row has been read yet.
-        run.context.nesting.has_nested_writes.set(false);
     }
     let done = match root {
-        PlanRoot::Insert(plan) => ("INSERT 0", insert(plan, planned, run).await?),
-        PlanRoot::Update(plan) => ("UPDATE", update(plan, planned, run).await?),
-        PlanRoot::Delete(plan) => ("DELETE", delete(plan, planned, run).await?),
-        PlanRoot::Merge(plan) => {
-            ("MERGE", Box::pin(super::merge::merge(plan, planned, run)).await?)
-        }
+        PlanRoot::Insert(plan) => ("INSERT 0", insert(plan, known, run).await?),
+        PlanRoot::Update(plan) => ("UPDATE", update(plan, known, run).await?),
+        PlanRoot::Delete(plan) => ("DELETE", delete(plan, known, run).await?),
+        PlanRoot::Merge(plan) => ("MERGE", Box::pin(super::merge::merge(plan, known, run)).await?),
         PlanRoot::Query(plan) => {
             let rows = collect(&mut build(plan), run).await?;
             ("SELECT", Changed { count: rows.len() as u64, rows })
@@ -254,30 +232,14 @@ pub(super) async fn change(
     Ok(done)
 }
 
-/// Runs a statement with changes in WITH. All its parts see the rows as they were before it.
-pub(super) async fn change_all(
-    planned: &Planned,
-    run: &Run,
-) -> Result<(&'static str, Changed), SqlError> {
-    *run.context.nesting.held.borrow_mut() = Some(Vec::new());
-    for (number, root) in &planned.plan.changes {
-        run.set_work(*number, change(root, planned, run).await?.1.rows);
-        if planned.is_sequential {
-            submit_held(&run.context).await?;
-            *run.context.nesting.held.borrow_mut() = Some(Vec::new());
-        }
+/// Runs a statement with changes in WITH. All its parts read as of one command. A change runs when its rows are first read.
+/// The others run at the end, the last one first, as in PostgreSQL.
+pub(super) async fn change_all(run: &Run) -> Result<(&'static str, Changed), SqlError> {
+    run.context.nesting.replaced.replace(Some(BTreeSet::new()));
+    let done = change(&run.plan.root, None, run).await?;
+    for (number, _) in run.plan.changes.iter().rev() {
+        run.finish_change(*number).await?;
     }
-    let done = change(&planned.plan.root, planned, run).await?;
-    submit_held(&run.context).await.map(|()| done)
-}
-
-/// Passes the writes that a statement has held back to the transaction.
-async fn submit_held(context: &ExecContext) -> Result<(), SqlError> {
-    context.nesting.replaced.get().map(|keys| keys.take());
-    let mut writes = context.nesting.held.take().unwrap_or_default().into_iter();
-    while 0 < writes.len() {
-        submit(writes.by_ref().take(FLUSH_WRITES).collect(), context).await?;
-        context.tick(FLUSH_WRITES).await;
-    }
-    Ok(())
+    run.context.nesting.replaced.take();
+    Ok(done)
 }

@@ -1,7 +1,7 @@
 //! Calls set-returning functions, in FROM and in a select list.
 
 use super::operators::{BoxOperator, Operator};
-use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
 use crate::row::datum::{Datum, Row};
@@ -82,7 +82,7 @@ impl Operator for ExpandOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let (mut out, mut bytes) = (Vec::new(), 0);
-            while out.len() < BATCH_ROWS && bytes < BATCH_BYTES_MAX {
+            while out.len() < run.batch_rows() && bytes < BATCH_BYTES_MAX {
                 work::charge(work::ROW);
                 run.context.pause_if_spent().await;
                 if let Some(row) = self.next_row()? {

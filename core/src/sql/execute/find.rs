@@ -5,7 +5,8 @@
 //! as in PostgreSQL. At SERIALIZABLE, and if the rows are found with a join, all rows are read again at a later
 //! timestamp.
 //!
-//! A statement that cannot find its own writes gets its rows in portions, so its memory does not depend on their number.
+//! A statement without joins and subqueries gets its rows in portions, so its memory does not depend on their number. If its
+//! conditions or subqueries may call VOLATILE routines, it gets them one by one.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -41,8 +42,6 @@ pub(super) struct RowFinder<'a> {
     source: &'a ChangeSource,
     access: &'a Rc<TableAccess>,
     lock: LockMode,
-    /// The new values of an UPDATE, by ordinal.
-    assignments: &'a [(usize, Expr)],
     progress: Progress,
 }
 
@@ -50,7 +49,15 @@ enum Progress {
     Start,
     /// The scan behind the rows that were returned.
     Within(Box<Scanner>),
+    Single(Box<Candidates>),
     End,
+}
+
+/// A scan whose rows are evaluated one by one.
+struct Candidates {
+    scanner: Scanner,
+    rows: std::vec::IntoIter<OldRow>,
+    subqueries: Subqueries,
 }
 
 impl<'a> RowFinder<'a> {
@@ -58,9 +65,8 @@ impl<'a> RowFinder<'a> {
         source: &'a ChangeSource,
         access: &'a Rc<TableAccess>,
         lock: LockMode,
-        assignments: &'a [(usize, Expr)],
     ) -> Self {
-        Self { source, access, lock, assignments, progress: Progress::Start }
+        Self { source, access, lock, progress: Progress::Start }
     }
 
     /// Returns the next rows, or `None` at the end.
@@ -70,10 +76,15 @@ impl<'a> RowFinder<'a> {
             (Progress::Within(scanner), ChangeSource::Scan(source)) => {
                 Box::pin(self.portion(source, Some(*scanner), run)).await
             }
+            (Progress::Single(rest), ChangeSource::Scan(source)) => {
+                Box::pin(self.single(source, Some(rest), run)).await
+            }
+            (_, ChangeSource::Scan(source)) if is_volatile(source, run) => {
+                Box::pin(self.single(source, None, run)).await
+            }
             (_, ChangeSource::Scan(source))
-                if self.allows_portions(source)
-                    && !run.context.nesting.allows_writes.get()
-                    && !run.context.nesting.holds_writes() =>
+                if source.subqueries.is_empty()
+                    && !matches!(source.scan.access, Access::Points { .. }) =>
             {
                 Box::pin(self.portion(source, None, run)).await
             }
@@ -82,28 +93,31 @@ impl<'a> RowFinder<'a> {
         rows.map(Some)
     }
 
-    /// Whether the changes leave each row at its position in the scan, and no subquery can read them.
-    fn allows_portions(&self, source: &ModifySource) -> bool {
-        let scanned = match &source.scan.access {
-            Access::Points { .. } => return false,
-            Access::Full => None,
-            Access::Prefixes { index, .. }
-            | Access::AnyOf { index, .. }
-            | Access::Range { index, .. } => Some(*index),
+    /// Finds and locks the next row. The routines have run for it, so it cannot be read again if it has changed.
+    async fn single(
+        &mut self,
+        source: &ModifySource,
+        rest: Option<Box<Candidates>>,
+        run: &Run,
+    ) -> Result<Vec<WideRow>, SqlError> {
+        let mut rest = match rest {
+            Some(rest) => rest,
+            None => Box::new(Candidates {
+                scanner: Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
+                rows: Default::default(),
+                subqueries: Subqueries::new(&source.subqueries),
+            }),
         };
-        let table = &self.access.descriptor;
-        let order = table
-            .indexes
-            .iter()
-            .enumerate()
-            .filter(|(at, index)| index.primary || Some(*at) == scanned);
-        let mut columns = order.flat_map(|(_, index)| index.ordinals(table));
-        let changes = |at: usize| {
-            self.assignments
-                .iter()
-                .any(|(assigned, _)| *assigned == at || table.columns[at].is_computed())
-        };
-        source.subqueries.is_empty() && !columns.any(changes)
+        if rest.rows.len() == 0 {
+            let Some(rows) = rest.scanner.next(run).await? else { return Ok(Vec::new()) };
+            rest.rows = rows.into_iter();
+        }
+        let rows =
+            matching(source, &mut rest.subqueries, rest.rows.next().into_iter().collect(), run)
+                .await?;
+        let rows = locked(source, &mut rest.subqueries, rows, self.access, self.lock, run).await?;
+        self.progress = Progress::Single(rest);
+        rows.ok_or_else(|| TxnError::Serialization("a row changed before it was locked").into())
     }
 
     /// Reads and locks the rows behind `start`, or the first ones.
@@ -125,11 +139,12 @@ impl<'a> RowFinder<'a> {
             let mut scanner =
                 start.clone().locking(if locks_all { self.lock } else { LockMode::None });
             let (rows, has_more) = read_portion(&mut scanner, locks_all, run).await?;
-            let rows = matching(source, rows, run).await?;
+            let subqueries = &mut Subqueries::new(&[]);
+            let rows = matching(source, subqueries, rows, run).await?;
             let rows = if locks_all {
                 Some(rows)
             } else {
-                locked(source, rows, self.access, self.lock, run).await?
+                locked(source, subqueries, rows, self.access, self.lock, run).await?
             };
             match rows {
                 None if is_first => txn.look_again(mark).await?,
@@ -147,6 +162,13 @@ impl<'a> RowFinder<'a> {
         }
         Err(changed_too_often())
     }
+}
+
+/// Whether the conditions or subqueries may call VOLATILE routines.
+fn is_volatile(source: &ModifySource, run: &Run) -> bool {
+    let mut conditions = source.scan.filter.iter().chain(&source.filter);
+    run.context.nesting.goes_row_by_row.get()
+        && (!source.subqueries.is_empty() || conditions.any(Expr::is_volatile))
 }
 
 /// Reads about as many rows as fit into a write buffer. Also returns whether the scan may have more.
@@ -195,13 +217,14 @@ async fn scanned(
 ) -> Result<Vec<WideRow>, SqlError> {
     if locks_while_reading(source, run) {
         let rows = point::rows_of(&source.scan, access, run, lock).await?;
-        return matching(source, rows, run).await;
+        return matching(source, &mut Subqueries::new(&source.subqueries), rows, run).await;
     }
     for _ in 0..LOOKS_MAX {
         let look = run.begin_look();
         let rows = point::rows_of(&source.scan, access, run, LockMode::None).await?;
-        let rows = matching(source, rows, run).await?;
-        if let Some(rows) = locked(source, rows, access, lock, run).await? {
+        let subqueries = &mut Subqueries::new(&source.subqueries);
+        let rows = matching(source, subqueries, rows, run).await?;
+        if let Some(rows) = locked(source, subqueries, rows, access, lock, run).await? {
             return Ok(rows);
         }
         run.look_again(look).await?;
@@ -217,10 +240,10 @@ pub(super) fn changed_too_often() -> SqlError {
 /// Returns the rows that satisfy all conditions.
 async fn matching(
     source: &ModifySource,
+    subqueries: &mut Subqueries,
     rows: Vec<OldRow>,
     run: &Run,
 ) -> Result<Vec<WideRow>, SqlError> {
-    let mut subqueries = Subqueries::new(&source.subqueries);
     let mut out = Vec::with_capacity(rows.len());
     for row in rows {
         let mut wide = row.values.clone();
@@ -235,6 +258,7 @@ async fn matching(
 /// Locks rows. Returns `None` if one has changed and all rows must be read again.
 async fn locked(
     source: &ModifySource,
+    subqueries: &mut Subqueries,
     rows: Vec<WideRow>,
     access: &TableAccess,
     lock: LockMode,
@@ -247,10 +271,10 @@ async fn locked(
         let batch: Vec<WideRow> = rows.by_ref().take(limit::SCAN_ROWS_MAX).collect();
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
         let how = (lock, run.context.facts.wait);
-        let newest = access.lock(&open.txn, keys, how).await?;
+        let newest = access.lock(&open.txn, keys, how, run.command).await?;
         for ((old, wide), found) in batch.into_iter().zip(newest) {
             match found {
-                Some(found) if found.version == old.version => out.push((old, wide)),
+                Some(found) if found.has_version(old.version) => out.push((old, wide)),
                 _ if open.isolation != Isolation::ReadCommitted => return Ok(None),
                 Some(Found { key, version, row }) => {
                     let values = access.decode(&row)?;
@@ -262,7 +286,7 @@ async fn locked(
             }
         }
     }
-    out.extend(matching(source, changed, run).await?);
+    out.extend(matching(source, subqueries, changed, run).await?);
     Ok(Some(out))
 }
 
@@ -312,9 +336,10 @@ pub(super) async fn are_locked(
     for batch in rows.chunks(limit::SCAN_ROWS_MAX) {
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
         let how = (lock, run.context.facts.wait);
-        let newest = access.lock(&run.context.open.txn, keys, how).await?;
+        let newest = access.lock(&run.context.open.txn, keys, how, run.command).await?;
         let mut pairs = batch.iter().zip(newest);
-        if !pairs.all(|((old, _), found)| found.is_some_and(|found| found.version == old.version)) {
+        if !pairs.all(|((old, _), found)| found.is_some_and(|found| found.has_version(old.version)))
+        {
             return Ok(false);
         }
     }

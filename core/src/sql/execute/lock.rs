@@ -181,11 +181,11 @@ impl Table {
             return Ok(Ok(()));
         }
         let how = lock_mode(self.lock, run)?;
-        let newest = self.access.lock(&run.context.open.txn, keys, how).await?;
+        let newest = self.access.lock(&run.context.open.txn, keys, how, run.command).await?;
         let is_same = newest
             .into_iter()
             .zip(versions)
-            .all(|(found, version)| found.is_some_and(|found| found.version == version));
+            .all(|(found, version)| found.is_some_and(|found| found.has_version(version)));
         Ok(if is_same { Ok(()) } else { Err(Changed) })
     }
 }

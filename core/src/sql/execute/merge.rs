@@ -4,7 +4,6 @@ use super::dml::{Changed, access_of};
 use super::find::{LOOKS_MAX, WideRow, are_locked, changed_too_often};
 use super::lock::named_row;
 use super::operators::{build, collect};
-use super::planned::Planned;
 use super::run::Run;
 use super::write::{OldRow, TableWriter};
 use crate::auth::privilege;
@@ -12,9 +11,11 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
 use crate::row::eval::eval;
+use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::plan::{MergeAction, MergePlan};
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 /// The rows of the join that have an action: those with a target row, and those without one.
 #[derive(Default)]
@@ -26,11 +27,11 @@ struct Chosen<'a> {
 
 pub(super) async fn merge(
     plan: &MergePlan,
-    planned: &Planned,
+    known: Option<&Rc<TableAccess>>,
     run: &Run,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("MERGE")?;
-    let access = access_of(planned, &plan.source.table);
+    let access = access_of(known, &plan.source.table);
     for _ in 0..LOOKS_MAX {
         let look = run.begin_look();
         let chosen = choose(plan, run).await?;

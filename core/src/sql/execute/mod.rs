@@ -25,6 +25,7 @@ mod maintenance;
 mod merge;
 mod merge_sort;
 mod operators;
+mod paced;
 pub(crate) mod planned;
 pub(crate) mod point;
 mod recursive;

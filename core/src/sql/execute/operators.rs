@@ -12,6 +12,7 @@ use super::explain::counted;
 use super::group::grouping;
 use super::join::{keyed_join, nested_loop};
 use super::lock::LockOp;
+use super::paced::paced;
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, StackChecked, bytes_of, row_bytes};
 use super::scan::Scanner;
@@ -60,9 +61,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
         PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => block_scan(scan),
         PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
-        PhysicalPlan::Scan(scan) => {
-            Box::new(ScanOp { scan: Rc::clone(scan), scanner: None, read: None })
-        }
+        PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
         PhysicalPlan::ViewScan { schema, name, filter, .. } => Box::new(ViewOp {
             view: (schema.clone(), name.clone()),
             filter: filter.clone(),
@@ -189,7 +188,7 @@ impl Operator for ValuesOp {
             if self.rows.is_empty() {
                 return Ok(None);
             }
-            let count = self.rows.len().min(BATCH_ROWS);
+            let count = self.rows.len().min(run.batch_rows());
             let (mut rows, mut bytes) = (Vec::with_capacity(count), 0);
             while let Some(exprs) = self.rows.pop_front() {
                 let row = run.values(&exprs, &[]).await?;
@@ -207,8 +206,6 @@ impl Operator for ValuesOp {
 struct ScanOp {
     scan: Rc<TableScan>,
     scanner: Option<Scanner>,
-    /// All remaining batches, if routines may change the table meanwhile.
-    read: Option<std::vec::IntoIter<Vec<Row>>>,
 }
 
 impl Operator for ScanOp {
@@ -222,29 +219,12 @@ impl Operator for ScanOp {
                     self.scanner.insert(Scanner::new(&self.scan, access, run).await?)
                 }
             };
-            if self.read.is_none() && run.context.nesting.allows_writes.get() {
-                let mut batches = Vec::new();
-                while let Some(rows) = scanner.next_values(run).await? {
-                    run.context.charge(bytes_of(&rows))?;
-                    batches.push(rows);
-                }
-                self.read = Some(batches.into_iter());
+            let rows = scanner.next_values(run).await?;
+            if rows.is_none() && BATCH_ROWS < scanner.decoded.get() {
+                let statistics = &run.context.services.statistics;
+                statistics.observe(self.scan.table.oid, scanner.decoded.get() as f64);
             }
-            match &mut self.read {
-                Some(batches) => {
-                    Ok(batches.next().inspect(|rows| run.context.release(bytes_of(rows))))
-                }
-                None => {
-                    let rows = scanner.next_values(run).await?;
-                    if rows.is_none() && BATCH_ROWS < scanner.decoded.get() {
-                        run.context
-                            .services
-                            .statistics
-                            .observe(self.scan.table.oid, scanner.decoded.get() as f64);
-                    }
-                    Ok(rows)
-                }
-            }
+            Ok(rows)
         })
     }
 }
@@ -540,7 +520,8 @@ pub(super) fn selection(mut input: BoxOperator, predicate: Expr) -> BoxOperator 
             );
         }
     }
-    Box::new(FilterOp { volatile: predicate.is_volatile(), input, predicate })
+    let volatile = predicate.is_volatile();
+    Box::new(FilterOp { volatile, input: paced(input, volatile), predicate })
 }
 
 /// Computes new columns.
@@ -548,6 +529,7 @@ pub(super) fn projection(mut input: BoxOperator, exprs: Vec<Expr>) -> BoxOperato
     if input.as_pipeline().is_some() && exprs.iter().all(is_portable) {
         return Box::new(Pipeline::of(input).stage(Stage::Project(exprs)));
     }
+    let input = paced(input, exprs.iter().any(Expr::is_volatile));
     Box::new(ProjectOp { input, columns: ascending_columns(&exprs), exprs, rest: None })
 }
 

@@ -251,8 +251,10 @@ pub(crate) struct Planned {
     pub(crate) is_call: bool,
     /// For each output parameter of CALL, the name that was passed for it. Empty for other arguments.
     pub(crate) outputs: Vec<Vec<ast::Name>>,
-    /// No part of the statement reads what a change in WITH writes, so its writes need not be held back.
-    pub(crate) is_sequential: bool,
+    /// The statement calls VOLATILE routines.
+    pub(crate) calls_volatile: bool,
+    /// The statement or its routines may read a table that it writes.
+    pub(crate) may_read_target: bool,
     /// Set if the statement only reads one row by its primary key.
     pub(crate) row_query: Option<RowQuery>,
     /// The privileges and policies.
@@ -301,13 +303,14 @@ fn bind_and_optimize(
     facts: &PlanFacts,
     variables: VariableLookup<'_>,
 ) -> Result<Planned, SqlError> {
-    let (tables, calls_writers, needs_literals, outputs) = Default::default();
+    let (tables, calls_writers, volatility, needs_literals, outputs) = Default::default();
     let names = Recorder {
         facts,
         variables,
         needs: RefCell::default(),
         tables,
         calls_writers,
+        volatility,
         needs_literals,
         outputs,
     };
@@ -315,7 +318,11 @@ fn bind_and_optimize(
     let tables = names.tables.take();
     let mut plan = facts.optimize(bound, names.needs.borrow().has_policies);
     coverage::complete(&plan, &mut names.needs.borrow_mut())?;
-    let is_sequential = is_sequential(&plan, &tables);
+    let may_read_target = !plan.changes.is_empty()
+        || plan.root.target().is_some_and(|target| {
+            Some('i') < names.volatility.get()
+                || 1 < tables.iter().filter(|id| **id == target.id).count()
+        });
     let is_call = matches!(statement, Statement::Call(_));
     let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
     let has_result = match &plan.root {
@@ -345,7 +352,8 @@ fn bind_and_optimize(
         needs_literals: names.needs_literals.get()
             || plan.root.query_mut().is_some_and(|query| query.reads_blocks()),
         tuned_for: (facts.services.statistics.epoch(), facts.disabled),
-        is_sequential,
+        calls_volatile: names.volatility.get() == Some('v'),
+        may_read_target,
         outputs: names.outputs.take(),
         is_call,
         is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
@@ -362,6 +370,8 @@ struct Recorder<'a> {
     tables: RefCell<Vec<TableId>>,
     variables: VariableLookup<'a>,
     calls_writers: Cell<bool>,
+    /// That of the most volatile routine: `i`, `s` or `v`.
+    volatility: Cell<Option<char>>,
     outputs: RefCell<Vec<Vec<ast::Name>>>,
     needs_literals: Cell<bool>,
     needs: RefCell<PlanAccess>,
@@ -416,6 +426,7 @@ impl Names for Recorder<'_> {
 
     fn note_routine(&self, routine: &RoutineDescriptor) {
         self.calls_writers.set(self.calls_writers.get() || self.facts.lookup().may_write(routine));
+        self.volatility.update(|known| known.max(Some(routine.options.volatility)));
     }
 
     fn variable(&self, names: &[ast::Name]) -> Option<(usize, usize, NamePrecedence)> {
@@ -552,6 +563,11 @@ impl DefaultValues {
         Ok(())
     }
 
+    /// Whether a default calls a routine that may read tables.
+    pub(crate) fn may_read_tables(&self) -> bool {
+        self.columns.iter().any(|(_, expr)| super::rules::may_read_tables(expr))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.columns.is_empty()
     }
@@ -572,17 +588,4 @@ pub(crate) fn default_values(
         }
     }
     Ok(DefaultValues { columns, run: Run::bare(context) })
-}
-
-/// `mentions` contains a table once for each place where the statement names it.
-fn is_sequential(plan: &Plan, mentions: &[TableId]) -> bool {
-    let roots = || plan.changes.iter().map(|(_, root)| root);
-    roots().filter_map(PlanRoot::target).all(|table| {
-        let own: Vec<_> = roots()
-            .chain([&plan.root])
-            .filter(|root| root.target().is_some_and(|other| other.id == table.id))
-            .collect();
-        own.len() == mentions.iter().filter(|id| **id == table.id).count()
-            && own[1..].iter().all(|root| matches!(root, PlanRoot::Insert(_)))
-    })
 }

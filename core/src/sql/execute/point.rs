@@ -235,7 +235,7 @@ async fn fetch(
     let (key, route) = access.point(values);
     let wait = run.context.facts.wait;
     let (txn, place) = (&run.context.open.txn, access.rows());
-    let Some(found) = txn.get_one((place, route, &key), lock, wait).await? else {
+    let Some(found) = txn.get_one((place, route, &key), lock, wait, run.command).await? else {
         return Ok(Vec::new());
     };
     let values = if whole || scan.needed.iter().all(|needed| *needed) {

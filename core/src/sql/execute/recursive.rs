@@ -89,7 +89,7 @@ impl Operator for RecursiveOp {
     }
 }
 
-/// Returns the rows of the last run of a recursive query.
+/// Returns the rows of the last run of a recursive query, or those of a change in WITH.
 pub(super) struct WorkOp {
     number: usize,
     rows: Option<Rc<Vec<Row>>>,
@@ -105,6 +105,9 @@ impl WorkOp {
 impl Operator for WorkOp {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
+            if self.rows.is_none() && !run.plan.changes.is_empty() {
+                Box::pin(run.finish_change(self.number)).await?;
+            }
             let rows = self.rows.get_or_insert_with(|| run.work(self.number));
             let batch = &rows[self.at.min(rows.len())..rows.len().min(self.at + BATCH_ROWS)];
             self.at += batch.len();

@@ -7,6 +7,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::{Expr, eval, eval_filter};
+use crate::row::functions::FunctionId;
 use crate::sql::bind::{StoredKind, bind_index, bind_stored, restricted};
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
@@ -43,6 +44,22 @@ pub(super) fn rules<'a>(
         }
     }
     Ok(access.rules.get_or_init(|| rules))
+}
+
+/// Whether a CHECK constraint of a table calls a routine that may read tables.
+pub(super) fn checks_read_tables(access: &TableAccess, context: &ExecContext) -> bool {
+    // An error is reported when the first row is checked.
+    !access.descriptor.checks.is_empty()
+        && rules(access, context).is_ok_and(|rules| rules.checks.iter().any(may_read_tables))
+}
+
+/// Whether an expression calls a STABLE or VOLATILE routine.
+pub(super) fn may_read_tables(expr: &Expr) -> bool {
+    let mut found = false;
+    expr.walk(&mut |part| {
+        found |= matches!(part, Expr::Call { function, .. } if FunctionId::ROUTINES[1..].contains(function));
+    });
+    found
 }
 
 /// Sets the computed columns of a row.

@@ -15,7 +15,7 @@ use crate::sql::plan::{PhysicalPlan, Plan, PlanRoot};
 use crate::sql::statement::context::{ExecContext, Need};
 use crate::sql::statement::wire::moment_micros;
 use crate::txn::error::TxnError;
-use crate::txn::types::ReadMark;
+use crate::txn::types::{CommandNumber, ReadMark};
 
 /// The result of an operator's asynchronous call.
 pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, SqlError>> + 'a>>;
@@ -44,6 +44,8 @@ impl<T> Future for StackChecked<'_, T> {
 pub(crate) struct Run {
     pub(crate) context: Rc<ExecContext>,
     pub(crate) plan: Rc<Plan>,
+    /// The command as of which its scans read.
+    pub(super) command: CommandNumber,
     /// The client's parameters, followed by the values that subqueries read from outer rows.
     params: RefCell<Vec<Datum>>,
     /// Rows of common table expressions. Their memory stays charged until the plan ends or runs again.
@@ -55,6 +57,7 @@ pub(crate) struct Run {
 pub(super) struct Look {
     reads: ReadMark,
     memory_bytes: usize,
+    write_count: u64,
 }
 
 impl Run {
@@ -63,36 +66,40 @@ impl Run {
         params.resize(params.len().max(plan.parameter_slots), Datum::Null);
         let ctes = Ctes::new(plan.ctes.len());
         let (context, plan) = (Rc::clone(context), Rc::clone(plan));
-        Self { context, plan, params: RefCell::new(params), ctes }
+        Self {
+            command: context.nesting.command.get(),
+            context,
+            plan,
+            params: RefCell::new(params),
+            ctes,
+        }
     }
 
     /// Call this before reading rows that are locked afterwards.
     pub(super) fn begin_look(&self) -> Look {
-        let reads = self.context.open.txn.mark_reads();
-        Look { reads, memory_bytes: self.context.memory_bytes() }
+        let txn = &self.context.open.txn;
+        Look {
+            reads: txn.mark_reads(),
+            memory_bytes: self.context.memory_bytes(),
+            write_count: txn.write_count(),
+        }
     }
 
     /// Moves the transaction to a later timestamp and drops everything that was read since `look`. The caller then
-    /// reads the rows again.
+    /// reads the rows again. Fails if the first reading has changed rows.
     pub(super) async fn look_again(&self, look: Look) -> Result<(), SqlError> {
-        self.context.open.txn.look_again(look.reads).await?;
-        self.check_repeatable()?;
+        let txn = &self.context.open.txn;
+        txn.look_again(look.reads).await?;
+        if look.write_count != txn.write_count() || self.ctes.have_written() {
+            return Err(TxnError::Changed.into());
+        }
+        txn.move_command(self.command);
         self.ctes.clear();
         self.context.release_to(look.memory_bytes);
         Ok(())
     }
 
-    /// Fails if the statement cannot read rows again, because the first reading may have had effects.
-    pub(super) fn check_repeatable(&self) -> Result<(), SqlError> {
-        let nesting = &self.context.nesting;
-        if nesting.holds_writes() || nesting.has_nested_writes.get() {
-            Err(TxnError::Changed.into())
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Creates a run for expressions that do not belong to a plan.
+    /// Creates a run for expressions that do not belong to a plan. Its scans find all writes of the transaction.
     pub(crate) fn bare(context: &Rc<ExecContext>) -> Self {
         let rows = vec![Vec::new()];
         let root = PlanRoot::Query(PhysicalPlan::Values { rows, width: 0 });
@@ -106,7 +113,12 @@ impl Run {
             changes: Vec::new(),
             needs_order: false,
         };
-        Self::new(&Rc::new(plan), context)
+        Self { command: CommandNumber::NEWEST, ..Self::new(&Rc::new(plan), context) }
+    }
+
+    /// Returns the number of rows in a batch of an operator that may call routines.
+    pub(super) fn batch_rows(&self) -> usize {
+        if self.context.nesting.goes_row_by_row.get() { 1 } else { BATCH_ROWS }
     }
 
     /// Sets a parameter that a subquery reads.

@@ -50,6 +50,8 @@ pub(crate) struct Scanner {
     steps: VecDeque<Step>,
     /// The position of the index whose entries contain all needed values.
     covering: Option<usize>,
+    /// Rows that were read and not filtered yet. `None` unless each row must be used before the filter gets the next one.
+    unfiltered: Option<std::vec::IntoIter<Found>>,
     /// The number of stored rows that it has decoded.
     pub(super) decoded: Cell<usize>,
 }
@@ -111,6 +113,9 @@ impl Scanner {
             batch: if scan.row_ids { FIRST_BATCH_TO_LOCK } else { FIRST_BATCH },
             missed: 0,
             covering: scan.access.index().filter(|_| scan.method == ScanMethod::IndexOnly),
+            unfiltered: (run.context.nesting.goes_row_by_row.get()
+                && scan.filter.as_ref().is_some_and(Expr::is_volatile))
+            .then(Default::default),
             decoded: Cell::new(0),
             steps: VecDeque::new(),
         })
@@ -274,16 +279,16 @@ impl Scanner {
         if self.left == Some(0) {
             return Ok(None);
         }
-        let Some(step) = self.steps.pop_front() else {
-            return Ok(None);
-        };
-        let found = self.step(step, run).await?;
-        run.context.tick(found.len() + 1).await;
-        let mut rows = Vec::with_capacity(found.len());
-        for found in found {
-            if self.left == Some(0) {
-                break;
-            }
+        let mut batch = self.unfiltered.as_mut().map(std::mem::take).unwrap_or_default();
+        if batch.len() == 0 {
+            let Some(step) = self.steps.pop_front() else { return Ok(None) };
+            batch = self.step(step, run).await?.into_iter();
+            run.context.tick(batch.len() + 1).await;
+        }
+        let mut rows = Vec::with_capacity(if self.unfiltered.is_some() { 1 } else { batch.len() });
+        while self.left != Some(0)
+            && let Some(found) = batch.next()
+        {
             let values = match self.covering {
                 Some(index) => self.access.decode_entry(index, &found)?,
                 None => self.decode(&found.row)?,
@@ -292,6 +297,10 @@ impl Scanner {
                 rows.push(OldRow { key: found.key, version: found.version, values });
                 self.left = self.left.map(|left| left - 1);
                 self.missed = self.missed.saturating_sub(1);
+                if let Some(unfiltered) = &mut self.unfiltered {
+                    *unfiltered = batch;
+                    break;
+                }
             }
         }
         Ok(Some(rows))
@@ -300,7 +309,11 @@ impl Scanner {
     /// Returns the next rows of a span without filtering them. Returns `None` if it would have to wait.
     fn values_now(&mut self, run: &Run) -> Result<Option<Vec<Row>>, SqlError> {
         let Some(Step::Span(span, route)) = self.steps.front() else { return Ok(None) };
-        if self.lock != LockMode::None || self.row_ids || self.left == Some(0) {
+        if self.lock != LockMode::None
+            || self.row_ids
+            || self.left == Some(0)
+            || self.unfiltered.is_some()
+        {
             return Ok(None);
         }
         let (route, place) = (*route, self.access.rows());
@@ -310,7 +323,7 @@ impl Scanner {
             Ok(values) => rows.push(values),
             Err(error) => failed = Some(error),
         };
-        let Some(rest) = run.context.open.txn.try_scan(&request, &mut take) else {
+        let Some(rest) = run.context.open.txn.try_scan(&request, run.command, &mut take) else {
             return Ok(None);
         };
         if let Some(error) = failed {
@@ -468,7 +481,7 @@ impl Scanner {
         run: &Run,
     ) -> Result<Vec<Option<Found>>, SqlError> {
         let request = GetRequest { place, route, keys, lock, wait: self.wait };
-        let answer = run.context.open.txn.get(request).await;
+        let answer = run.context.open.txn.get_as_of(request, run.command).await;
         answer.map_err(|failure| self.failed(failure))
     }
 
@@ -482,7 +495,7 @@ impl Scanner {
     ) -> Result<crate::txn::types::ScanBatch, SqlError> {
         let request = self.request(place, span, route, lock);
         self.record_request(request.rows_max);
-        let answer = run.context.open.txn.scan(request).await;
+        let answer = run.context.open.txn.scan_as_of(request, run.command).await;
         answer.map_err(|failure| self.failed(failure))
     }
 

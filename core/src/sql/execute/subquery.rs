@@ -4,6 +4,7 @@
 
 use super::merge_sort::sorted;
 use super::operators::{BoxOperator, Operator, release, rows_of};
+use super::paced::paced;
 use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::{budget, work};
@@ -24,6 +25,7 @@ pub(super) struct ApplyOp {
 
 impl ApplyOp {
     pub(super) fn new(input: BoxOperator, subqueries: &[Subquery<PhysicalPlan>]) -> Self {
+        let input = paced(input, subqueries.iter().any(|subquery| !subquery.outer.is_empty()));
         Self { input, subqueries: Subqueries::new(subqueries), rest: None }
     }
 }

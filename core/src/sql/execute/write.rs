@@ -32,12 +32,12 @@ use crate::sql::parse::ast::TriggerKind;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::ReplacedRow;
 use crate::txn::error::TxnError;
-use crate::txn::types::{RowWrite, WriteKind};
+use crate::txn::types::{CommandNumber, RowWrite, WriteKind};
 
 /// Number of bytes at which the collected writes are passed to the transaction.
 const FLUSH_BYTES: usize = 512 << 10;
 /// Number of writes at which they are passed to the transaction.
-pub(super) const FLUSH_WRITES: usize = 1_024;
+const FLUSH_WRITES: usize = 1_024;
 
 /// A row as it was read.
 #[derive(Clone, Debug)]
@@ -59,7 +59,8 @@ pub(crate) struct TableWriter<'a> {
     tags: Vec<u32>,
     /// The columns that the current UPDATE sets, if the table has triggers.
     assigned: Vec<usize>,
-    writes: Vec<RowWrite>,
+    /// The number of writes that it has added to the unsent ones since it has last sent them.
+    unsent: usize,
     bulk: BTreeMap<IndexId, BulkBatch>,
     bytes: usize,
     /// For a writer of many new rows: how many batches in a row the shards have refused to append, by index.
@@ -69,7 +70,7 @@ pub(crate) struct TableWriter<'a> {
 impl<'a> TableWriter<'a> {
     /// Creates a writer for new rows.
     pub(crate) fn new(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
-        if context.nesting.allows_writes.get() || context.nesting.holds_writes() {
+        if context.nesting.allows_writes.get() {
             context.open.end_bulk_load(access.descriptor.id);
         }
         let is_bulk = context.open.is_bulk(access.descriptor.id);
@@ -79,7 +80,7 @@ impl<'a> TableWriter<'a> {
         let tags =
             (0..indexes.max(1)).map(|at| keys.tag(&access, at, context.error_readers())).collect();
         drop(keys);
-        let (writes, bulk) = (Vec::new(), BTreeMap::new());
+        let (unsent, bulk) = Default::default();
         let (refers, locked) =
             (!access.descriptor.foreign_keys.is_empty() && !context.is_replica(), Vec::new());
         Self {
@@ -89,12 +90,21 @@ impl<'a> TableWriter<'a> {
             refers,
             locked,
             tags,
-            writes,
+            unsent,
             bulk,
             bytes: 0,
             assigned: Vec::new(),
             refusals: None,
         }
+    }
+
+    /// Creates a writer for the rows of INSERT or COPY.
+    pub(crate) fn for_insert(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        if context.open.is_bulk(access.descriptor.id) && rules::checks_read_tables(&access, context)
+        {
+            context.open.end_bulk_load(access.descriptor.id);
+        }
+        Self::new(context, access)
     }
 
     /// Creates a writer for changes of existing rows.
@@ -106,7 +116,7 @@ impl<'a> TableWriter<'a> {
 
     /// Creates a writer for the entries of a new index that is not in a committed descriptor yet.
     pub(crate) fn for_new_index(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
-        let (locked, tags, writes, bulk) = Default::default();
+        let (locked, tags, unsent, bulk) = Default::default();
         let (is_bulk, refers) = (true, false);
         Self {
             context,
@@ -115,7 +125,7 @@ impl<'a> TableWriter<'a> {
             refers,
             locked,
             tags,
-            writes,
+            unsent,
             bulk,
             bytes: 0,
             assigned: Vec::new(),
@@ -127,6 +137,13 @@ impl<'a> TableWriter<'a> {
     pub(crate) fn with_locked_keys(mut self, indexes: &[usize]) -> Self {
         self.locked = indexes.to_vec();
         self
+    }
+
+    /// Whether routines may read the rows so far while the next one is computed or checked.
+    pub(crate) fn goes_row_by_row(&self) -> bool {
+        self.context.nesting.goes_row_by_row.get()
+            || !self.access.descriptor.triggers.is_empty()
+            || rules::checks_read_tables(&self.access, self.context)
     }
 
     /// Fires the BEFORE triggers of a new row and computes its columns. Returns false if the row must be skipped.
@@ -190,31 +207,30 @@ impl<'a> TableWriter<'a> {
 
     /// Of the parts of a statement with changes in WITH, only the first one changes a row.
     fn is_first_change(&self, old: &OldRow) -> bool {
-        let nesting = &self.context.nesting;
-        !nesting.holds_writes()
-            || nesting.replaced.get_or_init(Rc::default).borrow_mut().insert(old.key.clone())
+        let mut replaced = self.context.nesting.replaced.borrow_mut();
+        replaced.as_mut().is_none_or(|replaced| replaced.insert(old.key.clone()))
     }
 
-    /// Fails if a statement within or around this one has changed a row since it was read.
+    /// Fails if a routine of the statement has changed a row since the statement began.
     async fn check_unchanged(&self, old: &OldRow, verb: &str) -> Result<(), SqlError> {
         let context = self.context;
-        let mut is_changed =
-            context.nesting.replaced_outside.iter().any(|keys| keys.borrow().contains(&old.key));
-        if context.nesting.has_nested_writes.get() {
-            let how = (LockMode::NoKeyExclusive, context.facts.wait);
-            let now = Box::pin(self.access.lock(&context.open.txn, vec![old.key.clone()], how))
+        let (txn, nesting) = (&context.open.txn, &context.nesting);
+        if !nesting.has_nested_writes.get()
+            || !txn.may_have_written_since(nesting.command.get(), &old.key)
+        {
+            return Ok(());
+        }
+        let how = (LockMode::NoKeyExclusive, context.facts.wait);
+        let now =
+            Box::pin(self.access.lock(txn, vec![old.key.clone()], how, CommandNumber::NEWEST))
                 .await?
                 .pop()
                 .flatten();
-            let differs = now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref()
-                != Some(&old.values);
+        if now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref() != Some(&old.values) {
             // The first lock may have been lost with its leader.
-            if differs && !context.open.txn.has_written_locked(&old.key) {
+            if !txn.has_written_locked(&old.key) {
                 return Err(TxnError::Serialization("a row changed after its lock was lost").into());
             }
-            is_changed |= differs;
-        }
-        if is_changed {
             let message = format!(
                 "tuple to be {verb} was already modified by an operation triggered by the current command"
             );
@@ -379,7 +395,7 @@ impl<'a> TableWriter<'a> {
 
     /// Writes the rest. Must be called at the end.
     pub(crate) async fn finish(&mut self) -> Result<(), SqlError> {
-        if self.refusals.is_some() && FLUSH_WRITES < self.writes.len() {
+        if self.refusals.is_some() && FLUSH_WRITES < self.unsent {
             Box::pin(self.append()).await?;
         }
         self.flush_bulk().await?;
@@ -410,9 +426,7 @@ impl<'a> TableWriter<'a> {
     /// Returns the write for a new key of the index at this position.
     fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
         let nesting = &self.context.nesting;
-        match self.locked.contains(&at)
-            && !nesting.holds_writes()
-            && !nesting.has_nested_writes.get()
+        match self.locked.contains(&at) && !nesting.has_parts() && !nesting.has_nested_writes.get()
         {
             true => WriteKind::InsertLocked(row),
             false
@@ -459,8 +473,9 @@ impl<'a> TableWriter<'a> {
 
     /// Deletes an index entry. It needs no check, because only a change of its row can change it.
     fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
-        let place = self.access.place(self.access.descriptor.indexes[at].id);
-        self.push(place, hash, key, WriteKind::Delete, None, self.tags[at]);
+        let index = &self.access.descriptor.indexes[at];
+        let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
+        self.push(self.access.place(index.id), hash, key, kind, None, self.tags[at]);
     }
 
     fn push(
@@ -476,10 +491,18 @@ impl<'a> TableWriter<'a> {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) | WriteKind::Put(row) => {
                 row.len()
             }
-            WriteKind::Delete => 0,
+            WriteKind::Delete | WriteKind::Free => 0,
         };
         self.bytes += key.0.len() + body + 32;
-        self.writes.push(RowWrite { place, hash, key, kind, seen, tag });
+        self.unsent += 1;
+        self.context.open.unsent.writes.borrow_mut().push(RowWrite {
+            place,
+            hash,
+            key,
+            kind,
+            seen,
+            tag,
+        });
     }
 
     /// Passes the collected writes to the transaction if there are enough. Pauses if the statement has used up its
@@ -487,43 +510,32 @@ impl<'a> TableWriter<'a> {
     async fn flush_if_full(&mut self) -> Result<(), SqlError> {
         work::charge(work::WRITE);
         self.context.pause_if_spent().await;
-        if self.refers && !self.context.nesting.holds_writes() {
+        if self.refers && !self.context.nesting.has_parts() {
             check_early(&self.access.descriptor, self.context).await?;
         }
         if self.refusals.is_some() {
             return if self.is_batch_full() { Box::pin(self.append()).await } else { Ok(()) };
         }
         let limit = if self.is_bulk { limit::BULK_BATCH_BYTES } else { FLUSH_BYTES };
-        if self.bytes < limit
-            && self.writes.len() < FLUSH_WRITES
-            && (self.is_bulk || !self.context.nesting.allows_writes.get())
-        {
+        if self.bytes < limit && self.unsent < FLUSH_WRITES {
             return Ok(());
         }
         self.finish().await
     }
 
     async fn flush_writes(&mut self) -> Result<(), SqlError> {
-        if self.writes.is_empty() {
-            return Ok(());
+        if 0 < self.unsent {
+            self.context.send_writes().await?;
+            (self.unsent, self.bytes) = (0, 0);
         }
-        let (bytes, writes) = (std::mem::take(&mut self.bytes), std::mem::take(&mut self.writes));
-        if let Some(held) = &mut *self.context.nesting.held.borrow_mut() {
-            held.extend(writes);
-            return self.context.charge(2 * bytes);
-        }
-        submit(writes, self.context).await
+        Ok(())
     }
 }
 
-pub(super) async fn submit(writes: Vec<RowWrite>, context: &ExecContext) -> Result<(), SqlError> {
-    context.open.txn.write(writes).await.map_err(|error| write_error(error, context))
-}
-
-/// Names the constraint of a duplicate key.
-fn write_error(error: TxnError, context: &ExecContext) -> SqlError {
-    match error {
-        TxnError::Duplicate { tag, key } => context.open.duplicate(tag, &key),
-        other => other.into(),
+impl Drop for TableWriter<'_> {
+    fn drop(&mut self) {
+        if 0 < self.unsent {
+            self.context.open.unsent.discard();
+        }
     }
 }

@@ -19,6 +19,7 @@ use crate::sql::plan::Field;
 use crate::sql::protocol::{ClientReply, ClientRequest};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{Encoder, Formats};
+use crate::txn::types::CommandNumber;
 use crate::txn::types::Found;
 
 /// Number of messages in a batch that is answered at once.
@@ -150,7 +151,7 @@ impl Session {
                 if open.try_begin_statement(version)
                     && open.use_tables(&planned.tables, planned.is_brief).is_none() =>
             {
-                open.txn.try_get(place, route, &key)
+                open.txn.try_get(place, route, &key, CommandNumber::NEWEST)
             }
             _ => None, // a transaction must begin first, or has failed
         }

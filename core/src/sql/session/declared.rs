@@ -186,7 +186,7 @@ impl Declared {
         }
     }
 
-    /// Reads the remaining rows into memory, before a later statement changes them.
+    /// Reads the remaining rows into memory, before a later statement changes the definitions of their tables.
     pub(super) async fn finish_reading(&mut self) -> Result<(), SqlError> {
         match &mut self.source {
             Some(source) => source.finish_reading().await,

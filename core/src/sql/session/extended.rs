@@ -27,7 +27,6 @@ use crate::sql::protocol::ClientReply;
 use crate::sql::statement::objects::PreparedLine;
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{self, Formats};
-use crate::txn::types::Isolation;
 
 impl Prepared {
     /// Creates a statement that has not been planned yet.
@@ -463,17 +462,17 @@ impl Session {
         self.go_on(name, Box::new(cursor), &formats, rows_max).await
     }
 
-    /// Reads the remaining rows of suspended portals into memory, if the next statement writes or uses another
-    /// timestamp. Their results must not include its changes.
+    /// Protects suspended portals from what command numbers do not hide: bulk loads and schema changes. Before a statement
+    /// that is not planned, the portals read their remaining rows into memory.
     pub(super) async fn settle_portals(&mut self, next: &Statement) -> Result<(), SqlError> {
         let running = |portal: &Portal| {
             matches!(portal.state, PortalState::Running(_) | PortalState::Declared(_))
         };
-        let keeps = self.transactions.open.as_ref().is_none_or(|open| {
-            matches!(next, Statement::Query(query) if !query.changes_rows())
-                && open.isolation != Isolation::ReadCommitted
-        });
-        if keeps || !self.portals.values().any(running) {
+        if !self.portals.values().any(running) {
+            return Ok(());
+        }
+        if let (Some(open), Runner::Plan) = (&self.transactions.open, next.properties().runner) {
+            open.end_bulk_loads();
             return Ok(());
         }
         let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());

@@ -67,14 +67,15 @@ impl Session {
     }
 
     /// Returns the open transaction if the statement needs a savepoint to be repeated within it. This is so for an
-    /// INSERT at READ COMMITTED, which may have buffered a part of its rows. Rows of new tables are not buffered, so
+    /// INSERT or a change in WITH at READ COMMITTED, which may have buffered a part of its rows. Rows of new tables are not buffered, so
     /// they cannot be undone.
     fn undoable(&mut self, request: &Request) -> Option<Rc<OpenTransaction>> {
         let statement = request.prepared.statement.as_ref()?;
         let modes = self.transactions.modes()?;
+        let has_parts = || matches!(&**statement, Statement::Query(query) if query.changes_rows());
         if self.transactions.block != Block::Explicit
             || modes.isolation() != Isolation::ReadCommitted
-            || statement.properties().repeats != Repeats::Transaction
+            || statement.properties().repeats != Repeats::Transaction && !has_parts()
         {
             return None;
         }

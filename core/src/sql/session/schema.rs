@@ -38,7 +38,7 @@ impl Session {
             let planned = self.plan_in(prepared, open).await?;
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
-                Some(table) => self.await_table(table, open).await?,
+                Some(table) => self.await_tables(table, &planned, open).await?,
             }
         }
         Err(changed_too_often())
@@ -54,7 +54,7 @@ impl Session {
             let planned = self.plan(statement, &[], open.catalog().await?)?;
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
-                Some(table) => self.await_table(table, open).await?,
+                Some(table) => self.await_tables(table, &planned, open).await?,
             }
         }
         Err(changed_too_often())
@@ -73,17 +73,14 @@ impl Session {
         Ok(open.use_tables(&planned.tables, planned.is_brief))
     }
 
-    /// Waits for the end of a table's schema change and reads the new catalog.
-    async fn await_table(
+    /// Waits for the end of the schema changes of a plan's tables, and reads the new catalog.
+    async fn await_tables(
         &self,
-        table: TableId,
+        first: TableId,
+        planned: &Planned,
         open: &Rc<OpenTransaction>,
     ) -> Result<(), SqlError> {
-        let wait = self.lock_wait();
-        let work = async {
-            open.txn.await_table(table, wait).await?;
-            open.renew_catalog(&self.services).await
-        };
+        let work = open.await_tables(first, &planned.tables, self.lock_wait(), &self.services);
         Self::guarded(&self.inbox, self.statement_expiry(), work).await
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod authority;
 pub(crate) mod bulk_keys;
 pub(crate) mod column_cache;
+pub(crate) mod command;
 pub(crate) mod context;
 pub(crate) mod detail;
 pub(crate) mod file_space;

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * A routine changes rows only if all statements around it have `allows_writes`. Such a statement reads each table
-//!   completely before it uses the rows, and passes each changed row to the transaction at once.
+//! * A statement and its STABLE routines read as of one command. Each statement of a VOLATILE routine has a new one.
+//! * A routine changes rows only if all statements around it have `allows_writes`.
 //! * A row is only replaced if it still has the values that were read. Otherwise its index entries would be wrong.
 
 use super::authority::PlanAccess;
@@ -11,8 +11,8 @@ use crate::base::id::TableId;
 use crate::base::key::Key;
 use crate::row::datum::Row;
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::txn::types::RowWrite;
-use std::cell::{Cell, OnceCell, RefCell};
+use crate::txn::types::CommandNumber;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use std::rc::Rc;
@@ -36,17 +36,19 @@ pub(crate) struct Nesting {
     /// The statement must not change anything.
     pub(crate) is_read_only: bool,
     pub(crate) allows_writes: Cell<bool>,
+    /// The command as of which the statement reads. With [`CommandNumber::NEWEST`] it has to begin one.
+    pub(crate) command: Cell<CommandNumber>,
+    /// The plan calls VOLATILE routines. So it writes each row before it computes the next one.
+    pub(crate) goes_row_by_row: Cell<bool>,
     /// A routine that the statement has called has changed rows.
     pub(crate) has_nested_writes: Cell<bool>,
     /// The tables of this statement and those around it. Their definitions must not change.
     pub(crate) tables: RefCell<Vec<TableId>>,
     pub(crate) events: RefCell<Vec<TriggerEvent>>,
-    /// With a change in WITH: the writes, which are held back so that no part of the statement sees them.
-    pub(crate) held: RefCell<Option<Vec<RowWrite>>>,
-    /// The rows that those writes replace.
-    pub(crate) replaced: OnceCell<Rc<RefCell<BTreeSet<Key>>>>,
-    /// The same for the statements around this one.
-    pub(crate) replaced_outside: Vec<Rc<RefCell<BTreeSet<Key>>>>,
+    /// With a change in WITH: the tables and events whose BEFORE STATEMENT triggers have fired.
+    pub(crate) begun_events: RefCell<Vec<(u32, u8)>>,
+    /// With a change in WITH: the rows that a part of the statement has replaced.
+    pub(crate) replaced: RefCell<Option<BTreeSet<Key>>>,
     /// The statement runs with the privileges of an owner.
     pub(crate) has_fixed_role: bool,
     /// The role for which it does so, if the role has not called a routine of this owner. It receives the errors.
@@ -68,17 +70,13 @@ impl Nesting {
             triggers: self.triggers,
             is_read_only: self.is_read_only || !self.allows_writes.get(),
             tables: self.tables.clone(),
-            replaced_outside: self
-                .replaced_outside
-                .iter()
-                .chain(self.replaced.get())
-                .cloned()
-                .collect(),
+            command: self.command.clone(),
             ..Self::default()
         }
     }
 
-    pub(crate) fn holds_writes(&self) -> bool {
-        self.held.borrow().is_some()
+    /// Whether the statement has changes in WITH.
+    pub(crate) fn has_parts(&self) -> bool {
+        self.replaced.borrow().is_some()
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::bulk_keys::BulkKeys;
+use super::command::UnsentWrites;
 use super::modes::Modes;
 use super::notify::PendingNotifications;
 use super::references::{ConstraintModes, PendingReferences};
@@ -22,7 +23,7 @@ use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::catalog::store::Locked;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
-use crate::txn::types::{Isolation, TxnOptions};
+use crate::txn::types::{Isolation, LockWait, TxnOptions};
 
 mod authority;
 mod savepoint;
@@ -41,6 +42,7 @@ pub(crate) struct OpenTransaction {
     /// How often it has failed before because of a conflict.
     pub(crate) replays: u8,
     pub(crate) volatile: VolatileEffects,
+    pub(crate) unsent: UnsentWrites,
     /// Whether writes are refused.
     pub(crate) read_only: Cell<bool>,
     /// Whether it consists of a single statement.
@@ -94,6 +96,7 @@ impl OpenTransaction {
             began: services.clock.now().wall,
             replays,
             volatile: VolatileEffects::default(),
+            unsent: UnsentWrites::default(),
             read_only: Cell::new(read_only),
             autocommit,
             refused: RefCell::new(refused),
@@ -226,6 +229,28 @@ impl OpenTransaction {
         tables.iter().find(closed).map(|(table, _)| *table)
     }
 
+    /// Waits for the end of the schema changes of `first`, which [`Self::use_tables`] has returned, and of the other tables.
+    /// Then reads the new catalog.
+    ///
+    /// # Errors
+    ///
+    /// 55P03 if the wait is over first, and 40001 if earlier reads are not valid any more.
+    pub(crate) async fn await_tables(
+        &self,
+        first: TableId,
+        tables: &[(TableId, TableUse)],
+        wait: LockWait,
+        services: &Services,
+    ) -> Result<(), SqlError> {
+        self.txn.await_table(first, wait).await?;
+        for (table, what) in tables {
+            if self.txn.is_closed(*table, *what) {
+                self.txn.await_table(*table, wait).await?;
+            }
+        }
+        self.renew_catalog(services).await
+    }
+
     /// Call this before a statement changes the catalog.
     pub(crate) fn change_catalog(&self) -> Result<(), SqlError> {
         self.check_writable("a schema change")?;
@@ -254,6 +279,11 @@ impl OpenTransaction {
         if let Some(is_bulk) = self.new_tables.borrow_mut().get_mut(&table) {
             *is_bulk = false;
         }
+    }
+
+    /// As [`Self::end_bulk_load`] for all tables. The rows of a bulk load have no command number, so every read finds them.
+    pub(crate) fn end_bulk_loads(&self) {
+        self.new_tables.borrow_mut().values_mut().for_each(|is_bulk| *is_bulk = false);
     }
 
     /// Whether this transaction has created the storage of a table.

@@ -1,148 +1,104 @@
-//! Undo log of a write buffer. It contains what the writes since a savepoint have replaced.
+//! Replaced writes of a write buffer, and its undo log.
 //!
-//! Without a savepoint the log is empty. With several, a write is logged only if it is the first one of its key since
+//! A replaced write is kept for an open command that must find it, or for a savepoint that may restore it. The undo log
+//! has the keys that were written since the savepoints. A write is logged only if it is the first one of its key since
 //! the newest savepoint.
-//!
-//! # Invariants
-//!
-//! * For each savepoint, undoing the entries since it in reverse order restores the buffer.
 
 use super::{Buffer, Buffered, cost};
 use crate::base::buggify::Faults;
 use crate::base::key::Key;
 use crate::bug;
+use crate::txn::types::CommandNumber;
 
-/// Estimated overhead of an entry in bytes, beyond the replaced row.
-const ENTRY_BYTES: usize = 48;
-
-/// Keys, each with the write that was replaced.
-type Replaced = Vec<(Key, Option<Box<Buffered>>)>;
-
+/// A write in the undo log.
 #[derive(Debug)]
-struct Entry {
-    key: Key,
-    /// The write that was replaced. `None` if the key had none.
-    old: Option<Box<Buffered>>,
-}
-
-impl Entry {
-    fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.old.as_ref().map_or(0, |old| old.row_bytes())
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Start {
-    /// Savepoints are numbered from 1, in the order of their creation.
-    number: u64,
-    /// The length of the log when the savepoint was set.
-    entries: usize,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct UndoLog {
-    starts: Vec<Start>,
-    entries: Vec<Entry>,
-    pub(super) bytes: usize,
-    last_number: u64,
-}
-
-impl UndoLog {
-    /// Returns the number of the newest savepoint, or 0 if there is none.
-    pub(super) fn number(&self) -> u64 {
-        self.starts.last().map_or(0, |start| start.number)
-    }
-
-    /// Whether a write must be logged that replaces `known`.
-    pub(super) fn needs(&self, known: Option<&Buffered>) -> bool {
-        let number = self.number();
-        number != 0 && known.is_none_or(|known| known.savepoint < number)
-    }
-
-    /// Returns the size of the log in bytes after a write that replaces `known`.
-    pub(super) fn bytes_with(&self, known: Option<&Buffered>) -> usize {
-        let added = match self.needs(known) {
-            true => ENTRY_BYTES + known.map_or(0, Buffered::row_bytes),
-            false => 0,
-        };
-        self.bytes + added
-    }
-
-    pub(super) fn push(&mut self, key: Key, old: Option<Buffered>) {
-        let entry = Entry { key, old: old.map(Box::new) };
-        self.bytes += entry.bytes();
-        self.entries.push(entry);
-    }
-
-    /// Removes the entries of the selected keys. Returns those after each savepoint.
-    pub(super) fn take(&mut self, is_selected: impl Fn(&Key) -> bool) -> Vec<Replaced> {
-        let ends =
-            self.starts.iter().skip(1).map(|start| start.entries).chain([self.entries.len()]);
-        let ends: Vec<usize> = ends.collect();
-        let (mut entries, mut all) = (std::mem::take(&mut self.entries).into_iter(), Vec::new());
-        for (start, end) in self.starts.iter_mut().zip(ends) {
-            let count = end - std::mem::replace(&mut start.entries, self.entries.len());
-            let (taken, kept): (Vec<_>, Vec<_>) =
-                entries.by_ref().take(count).partition(|entry| is_selected(&entry.key));
-            self.entries.extend(kept);
-            all.push(taken.into_iter().map(|entry| (entry.key, entry.old)).collect());
-        }
-        self.bytes = self.entries.iter().map(Entry::bytes).sum();
-        all
-    }
-
-    /// Removes the entries that the remaining savepoints do not need, from position `from` on.
-    fn compact(&mut self, from: usize) {
-        let number = self.number();
-        let since = self.entries.split_off(from.min(self.entries.len()));
-        for entry in since {
-            // A replaced write that is newer than the savepoint has an entry before this one.
-            let is_needed = entry.old.as_ref().is_none_or(|old| old.savepoint < number);
-            if number != 0 && is_needed {
-                self.entries.push(entry);
-            } else {
-                self.bytes -= entry.bytes();
-            }
-        }
-    }
+pub(super) struct UndoEntry {
+    pub(super) key: Key,
+    pub(super) command: CommandNumber,
+    /// The number of the write that it has replaced.
+    pub(super) replaced: Option<CommandNumber>,
 }
 
 impl Buffer {
     /// Sets a savepoint. Savepoints are addressed by their position, from 0.
     pub(in crate::txn) fn set_savepoint(&mut self) {
-        let undo = &mut self.undo;
-        undo.last_number += 1;
-        undo.starts.push(Start { number: undo.last_number, entries: undo.entries.len() });
+        let number = self.commands.draw();
+        self.commands.savepoints.push(number);
     }
 
     /// Restores the writes as they were at a savepoint. Removes the later savepoints.
     pub(in crate::txn) fn roll_back_to(&mut self, savepoint: usize, faults: &Faults) {
-        let Some(start) = self.undo.starts.get(savepoint).copied() else { return };
-        self.undo.starts.truncate(savepoint + 1);
-        while start.entries < self.undo.entries.len()
-            && let Some(entry) = self.undo.entries.pop()
-        {
-            self.undo.bytes -= entry.bytes();
-            let Entry { key, old } = entry;
+        let Some(start) = self.commands.savepoints.get(savepoint).copied() else { return };
+        self.commands.savepoints.truncate(savepoint + 1);
+        for UndoEntry { key, .. } in self.take_entries(start) {
             // B25: an index entry survives ROLLBACK TO.
             if bug!(faults, 25, self.writes.get(&key).is_some_and(|w| w.place.index.0 != 0), false)
             {
                 continue;
             }
-            self.bytes += old.as_ref().map_or(0, |old| cost(&key, old));
-            let new = match old {
-                Some(old) => self.writes.insert(key.clone(), *old),
-                None => self.writes.remove(&key),
-            };
-            self.bytes -= new.map_or(0, |new| cost(&key, &new));
+            while let Some(undone) = self.writes.get(&key).filter(|write| start <= write.command) {
+                self.bytes -= cost(&key, undone);
+                match self.pop_replaced(&key) {
+                    Some(old) => {
+                        self.bytes += cost(&key, &old);
+                        self.writes.insert(key.clone(), old)
+                    }
+                    None => self.writes.remove(&key),
+                };
+            }
         }
     }
 
     /// Removes a savepoint and the later ones. Their writes then belong to the savepoint before.
     pub(in crate::txn) fn release_savepoint(&mut self, savepoint: usize) {
-        let Some(start) = self.undo.starts.get(savepoint).copied() else { return };
-        self.undo.starts.truncate(savepoint);
-        self.undo.compact(start.entries);
+        let Some(start) = self.commands.savepoints.get(savepoint).copied() else { return };
+        self.commands.savepoints.truncate(savepoint);
+        for entry in self.take_entries(start) {
+            self.drop_unneeded(&entry.key);
+            // A replaced write that is newer than the remaining savepoints has an entry before this one.
+            if self.must_log(entry.replaced) {
+                self.undo.push(entry);
+            }
+        }
+    }
+
+    pub(in crate::txn) fn end_command(&mut self, command: CommandNumber) {
+        self.commands.end(command);
+        if !self.replaced.is_empty() && self.commands.is_empty() {
+            self.replaced.clear();
+            self.replaced_bytes = 0;
+        }
+    }
+
+    /// Whether a write must be logged that replaces one with this number, or none.
+    pub(super) fn must_log(&self, replaced: Option<CommandNumber>) -> bool {
+        let newest = self.commands.savepoints.last();
+        newest.is_some_and(|newest| replaced.is_none_or(|replaced| replaced < *newest))
+    }
+
+    /// Drops the last replaced writes of a key, as far as no open command or savepoint needs them.
+    pub(super) fn drop_unneeded(&mut self, key: &Key) {
+        while let Some(last) = self.replaced.get(key).and_then(|writes| writes.last())
+            && let Some(newest) = self.writes.get(key)
+            && newest.command < self.commands.boundary_after(last.command)
+        {
+            self.pop_replaced(key);
+        }
+    }
+
+    fn pop_replaced(&mut self, key: &Key) -> Option<Buffered> {
+        let writes = self.replaced.get_mut(key)?;
+        let last = writes.pop()?;
+        if writes.is_empty() {
+            self.replaced.remove(key);
+        }
+        self.replaced_bytes -= last.kept_bytes();
+        Some(last)
+    }
+
+    /// Removes and returns the entries since a savepoint.
+    fn take_entries(&mut self, start: CommandNumber) -> Vec<UndoEntry> {
+        self.undo.split_off(self.undo.partition_point(|entry| entry.command < start))
     }
 }
 
@@ -156,6 +112,7 @@ mod tests {
     use super::*;
     use crate::base::id::ShardId;
     use crate::base::limit;
+    use crate::base::timestamp::Timestamp;
     use crate::shard::routing::IndexRef;
     use crate::txn::error::TxnError;
     use crate::txn::types::{RowWrite, WriteKind};
@@ -176,6 +133,8 @@ mod tests {
         Set,
         RollBack(usize),
         Release(usize),
+        Begin,
+        End(usize),
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -184,14 +143,17 @@ mod tests {
             2 => Just(Step::Set),
             1 => (0usize..4).prop_map(Step::RollBack),
             1 => (0usize..4).prop_map(Step::Release),
+            2 => Just(Step::Begin),
+            1 => (0usize..4).prop_map(Step::End),
         ]
     }
 
     proptest! {
-        /// Compares savepoints with copies of the whole buffer.
+        /// Compares savepoints and commands with copies of the whole buffer.
         #[test]
-        fn a_savepoint_restores_all_writes(steps in prop::collection::vec(step(), 0..60)) {
+        fn savepoints_and_commands_keep_the_earlier_writes(steps in prop::collection::vec(step(), 0..60)) {
             let (mut buffer, mut copies) = (Buffer::default(), Vec::new());
+            let mut open: Vec<(CommandNumber, _)> = Vec::new();
             for step in steps {
                 match step {
                     Step::Put(key, row) => {
@@ -204,6 +166,8 @@ mod tests {
                     }
                     Step::RollBack(at) if at < copies.len() => {
                         copies.truncate(at + 1);
+                        let start = buffer.commands.savepoints[at];
+                        open.retain(|(command, _)| *command < start);
                         buffer.roll_back_to(at, &Faults::default());
                         prop_assert_eq!(&copies[at], &(rows(&buffer), buffer.bytes));
                     }
@@ -211,12 +175,20 @@ mod tests {
                         copies.truncate(at);
                         buffer.release_savepoint(at);
                     }
-                    Step::RollBack(_) | Step::Release(_) => {}
+                    Step::Begin => open.push((buffer.commands.begin(Timestamp::ZERO), rows(&buffer))),
+                    Step::End(at) if at < open.len() => buffer.end_command(open.remove(at).0),
+                    Step::RollBack(_) | Step::Release(_) | Step::End(_) => {}
                 }
-                let logged: usize = buffer.undo.entries.iter().map(Entry::bytes).sum();
-                prop_assert_eq!(buffer.undo.bytes, logged);
-                prop_assert!(!copies.is_empty() || buffer.undo.entries.is_empty());
-                prop_assert!(buffer.undo.entries.len() <= 6 * copies.len(), "one for each key");
+                for (command, expected) in &open {
+                    for key in 0..6 {
+                        let found = buffer.as_of(&Key(vec![key].into()), *command);
+                        prop_assert_eq!(found.map(|write| &write.row), expected.get(&key));
+                    }
+                }
+                let kept: usize = buffer.replaced.values().flatten().map(Buffered::kept_bytes).sum();
+                prop_assert_eq!(buffer.replaced_bytes, kept);
+                prop_assert!(!copies.is_empty() || buffer.undo.is_empty());
+                prop_assert!(buffer.undo.len() <= 6 * copies.len(), "one for each key");
                 let shares = buffer.shares();
                 let sent: usize = shares.iter().map(|share| share.writes.len()).sum();
                 prop_assert_eq!(sent, buffer.writes.len());

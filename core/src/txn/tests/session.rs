@@ -19,7 +19,8 @@ use crate::shard::routing::{IndexRef, Route};
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{
-    BulkRow, Found, GetRequest, Isolation, LockWait, RowWrite, ScanRequest, TxnOptions, WriteKind,
+    BulkRow, CommandNumber, Found, GetRequest, Isolation, LockWait, RowWrite, ScanRequest,
+    TxnOptions, WriteKind,
 };
 
 fn world() -> World {
@@ -116,7 +117,11 @@ async fn lock_changed(world: &World, txn: &Transaction) -> Option<Found> {
     let keys = vec![key(TABLE, 1)];
     let (place, route) = (place(TABLE, 1), Route::All);
     let (lock, wait) = (LockMode::Exclusive, LockWait::Forever);
-    txn.lock(GetRequest { place, route, keys, lock, wait }).await.unwrap().pop().flatten()
+    txn.lock(GetRequest { place, route, keys, lock, wait }, CommandNumber::NEWEST)
+        .await
+        .unwrap()
+        .pop()
+        .flatten()
 }
 
 #[test]
@@ -433,6 +438,7 @@ fn a_commit_of_several_log_entries_is_atomic_and_its_size_is_limited() {
 async fn lock_as(world: &World, node: NodeId, number: u8) {
     let id = TxnId { node, incarnation: Incarnation(1), number: 1 };
     let body = RequestBody::Get(GetBody {
+        last_batch: Timestamp::MAX,
         txn: TxnRef { id, start: Timestamp::from_unix_ms(1), replays: 0 },
         place: place(TABLE, 1),
         keys: vec![key(TABLE, number)],

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::pipeline::{BatchSource, Pipeline};
-use super::spill::buffered;
 use crate::base::codec::to_versioned;
 use crate::base::error::SqlError;
 use crate::base::format;
@@ -48,15 +47,10 @@ struct BlockScan {
 /// Returns the rows of a scan with `ScanMethod::Blocks`.
 pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
     let own = Rc::clone(scan);
-    let blocks = Box::new(Pipeline::default().then(async move |_, run: &Run| {
-        let blocks = Pipeline::new(BlockScan::new(own, run));
-        // The routines of the statement may change the table.
-        Ok(if run.context.nesting.allows_writes.get() {
-            Pipeline::of(buffered(Box::new(blocks), run).await?)
-        } else {
-            blocks
-        })
-    }));
+    let blocks = Box::new(
+        Pipeline::default()
+            .then(async move |_, run: &Run| Ok(Pipeline::new(BlockScan::new(own, run)))),
+    );
     match &scan.filter {
         Some(condition) => selection(blocks, condition.clone()),
         None => blocks,
@@ -141,6 +135,7 @@ impl BlockScan {
                 self.place,
                 Span { start: self.rest.start.clone(), end: end.clone() },
                 rows_max.max(1),
+                run.command,
             )
             .await?;
         let span = Span {
@@ -200,8 +195,8 @@ impl BatchSource for BlockScan {
                 return Ok(self.finish_decoding(run).await?.map(|batch| vec![batch]));
             }
             let txn = &run.context.open.txn;
-            if self.is_first || self.times.at != txn.read_timestamp() {
-                self.times = txn.write_times(self.place, &self.rest).await?;
+            if self.is_first || self.times.at != txn.timestamp_of(run.command) {
+                self.times = txn.write_times(self.place, &self.rest, run.command).await?;
             }
             let (mut batches, mut started) = (Vec::new(), None);
             while started.is_none() && !self.rest.is_empty() && batches.len() < CACHED_BLOCKS_MAX {

@@ -17,6 +17,7 @@ use crate::sql::execute::reference;
 use crate::sql::execute::routine::trigger;
 use crate::sql::execute::write::TableWriter;
 use crate::sql::parse::ast::{CopyFormat, CopyOptions, Name, TriggerKind};
+use crate::sql::statement::command::RunningCommand;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::moment_micros;
 
@@ -36,6 +37,7 @@ pub(crate) struct CopyIn<'a> {
     rows: u64,
     /// Set if workers can convert the records.
     parallel: Option<ParallelRecords>,
+    _command: RunningCommand,
 }
 
 impl<'a> CopyIn<'a> {
@@ -55,6 +57,10 @@ impl<'a> CopyIn<'a> {
             let message = format!("cannot copy to materialized view \"{}\"", table.name);
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
+        if defaults.may_read_tables() {
+            context.open.end_bulk_load(table.id);
+        }
+        let command = RunningCommand::begin(context);
         trigger::fire_statement(
             &table,
             TriggerKind::BEFORE,
@@ -62,7 +68,7 @@ impl<'a> CopyIn<'a> {
             context,
         )
         .await?;
-        let writer = TableWriter::new(context, access).for_many_rows();
+        let writer = TableWriter::for_insert(context, access).for_many_rows();
         let (splitter, skip_header) = (Splitter::new(options.clone()), options.header);
         let binary = (options.format == CopyFormat::Binary).then(RowReader::default);
         let options = options.clone();
@@ -80,6 +86,7 @@ impl<'a> CopyIn<'a> {
             skip_header,
             rows: 0,
             parallel,
+            _command: command,
         })
     }
 

@@ -23,7 +23,7 @@ use crate::sql::execute::write::TableWriter;
 use crate::sql::execute::write::encode::BatchEncoder;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::block::StoredBlock;
-use crate::txn::types::{Found, ScanRequest};
+use crate::txn::types::{CommandNumber, Found, ScanRequest};
 
 /// What to do with the rows of a table.
 #[derive(Debug, Default)]
@@ -242,7 +242,7 @@ async fn fill_by_workers(
     let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
         return Ok(());
     };
-    txn.write_times(place, &span).await?;
+    txn.write_times(place, &span, CommandNumber::NEWEST).await?;
     let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
     let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
     let encode = Arc::new(move |block: StoredBlock| {
@@ -266,7 +266,8 @@ async fn fill_by_workers(
     loop {
         while jobs.len() < 3 && !span.is_empty() {
             let (block, encode) = (
-                txn.read_block(place, span.clone(), limit::SCAN_ROWS_MAX).await?,
+                txn.read_block(place, span.clone(), limit::SCAN_ROWS_MAX, CommandNumber::NEWEST)
+                    .await?,
                 Arc::clone(&encode),
             );
             jobs.push_back((

@@ -79,8 +79,10 @@ pub(super) async fn plan(
         match context.open.use_tables(&planned.tables, false) {
             None => return Ok(Rc::new(planned)),
             Some(table) => {
-                context.open.txn.await_table(table, context.facts.wait).await?;
-                context.open.renew_catalog(&context.services).await?;
+                context
+                    .open
+                    .await_tables(table, &planned.tables, context.facts.wait, &context.services)
+                    .await?;
             }
         }
     }

@@ -5,7 +5,7 @@ use crate::base::error::SqlError;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
 use crate::sql::execute::operators::{BoxOperator, Operator, build};
-use crate::sql::execute::run::{BATCH_ROWS, Pending, Run};
+use crate::sql::execute::run::{Pending, Run};
 use crate::sql::plan::{JoinType, PhysicalPlan};
 
 /// A left row, and its right rows that were not read yet.
@@ -81,7 +81,7 @@ impl Operator for LateralOp {
                 self.lefts = lefts.into_iter();
             }
             let mut out = Vec::new();
-            while out.len() < BATCH_ROWS {
+            while out.len() < run.batch_rows() {
                 run.context.tick(1).await;
                 let mut open = match self.open.take() {
                     Some(open) => open,

@@ -12,8 +12,10 @@ use crate::sql::catalog::snapshot::Relation;
 use crate::sql::execute::planned::{self, PlanFacts};
 use crate::sql::execute::routine::trigger;
 use crate::sql::execute::write::{OldRow, TableWriter};
+use crate::sql::statement::command::RunningCommand;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{ReplacedRow, encoded};
+use crate::txn::types::CommandNumber;
 
 /// Keys that were removed from a table, with their new values if the rows were updated.
 #[derive(Default)]
@@ -48,6 +50,7 @@ pub(super) async fn perform(
 
     for (link, action, removed) in due {
         context.tick(removed.old.len()).await;
+        let _command = RunningCommand::begin(context);
         let owner = link.child.descriptor.owner;
         if owner == context.facts.user.oid {
             run(&link, action, removed, context).await?;
@@ -134,11 +137,14 @@ async fn lock_referring(
     let _view = context.open.txn.view_newest().await?;
     let found = link.referring(&removed.old, false, context).await?;
     let keys = found.iter().map(|(_, row)| row.key.clone()).collect();
-    let newest = link.child.lock(&context.open.txn, keys, (lock, context.facts.wait)).await?;
+    let newest = link
+        .child
+        .lock(&context.open.txn, keys, (lock, context.facts.wait), CommandNumber::NEWEST)
+        .await?;
     let mut rows = Vec::with_capacity(found.len());
     for ((at, old), now) in found.into_iter().zip(newest) {
         let Some(now) = now else { continue };
-        if now.version == old.version {
+        if now.has_version(old.version) {
             rows.push((at, old));
             continue;
         }

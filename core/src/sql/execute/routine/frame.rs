@@ -15,6 +15,7 @@ use crate::sql::execute::run::{evaluated, evaluated_once};
 use crate::sql::parse::plpgsql::program::{AssignTarget, RoutineCode, SiteId};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::settings::search_path_of;
+use crate::txn::types::CommandNumber;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -154,6 +155,9 @@ impl CallFrame {
             self.context.become_owner(catalog, routine.owner);
         }
         self.context.nesting.is_read_only |= options.volatility != 'v';
+        if options.volatility == 'v' {
+            self.context.nesting.command.set(CommandNumber::NEWEST);
+        }
         self.set = options.returns_set.then(Vec::new);
         if let Some(path) = &options.search_path {
             self.context.facts.search_path = search_path_of(path, &self.context.facts.user.name);
@@ -163,6 +167,10 @@ impl CallFrame {
 
     /// Runs the code and returns its result. A set is returned as an array.
     pub(super) async fn run(mut self, caller: &ExecContext) -> Result<Datum, SqlError> {
+        if self.context.nesting.command.get() == CommandNumber::NEWEST {
+            // Its statements find the rows that the caller has written so far.
+            Box::pin(caller.send_writes()).await?;
+        }
         let (compiled, writes) = (Rc::clone(&self.compiled), caller.open.txn.write_count());
         let flow = self.steps(&compiled.code.steps).await;
         if writes != caller.open.txn.write_count() {

@@ -166,8 +166,8 @@ impl CallFrame {
                     context.authorize_plan(&planned.needs, planned.catalog_version)?;
                 }
                 if let Some(table) = open.use_tables(&planned.tables, false) {
-                    Box::pin(open.txn.await_table(table, context.facts.wait)).await?;
-                    Box::pin(open.renew_catalog(&context.services)).await?;
+                    let (tables, wait) = (&planned.tables, context.facts.wait);
+                    Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;
                     continue;
                 }
                 if let Statement::CreateTableAs(create) = statement {

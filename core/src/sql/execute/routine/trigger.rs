@@ -59,13 +59,34 @@ pub(in crate::sql::execute) async fn fire_statement(
     }
     for event in order {
         let own = || events.iter().filter(|(own, _)| *own == event);
-        if own().next().is_some() {
+        if own().next().is_some() && is_due(table, event | timing, context) {
             let assigned: Vec<_> =
                 own().flat_map(|(_, values)| *values).map(|(at, _)| *at).collect();
             fire(table, (event | timing, &assigned), None, None, context).await?;
         }
     }
     Ok(())
+}
+
+/// Whether the statement triggers of an event and timing must fire. For several changes in WITH they fire once: before the
+/// first change, and after the last one.
+fn is_due(table: &TableDescriptor, kind: u8, context: &ExecContext) -> bool {
+    let nesting = &context.nesting;
+    if !nesting.has_parts() {
+        return true;
+    }
+    if kind & TriggerKind::BEFORE == 0 {
+        nesting.events.borrow_mut().retain(|due| {
+            (due.table.oid, due.event) != (table.oid, kind)
+                || due.old.is_some()
+                || due.new.is_some()
+        });
+        return true;
+    }
+    let mut begun = nesting.begun_events.borrow_mut();
+    let is_first = !begun.contains(&(table.oid, kind));
+    begun.extend(is_first.then_some((table.oid, kind)));
+    is_first
 }
 
 /// Runs or queues the triggers of a timing, level and event, given with the assigned columns. Returns false if a

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{FLUSH_WRITES, TableWriter, submit};
+use super::{FLUSH_WRITES, TableWriter};
 use crate::base::error::SqlError;
 use crate::base::id::IndexId;
 use crate::base::key::Key;
@@ -22,10 +22,8 @@ const REFUSALS_MAX: u32 = 2;
 impl TableWriter<'_> {
     /// Declares that the writer only inserts, possibly many rows.
     pub(crate) fn for_many_rows(mut self) -> Self {
-        let (nesting, table) = (&self.context.nesting, &self.access.descriptor);
-        let is_plain = table.triggers.is_empty()
-            && !nesting.allows_writes.get()
-            && !nesting.holds_writes()
+        let table = &self.access.descriptor;
+        let is_plain = !self.goes_row_by_row()
             && !table.indexes.iter().any(|index| index.options.is_checked_later());
         self.refusals = (is_plain && !self.is_bulk).then(BTreeMap::new);
         self
@@ -36,9 +34,10 @@ impl TableWriter<'_> {
     }
 
     pub(super) async fn append(&mut self) -> Result<(), SqlError> {
-        let mut others = std::mem::take(&mut self.writes);
-        self.bytes = 0;
-        self.writes.reserve(others.len());
+        let (context, capacity) = (self.context, self.unsent);
+        let mut others = context.open.unsent.writes.replace(Vec::with_capacity(capacity));
+        // A routine may have failed to send an earlier part of the writes.
+        self.flush_writes().await?;
         while let Some(index) = others.first().map(|write| write.place.index) {
             let mut own = others;
             others = own.extract_if(.., |write| write.place.index != index).collect();
@@ -50,12 +49,13 @@ impl TableWriter<'_> {
                     .txn
                     .append(own)
                     .await
-                    .map_err(|error| super::write_error(error, self.context))?;
+                    .map_err(|error| context.write_error(error))?;
                 *refusals = if own.is_empty() { 0 } else { *refusals + 1 };
             }
             let mut own = own.into_iter();
             while 0 < own.len() {
-                submit(own.by_ref().take(FLUSH_WRITES).collect(), self.context).await?;
+                let writes = own.by_ref().take(FLUSH_WRITES).collect();
+                context.open.txn.write(writes).await.map_err(|error| context.write_error(error))?;
                 self.context.tick(FLUSH_WRITES).await;
             }
         }

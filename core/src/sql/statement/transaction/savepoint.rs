@@ -39,7 +39,7 @@ impl OpenTransaction {
     ///
     /// A bulk load cannot be undone. So rows of tables that exist now are buffered from now on.
     pub(crate) fn set_savepoint(&self) {
-        self.new_tables.borrow_mut().values_mut().for_each(|is_bulk| *is_bulk = false);
+        self.end_bulk_loads();
         let tables = self.table_uses();
         self.savepoints.borrow_mut().push(Rc::new(SavedState {
             tables,

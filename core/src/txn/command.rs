@@ -7,8 +7,8 @@
 //! # Invariants
 //!
 //! * The buffer keeps a replaced write while an open command or a savepoint lies between it and the next write of its key.
-//! * The writes before and after an open command are spilled in different batches. So one timestamp per command tells a
-//!   shard which batches to hide.
+//! * The writes before and after an open command are spilled in different batches. So a shard needs only one timestamp to
+//!   hide the later batches.
 //!
 //! # Source
 //!

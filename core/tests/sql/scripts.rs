@@ -125,6 +125,11 @@ fn a_statement_reads_as_of_its_command() {
 }
 
 #[test]
+fn every_way_into_a_column_applies_its_modifier_and_domain() {
+    run(include_str!("../slt/assignment.slt"));
+}
+
+#[test]
 fn upsert() {
     run(include_str!("../slt/upsert.slt"));
 }

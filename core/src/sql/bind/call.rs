@@ -172,10 +172,14 @@ impl Binder<'_> {
             let same = arg.ty.oid() == ty.oid();
             exprs.push(if same { arg.expr } else { self.coerce(arg, ty)?.expr });
         }
-        if candidate.function.name.contains("_populate_record") {
+        let populates = candidate.function.name.contains("_populate_record");
+        if populates {
             exprs.push(Expr::constant(Datum::array(candidate.returns.clone(), Vec::new())));
         }
-        let expr = Expr::call(candidate.function, exprs, candidate.returns.clone());
+        let mut expr = Expr::call(candidate.function, exprs, candidate.returns.clone());
+        if populates && !candidate.function.returns_set() {
+            expr = super::types::restricted_row(expr, &candidate.returns, self.names);
+        }
         Ok(Typed { expr, ty: candidate.returns, position })
     }
 }

@@ -1,6 +1,7 @@
 //! Explicit and implicit casts.
 
 use super::binder::{Binder, Typed};
+use super::types::restricted_row;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::compound::CompoundType;
 use crate::row::datetime::Zone;
@@ -62,7 +63,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Casts a value to the type of the column in which it is stored.
+    /// Casts a value to the type of the column in which it is stored. A type modifier is applied even if the type of the
+    /// value has the same one, because a function may return values that do not fit it.
     pub(super) fn assign(
         &mut self,
         value: Typed,
@@ -70,8 +72,11 @@ impl Binder<'_> {
         column: &str,
     ) -> Result<Expr, SqlError> {
         let (from, position) = (value.ty.base_name().into_owned(), value.position);
-        match self.try_coerce(value, to, CastContext::Assignment)? {
-            Some(value) => Ok(value.expr),
+        let is_computed = !matches!(value.expr, Expr::Const(..) | Expr::Cast { .. });
+        let ty =
+            if is_computed && to.typmod() != -1 { value.ty.without_modifier() } else { value.ty };
+        match self.try_coerce(Typed { ty, ..value }, to, CastContext::Assignment)? {
+            Some(value) => Ok(restricted_row(value.expr, to, self.names)),
             None => {
                 let message = format!(
                     "column \"{column}\" is of type {} but expression is of type {from}",
@@ -141,12 +146,13 @@ pub(super) fn cast_to(
 
 /// Whether a type has a maximum length that an implicit cast enforces.
 fn limits_length(ty: &DataType) -> bool {
-    matches!(
-        ty,
+    match ty {
         DataType::Varchar(Some(_))
-            | DataType::Char(Some(_))
-            | DataType::Compound(CompoundType { length: Some(_), .. })
-    )
+        | DataType::Char(Some(_))
+        | DataType::Compound(CompoundType { length: Some(_), .. }) => true,
+        DataType::Array(element) => limits_length(element),
+        _ => false, // the fields of a row are always checked
+    }
 }
 
 /// Whether the text form of a type means the same in every session.

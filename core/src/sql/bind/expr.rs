@@ -261,7 +261,8 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
-        Ok(Typed { expr: restricted(value.expr, &value.ty, rules), ..value })
+        let expr = super::types::restricted_row(value.expr, &value.ty, self.names);
+        Ok(Typed { expr: restricted(expr, &value.ty, rules), ..value })
     }
 
     /// Returns PostgreSQL's error if the current clause may not contain an aggregate.

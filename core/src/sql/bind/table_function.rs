@@ -4,6 +4,7 @@ use super::binder::{Binder, Clause, SET_BASE, Typed, rename};
 use super::coerce::cast_to;
 use super::from::derived;
 use super::scope::Scope;
+use super::types::{restricted, restricted_row};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -70,12 +71,18 @@ impl Binder<'_> {
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
         self.define_columns(function, &mut exprs, &mut fields)?;
+        for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates(function)) {
+            *expr = restricted_row(expr.clone(), &field.ty, self.names);
+        }
         for field in &mut fields {
             if let DataType::Row(row) = &field.ty {
                 field.ty = DataType::Row(Arc::new(self.with_former_names(row)));
             }
         }
         if flatten(&mut exprs, &mut fields) || 0 < width || !function.types.is_empty() {
+            for ((expr, field), ty) in exprs.iter_mut().zip(&fields).zip(&function.types) {
+                *expr = restricted(expr.clone(), &field.ty, self.type_rules(ty));
+            }
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
         }
         if ordinality {
@@ -206,6 +213,11 @@ impl Binder<'_> {
         let value = self.binary_typed(op, object.clone(), key, name.position)?;
         cast_to(value, &to, CastContext::Explicit)
     }
+}
+
+/// Whether a function in FROM builds a set of rows from JSON.
+fn populates(function: &FunctionTable) -> bool {
+    function.calls.iter().any(|call| call.name.name().text.ends_with("_populate_recordset"))
 }
 
 /// Replaces `unnest(a, b)` by `unnest(a), unnest(b)`.

@@ -178,6 +178,16 @@ pub(crate) fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Exp
     }
 }
 
+/// Applies the domains and precisions of a table's columns to an expression, if `ty` is the type of that table's rows.
+pub(super) fn restricted_row(expr: Expr, ty: &DataType, names: &dyn Names) -> Expr {
+    let DataType::Row(row) = ty else { return expr };
+    let table = names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
+    let has_rules = table.is_some_and(|table| {
+        table.columns.iter().any(|column| column.rules != TypeRules::default())
+    });
+    restricted(expr, ty, TypeRules { precision: None, domain: has_rules.then_some(row.oid) })
+}
+
 /// Returns the name of a time, timestamp or interval type with a precision.
 pub(crate) fn with_precision(ty: &DataType, digits: i64) -> String {
     let mut name = ty.name();
@@ -208,6 +218,15 @@ pub(crate) fn resolve_reference(
 pub(crate) fn rules_of(ty: &TypeReference, names: &dyn Names) -> TypeRules {
     match ty {
         TypeReference::Named(name) => rules_in(name, names),
-        TypeReference::Of(_) => TypeRules::default(),
+        TypeReference::Of(name) => {
+            let table = ObjectName { parts: name.parts[..name.parts.len() - 1].to_vec() };
+            let column = || {
+                let scope = names.scope().filter(|_| !table.parts.is_empty())?;
+                let DataType::Row(row) = scope.row_type(&table)? else { return None };
+                let table = scope.catalog.table_by_oid(row.oid)?;
+                Some(table.columns[table.ordinal(&name.name().text)?].rules)
+            };
+            column().unwrap_or_default()
+        }
     }
 }

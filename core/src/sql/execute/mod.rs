@@ -30,7 +30,7 @@ pub(crate) mod planned;
 pub(crate) mod point;
 mod recursive;
 pub(crate) mod reference;
-mod routine;
+pub(crate) mod routine;
 mod row_table;
 mod rules;
 pub(crate) mod run;

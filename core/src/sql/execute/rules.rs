@@ -12,6 +12,7 @@ use crate::sql::bind::{StoredKind, bind_index, bind_stored, restricted};
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
 use crate::sql::catalog::table_access::{IndexEntry, RowRules, TableAccess};
+use crate::sql::parse::ast::TriggerKind;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::detail::shortened;
 
@@ -44,6 +45,25 @@ pub(super) fn rules<'a>(
         }
     }
     Ok(access.rules.get_or_init(|| rules))
+}
+
+/// Returns the ordinals of the columns that count as set for triggers: the assigned ones, and those computed from them. A
+/// BEFORE trigger may change any column, so all computed ones count then.
+pub(super) fn updated_columns(
+    access: &TableAccess,
+    context: &ExecContext,
+    assigned: impl Iterator<Item = usize>,
+) -> Result<Vec<usize>, SqlError> {
+    let mut updated: Vec<usize> = assigned.collect();
+    let before_row = TriggerKind::BEFORE | TriggerKind::ROW | TriggerKind::UPDATE;
+    let has_before =
+        access.descriptor.triggers.iter().any(|own| own.kind.0 & before_row == before_row);
+    for (at, expr) in &rules(access, context)?.computed {
+        if has_before || expr.columns().iter().any(|column| updated.contains(column)) {
+            updated.push(*at);
+        }
+    }
+    Ok(updated)
 }
 
 /// Whether a CHECK constraint of a table calls a routine that may read tables.

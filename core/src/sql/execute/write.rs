@@ -162,7 +162,7 @@ impl<'a> TableWriter<'a> {
         assigned: impl Iterator<Item = usize>,
     ) -> Result<bool, SqlError> {
         if !self.access.descriptor.triggers.is_empty() {
-            self.assigned = assigned.collect();
+            self.assigned = rules::updated_columns(&self.access, self.context, assigned)?;
         }
         if !self.is_first_change(old)
             || !self

@@ -7,6 +7,7 @@ use super::declared::Declared;
 use super::run::describe;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
+use crate::sql::catalog::objects::TypeRules;
 use crate::sql::execute::cursor::Cursor;
 use crate::sql::execute::planned::Planned;
 use crate::sql::parse::ast::Statement;
@@ -37,6 +38,8 @@ pub(super) struct Prepared {
     pub(super) work: Work,
     /// The types of its parameters.
     pub(super) parameters: Vec<DataType>,
+    /// The domains and precisions of the parameters that PREPARE has declared.
+    pub(super) rules: Vec<TypeRules>,
     /// The columns of its result, if it has one.
     pub(super) fields: Option<Rc<[Field]>>,
     /// Its line in `pg_prepared_statements`, if it has a name.

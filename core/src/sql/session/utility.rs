@@ -10,11 +10,12 @@ use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
-use crate::sql::bind::resolve_type;
+use crate::sql::bind::{resolve_type, rules_in};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::execute::ddl;
 use crate::sql::execute::explain;
 use crate::sql::execute::planned::plain;
+use crate::sql::execute::routine::restrict_value;
 use crate::sql::parse::ast::{Name, Prepare, Setting, SettingScope, Statement};
 use crate::sql::plan::Field;
 use crate::sql::protocol::ClientReply;
@@ -355,7 +356,8 @@ impl Session {
             types.map(|ty| resolve_type(ty, &facts).map(Some)).collect();
         let statement = Rc::new(prepare.statement.clone());
         let text = Rc::clone(&request.prepared.text);
-        let prepared = self.prepare_statement(text, statement, hints?).await?;
+        let mut prepared = self.prepare_statement(text, statement, hints?).await?;
+        prepared.rules = prepare.types.iter().map(|ty| rules_in(ty, &facts)).collect();
         self.add_prepared(prepare.name.text.clone(), prepared, true)?;
         Ok("PREPARE".to_owned())
     }
@@ -382,8 +384,12 @@ impl Session {
         };
         let context = self.context(open, &Rc::from([]));
         let mut values = Vec::with_capacity(args.len());
-        for (arg, ty) in args.iter().zip(&inner.parameters) {
-            values.push(ddl::constant(arg, ty, &context).await?);
+        for (at, (arg, ty)) in args.iter().zip(&inner.parameters).enumerate() {
+            let (value, rules) = (
+                ddl::constant(arg, ty, &context).await?,
+                inner.rules.get(at).copied().unwrap_or_default(),
+            );
+            values.push(restrict_value(value, ty, rules, &context).await?);
         }
         let parameters: Rc<[Datum]> = values.into();
         let plan = self.current_plan(&inner, open).await?;

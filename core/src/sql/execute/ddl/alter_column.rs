@@ -258,6 +258,9 @@ async fn set_type(
     let rules = rules_in(name, &facts);
     let keeps_rules = rules == column.rules || rules == TypeRules::default();
     change.new.columns[ordinal].rules = rules;
+    if column.default == default_of(column.rules, &facts.catalog) {
+        change.new.columns[ordinal].default = default_of(rules, &facts.catalog);
+    }
     if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
         change.converts = true;
         change.values[ordinal] = value;

@@ -175,7 +175,14 @@ impl<'a> Draft<'a> {
             }
         }
         described.rules = rules_in(&column.ty, &names::scope(self.context, self.catalog));
-        described.default = described.default.or_else(|| default_of(described.rules, self.catalog));
+        if described.default.is_none()
+            && !column
+                .constraints
+                .iter()
+                .any(|own| matches!(own.kind, ColumnConstraintKind::Default(_)))
+        {
+            described.default = default_of(described.rules, self.catalog);
+        }
         self.table.columns.push(described);
         Ok(())
     }

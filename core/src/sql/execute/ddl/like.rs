@@ -2,6 +2,7 @@
 
 use super::change::owned_sequences;
 use super::create_table::{Draft, next_index};
+use super::domain::default_of;
 use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
@@ -79,6 +80,7 @@ impl Draft<'_> {
         column.nullable = from.nullable;
         column.rules = from.rules;
         column.default = from.default.clone().filter(|_| has_default && from.generated.is_none());
+        column.default = column.default.or_else(|| default_of(from.rules, self.catalog));
         self.table.columns.push(column);
         Ok(())
     }

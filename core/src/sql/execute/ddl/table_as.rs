@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::create_table::Draft;
+use super::domain::default_of;
 use super::lock::BINDS_MAX;
 use super::{names, temporary};
 use crate::base::error::{SqlError, sqlstate};
@@ -128,7 +129,13 @@ async fn table(
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
         let id = u16::try_from(at).unwrap_or(u16::MAX);
-        draft.table.columns.push(ColumnDescriptor::new(id, &name, field.ty.clone()));
+        let mut column = ColumnDescriptor::new(id, &name, field.ty.clone());
+        let source =
+            u16::try_from(field.column - 1).ok().zip(catalog.table_by_oid(field.table_oid));
+        if let Some(source) = source.and_then(|(id, table)| table.column_by_id(id)) {
+            (column.rules, column.default) = (source.rules, default_of(source.rules, &catalog));
+        }
+        draft.table.columns.push(column);
     }
     let oid = draft.table.oid;
     draft.write().await?;

@@ -1,6 +1,5 @@
 //! The actions of ON DELETE and ON UPDATE.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::link::ForeignLink;
@@ -172,20 +171,35 @@ async fn cascade(
             }
             Some(key) => {
                 let mut new = old.values.clone();
-                let values = link.as_child(key).unwrap_or_else(|| vec![Datum::Null; key.len()]);
-                for (ordinal, value) in link.child_columns.iter().zip(values) {
-                    new[*ordinal] = value;
+                for ((from, to), value) in
+                    link.parent_columns.iter().zip(&link.child_columns).zip(key)
+                {
+                    let (from, column) = (
+                        &link.parent.descriptor.columns[*from],
+                        &link.child.descriptor.columns[*to],
+                    );
+                    new[*to] = planned::assign(value, &from.ty, &column.ty, context)?;
                 }
                 if writer
                     .complete_update(&old, &mut new, link.child_columns.iter().copied())
                     .await?
                 {
                     writer.update(&old, &new).await?;
+                    check_if_kept(link, &old.values, &new, context);
                 }
             }
         }
     }
     writer.finish().await
+}
+
+/// Has a row checked whose reference is the removed key even after the action. A default may be that key, and a new key may
+/// be rounded to it. The writer does not report unchanged values.
+fn check_if_kept(link: &ForeignLink, old: &[Datum], new: &[Datum], context: &ExecContext) {
+    let values = link.child_values(new);
+    if values == link.child_values(old) {
+        context.references.borrow_mut().added.entry(link.id()).or_default().add(values);
+    }
 }
 
 /// Sets referring columns to NULL or to their defaults.
@@ -211,26 +225,18 @@ async fn set_values(
     };
     let rows = lock_referring(link, &removed, LockMode::Exclusive, context).await?;
     let mut writer = TableWriter::for_changes(context, Rc::clone(&link.child));
-    let mut kept: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
     for (_, old) in rows {
         let mut new = old.values.clone();
         columns.iter().for_each(|at| new[*at] = Datum::Null);
         if let Some(defaults) = &defaults {
             defaults.fill(&mut new).await?;
         }
-        let values = link.child_values(&new);
-        if is_default && values == link.child_values(&old.values) {
-            kept.insert(encoded(&values), values);
-        }
-        if writer.complete_update(&old, &mut new, link.child_columns.iter().copied()).await? {
+        if writer.complete_update(&old, &mut new, columns.iter().copied()).await? {
             writer.update(&old, &new).await?;
+            if is_default {
+                check_if_kept(link, &old.values, &new, context);
+            }
         }
     }
-    writer.finish().await?;
-    // A default may be the removed key itself. The writer does not report unchanged values.
-    let mut pending = context.references.borrow_mut();
-    for values in kept.into_values() {
-        pending.added.entry(link.id()).or_default().add(values);
-    }
-    Ok(())
+    writer.finish().await
 }

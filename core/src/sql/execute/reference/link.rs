@@ -131,7 +131,7 @@ impl ForeignLink {
     }
 
     /// Converts values of referenced columns to those of the referring ones. Returns `None` if no row can contain them.
-    pub(super) fn as_child(&self, values: &[Datum]) -> Option<Row> {
+    fn as_child(&self, values: &[Datum]) -> Option<Row> {
         let columns = &self.child.descriptor.columns;
         let pairs = values.iter().zip(&self.child_columns);
         pairs.map(|(value, at)| key_value(value, &columns[*at].ty)).collect()

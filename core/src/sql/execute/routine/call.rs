@@ -5,11 +5,12 @@ use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::{Expr, eval};
+use crate::row::record::Record;
 use crate::row::types::DataType;
 use crate::sql::bind::{Names, StoredKind, bind_stored, restricted};
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::lookup::CatalogScope;
-use crate::sql::catalog::objects::{DomainDefinition, TypeDescriptor, TypeShape};
+use crate::sql::catalog::objects::{DomainDefinition, TypeDescriptor, TypeRules, TypeShape};
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::execute::run::{StackChecked, evaluated};
@@ -46,7 +47,7 @@ pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>
     })
 }
 
-/// Calls the routine with an OID, or checks a value of the domain with this OID.
+/// Calls the routine with an OID, or checks a value of the domain or a row of the table with this OID.
 pub(in crate::sql::execute) async fn call(
     oid: u32,
     mut args: Vec<Datum>,
@@ -58,6 +59,10 @@ pub(in crate::sql::execute) async fn call(
     {
         return Box::pin(restrict(&known.descriptor, args.pop().unwrap_or(Datum::Null), context))
             .await;
+    }
+    if let Some(table) = catalog.table_by_oid(oid) {
+        let rules: Vec<_> = table.columns.iter().map(|column| column.rules).collect();
+        return Box::pin(restrict_fields(args.pop().unwrap_or(Datum::Null), &rules, context)).await;
     }
     if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
         return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
@@ -92,6 +97,9 @@ pub(in crate::sql::execute) async fn call(
     let compiled = CompiledCode::cached(&catalog, (oid, 0), || parsed(routine))?;
     let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
         .with_options(routine, &catalog);
+    for (slot, own) in frame.slots.iter_mut().zip(variables(routine)) {
+        slot.rules.domain = own.domain;
+    }
     frame.outputs = variables(routine)
         .enumerate()
         .filter(|(_, own)| own.mode.is_output())
@@ -162,15 +170,44 @@ pub(super) async fn condition(
     Ok(value?.as_bool())
 }
 
+/// Applies a precision or a domain to a value.
+pub(crate) async fn restrict_value(
+    value: Datum,
+    ty: &DataType,
+    rules: TypeRules,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    if rules == TypeRules::default() {
+        return Ok(value);
+    }
+    let value = restricted(Expr::Const(value, ty.clone()), ty, rules);
+    evaluated(&context.child(Rc::from([])), |context| eval(&value, &[], context)).await
+}
+
+/// Applies precisions and domains to the fields of a row.
+async fn restrict_fields(
+    row: Datum,
+    rules: &[TypeRules],
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let Datum::Record(record) = &row else { return Ok(row) };
+    let mut values = Vec::with_capacity(rules.len());
+    for (at, (value, ty)) in record.values.iter().zip(record.ty.types()).enumerate() {
+        values.push(
+            restrict_value(value.clone(), ty, rules.get(at).copied().unwrap_or_default(), context)
+                .await?,
+        );
+    }
+    Ok(Record::datum(&record.ty, values))
+}
+
 async fn restrict(
     ty: &TypeDescriptor,
     value: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
     let TypeShape::Domain(domain) = &ty.shape else { return Ok(value) };
-    let base = restricted(Expr::Const(value, domain.base.clone()), &domain.base, domain.rules);
-    let value =
-        evaluated(&context.child(Rc::from([])), |context| eval(&base, &[], context)).await?;
+    let value = restrict_value(value, &domain.base, domain.rules, context).await?;
     if domain.not_null && value.is_null() {
         let message = format!("domain {} does not allow null values", ty.definition.shown());
         return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));

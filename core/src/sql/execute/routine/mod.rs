@@ -10,4 +10,5 @@ mod raise;
 mod step;
 pub(super) mod trigger;
 
+pub(crate) use call::restrict_value;
 pub(super) use call::{anonymous, call, parsed};

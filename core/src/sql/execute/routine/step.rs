@@ -126,10 +126,12 @@ impl CallFrame {
             }
             _ => None,
         };
-        let rules = rules_of(ty, &PlanFacts::held(&self.context)?);
-        let ty = match other {
-            Some((at, _)) => self.slots[at].ty.clone(),
-            None => resolve_reference(ty, &PlanFacts::held(&self.context)?)?,
+        let (ty, rules) = match other {
+            Some((at, _)) => (self.slots[at].ty.clone(), self.slots[at].rules),
+            None => {
+                let facts = PlanFacts::held(&self.context)?;
+                (resolve_reference(ty, &facts)?, rules_of(ty, &facts))
+            }
         };
         if ty.element() == Some(DataType::Record) {
             return Err(SqlError::unsupported("a variable of type record[]"));

@@ -10,6 +10,8 @@ use crate::row::record::Record;
 use crate::row::types::DataType;
 use crate::sql::bind::{Names, StoredKind, bind_stored};
 use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::execute::rules::updated_columns;
 use crate::sql::execute::run::{Pending, row_bytes};
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::statement::context::ExecContext;
@@ -60,8 +62,12 @@ pub(in crate::sql::execute) async fn fire_statement(
     for event in order {
         let own = || events.iter().filter(|(own, _)| *own == event);
         if own().next().is_some() && is_due(table, event | timing, context) {
-            let assigned: Vec<_> =
-                own().flat_map(|(_, values)| *values).map(|(at, _)| *at).collect();
+            let assigned = own().flat_map(|(_, values)| *values).map(|(at, _)| *at);
+            let names_columns = table.triggers.iter().any(|own| !own.columns.is_empty());
+            let assigned = match event == TriggerKind::UPDATE && names_columns {
+                true => updated_columns(&TableAccess::new(Rc::clone(table)), context, assigned)?,
+                false => Vec::new(),
+            };
             fire(table, (event | timing, &assigned), None, None, context).await?;
         }
     }

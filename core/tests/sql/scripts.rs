@@ -67,6 +67,11 @@ fn no_text_and_no_name_contains_the_zero_character() {
 }
 
 #[test]
+fn definitions_keep_their_meaning_in_every_session_and_after_renames() {
+    run(include_str!("../slt/resolved_definitions.slt"));
+}
+
+#[test]
 fn definitions_are_shown_with_present_names_and_keep_their_objects() {
     run(include_str!("../slt/shown_definitions.slt"));
 }

@@ -108,6 +108,7 @@ fn the_definitions_of_format_6_are_resolved_once() {
     assert_eq!(server.terminate(), Some(0));
 
     let server = Server::single(&directory);
+    server.psql("SELECT setval('main.letter_id_seq', 2), setval('main.old_ticket', 2)");
     let insert = "INSERT INTO main.letter (email) VALUES ('c@x') \
                   RETURNING id, phase, no, code, stamp, made = now(), doubled, note";
     assert_eq!(server.psql(insert), "3|sent|3|x|2024-12-31 15:00:00+00|t|6|delivered 8\n");

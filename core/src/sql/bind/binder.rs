@@ -1,7 +1,7 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
 use super::apply::apply;
-use super::resolution::Resolver;
+use super::resolution::NameResolver;
 use super::statement::BoundRoot;
 use super::target::TargetPart;
 use crate::base::budget;
@@ -190,7 +190,7 @@ pub(super) struct Binder<'a> {
     /// The views around the query that is being bound, and what a new view refers to.
     pub(super) views: ViewState,
     /// How the names and literals of the text get their meaning.
-    pub(super) resolver: Resolver<'a>,
+    pub(super) resolver: NameResolver<'a>,
     /// Whether the next SELECT is one side of a set operation. Its columns without a type keep none, because
     /// the other side may determine it.
     pub(super) is_side: bool,
@@ -222,7 +222,7 @@ impl<'a> Binder<'a> {
             visible_ctes: Vec::new(),
             slot_types: Vec::new(),
             views: ViewState::default(),
-            resolver: Resolver::Session,
+            resolver: NameResolver::Session,
             is_side: false,
             is_statement: false,
             calls_procedure: false,

@@ -45,7 +45,7 @@ impl<'a> Definer<'a> {
 }
 
 /// The kind of text that is being bound.
-pub(super) enum Resolver<'a> {
+pub(super) enum NameResolver<'a> {
     /// A statement.
     Session,
     /// A stored text.
@@ -59,7 +59,7 @@ pub(super) enum Resolver<'a> {
     },
 }
 
-impl Resolver<'_> {
+impl NameResolver<'_> {
     /// Returns the resolver for a stored text.
     ///
     /// # Errors
@@ -133,7 +133,7 @@ fn missing(kind: &str, oid: u32) -> SqlError {
 impl<'a> Binder<'a> {
     /// Resolves the name of a type.
     pub(super) fn data_type(&mut self, name: &TypeName) -> Result<DataType, SqlError> {
-        if let Resolver::Stored(resolved) = &self.resolver {
+        if let NameResolver::Stored(resolved) = &self.resolver {
             let Some(&(oid, is_array)) = resolved.types.get(&type_key(&name.name)) else {
                 return built_in(name);
             };
@@ -142,7 +142,7 @@ impl<'a> Binder<'a> {
             return Ok(if is_array || name.array { DataType::array_of(ty) } else { ty });
         }
         let ty = types::resolve(name, self.names)?;
-        if let Resolver::New { resolved, .. } = &mut self.resolver {
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
             let found = match (rules_in(name, self.names).domain, &ty) {
                 (Some(domain), _) => Some((domain, false)),
                 _ if built_in(name).is_ok_and(|own| own == ty) => None,
@@ -156,7 +156,9 @@ impl<'a> Binder<'a> {
 
     /// Returns the precision or the domain that the name of a type specifies.
     pub(super) fn type_rules(&self, name: &TypeName) -> TypeRules {
-        let Resolver::Stored(resolved) = &self.resolver else { return rules_in(name, self.names) };
+        let NameResolver::Stored(resolved) = &self.resolver else {
+            return rules_in(name, self.names);
+        };
         let Some(&(oid, _)) = resolved.types.get(&type_key(&name.name)) else {
             return built_in_rules(name).unwrap_or_default();
         };
@@ -181,24 +183,24 @@ impl<'a> Binder<'a> {
             return Ok(vec![scope.catalog.routine(oid).ok_or_else(|| missing("function", oid))?]);
         }
         Ok(match &self.resolver {
-            Resolver::Stored(_) => Vec::new(),
-            Resolver::New { definer: Definer { routines: Some(visible), .. }, .. } => {
+            NameResolver::Stored(_) => Vec::new(),
+            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => {
                 scope.routines(name).into_iter().filter(|own| visible.contains(&own.oid)).collect()
             }
-            Resolver::New { .. } | Resolver::Session => scope.routines(name),
+            NameResolver::New { .. } | NameResolver::Session => scope.routines(name),
         })
     }
 
     /// Records the routine that was chosen for a call.
     pub(super) fn record_routine(&mut self, name: &ObjectName, oid: u32) {
-        if let Resolver::New { resolved, .. } = &mut self.resolver {
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
             resolved.routines.insert(call_key(name), oid);
         }
     }
 
     /// Records a name that refers to level `depth`: a column by its number from 1, or else the whole row.
     pub(super) fn record_column(&mut self, names: &[Name], depth: usize, number: Option<i16>) {
-        if let Resolver::New { resolved, has_table: true, .. } = &mut self.resolver
+        if let NameResolver::New { resolved, has_table: true, .. } = &mut self.resolver
             && self.levels[..depth].iter().all(|level| level.scope.columns.is_empty())
             && let Some(first) = names.first()
         {
@@ -210,7 +212,7 @@ impl<'a> Binder<'a> {
     /// Binds a column in a stored expression. Returns `None` in other texts. The tables of a view keep their former
     /// columns, so their names are valid.
     pub(super) fn stored_column(&mut self, names: &[Name], position: u32) -> Option<Typed> {
-        let (Resolver::Stored(resolved), None) = (&self.resolver, &self.views.within) else {
+        let (NameResolver::Stored(resolved), None) = (&self.resolver, &self.views.within) else {
             return None;
         };
         let Some(&id) = resolved.columns.get(&names.first()?.position) else {
@@ -230,13 +232,13 @@ impl<'a> Binder<'a> {
     /// Returns the position of the field in `(row).name`.
     pub(super) fn field_position(&mut self, row: &RowType, name: &str) -> Option<usize> {
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
-        if let (Resolver::Stored(resolved), Some(table)) = (&self.resolver, table)
+        if let (NameResolver::Stored(resolved), Some(table)) = (&self.resolver, table)
             && let Some(id) = resolved.fields.get(&(row.oid, name.to_owned()))
         {
             let name = &table.column_by_id(*id)?.name;
             return row.fields.iter().position(|(own, _)| own == name);
         }
-        if let (Resolver::New { resolved, .. }, Some(table)) = (&mut self.resolver, table)
+        if let (NameResolver::New { resolved, .. }, Some(table)) = (&mut self.resolver, table)
             && let Some(at) = table.ordinal(name)
         {
             resolved.fields.insert((row.oid, name.to_owned()), table.columns[at].id);
@@ -249,11 +251,11 @@ impl<'a> Binder<'a> {
         let mut former = row.clone();
         let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
         match (&mut self.resolver, table) {
-            (Resolver::New { resolved, .. }, Some(table)) => {
+            (NameResolver::New { resolved, .. }, Some(table)) => {
                 let columns = table.columns.iter();
                 resolved.fields.extend(columns.map(|own| ((row.oid, own.name.clone()), own.id)));
             }
-            (Resolver::Stored(resolved), Some(table)) => {
+            (NameResolver::Stored(resolved), Some(table)) => {
                 let own = resolved.fields.iter().filter(|((oid, _), _)| *oid == row.oid);
                 let names: BTreeMap<_, _> = own.map(|((_, name), id)| (*id, name)).collect();
                 for ((name, _), column) in former.fields.iter_mut().zip(&table.columns) {
@@ -274,7 +276,7 @@ impl<'a> Binder<'a> {
         to: &DataType,
         context: CastContext,
     ) -> Result<Typed, SqlError> {
-        if matches!(self.resolver, Resolver::Session) {
+        if matches!(self.resolver, NameResolver::Session) {
             return cast_to(value, to, context);
         }
         self.convert_fields(&mut value, to, context)?;
@@ -285,7 +287,7 @@ impl<'a> Binder<'a> {
         let (key, position) = ((text.to_string(), to.oid(), to.typmod()), value.position);
         let constant =
             |datum| Typed { expr: Expr::Const(datum, to.clone()), ty: to.clone(), position };
-        if let Resolver::Stored(resolved) = &self.resolver
+        if let NameResolver::Stored(resolved) = &self.resolver
             && let Some(literal) = resolved.literals.get(&key)
         {
             let datum = decode_field(&mut Reader::new(&literal.value), to).map_err(|_| {
@@ -295,7 +297,9 @@ impl<'a> Binder<'a> {
             return Ok(constant(datum));
         }
         let cast = cast_to(value, to, context)?;
-        let Resolver::New { resolved, definer, .. } = &mut self.resolver else { return Ok(cast) };
+        let NameResolver::New { resolved, definer, .. } = &mut self.resolver else {
+            return Ok(cast);
+        };
         let datum = match &cast.expr {
             Expr::Const(datum, _) => has_labels(to).then(|| datum.clone()),
             unread => definer.literals.read(unread).map_err(|error| match position {

@@ -6,7 +6,7 @@ use super::binder::{Binder, Clause, Typed};
 use super::coerce::cast_to;
 use super::from::shift;
 use super::names::{Names, Relation};
-use super::resolution::{Definer, Resolver};
+use super::resolution::{Definer, NameResolver};
 use super::table::relation_scope;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
@@ -67,7 +67,8 @@ pub(crate) fn define_into(
     definer: Definer<'_>,
 ) -> Result<Bound, SqlError> {
     let (expr, mut binder) = (parse_expression(&stored.text)?, Binder::new(definer.names, &[]));
-    binder.resolver = Resolver::New { resolved: stored.resolved.clone(), definer, has_table: true };
+    binder.resolver =
+        NameResolver::New { resolved: stored.resolved.clone(), definer, has_table: true };
     let bound = binder.of_kind(&expr, kind);
     binder.resolver.finish(stored);
     bound
@@ -84,7 +85,7 @@ pub(crate) fn bind_stored(
     names: &dyn Names,
 ) -> Result<Bound, SqlError> {
     let mut binder = Binder::new(names, &[]);
-    binder.resolver = Resolver::of(stored)?;
+    binder.resolver = NameResolver::of(stored)?;
     let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));
     bound.map_err(|error| SqlError { position: None, ..error })
 }

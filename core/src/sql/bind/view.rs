@@ -15,7 +15,7 @@ use std::rc::Rc;
 use super::binder::{Binder, BoundQuery};
 use super::from::locking_all;
 use super::names::Relation;
-use super::resolution::{Definer, Resolver};
+use super::resolution::{Definer, NameResolver};
 use super::scope::{Scope, ScopeColumn};
 use super::table::relation_scope;
 use crate::auth::privilege;
@@ -82,7 +82,7 @@ pub(crate) fn view_query(
     let (parsed, names) = (parsed(text)?, definer.names);
     let mut binder = Binder::new(names, &[]);
     binder.views.mentions = Some(Mentions::default());
-    binder.resolver = Resolver::New { resolved: Box::default(), definer, has_table: is_policy };
+    binder.resolver = NameResolver::New { resolved: Box::default(), definer, has_table: is_policy };
     let (BoundQuery { fields, .. }, _) = binder.nested(|binder| binder.query(&parsed, None))?;
     if !binder.parameters.is_empty() {
         let message = "there is no parameter $1";
@@ -122,7 +122,7 @@ pub(crate) fn resolve_view(
     let mut binder = Binder::new(definer.names, &[]);
     binder.views.within = Some(Rc::new(view.clone()));
     let (resolved, has_table) = (view.query.resolved.clone(), view.schema.is_empty());
-    binder.resolver = Resolver::New { resolved, definer, has_table };
+    binder.resolver = NameResolver::New { resolved, definer, has_table };
     let outcome = binder.nested(|binder| binder.query(&query, None));
     binder.resolver.finish(&mut view.query);
     view.uses.extend(view.query.uses().map(|oid| ViewUse { oid, column: None }));
@@ -150,7 +150,7 @@ impl Binder<'_> {
             let message = "the views of the statement are too complex";
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
-        let (resolver, query) = (Resolver::of(&view.query)?, parsed(&view.query.text)?);
+        let (resolver, query) = (NameResolver::of(&view.query)?, parsed(&view.query.text)?);
         let query = lock.map_or_else(|| query.clone(), |lock| locking_all(&query, lock));
         // The query cannot read names of the statement around it.
         let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));

@@ -2,7 +2,8 @@
 
 use super::definition::resolve;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::eval::Expr as BoundExpr;
+use crate::row::datetime::Zone;
+use crate::row::eval::{EvalContext, Expr as BoundExpr, const_fold};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::{Spelling, quoted};
 use crate::sql::bind::{Definer, StoredKind, bind_default, define, print};
@@ -73,7 +74,13 @@ fn printed(
 ) -> Option<String> {
     match &expr.kind {
         // PostgreSQL prints a larger integer as a string with its type.
-        ExprKind::Literal(Literal::Number(_)) if *ty != DataType::Int8 => None,
+        ExprKind::Literal(Literal::Number(digits)) if *ty != DataType::Int8 => Some(digits.clone()),
+        ExprKind::Unary { op, operand }
+            if op == "-"
+                && let ExprKind::Literal(Literal::Number(digits)) = &operand.kind =>
+        {
+            Some(format!("'-{digits}'::{}", spelling.type_name(ty)))
+        }
         ExprKind::Literal(Literal::String(text)) => {
             Some(format!("{}::{}", quoted(text), spelling.type_name(ty)))
         }
@@ -82,10 +89,11 @@ fn printed(
     }
 }
 
-/// Marks all casts as explicit ones. The difference only matters for types with a maximum length.
+/// Computes the constant parts, and marks all casts as explicit ones. The mark only matters for types with a maximum
+/// length.
 fn comparable(mut expr: BoundExpr) -> BoundExpr {
     mark(&mut expr);
-    expr
+    const_fold(expr, &EvalContext::new(&Zone::default()))
 }
 
 fn mark(expr: &mut BoundExpr) {

@@ -177,6 +177,24 @@ async fn change_parts(
     context.open.catalog().await.map(|_| Rc::new(new))
 }
 
+/// Moves a partition to another schema.
+pub(super) async fn set_schema(
+    part: &TableDescriptor,
+    to: &str,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Some((parent, oid)) = part.partition else { return Ok(()) };
+    // The same statement may have moved the table.
+    context.open.catalog_changed();
+    let Some(locked) = lock::table(context, parent).await? else { return Ok(()) };
+    names::release(context, part.database, &part.schema, &part.name).await?;
+    names::claim(context, to, &part.name, oid).await?;
+    let moved = |parts: &mut Vec<TablePartition>| {
+        parts.iter_mut().filter(|own| own.oid == oid).for_each(|own| own.schema = to.to_owned());
+    };
+    change_parts(&locked, context, moved).await.map(drop)
+}
+
 /// Adds a partition without rows. Returns the descriptor with which its rows are written.
 async fn add(
     table: &ObjectName,

@@ -16,6 +16,8 @@ use super::{limit, stack, work};
 const STEPS_PER_UNIT: u64 = 4;
 /// Bytes that are allocated and filled in one step.
 const BYTES_PER_STEP: usize = 32;
+/// Entries of a list that are compared in one step.
+const ENTRIES_PER_STEP: usize = 16;
 /// Computing a constant with fewer units of work does not count towards [`limit::FOLD_UNITS_MAX`].
 const CHEAP_FOLD_UNITS: u64 = 16;
 
@@ -81,6 +83,12 @@ pub fn steps(count: usize) {
     if ACCOUNT.with(|account| account.is_open.get()) {
         spend(count, 0);
     }
+}
+
+/// Counts a search in a list of names or numbers.
+#[inline]
+pub fn search(entries: usize) {
+    steps(entries / ENTRIES_PER_STEP);
 }
 
 /// Counts memory that the phase fills.

@@ -9,7 +9,7 @@ use super::batch::{BatchColumn, ColumnBatch};
 use super::column::{NullBitmap, Vector, VectorData};
 use super::word::{WordKind, arithmetic, cast_words, compare_words};
 use crate::base::error::SqlError;
-use crate::base::{limit, work};
+use crate::base::{budget, limit, work};
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, EvalContext, Expr, check_row_work, eval, like_matches};
 use crate::row::functions;
@@ -59,10 +59,10 @@ impl<'a> BatchEvaluator<'a> {
     }
 
     fn check(&self, batch: &ColumnBatch) -> Result<(), Interruption> {
-        check_row_work(
-            work::total() - self.began,
-            if batch.len == 1 { limit::ROW_UNITS_MAX } else { u64::MAX },
-        )?;
+        if batch.len == 1 {
+            check_row_work(work::total() - self.began, limit::ROW_UNITS_MAX)?;
+            budget::check_memory(self.bytes.get())?;
+        }
         let is_spent =
             BATCH_UNITS_MAX < work::total() - self.began || COMPUTED_BYTES_MAX < self.bytes.get();
         if is_spent && 1 < batch.len { Err(Interruption::TooLarge) } else { Ok(()) }

@@ -3,6 +3,7 @@
 //! A subquery in a branch of CASE or COALESCE gets the conditions of that branch as its guard. So it runs only for the
 //! rows that need its value.
 
+use crate::base::budget;
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
 use crate::sql::plan::{LogicalPlan, Subquery, SubqueryKind};
@@ -101,6 +102,7 @@ impl Applied<'_> {
     fn column_of(&mut self, number: usize) -> Option<usize> {
         let conditions = &self.conditions[self.conditions.len().saturating_sub(CONDITIONS_MAX)..];
         let guard = (!conditions.is_empty()).then(|| Expr::And(conditions.to_vec()));
+        budget::search(self.numbers.len());
         if let Some(at) = self.numbers.iter().position(|known| *known == number) {
             if self.subqueries[at].guard != guard {
                 // Other rows need the value too. Its operands may read any earlier subquery.

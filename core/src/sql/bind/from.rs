@@ -2,6 +2,7 @@
 
 use super::binder::{Binder, Clause, rename};
 use super::scope::{Lookup, Scope, ScopeColumn};
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::{CompareOp, Expr};
 use crate::sql::bind::binder::Typed;
@@ -47,6 +48,7 @@ impl Binder<'_> {
             let (right, captures) = self.bind_from_item(item, lock, &before)?;
             let mut scope = before;
             let mut added = std::mem::take(&mut self.level().scope);
+            budget::build(size_of_val(added.columns.as_slice()));
             check_duplicates(&scope, &added, item)?;
             plan = Some(match plan {
                 None => right,
@@ -129,10 +131,12 @@ impl Binder<'_> {
         lock: &dyn Fn(&str) -> Option<RowLock>,
         outside: &Scope,
     ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
+        budget::step();
         let left_optional = matches!(join.kind, JoinKind::Right | JoinKind::Full);
         let (left, mut captures) = self.join_side(&join.left, lock, outside, left_optional)?;
         let left_scope = std::mem::take(&mut self.level().scope);
         // The right side can read the left side and the items outside of the join.
+        budget::steps(outside.columns.len() + left_scope.columns.len());
         let mut visible = outside.clone();
         shift(&mut visible, OUTSIDE_BASE);
         visible.columns.extend(left_scope.columns.iter().cloned());
@@ -359,8 +363,13 @@ pub(super) fn check_duplicates(
     right: &Scope,
     item: &TableRef,
 ) -> Result<(), SqlError> {
+    let mut checked = None;
     let duplicate = right.columns.iter().find_map(|column| {
         let table = column.table.as_deref()?;
+        if checked.replace((table, &column.schema)) == Some((table, &column.schema)) {
+            return None;
+        }
+        budget::search(left.columns.len());
         let same = |other: &&ScopeColumn| {
             other.table.as_deref() == Some(table)
                 && (other.schema.is_none() || other.schema == column.schema)

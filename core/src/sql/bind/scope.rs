@@ -1,5 +1,6 @@
 //! Name lookup at one level of a query.
 
+use crate::base::budget;
 use crate::row::types::DataType;
 use crate::sql::plan::LockedTable;
 
@@ -46,6 +47,7 @@ pub(super) enum Lookup<'a> {
 impl Scope {
     /// Finds a column by its name alone.
     pub(super) fn by_name(&self, name: &str) -> Lookup<'_> {
+        budget::search(self.columns.len());
         let mut found = self.columns.iter().filter(|c| !c.merged && c.name == name);
         match (found.next(), found.next()) {
             (Some(column), None) => Lookup::Column(column),
@@ -73,6 +75,7 @@ impl Scope {
         schema: Option<&'b str>,
         table: &'b str,
     ) -> impl Iterator<Item = &'a ScopeColumn> + use<'a, 'b> {
+        budget::search(self.columns.len());
         self.columns.iter().filter(move |c| {
             c.table.as_deref() == Some(table) && (schema.is_none() || c.schema.as_deref() == schema)
         })

@@ -9,6 +9,7 @@ use super::query::{check_width, ordinal, sort_key};
 use super::scope::ScopeColumn;
 use super::sets::{reads_later, reads_set};
 use super::window::BoundWindow;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
@@ -245,6 +246,8 @@ impl Binder<'_> {
                         out.fields.push(column_field(&column));
                         let index = column.index;
                         let level = self.level();
+                        budget::build(size_of::<Field>() + size_of::<Typed>());
+                        budget::search(level.named.len());
                         if !level.named.iter().any(|(named, _)| *named == index) {
                             level.named.push((index, *position));
                         }
@@ -374,6 +377,7 @@ impl Binder<'_> {
                 return Ok(value.clone());
             }
         }
+        budget::search(2 * items.sources.len());
         if let Some(at) = items.sources.iter().position(|source| *source == Some(expr)) {
             return Ok(items.values[at].expr.clone());
         }

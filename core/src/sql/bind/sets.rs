@@ -10,6 +10,7 @@
 
 use super::binder::{Binder, Clause, SET_BASE, Typed, WINDOW_BASE};
 use super::registry::Candidate;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::row::functions;
@@ -132,6 +133,7 @@ impl Binder<'_> {
         let sets = &self.level().sets;
         let same = |at: usize| {
             let set = sets[at].as_ref()?;
+            budget::search(at);
             let is_it =
                 |other: &Option<BoundSet>| other.as_ref().map(|o| &o.call) == Some(&set.call);
             let volatile = set.call.args.iter().any(Expr::is_volatile);

@@ -7,6 +7,7 @@ use super::from::derived;
 use super::names::Relation;
 use super::scope::{Scope, ScopeColumn};
 use super::target::{both, filtered};
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -35,6 +36,7 @@ impl Binder<'_> {
                 self.visible_ctes.iter().rposition(|cte| cte.name == name.name().text)
         {
             let plan = self.cte_reference(place, name.position())?;
+            budget::search(self.visible_ctes.len() - place);
             let mut fields = self.visible_ctes[place].fields.clone();
             rename(&mut fields, renamed, &alias_name)?;
             self.level().scope = derived(&alias_name, &fields);

@@ -9,6 +9,7 @@
 
 use super::binder::{Binder, Clause, Typed, WINDOW_BASE};
 use super::sets::reads_set;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::aggregate::{is_aggregate, is_ordered_set};
 use crate::row::eval::Expr;
@@ -229,6 +230,7 @@ impl Binder<'_> {
     /// Adds the windows of a WINDOW clause to the level.
     pub(super) fn name_windows(&mut self, windows: &[(Name, Window)]) -> Result<(), SqlError> {
         for (name, window) in windows {
+            budget::search(self.level().named_windows.len());
             if self.level().named_windows.iter().any(|(known, _)| *known == name.text) {
                 let message = format!("window \"{name}\" is already defined");
                 return Err(windowing(message, window.position));
@@ -247,6 +249,7 @@ impl Binder<'_> {
     }
 
     fn named_window(&mut self, name: &Name, position: u32) -> Result<Window, SqlError> {
+        budget::search(self.level().named_windows.len());
         let found = self.level().named_windows.iter().find(|(known, _)| *known == name.text);
         found.map(|(_, window)| window.clone()).ok_or_else(|| {
             let message = format!("window \"{name}\" does not exist");

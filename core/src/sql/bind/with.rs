@@ -6,6 +6,7 @@
 
 use super::binder::{Binder, BoundQuery, CteEntry, CteState, rename};
 use super::types;
+use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
 use crate::sql::parse::ast::{Cte, Query, SetBody, SetOperation, SetOperator};
@@ -17,6 +18,7 @@ impl Binder<'_> {
     pub(super) fn with(&mut self, query: &Query) -> Result<Option<usize>, SqlError> {
         let (first, mut depends) = (self.ctes.len(), false);
         for (at, cte) in query.with.iter().enumerate() {
+            budget::search(at);
             if query.with[..at].iter().any(|other| other.name.text == cte.name.text) {
                 let message = format!("WITH query name \"{}\" specified more than once", cte.name);
                 let state = sqlstate::DUPLICATE_ALIAS;

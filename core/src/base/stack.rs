@@ -10,8 +10,8 @@ use super::error::{SqlError, sqlstate};
 
 /// The stack that a thread needs to run the deepest statements. A smaller one refuses them earlier.
 pub const THREAD_BYTES: usize = 64 << 20;
-/// The stack that checked recursion may use. Frames are larger without optimisation.
-const USED_BYTES_MAX: usize = if cfg!(debug_assertions) { 18 << 20 } else { 6 << 20 };
+/// The stack that checked recursion may use.
+const USED_BYTES_MAX: usize = 20 << 20;
 /// The stack that must remain outside of [`measured`].
 const LEFT_BYTES_MIN: usize = 512 << 10;
 

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::expr::Expr;
-use super::run::{Run, Value};
+use super::run::{Evaluation, Value};
 use crate::row::bounds::{ArrayBuilder, check_array};
 use crate::row::datum::Datum;
 use crate::row::dimensions::stacked;
 use crate::row::record::{Record, fields_bytes};
 
-impl<'a> Run<'a> {
+impl<'a> Evaluation<'a> {
     #[inline(never)]
     pub(super) fn array(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
         let depth = self.deeper(depth)?;

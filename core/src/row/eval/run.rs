@@ -31,7 +31,7 @@ type Truth = Result<Option<bool>, SqlError>;
 /// Those of the functions in the expression; 54001 if it nests too deeply, 54000 if it takes too long without a
 /// pause. With [`EvalContext::progress`] it also fails to let its caller pause, and continues in the next call.
 pub fn eval(expr: &Expr, row: &[Datum], context: &EvalContext<'_>) -> Result<Datum, SqlError> {
-    let run = Run::new(row, context);
+    let run = Evaluation::new(row, context);
     let value = run.value(expr, 0).map(Cow::into_owned);
     run.charge();
     value
@@ -47,7 +47,7 @@ pub fn eval_filter(
     row: &[Datum],
     context: &EvalContext<'_>,
 ) -> Result<bool, SqlError> {
-    let run = Run::new(row, context);
+    let run = Evaluation::new(row, context);
     let truth = run.truth(filter, 0);
     run.charge();
     Ok(truth? == Some(true))
@@ -60,7 +60,7 @@ const CALL_STEPS: usize = 3;
 /// The stack is checked at every so many levels.
 const CHECKED_LEVELS: usize = 8;
 
-pub(super) struct Run<'a> {
+pub(super) struct Evaluation<'a> {
     row: &'a [Datum],
     context: &'a EvalContext<'a>,
     /// The values of the innermost `Let`.
@@ -83,7 +83,7 @@ fn boolean(value: Option<bool>) -> Datum {
     value.map_or(Datum::Null, Datum::Bool)
 }
 
-impl<'a> Run<'a> {
+impl<'a> Evaluation<'a> {
     fn new(row: &'a [Datum], context: &'a EvalContext<'a>) -> Self {
         let (began, keeps) =
             context.progress.map_or_else(|| (work::total(), false), EvalProgress::pass);
@@ -244,7 +244,7 @@ impl<'a> Run<'a> {
             locals.push(value);
         }
         let (steps, held_bytes) = (self.steps.clone(), self.held_bytes.clone());
-        let inner = Run { locals: &locals, steps, held_bytes, ..*self };
+        let inner = Evaluation { locals: &locals, steps, held_bytes, ..*self };
         let result = inner.value(body, depth)?.into_owned();
         self.steps.set(inner.steps.get());
         self.held_bytes.set(held_before);

@@ -131,7 +131,6 @@ impl Binder<'_> {
         lock: &dyn Fn(&str) -> Option<RowLock>,
         outside: &Scope,
     ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
-        budget::step();
         let left_optional = matches!(join.kind, JoinKind::Right | JoinKind::Full);
         let (left, mut captures) = self.join_side(&join.left, lock, outside, left_optional)?;
         let left_scope = std::mem::take(&mut self.level().scope);
@@ -211,6 +210,7 @@ impl Binder<'_> {
         visible: &Scope,
         optional: bool,
     ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
+        budget::step();
         if !optional {
             return self.bind_from_item(item, lock, visible);
         }

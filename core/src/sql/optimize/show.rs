@@ -60,11 +60,7 @@ pub(super) fn show(expr: &Expr, names: &[String]) -> String {
         }
         Expr::IsNull { expr, negated } => format!("({} IS {}NULL)", inner(expr), not(*negated)),
         Expr::IsBool { expr, value, negated } => {
-            let value = match value {
-                Some(true) => "TRUE",
-                Some(false) => "FALSE",
-                None => "UNKNOWN",
-            };
+            let value = value.map_or("UNKNOWN", |value| if value { "TRUE" } else { "FALSE" });
             format!("({} IS {}{value})", inner(expr), not(*negated))
         }
         Expr::IsDistinct { left, right, negated } => {

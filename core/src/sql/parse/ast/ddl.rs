@@ -172,8 +172,8 @@ pub struct AlterTable {
     pub if_exists: bool,
     /// The changes in the order of the text.
     pub actions: Vec<AlterTableAction>,
-    /// It is written as `ALTER MATERIALIZED VIEW`.
-    pub is_materialized: bool,
+    /// A table or a materialized view, as it is written.
+    pub kind: ObjectKind,
 }
 
 /// A change of a table.

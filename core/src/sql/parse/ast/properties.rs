@@ -76,10 +76,7 @@ impl Statement {
                 Properties::new("CREATE INDEX CONCURRENTLY", Schema).outside_blocks()
             }
             Self::CreateIndex(_) => Properties::new("CREATE INDEX", Schema),
-            Self::AlterTable(alter) if alter.is_materialized => {
-                Properties::new("ALTER MATERIALIZED VIEW", Schema)
-            }
-            Self::AlterTable(_) => Properties::new("ALTER TABLE", Schema),
+            Self::AlterTable(alter) => altering(alter.kind),
             Self::AlterSequence(_) => Properties::new("ALTER SEQUENCE", Schema),
             Self::Rename(rename) => altering(rename.kind),
             Self::CreateDatabase(_) => Properties::new("CREATE DATABASE", Schema).outside_blocks(),
@@ -148,6 +145,7 @@ fn altering(kind: ObjectKind) -> Properties {
         ObjectKind::Type => "ALTER TYPE",
         ObjectKind::View => "ALTER VIEW",
         ObjectKind::Domain => "ALTER DOMAIN",
+        ObjectKind::MaterializedView => "ALTER MATERIALIZED VIEW",
         _ => "ALTER TABLE", // no other kind is parsed
     };
     Properties::new(tag, Runner::Schema)

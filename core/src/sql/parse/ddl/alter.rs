@@ -14,7 +14,7 @@ use crate::sql::parse::cursor::Cursor;
 /// Parses the rest of `ALTER TABLE`.
 pub(super) fn alter_table(
     cursor: &mut Cursor<'_>,
-    is_materialized: bool,
+    kind: ObjectKind,
 ) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     cursor.eat("only");
@@ -46,7 +46,7 @@ pub(super) fn alter_table(
         return Ok(Statement::Object(Box::new(detach)));
     }
     let actions = cursor.list(action)?;
-    Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions, is_materialized })))
+    Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions, kind })))
 }
 
 /// Parses the rest of `ALTER INDEX`.

@@ -193,9 +193,11 @@ fn alter(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     if let Some(statement) = object::alter(cursor)? {
         return Ok(statement);
     }
-    let is_materialized = cursor.eat_all(&["materialized", "view"]);
-    if is_materialized || cursor.eat("table") {
-        return alter::alter_table(cursor, is_materialized);
+    if cursor.eat("table") {
+        return alter::alter_table(cursor, ObjectKind::Table);
+    }
+    if cursor.eat_all(&["materialized", "view"]) {
+        return alter::alter_table(cursor, ObjectKind::MaterializedView);
     }
     if cursor.eat("index") {
         return alter::alter_index(cursor);

@@ -126,10 +126,12 @@ impl Transaction {
         Ok(times)
     }
 
-    /// Whether the transaction has written a key of the span, or may have.
+    /// Whether the transaction has written a key of the span, or may find other rows than other readers for another reason.
     pub(crate) fn may_have_written(&self, span: &Span) -> bool {
         let state = self.state.borrow();
-        state.buffer.touches(span) || !state.spill.shards.is_empty()
+        state.buffer.touches(span)
+            || !state.spill.shards.is_empty()
+            || !state.late_tables.is_empty()
     }
 
     /// Reads about `rows_max` rows from the start of a span, with the transaction's writes before a command. The commit does not
@@ -154,7 +156,8 @@ impl Transaction {
             }
         }
         let span = Span { end: block.end.clone(), ..span };
-        if !self.state.borrow().buffer.touches(&span) {
+        if !self.state.borrow().buffer.touches(&span) && !self.state.borrow().hides(place, command)
+        {
             return Ok(block);
         }
         let (mut rest, mut packer, header) = (

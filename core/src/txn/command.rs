@@ -23,6 +23,7 @@ use super::types::CommandNumber;
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
+use crate::shard::routing::IndexRef;
 
 #[derive(Clone, Copy, Debug)]
 struct OpenCommand {
@@ -102,6 +103,13 @@ pub(super) struct ReadPoint {
 }
 
 impl State {
+    /// Whether a command finds only the transaction's own rows in a table.
+    pub(super) fn hides(&self, place: IndexRef, command: CommandNumber) -> bool {
+        !self.late_tables.is_empty()
+            && command != CommandNumber::NEWEST
+            && self.late_tables.contains(&place.table)
+    }
+
     pub(super) fn read_point(&self, command: CommandNumber) -> ReadPoint {
         let commands = &self.buffer.commands;
         match commands.position(command).map(|at| &commands.open[at]) {

@@ -105,7 +105,9 @@ impl Transaction {
         let [shard] = *shards.as_slice() else { return None };
         let at = {
             let state = self.state.borrow();
-            let free = state.phase == Phase::Active && !state.buffer.touches(span);
+            let free = state.phase == Phase::Active
+                && !state.buffer.touches(span)
+                && !state.hides(*place, command);
             Some(state.read_point(command).at).filter(|at| free && *at != Timestamp::ZERO)?
         };
         let mut sound = true;
@@ -174,6 +176,9 @@ impl Transaction {
                 if let Some(row) = live_row(version)? {
                     rows.push(Found { key, row, version: seen });
                 }
+            }
+            if state.hides(place, command) {
+                rows.retain(Found::is_own);
             }
             return Ok((rows, resume));
         }

@@ -150,6 +150,9 @@ impl Transaction {
                 self.read_keys(shard, place, &others.keys, (lock, wait), command).await?;
             others.place_into(&mut rows, versions)?;
         }
+        if self.state.borrow().hides(request.place, command) {
+            rows.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
+        }
         Ok(rows)
     }
 
@@ -295,7 +298,9 @@ impl Transaction {
     ) -> Option<(ShardId, ReadPoint)> {
         let Route::Hash(hash) = route else { return None };
         let state = self.state.borrow();
-        let free = state.phase == Phase::Active && state.buffer.get(key).is_none();
+        let free = state.phase == Phase::Active
+            && state.buffer.get(key).is_none()
+            && !state.hides(place, command);
         let point =
             Some(state.read_point(command)).filter(|point| free && point.at != Timestamp::ZERO)?;
         Some((self.source.router.cache().map().route_row(place, hash), point))

@@ -41,6 +41,18 @@ impl Transaction {
         critical(|| self.source.uses.enter(self.id, table, what))
     }
 
+    /// Records that a table was created after the snapshot, so that commands find only the transaction's own rows in it.
+    /// Returns `false` if the transaction must move to a later timestamp instead, because its commit may be later.
+    pub fn use_late_table(&self, table: TableId) -> bool {
+        let keeps_snapshot = match self.options.isolation {
+            Isolation::RepeatableRead => true,
+            Isolation::Serializable => self.options.read_only,
+            Isolation::ReadCommitted => false,
+        };
+        self.state.borrow_mut().late_tables.extend(keeps_snapshot.then_some(table));
+        keeps_snapshot
+    }
+
     /// Returns the tables that the transaction uses, and those that it has closed to others. The last value is `true`
     /// for the closed ones.
     pub fn used_tables(&self) -> Vec<(TableId, TableUse, bool)> {
@@ -71,6 +83,9 @@ impl Transaction {
             other => other.map(|()| false)?,
         };
         critical(|| self.source.uses.open(table));
+        if self.state.borrow().late_tables.contains(&table) {
+            return Ok(());
+        }
         if !has_waited && self.options.isolation != Isolation::ReadCommitted {
             let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
             if now.catalog_version == self.catalog_version() {

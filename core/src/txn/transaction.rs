@@ -24,7 +24,7 @@ use super::source::TxnSource;
 use super::spill::{SpillProgress, WRITES_LOST};
 use super::types::{CommandNumber, Isolation, LockWait, TxnOptions};
 use crate::base::border::critical;
-use crate::base::id::{ShardId, TxnId};
+use crate::base::id::{ShardId, TableId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::time::{Mono, Wall};
@@ -111,6 +111,8 @@ pub(super) struct State {
     pub(super) commit_shards: BTreeSet<ShardId>,
     pub(super) savepoints: Savepoints,
     pub(super) spill: SpillProgress,
+    /// The used tables that were created after `at`. A bulk load may have given their rows earlier timestamps.
+    pub(super) late_tables: BTreeSet<TableId>,
     /// The markers of a spilled transaction that the commit writes.
     pub(super) markers: Vec<Share>,
     /// The number of writes so far, including those that were undone.
@@ -320,6 +322,7 @@ impl Transaction {
         let mut state = self.state.borrow_mut();
         state.at = grant.first;
         state.catalog_version = grant.catalog_version;
+        state.late_tables.clear();
         Ok(grant.first)
     }
 

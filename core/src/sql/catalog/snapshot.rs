@@ -25,6 +25,8 @@ use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::Found;
 
+mod late;
+
 /// The schema of users' tables.
 pub const PUBLIC: &str = "public";
 /// The schema of PostgreSQL's system views.
@@ -271,7 +273,7 @@ impl Catalog {
 
     /// Returns the type of the rows of a table or view.
     pub fn row_type(&self, oid: u32) -> Option<DataType> {
-        Some(DataType::Row(match self.relations.get(&oid)? {
+        Some(DataType::Row(match self.relation_by_oid(oid)? {
             Relation::Table(table) => table.row_type(),
             Relation::View(view) => {
                 let fields = view
@@ -317,12 +319,12 @@ impl Catalog {
 
     /// Returns a relation by its number.
     pub fn relation_by_oid(&self, oid: u32) -> Option<&Relation> {
-        self.relations.get(&oid)
+        self.holder_of(oid).relations.get(&oid)
     }
 
     /// Returns a table by its number.
     pub fn table_by_oid(&self, oid: u32) -> Option<&Rc<TableDescriptor>> {
-        match self.relations.get(&oid)? {
+        match self.relation_by_oid(oid)? {
             Relation::Table(table) => Some(table),
             Relation::Index(..) | Relation::Sequence(_) | Relation::View(_) => None,
         }
@@ -330,7 +332,7 @@ impl Catalog {
 
     /// Returns a sequence by its number.
     pub fn sequence_by_oid(&self, oid: u32) -> Option<&Rc<SequenceDescriptor>> {
-        match self.relations.get(&oid)? {
+        match self.relation_by_oid(oid)? {
             Relation::Sequence(sequence) => Some(sequence),
             Relation::Table(_) | Relation::Index(..) | Relation::View(_) => None,
         }
@@ -338,7 +340,7 @@ impl Catalog {
 
     /// Returns a view by its number.
     pub fn view_by_oid(&self, oid: u32) -> Option<&Rc<ViewDescriptor>> {
-        match self.relations.get(&oid)? {
+        match self.relation_by_oid(oid)? {
             Relation::View(view) => {
                 self.present.as_ref().and_then(|now| now.view_by_oid(oid)).or(Some(view))
             }
@@ -355,14 +357,10 @@ impl Catalog {
         schema: Option<&str>,
         name: &str,
     ) -> Option<&Relation> {
-        let find = |schema: &str| {
-            self.names.binary_search_by(|own| own.full_name().cmp(&(database, schema, name))).ok()
-        };
-        let at = match schema {
-            Some(schema) => find(schema),
-            None => search_path.iter().find_map(|schema| find(schema)),
-        };
-        self.names.get(at?)
+        match schema {
+            Some(schema) => self.named((database, schema, name)),
+            None => search_path.iter().find_map(|schema| self.named((database, schema, name))),
+        }
     }
 
     /// Returns all relations of a database, ordered by schema and name.
@@ -389,7 +387,7 @@ impl Catalog {
 
     /// Returns the foreign keys that refer to a table.
     pub fn references_to(&self, table: u32) -> &[Reference] {
-        self.references.get(&table).map_or(&[], Vec::as_slice)
+        self.holder_of(table).references.get(&table).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the table whose rows are stored under this id.
@@ -422,14 +420,14 @@ impl Catalog {
 
     /// Whether a schema exists.
     pub fn has_schema(&self, database: u32, schema: &str) -> bool {
-        self.schema(database, schema).is_some()
+        self.later().into_iter().chain([self]).any(|own| own.schema(database, schema).is_some())
     }
 
     /// Returns a user-defined type by its number. The number of its array type returns the same type.
     pub fn type_by_oid(&self, oid: u32) -> Option<&UserType> {
         let of_array =
             || self.types.values().find(|known| known.descriptor.definition.array_oid == oid);
-        self.types.get(&oid).or_else(of_array)
+        self.types.get(&oid).or_else(of_array).or_else(|| self.later()?.type_by_oid(oid))
     }
 
     /// Returns the type with this OID and modifier, which may be built in or user-defined.

@@ -220,6 +220,11 @@ impl OpenTransaction {
         if let Some(refused) = self.refused.borrow_mut().pop() {
             return Some(refused);
         }
+        if self.authority.is_ahead()
+            && let Some(late) = self.admit_late_tables(tables)
+        {
+            return Some(late);
+        }
         if self.autocommit && is_brief {
             let is_closed =
                 |(table, what): &&(TableId, TableUse)| self.txn.is_closed(*table, *what);
@@ -248,7 +253,17 @@ impl OpenTransaction {
                 self.txn.await_table(*table, wait).await?;
             }
         }
-        self.renew_catalog(services).await
+        self.renew_catalog(services).await?;
+        self.renew_authority(services).await.map(drop)
+    }
+
+    /// Prepares the use of tables that were created after the snapshot. Returns one for which the transaction must move to
+    /// a later timestamp.
+    fn admit_late_tables(&self, tables: &[(TableId, TableUse)]) -> Option<TableId> {
+        let catalog = self.held_catalog().filter(|_| !self.is_earlier())?;
+        let mut late =
+            tables.iter().map(|(id, _)| *id).filter(|id| catalog.table_of_rows(*id).is_none());
+        late.find(|id| !self.txn.use_late_table(*id))
     }
 
     /// Call this before a statement changes the catalog.

@@ -1,0 +1,27 @@
+//! Finds the objects that other transactions have created after a snapshot.
+//!
+//! As in PostgreSQL, a statement can use such an object. The system views do not list it.
+
+use super::{Catalog, Relation};
+
+impl Catalog {
+    /// Returns the catalog in which objects are searched that this one lacks. AS OF SYSTEM TIME has none.
+    pub(super) fn later(&self) -> Option<&Self> {
+        self.present.as_deref().filter(|_| self.then.is_none())
+    }
+
+    /// Returns a relation by its database, schema and name.
+    pub(super) fn named(&self, name: (u32, &str, &str)) -> Option<&Relation> {
+        match self.names.binary_search_by(|own| own.full_name().cmp(&name)) {
+            Ok(at) => self.names.get(at),
+            Err(_) => {
+                self.later()?.named(name).filter(|new| !self.relations.contains_key(&new.oid()))
+            }
+        }
+    }
+
+    /// Returns the catalog that contains the relation with an OID, if one does.
+    pub(super) fn holder_of(&self, oid: u32) -> &Self {
+        self.later().filter(|_| !self.relations.contains_key(&oid)).unwrap_or(self)
+    }
+}

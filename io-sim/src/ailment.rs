@@ -45,6 +45,8 @@ pub enum Ailment {
     SlowNode(Duration),
     /// The configuration gets these watermarks. They are invalid if the first is higher.
     Reload(u8, u8),
+    /// Whether the stores report that too many writes are waiting.
+    Congested(bool),
 }
 
 /// The lasting faults of a machine.
@@ -139,6 +141,9 @@ impl World {
                 self.input(id, Input::SpaceMeasured(DiskSpace { total: DISK_BYTES, available }));
             }
             Ailment::SlowNode(time) => host.ailments.input_time = time,
+            Ailment::Congested(is_congested) => {
+                self.input(id, Input::StorageCompleted(StorageEvent::Congested(is_congested)));
+            }
             Ailment::Reload(low, full) => {
                 let tuning = Tuning { watermarks: (low, full), ..host.config.tuning.clone() };
                 self.input(id, Input::Reconfigured(Box::new(Ok(tuning))));

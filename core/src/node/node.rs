@@ -213,6 +213,9 @@ impl Node {
                 self.sessions.drained(session, unsent_bytes);
             }
             Input::ClientDisconnected { session } => self.sessions.disconnect(session),
+            Input::StorageCompleted(StorageEvent::Congested(is_congested)) => {
+                shared.outbox.set_congested(is_congested);
+            }
             Input::StorageCompleted(event) => self.storage_completed(event),
             Input::LogPersisted { ticket } => self.log_persisted(now, ticket),
             // Planted bug B04: a failed sync is ignored, and the next one counts for its writes, too.

@@ -41,6 +41,8 @@ struct Inner {
     log: LogBatch,
     next_token: u64,
     waiters: FixedMap<Token, oneshot::Sender<StorageEvent>>,
+    /// Set while the stores are congested: the tasks that wait for the end.
+    congestion: Option<Vec<oneshot::Sender<()>>>,
 }
 
 impl Inner {
@@ -96,6 +98,28 @@ impl Outbox {
             // This fails if the waiter was dropped, as the reads of a cancelled statement are.
             let _ = waiter.send(event);
         }
+    }
+
+    /// Records whether the stores are congested. The end wakes the tasks that wait for it.
+    pub(super) fn set_congested(&self, is_congested: bool) {
+        let waiters = self.inner.borrow_mut().congestion.take();
+        if is_congested {
+            self.inner.borrow_mut().congestion = Some(waiters.unwrap_or_default());
+        }
+    }
+
+    /// Whether the stores are congested.
+    pub(super) fn is_congested(&self) -> bool {
+        self.inner.borrow().congestion.is_some()
+    }
+
+    /// Returns a receiver that completes when the stores are no longer congested. `None` if they are not.
+    pub(super) fn end_of_congestion(&self) -> Option<oneshot::Receiver<()>> {
+        let mut inner = self.inner.borrow_mut();
+        let waiters = inner.congestion.as_mut()?;
+        let (sender, receiver) = oneshot::channel();
+        waiters.push(sender);
+        Some(receiver)
     }
 
     /// Adds a message to the next frame for a node.

@@ -8,7 +8,7 @@ use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
 use super::{admin, found, repair};
 use crate::base::format::PEER_MESSAGE;
-use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD};
+use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
 
 /// Processes a frame. Ignores it if it is a duplicate, for another node or from another cluster.
 pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
@@ -73,10 +73,7 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         PeerMessage::Hello(_) | PeerMessage::Found(_) => {}
         PeerMessage::CopyWanted(at) => repair::wanted(shared, from, at),
         PeerMessage::CopyChunk(at, chunk) => repair::received(shared, at, *chunk),
-        PeerMessage::Raft(shard, message)
-            if shared.recovery.drops_entries.get()
-                && shard != SYSTEM_SHARD
-                && message.has_data() => {}
+        PeerMessage::Raft(shard, message) if message.has_data() && is_full(shared, shard) => {}
         PeerMessage::Beat(report) => {
             shared.recovery.health.borrow_mut().reported(shared.step.now().mono, from, report);
             for host in shared.all_hosts() {
@@ -103,6 +100,16 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         }
         PeerMessage::StatusKnown { id, status } => shared.status_requests.answered(id, status),
     }
+}
+
+/// Whether a replica has no space for further entries: on the disk, or in memory while its store lags behind.
+fn is_full(shared: &Shared, shard: ShardId) -> bool {
+    let lags = || {
+        let waiting = shared.host(shard).map_or(0, |host| host.group.unapplied_bytes());
+        shared.config.log_memory_bytes < waiting
+    };
+    (shared.recovery.drops_entries.get() && shard != SYSTEM_SHARD)
+        || (shared.outbox.is_congested() && lags())
 }
 
 /// Handles the loss of a frame to `node`: its Raft groups and the callers that wait for answers are notified.

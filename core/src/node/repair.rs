@@ -190,6 +190,9 @@ async fn repair(shared: &Shared, host: &ShardHost, source: NodeId) -> Result<(),
         && bug!(shared.config.faults, 28, false, true)
     {
         shared.step.pause().await;
+        if let Some(end) = machine.busy() {
+            let _ = end.await;
+        }
         let entries = host.group.applied_after(machine.machine.applied().position, REPLAY_BYTES);
         require(!entries.is_empty(), "the entries after it are purged")?;
         machine.write(&entries);

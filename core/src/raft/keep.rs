@@ -124,6 +124,11 @@ impl RaftGroup {
         sent.map(|(node, transfer)| (*node, transfer.status)).collect()
     }
 
+    /// Size, in bytes, of the log entries that are not applied yet.
+    pub fn unapplied_bytes(&self) -> usize {
+        self.inner().log.borrow().bytes_after(self.applied())
+    }
+
     /// Size, in bytes, of the applied log entries after `place`.
     pub fn applied_bytes_after(&self, place: Option<LogPosition>) -> usize {
         let log = self.inner().log.borrow();

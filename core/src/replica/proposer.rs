@@ -5,12 +5,13 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::command::{Command, Part, ScrubOrder};
 use super::error::ReplicaError;
 use super::latch::LatchGuard;
 use super::replica::Replica;
-use super::wait::{Resolver, promise};
+use super::wait::{Answer, Resolver, promise};
 use crate::base::id::TxnId;
 use crate::base::limit;
 use crate::raft::{ApplyAnswer, ProposeError};
@@ -23,6 +24,9 @@ const PARTS_MAX: usize = 1_024;
 const FRAME_BYTES: usize = 1_024;
 /// Bytes of all parts that wait to be proposed.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
+
+/// How long a part that no client waits for may wait for the entry of another part.
+const SHARING_WAIT: Duration = Duration::from_millis(20);
 
 /// The largest part that fits into an entry, in bytes.
 pub(super) const PART_BYTES_MAX: usize = limit::ENTRY_BYTES_MAX - FRAME_BYTES;
@@ -67,13 +71,15 @@ pub(super) struct Proposer {
     queue: VecDeque<Proposal>,
     queued_bytes: usize,
     in_flight: usize,
+    /// Whether a part in the queue needs an entry now.
+    is_due: bool,
 }
 
 impl Proposer {
-    /// Removes the parts of the next entry from the queue. Returns `None` if there are none or too many entries are
+    /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
     /// in flight.
     fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
-        if IN_FLIGHT_MAX <= self.in_flight {
+        if !self.is_due || IN_FLIGHT_MAX <= self.in_flight {
             return None;
         }
         let term = self.queue.front()?.term;
@@ -91,6 +97,7 @@ impl Proposer {
             tails.push(next.tail);
         }
         self.in_flight += 1;
+        self.is_due = !self.queue.is_empty();
         Some((term, parts, tails))
     }
 }
@@ -106,25 +113,59 @@ impl Replica {
         &self,
         term: u64,
         part: Part,
-        mut tail: Tail,
+        tail: Tail,
     ) -> Result<(), ReplicaError> {
+        let answer = self.enqueue(term, part, tail)?;
+        self.propose_queued();
+        answer.await.unwrap_or(Err(ReplicaError::Unknown))
+    }
+
+    /// As [`Self::propose`], but the part travels in the entry of the next proposal if one follows soon. If this
+    /// future is dropped, it may wait for that proposal for any time.
+    pub(super) async fn propose_with_next(
+        &self,
+        term: u64,
+        part: Part,
+    ) -> Result<(), ReplicaError> {
+        let mut answer = self.enqueue(term, part, Tail::default())?;
+        let answer = match self.ports.clock.timeout(SHARING_WAIT, &mut answer).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                self.propose_queued();
+                answer.await
+            }
+        };
+        answer.unwrap_or(Err(ReplicaError::Unknown))
+    }
+
+    fn enqueue(
+        &self,
+        term: u64,
+        part: Part,
+        mut tail: Tail,
+    ) -> Result<Answer<Result<(), ReplicaError>>, ReplicaError> {
         let size = part.size();
         if PART_BYTES_MAX < size {
             return Err(ReplicaError::Limit("bytes of one log entry".to_owned()));
         }
-        let answer = {
+        let mut proposer = self.proposer.borrow_mut();
+        if QUEUED_BYTES_MAX < proposer.queued_bytes + size {
+            return Err(ReplicaError::Limit("bytes that wait to be replicated".to_owned()));
+        }
+        let (resolver, answer) = promise();
+        tail.resolver = Some(resolver);
+        proposer.queued_bytes += size;
+        proposer.queue.push_back(Proposal { term, part, tail });
+        Ok(answer)
+    }
+
+    /// Proposes all parts of the queue as soon as the limits allow it.
+    fn propose_queued(&self) {
+        {
             let mut proposer = self.proposer.borrow_mut();
-            if QUEUED_BYTES_MAX < proposer.queued_bytes + size {
-                return Err(ReplicaError::Limit("bytes that wait to be replicated".to_owned()));
-            }
-            let (resolver, answer) = promise();
-            tail.resolver = Some(resolver);
-            proposer.queued_bytes += size;
-            proposer.queue.push_back(Proposal { term, part, tail });
-            answer
-        };
+            proposer.is_due = !proposer.queue.is_empty();
+        }
         self.propose_batches();
-        answer.await.unwrap_or(Err(ReplicaError::Unknown))
     }
 
     /// Proposes entries as long as the limits allow it.

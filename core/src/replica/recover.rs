@@ -41,22 +41,27 @@ impl Replica {
     pub(super) async fn settle(&self, body: &SettleBody) -> Result<ShardResponse, ReplicaError> {
         let term = self.enter().await?;
         let SettleBody { txn, at, committed } = *body;
-        if committed {
-            // The versions are in the store, so reads need not wait until the outcome is replicated.
-            // The batches of a spilled transaction are only visible then.
-            self.ports.machine.with_intents(|intents| {
-                if intents
-                    .parts(at)
-                    .first()
-                    .and_then(|part| Marker::of(part.first_key()?))
-                    .is_none()
-                {
+        // The versions are in the store, so reads need not wait until the outcome is replicated.
+        // The batches of a spilled transaction are only visible then.
+        let is_visible = committed
+            && self.ports.machine.with_intents(|intents| {
+                let parts = intents.parts(at);
+                let is_plain =
+                    parts.first().and_then(|part| Marker::of(part.first_key()?)).is_none();
+                if is_plain {
                     intents.release(at);
                 }
+                is_plain
             });
+        if committed {
             self.leader.borrow_mut().locks.release(txn);
         }
-        self.propose(term, Part::Settle { at, committed }, Tail::default()).await?;
+        let part = Part::Settle { at, committed };
+        if is_visible {
+            self.propose_with_next(term, part).await?;
+        } else {
+            self.propose(term, part, Tail::default()).await?;
+        }
         Ok(ShardResponse::Done)
     }
 

@@ -361,6 +361,8 @@ pub enum StorageEvent {
     Done(Token, Result<(), StorageError>),
     /// The end of a `WorkerRequest`, with the bytes that it has read. An error affects only its statement.
     Worked(Token, Result<Bytes, StorageError>),
+    /// Whether so many batches are waiting that the node must apply no further entries.
+    Congested(bool),
 }
 
 impl StorageEvent {
@@ -378,6 +380,7 @@ impl StorageEvent {
             | Self::Done(token, result) => (Some(*token), result.as_ref().err()),
             Self::WriteFailed(_, error) => (None, Some(error)),
             Self::Worked(token, _) => (Some(*token), None),
+            Self::Congested(_) => (None, None),
         }
     }
 }

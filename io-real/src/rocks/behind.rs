@@ -1,5 +1,5 @@
-//! Asynchronous writes: a thread applies batches in order. Reads wait only for the batches that may change their
-//! result.
+//! Asynchronous writes: a thread applies batches in order. A read whose result a waiting batch may change runs on
+//! that thread too, in its turn.
 //!
 //! This is safe because a committed write is already durable in the log and visible in the core's caches. Writing it
 //! to RocksDB's memtables takes a tenth of a short transaction's time.
@@ -9,13 +9,14 @@
 //! * Batches are applied completely and in the order of [`WriteBehind::write`]. A job begins after all batches before
 //!   it.
 //! * After a failure no batch is applied, no job begins, and reads fail. Damage affects only its own store.
-//! * At most [`BYTES_MAX`] and one batch are waiting, or [`FULL_BYTES_MAX`] on a full disk.
+//! * No call waits for the thread. Above [`BYTES_MAX`] the node gets [`StorageEvent::Congested`], and applies no
+//!   further entries. On a full disk it goes on, up to [`FULL_BYTES_MAX`].
 
 use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use shardforge_core::storage::versioned::split_physical;
 use super::store::{Report, RocksStore};
 use super::worker::Job;
 
-/// If more bytes are waiting, `write` blocks until all batches are applied.
+/// The stores are congested from when more bytes are waiting until half of them are applied.
 const BYTES_MAX: usize = 16 << 20;
 const FULL_BYTES_MAX: usize = 1 << 30;
 /// Time between two attempts to write to a full disk.
@@ -37,7 +38,10 @@ const SPACE_PAUSE: Duration = Duration::from_millis(100);
 const OP_BYTES: usize = 96;
 
 enum Step {
-    Apply(u64, RocksStore, Arc<WriteBatch>),
+    /// A batch with its size.
+    Apply(RocksStore, Arc<WriteBatch>, usize),
+    /// Gets an error if the batches before it cannot be applied.
+    Read(Box<dyn FnOnce(Result<(), StorageError>) + Send>),
     Then(Job),
 }
 
@@ -46,22 +50,22 @@ struct Pending {
     number: u64,
     store: ShardId,
     batch: Arc<WriteBatch>,
-    bytes: usize,
 }
 
 /// Progress of the thread.
-#[derive(Default)]
 struct Progress {
     state: Mutex<State>,
-    changed: Condvar,
+    report: Report,
 }
 
 #[derive(Default)]
 struct State {
     /// Number of the last applied batch. The first one has number 1.
     applied: u64,
+    waiting_bytes: usize,
+    is_congested: bool,
     failed: bool,
-    /// The next batch waits for free space. Callers do not wait with it.
+    /// The next batch waits for free space. Reads do not wait with it.
     is_full: bool,
     is_closing: bool,
 }
@@ -72,28 +76,26 @@ pub(super) struct WriteBehind {
     thread: Option<JoinHandle<()>>,
     progress: Arc<Progress>,
     pending: VecDeque<Pending>,
-    pending_bytes: usize,
     last: u64,
 }
 
 impl WriteBehind {
-    /// Starts the thread. It passes jobs on to `jobs` and reports a failed write to `report`.
+    /// Starts the thread. It passes jobs on to `jobs` and reports congestion and failed writes to `report`.
     ///
     /// # Errors
     ///
     /// If the thread cannot be created.
     pub(super) fn start(jobs: Sender<Job>, report: Report) -> io::Result<Self> {
         let (steps, inbox) = channel();
-        let progress = Arc::new(Progress::default());
+        let progress = Arc::new(Progress { state: Mutex::default(), report });
         let shared = Arc::clone(&progress);
-        let run = move || run(&inbox, &shared, &jobs, &report);
+        let run = move || run(&inbox, &shared, &jobs);
         let thread = thread::Builder::new().name("apply".into()).spawn(run)?;
         Ok(Self {
             steps: Some(steps),
             thread: Some(thread),
             progress,
             pending: VecDeque::new(),
-            pending_bytes: 0,
             last: 0,
         })
     }
@@ -102,19 +104,21 @@ impl WriteBehind {
     pub(super) fn write(&mut self, store: &RocksStore, batch: WriteBatch) {
         // Drop batches that are already applied. Otherwise a shard that is never read keeps them all. Errors are
         // reported by the thread.
-        let _ = self.wait_until(0);
+        let _ = self.check();
         self.last += 1;
-        let (number, bytes, batch) = (self.last, bytes_of(&batch), Arc::new(batch));
-        self.pending_bytes += bytes;
+        let (bytes, batch) = (bytes_of(&batch), Arc::new(batch));
         let kept = Arc::clone(&batch);
-        self.pending.push_back(Pending { number, store: store.id(), batch: kept, bytes });
-        self.send(Step::Apply(number, store.clone(), batch));
-        if FULL_BYTES_MAX < self.pending_bytes {
-            self.progress.note(|state| state.is_closing = true);
-        }
-        if BYTES_MAX < self.pending_bytes {
-            let _ = self.wait_until(number);
-        }
+        self.pending.push_back(Pending { number: self.last, store: store.id(), batch: kept });
+        self.progress.note(|state| {
+            state.waiting_bytes += bytes;
+            state.is_closing |= FULL_BYTES_MAX < state.waiting_bytes;
+        });
+        self.send(Step::Apply(store.clone(), batch, bytes));
+    }
+
+    /// Queues a read. It runs after all earlier batches and before all later ones, or gets an error.
+    pub(super) fn read(&self, read: impl FnOnce(Result<(), StorageError>) + Send + 'static) {
+        self.send(Step::Read(Box::new(read)));
     }
 
     /// Queues a job. It begins when all earlier batches are applied.
@@ -122,31 +126,18 @@ impl WriteBehind {
         self.send(Step::Then(job));
     }
 
-    /// Waits for all batches that may change the result of a read.
+    /// Whether a waiting batch may change the result of a read.
     ///
     /// # Errors
     ///
     /// If an earlier write failed.
-    pub(super) fn wait_for(
+    pub(super) fn changes(
         &mut self,
         store: ShardId,
         request: &ReadRequest,
-    ) -> Result<(), StorageError> {
-        self.wait_until(0)?;
-        let concerns = |p: &&Pending| p.store == store && touches(&p.batch, request);
-        match self.pending.iter().rev().find(concerns).map(|p| p.number) {
-            Some(number) => self.wait_until(number),
-            None => Ok(()),
-        }
-    }
-
-    /// Waits for all batches.
-    ///
-    /// # Errors
-    ///
-    /// If a write failed.
-    pub(super) fn wait_for_all(&mut self) -> Result<(), StorageError> {
-        self.wait_until(self.last)
+    ) -> Result<bool, StorageError> {
+        self.check()?;
+        Ok(self.pending.iter().any(|p| p.store == store && touches(&p.batch, request)))
     }
 
     /// Finishes all queued work and ends the thread.
@@ -165,21 +156,15 @@ impl WriteBehind {
         }
     }
 
-    /// Waits until a batch is applied, then drops all applied batches.
-    fn wait_until(&mut self, number: u64) -> Result<(), StorageError> {
-        let mut state = self.progress.lock();
-        while state.applied < number && !state.failed && !state.is_full {
-            state = self.progress.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
-        if state.failed {
-            return Err(StorageError::Io("an earlier write failed".into()));
-        }
-        let applied = state.applied;
-        drop(state);
-        while let Some(done) = self.pending.pop_front_if(|p| p.number <= applied) {
-            self.pending_bytes -= done.bytes;
-        }
-        if applied < number { Err(StorageError::DiskFull) } else { Ok(()) }
+    /// Drops all applied batches.
+    ///
+    /// # Errors
+    ///
+    /// If a write failed.
+    pub(super) fn check(&mut self) -> Result<(), StorageError> {
+        let State { applied, failed, .. } = *self.progress.lock();
+        while self.pending.pop_front_if(|p| p.number <= applied).is_some() {}
+        if failed { Err(StorageError::Io("an earlier write failed".into())) } else { Ok(()) }
     }
 }
 
@@ -195,28 +180,64 @@ impl Progress {
     }
 
     fn note(&self, change: impl FnOnce(&mut State)) {
-        change(&mut self.lock());
-        self.changed.notify_one();
+        let mut state = self.lock();
+        change(&mut state);
+        let bytes_max = if state.is_congested { BYTES_MAX / 2 } else { BYTES_MAX };
+        let is_congested = bytes_max < state.waiting_bytes && !state.is_full;
+        // The lock keeps the reports of both threads in order.
+        if std::mem::replace(&mut state.is_congested, is_congested) != is_congested {
+            (self.report)(StorageEvent::Congested(is_congested));
+        }
     }
 }
 
-fn run(inbox: &Receiver<Step>, progress: &Progress, jobs: &Sender<Job>, report: &Report) {
-    while let Ok(step) = inbox.recv() {
+fn run(inbox: &Receiver<Step>, progress: &Progress, jobs: &Sender<Job>) {
+    // Steps that were received during a wait for free space.
+    let mut received = VecDeque::new();
+    while let Some(step) = received.pop_front().or_else(|| inbox.recv().ok()) {
         match step {
-            Step::Apply(number, store, batch) => {
+            Step::Apply(store, batch, bytes) => {
+                let on_full = || refuse_reads(inbox, &mut received);
                 // Report a panic as an error. Otherwise reads would wait for the thread forever.
                 let written =
-                    catch_unwind(AssertUnwindSafe(|| apply(&store, &batch, progress, report)));
-                let panicked = |_| Err(StorageError::Io("the store panicked".into()));
-                if let Err(error) = written.unwrap_or_else(panicked) {
-                    progress.note(|state| state.failed = true);
-                    return report(StorageEvent::WriteFailed(store.id(), error));
+                    catch_unwind(AssertUnwindSafe(|| apply(&store, &batch, progress, on_full)));
+                if let Err(error) = written.unwrap_or_else(|_| Err(panicked())) {
+                    return fail(progress, store.id(), error);
                 }
                 drop((store, batch));
-                progress.note(|state| (state.applied, state.is_full) = (number, false));
+                progress.note(|state| {
+                    state.applied += 1;
+                    state.waiting_bytes -= bytes;
+                    state.is_full = false;
+                });
+            }
+            Step::Read(read) => {
+                if catch_unwind(AssertUnwindSafe(|| read(Ok(())))).is_err() {
+                    return fail(progress, ShardId::default(), panicked());
+                }
             }
             // The worker ends after this thread, so sending cannot fail.
             Step::Then(job) => drop(jobs.send(job)),
+        }
+    }
+}
+
+fn panicked() -> StorageError {
+    StorageError::Io("the store panicked".into())
+}
+
+/// Reports an error that stops the node.
+fn fail(progress: &Progress, store: ShardId, error: StorageError) {
+    progress.note(|state| state.failed = true);
+    (progress.report)(StorageEvent::WriteFailed(store, error));
+}
+
+/// Ends the reads that wait behind a write to a full disk, and keeps the other steps in `received`.
+fn refuse_reads(inbox: &Receiver<Step>, received: &mut VecDeque<Step>) {
+    for step in inbox.try_iter() {
+        match step {
+            Step::Read(read) => read(Err(StorageError::DiskFull)),
+            Step::Apply(..) | Step::Then(_) => received.push_back(step),
         }
     }
 }
@@ -276,17 +297,18 @@ fn apply(
     store: &RocksStore,
     batch: &WriteBatch,
     progress: &Progress,
-    report: &Report,
+    mut on_full: impl FnMut(),
 ) -> Result<(), StorageError> {
     loop {
         match store.write(batch) {
             Err(StorageError::DiskFull) if !progress.lock().is_closing => {
                 progress.note(|state| state.is_full = true);
+                on_full();
                 thread::sleep(SPACE_PAUSE);
             }
             Err(error @ StorageError::Damaged { .. }) => {
                 if store.mark_broken(&error) {
-                    report(StorageEvent::WriteFailed(store.id(), error));
+                    (progress.report)(StorageEvent::WriteFailed(store.id(), error));
                 }
                 return Ok(());
             }
@@ -305,13 +327,43 @@ mod tests {
     use super::*;
     use crate::disk::tests::TempDir;
 
+    /// Queues a read that returns whether the batches before it were applied.
+    fn reached(behind: &WriteBehind) -> Receiver<Result<(), StorageError>> {
+        let (sender, written) = channel();
+        behind.read(move |result| drop(sender.send(result)));
+        written
+    }
+
+    #[test]
+    fn no_call_waits_for_a_stalled_store() {
+        let dir = TempDir::new("stalled");
+        let shared = Shared::new(RocksConfig::default());
+        let store = RocksStore::open(&shared, &dir.path().join("1"), ShardId(1)).unwrap();
+        let (sender, reports) = channel();
+        let report: Report = Arc::new(move |event| drop(sender.send(event)));
+        let mut behind = WriteBehind::start(channel().0, report).unwrap();
+        let (stall, end) = channel::<()>();
+        behind.read(move |_| assert!(end.recv().is_err()));
+        let mut batch = WriteBatch::default();
+        batch.put(Family::Lock, "key", vec![0; BYTES_MAX / 2]);
+        (0..3).for_each(|_| behind.write(&store, batch.clone()));
+        assert_eq!(reports.try_recv(), Ok(StorageEvent::Congested(true)));
+        let question = ReadRequest::Get { family: Family::Lock, key: "key".into() };
+        assert_eq!(behind.changes(ShardId(1), &question), Ok(true));
+        let read = reached(&behind);
+        assert_eq!(read.try_recv(), Err(TryRecvError::Empty));
+        drop(stall);
+        assert_eq!(read.recv(), Ok(Ok(())));
+        assert_eq!(reports.try_iter().collect::<Vec<_>>(), [StorageEvent::Congested(false)]);
+    }
+
     #[test]
     fn after_a_failure_nothing_is_read_or_begun() {
         let dir = TempDir::new("behind");
         let shared = Shared::new(RocksConfig::default());
         let open = |id| RocksStore::open(&shared, &dir.path().join(format!("{id}")), ShardId(id));
         let whole = open(1).unwrap();
-        let broken = RocksStore::without_families(&dir.path().join("broken"), ShardId(2));
+        let broken = RocksStore::without_families(&shared, &dir.path().join("broken"), ShardId(2));
         let (jobs, worker) = channel();
         let (sender, reports) = channel();
         let report: Report = Arc::new(move |event| drop(sender.send(event)));
@@ -325,7 +377,8 @@ mod tests {
         assert!(matches!(worker.recv(), Ok(Job::Flush(Token(1), _))));
         behind.write(&whole, batch.clone());
         assert_eq!(behind.pending.len(), 1, "an applied batch was kept");
-        assert_eq!(behind.wait_for(ShardId(1), &question), Ok(()));
+        assert_eq!(reached(&behind).recv(), Ok(Ok(())));
+        assert_eq!(behind.changes(ShardId(1), &question), Ok(false));
         assert_eq!(
             whole.db().get_cf(whole.family(Family::Lock).unwrap(), "key").unwrap().unwrap(),
             b"value"
@@ -333,9 +386,9 @@ mod tests {
 
         behind.write(&broken, batch.clone());
         behind.then(Job::Flush(Token(2), whole.clone()));
-        assert!(behind.wait_for_all().is_err());
+        assert!(reached(&behind).recv().is_err(), "a read ran after the failure");
         assert!(
-            behind.wait_for(ShardId(1), &question).is_err(),
+            behind.changes(ShardId(1), &question).is_err(),
             "it reads another store than the broken one"
         );
         behind.close();

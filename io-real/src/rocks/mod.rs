@@ -3,13 +3,14 @@
 //! Performs the core's storage effects. Until a flush, writes are durable only in the Raft log. The core purges the
 //! log only after a flush.
 //!
-//! Threads: reads run on the caller's thread. Writes run on one thread, in order. Flushes, incoming snapshots and
-//! removals run on a worker. Each outgoing snapshot has its own thread.
+//! Threads: writes run on one thread, in order. Reads run on the caller's thread, or behind the writes that they depend
+//! on. A worker opens, flushes and removes stores, and installs snapshots. Each outgoing snapshot has its own thread.
 //!
 //! # Invariants
 //!
 //! * A flush covers all column families (`atomic_flush`), so after a crash they contain the same moment.
 //! * All stores share one block cache and one limit for memtables.
+//! * The caller never waits for a write, a flush or a compaction.
 //! * No write goes to RocksDB's own log.
 
 mod arrival;
@@ -17,6 +18,7 @@ mod behind;
 #[cfg(test)]
 mod conformance;
 mod encrypted;
+mod memtables;
 mod options;
 mod pool;
 mod snapshot;

@@ -2,12 +2,12 @@
 
 use rocksdb::{
     BlockBasedOptions, Cache, DBCompressionType, Env, LruCacheOptions, Options, SliceTransform,
-    WriteBufferManager,
 };
 use shardforge_core::storage::port::Family;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::memtables::Memtables;
 use crate::security::encryption::DataKeys;
 
 /// Sizes for all stores of a node together.
@@ -54,12 +54,16 @@ impl Default for RocksConfig {
 
 /// The block cache has two to the power of this many shards.
 const CACHE_SHARD_BITS: i32 = 1;
+/// The largest memtable of a column family.
+const MEMTABLE_BYTES: usize = 32 << 20;
+/// A memtable grows in steps of this size. With RocksDB's 1 MiB, a few rows in each store would use up the limit.
+const MEMTABLE_BLOCK_BYTES: usize = 16 << 10;
 
 /// What all stores of a node share.
 pub(super) struct Shared {
     config: RocksConfig,
     cache: Cache,
-    buffers: WriteBufferManager,
+    pub(super) memtables: Arc<Memtables>,
     pub(super) environment: Option<Env>,
 }
 
@@ -92,16 +96,12 @@ impl Shared {
         lru.set_capacity(config.block_cache_bytes);
         lru.set_num_shard_bits(CACHE_SHARD_BITS);
         let cache = Cache::new_lru_cache_opts(&lru);
-        let buffers = WriteBufferManager::new_write_buffer_manager_with_cache(
-            config.write_buffer_bytes,
-            false,
-            cache.clone(),
-        );
+        let memtables = Arc::new(Memtables::new(config.write_buffer_bytes, &cache));
         Self {
             environment: config.keys.clone().map(super::encrypted::environment),
             config,
             cache,
-            buffers,
+            memtables,
         }
     }
 
@@ -111,7 +111,9 @@ impl Shared {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
-        options.set_write_buffer_manager(&self.buffers);
+        options.set_write_buffer_manager(&self.memtables.manager);
+        // The end of a read must not free memtables or remove files on the node's thread.
+        options.set_avoid_unnecessary_blocking_io(true);
         // Writes to the same store rarely overlap, so concurrent memtable writes would only add synchronisation.
         options.set_allow_concurrent_memtable_write(false);
         options.set_max_background_jobs(self.config.background_jobs);
@@ -153,10 +155,11 @@ impl Shared {
         if self.config.universal_compaction {
             options.set_compaction_style(rocksdb::DBCompactionStyle::Universal);
         }
-        options.set_write_buffer_size(32 << 20);
+        options.set_write_buffer_size(MEMTABLE_BYTES);
+        options.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
         options.set_max_write_buffer_number(self.config.write_buffers_max);
         options.set_level_compaction_dynamic_level_bytes(true);
-        // Allow many files before writes are slowed down. Slow writes delay reads and, in the end, the node's thread.
+        // Allow many files before writes are slowed down. Slow writes delay reads and commits.
         options.set_level_zero_slowdown_writes_trigger(40);
         options.set_level_zero_stop_writes_trigger(80);
         if versioned {
@@ -167,7 +170,8 @@ impl Shared {
                 without_timestamp,
                 Some(has_timestamp),
             ));
-            options.set_memtable_prefix_bloom_ratio(0.05);
+            let ratio = self.memtables.next_filter_bytes() as f64 / MEMTABLE_BYTES as f64;
+            options.set_memtable_prefix_bloom_ratio(ratio.min(0.05));
         }
         options
     }

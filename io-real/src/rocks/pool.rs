@@ -105,6 +105,31 @@ fn serve((jobs, arrived): &JobQueue) {
     }
 }
 
+/// Starts jobs on the worker threads.
+pub(super) struct JobStarter {
+    queue: Arc<JobQueue>,
+    report: Report,
+}
+
+impl JobStarter {
+    /// Runs a job and reports its result.
+    pub(super) fn run<T>(
+        self,
+        job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+        event: impl FnOnce(Result<T, StorageError>) -> StorageEvent + Send + 'static,
+    ) {
+        let report = self.report;
+        let job = move || {
+            report(event(
+                catch_unwind(AssertUnwindSafe(job))
+                    .unwrap_or_else(|_| Err(StorageError::Io("a worker panicked".into()))),
+            ))
+        };
+        locked(&self.queue.0).push_back(Some(Box::new(job)));
+        self.queue.1.notify_one();
+    }
+}
+
 impl WorkerPool {
     pub(super) fn start(count: usize, directory: PathBuf, report: Report) -> io::Result<Self> {
         let queue = Arc::<JobQueue>::default();
@@ -125,21 +150,9 @@ impl WorkerPool {
         })
     }
 
-    /// Runs a job and reports its result.
-    pub(super) fn run<T>(
-        &self,
-        job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
-        event: impl FnOnce(Result<T, StorageError>) -> StorageEvent + Send + 'static,
-    ) {
-        let report = Arc::clone(&self.report);
-        let job = move || {
-            report(event(
-                catch_unwind(AssertUnwindSafe(job))
-                    .unwrap_or_else(|_| Err(StorageError::Io("a worker panicked".into()))),
-            ))
-        };
-        locked(&self.queue.0).push_back(Some(Box::new(job)));
-        self.queue.1.notify_one();
+    /// Returns a handle with which any thread can start jobs.
+    pub(super) fn starter(&self) -> JobStarter {
+        JobStarter { queue: Arc::clone(&self.queue), report: Arc::clone(&self.report) }
     }
 
     pub(super) fn perform(&mut self, token: Token, request: WorkerRequest) {
@@ -165,7 +178,7 @@ impl WorkerPool {
             }
             _ => Ok(Bytes::new()),
         };
-        self.run(
+        self.starter().run(
             move || job().map_err(|error| explain_io(&error)),
             move |result| StorageEvent::Worked(token, result),
         );

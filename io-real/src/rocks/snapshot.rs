@@ -1,6 +1,5 @@
 //! Outgoing snapshots: each has a thread that holds a RocksDB snapshot and reads it in chunks.
 
-use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
@@ -10,7 +9,8 @@ use shardforge_core::storage::versioned::Cursor;
 
 use bytes::Bytes;
 
-use super::store::{Report, RocksCursor, RocksStore, walking};
+use super::behind::WriteBehind;
+use super::store::{Report, RocksCursor, RocksStore, explain_io, walking};
 
 /// An open snapshot. Dropping it releases the state.
 pub(super) struct Pinned {
@@ -18,14 +18,33 @@ pub(super) struct Pinned {
 }
 
 impl Pinned {
-    /// Opens a snapshot of the present state. Returns when it is open.
-    pub(super) fn open(store: RocksStore, report: Report) -> Result<Self, StorageError> {
+    /// Opens a snapshot of the state after all batches so far. The thread reports when it is open.
+    pub(super) fn open(
+        token: Token,
+        store: RocksStore,
+        behind: &WriteBehind,
+        report: Report,
+    ) -> Result<Self, StorageError> {
         let (requests, inbox) = channel();
-        let (pinned, wait) = channel();
-        let run = move || serve(&store, &inbox, &pinned, &report);
-        let failed = |e: io::Error| StorageError::Io(e.to_string());
-        thread::Builder::new().name("snapshot".into()).spawn(run).map_err(failed)?;
-        wait.recv().map_err(|_| StorageError::Io("the snapshot thread ended".into()))?;
+        let (begin, begun) = channel::<(Result<(), StorageError>, Sender<()>)>();
+        let run = move || {
+            let Ok((written, pause)) = begun.recv() else { return };
+            let snapshot = written.and_then(|()| store.check_whole());
+            let snapshot = snapshot.map(|()| store.db().snapshot());
+            drop(pause);
+            report(StorageEvent::SnapshotOpened(
+                token,
+                snapshot.as_ref().map(drop).map_err(Clone::clone),
+            ));
+            serve(&store, &snapshot, &inbox, &report);
+        };
+        thread::Builder::new().name("snapshot".into()).spawn(run).map_err(|e| explain_io(&e))?;
+        behind.read(move |written| {
+            let (pause, end) = channel();
+            drop(begin.send((written, pause)));
+            // No later batch is applied before `pause` is dropped.
+            let _ = end.recv();
+        });
         Ok(Self { requests })
     }
 
@@ -38,16 +57,14 @@ impl Pinned {
 
 fn serve(
     store: &RocksStore,
+    snapshot: &Result<rocksdb::Snapshot<'_>, StorageError>,
     inbox: &Receiver<(Token, usize)>,
-    pinned: &Sender<()>,
     report: &Report,
 ) {
-    let snapshot = store.db().snapshot();
-    // `open` waits for this message, so sending cannot fail.
-    let _ = pinned.send(());
     let mut at = (Family::Data, Bytes::new());
     while let Ok((token, bytes_max)) = inbox.recv() {
-        let chunk = next_chunk(store, &snapshot, &mut at, bytes_max);
+        let snapshot = snapshot.as_ref().map_err(Clone::clone);
+        let chunk = snapshot.and_then(|snapshot| next_chunk(store, snapshot, &mut at, bytes_max));
         report(StorageEvent::SnapshotChunk(token, chunk));
     }
 }

@@ -15,6 +15,7 @@ use shardforge_core::base::limit;
 use shardforge_core::storage::port::{Family, StorageError, StorageEvent, WriteBatch, WriteOp};
 use shardforge_core::storage::versioned::{Cursor, Readable};
 
+use super::memtables::Memtables;
 use super::options::{Shared, family_name};
 
 /// Callback for answers from other threads.
@@ -31,6 +32,7 @@ pub(super) struct RocksStore {
     id: ShardId,
     path: Arc<Path>,
     db: Arc<DB>,
+    pub(super) memtables: Arc<Memtables>,
     /// The damage that has made a write fail. The store lacks that write, so it must not be read or flushed.
     broken: Arc<OnceLock<StorageError>>,
     /// Counts the verifications. One ends when the next begins.
@@ -67,20 +69,23 @@ impl RocksStore {
         });
         let db = DB::open_cf_descriptors(&shared.database(), path, families)
             .map_err(|e| explain_open(id, &e))?;
+        let db = Arc::new(db);
+        shared.memtables.add(id, &db);
         Ok(Self {
             id,
             path: path.into(),
             broken: Arc::default(),
             fills_cache: true,
             verifications: Arc::default(),
-            db: Arc::new(db),
+            db,
+            memtables: Arc::clone(&shared.memtables),
             environment: shared.environment.clone(),
         })
     }
 
     /// Creates a store whose writes fail.
     #[cfg(test)]
-    pub(super) fn without_families(path: &Path, id: ShardId) -> Self {
+    pub(super) fn without_families(shared: &Shared, path: &Path, id: ShardId) -> Self {
         let mut options = rocksdb::Options::default();
         options.create_if_missing(true);
         Self {
@@ -90,6 +95,7 @@ impl RocksStore {
             fills_cache: true,
             verifications: Arc::default(),
             environment: None,
+            memtables: Arc::clone(&shared.memtables),
             db: Arc::new(DB::open(&options, path).unwrap()),
         }
     }
@@ -134,14 +140,19 @@ impl RocksStore {
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         options.set_no_slowdown(true);
-        match self.db.write_opt(build()?, &options) {
+        let built = build()?;
+        let bytes = built.size_in_bytes();
+        match self.db.write_opt(built, &options) {
             // RocksDB has stopped writes for a while. A batch cannot be skipped, so wait.
             Err(error) if error.kind() == ErrorKind::Incomplete => {
                 options.set_no_slowdown(false);
-                self.db.write_opt(build()?, &options).map_err(|e| explain(self.id, &e))
+                self.db.write_opt(build()?, &options)
             }
-            done => done.map_err(|e| explain(self.id, &e)),
+            done => done,
         }
+        .map_err(|e| explain(self.id, &e))?;
+        self.memtables.count(bytes);
+        Ok(())
     }
 
     /// Removes all pairs. Not durable before the next flush.
@@ -192,6 +203,7 @@ impl RocksStore {
     pub(super) fn mark_broken(&self, error: &StorageError) -> bool {
         let is_first = self.broken.set(error.clone()).is_ok();
         if is_first {
+            self.memtables.remove(self.id);
             let _ = std::fs::write(self.path.join(DAMAGED), b"");
         }
         is_first

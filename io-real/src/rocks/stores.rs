@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread::{self, JoinHandle};
 
 use shardforge_core::base::id::{ShardId, Token};
-use shardforge_core::storage::port::{ReadRequest, StorageEffect, StorageError, StorageEvent};
+use shardforge_core::storage::port::{
+    ReadReply, ReadRequest, StorageEffect, StorageError, StorageEvent,
+};
 use shardforge_core::storage::versioned::answer;
 
 use super::behind::WriteBehind;
@@ -23,8 +25,10 @@ use crate::disk::{make_directory, sync_directory, write_durably};
 /// The stores of a node with their threads. See the module.
 pub struct RocksStores {
     directory: PathBuf,
-    shared: Shared,
+    shared: Arc<Shared>,
     stores: BTreeMap<ShardId, RocksStore>,
+    /// The stores that the worker is opening.
+    opening: Vec<(ShardId, Receiver<RocksStore>)>,
     snapshots: BTreeMap<Token, (ShardId, Pinned)>,
     report: Report,
     behind: WriteBehind,
@@ -58,7 +62,8 @@ impl RocksStores {
                 config.temporary.clone().unwrap_or_else(|| directory.to_owned()),
                 Arc::clone(&report),
             )?,
-            shared: Shared::new(config),
+            shared: Arc::new(Shared::new(config)),
+            opening: Vec::new(),
             stores: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             report,
@@ -69,10 +74,9 @@ impl RocksStores {
 
     /// Performs an effect. Appends answers that are ready at once to `ready`, in order.
     pub fn perform(&mut self, effect: StorageEffect, ready: &mut VecDeque<StorageEvent>) {
+        self.take_opened();
         match effect {
-            StorageEffect::Open(token, id) => {
-                ready.push_back(StorageEvent::Opened(token, self.open_store(id)));
-            }
+            StorageEffect::Open(token, id) => self.open_store(token, id),
             StorageEffect::Drop(token, id) => self.drop_store(token, id),
             StorageEffect::Verify { token, store, is_urgent } => {
                 self.in_thread(token, store, move |store| upkeep::verify(store, is_urgent))
@@ -89,11 +93,11 @@ impl RocksStores {
                 Err(error) => ready.push_back(StorageEvent::Flushed(token, Err(error))),
             },
             StorageEffect::OpenSnapshot(token, id) => {
-                let written = self.behind.wait_for_all();
-                let store = written.and_then(|()| self.store(id).cloned());
-                let opened = store.and_then(|s| Pinned::open(s, Arc::clone(&self.report)));
-                let opened = opened.map(|pinned| drop(self.snapshots.insert(token, (id, pinned))));
-                ready.push_back(StorageEvent::SnapshotOpened(token, opened));
+                let (store, report) = (self.store(id).cloned(), Arc::clone(&self.report));
+                match store.and_then(|store| Pinned::open(token, store, &self.behind, report)) {
+                    Ok(pinned) => drop(self.snapshots.insert(token, (id, pinned))),
+                    Err(error) => ready.push_back(StorageEvent::SnapshotOpened(token, Err(error))),
+                }
             }
             StorageEffect::ReadSnapshotChunk { token, snapshot, bytes_max } => {
                 let pinned = self.snapshots.get(&snapshot).ok_or(StorageError::Missing);
@@ -128,8 +132,9 @@ impl RocksStores {
     /// Flushes and closes all stores. No effect may follow.
     pub fn close(&mut self) {
         self.snapshots.clear();
-        let whole = self.behind.wait_for_all().is_ok();
         self.end_threads();
+        self.take_opened();
+        let whole = self.behind.check().is_ok();
         for store in std::mem::take(&mut self.stores).into_values() {
             if whole {
                 // If the flush fails, the next start applies the missing entries from the log.
@@ -143,24 +148,29 @@ impl RocksStores {
         store.check_whole().map(|()| store)
     }
 
-    /// Opens a store and creates it if needed. Returns whether it contains data.
-    fn open_store(&mut self, id: ShardId) -> Result<bool, StorageError> {
-        if !self.stores.contains_key(&id) {
-            let shard = self.folder(id);
-            let prepared = make_directory(&shard.join("data"))
-                .and_then(|()| make_directory(&shard.join("wal/checkpoints")))
-                .and_then(|()| make_directory(&shard.join("indexes")))
-                .and_then(|()| write_metadata(&shard, id))
+    /// Lets the worker open a store, and create it if needed.
+    fn open_store(&mut self, token: Token, id: ShardId) {
+        let (opened, opening) = channel();
+        self.opening.push((id, opening));
+        let (open, shard) = (self.stores.get(&id).cloned(), self.folder(id));
+        let (shared, report) = (Arc::clone(&self.shared), Arc::clone(&self.report));
+        self.behind.then(Job::Open(Box::new(move || {
+            let store = open.map_or_else(|| open_folder(&shared, &shard, id), Ok);
+            let has_data = store.and_then(|store| {
+                let has_data = store.is_empty().map(|is_empty| !is_empty);
+                drop(opened.send(store));
+                has_data
+            });
+            report(StorageEvent::Opened(token, has_data));
+        })));
+    }
 
-                // Make the directories' names durable: the log purges entries because this store contains them.
-                .and_then(|()| sync_directory(&shard))
-                .and_then(|()| sync_directory(&self.directory));
-            prepared.map_err(|e| explain_io(&e))?;
-            let store = RocksStore::open(&self.shared, &shard.join("data"), id)?;
-            self.stores.insert(id, store);
-        }
-        self.behind.wait_for_all()?;
-        Ok(!self.store(id)?.is_empty()?)
+    /// Takes over the stores that the worker has opened.
+    fn take_opened(&mut self) {
+        self.opening.retain(|(id, opening)| {
+            let opened = opening.try_recv().map(|store| drop(self.stores.insert(*id, store)));
+            opened == Err(TryRecvError::Empty)
+        });
     }
 
     /// Finishes all queued work and ends the threads.
@@ -179,6 +189,7 @@ impl RocksStores {
 
     fn drop_store(&mut self, token: Token, id: ShardId) {
         self.snapshots.retain(|_, (of, _)| *of != id);
+        self.opening.retain(|(of, _)| *of != id);
         let store = self.stores.remove(&id).inspect(|store| {
             store.verifications.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         });
@@ -199,17 +210,25 @@ impl RocksStores {
         }
     }
 
+    /// Returns the answer if no waiting batch can change it. Otherwise it is reported later.
     fn read(&mut self, token: Token, id: ShardId, request: ReadRequest) -> Option<StorageEvent> {
-        let store = self.behind.wait_for(id, &request).and_then(|()| self.store(id));
-        if let (Ok(store), ReadRequest::Block { .. }) = (&store, &request) {
-            let store = RocksStore::clone(store).uncached();
-            self.pool.run(
-                move || answer(&store, &request),
-                move |reply| StorageEvent::Read(token, reply),
-            );
-            return None;
+        let event = move |reply| StorageEvent::Read(token, reply);
+        let (must_wait, store) = match (self.behind.changes(id, &request), self.store(id)) {
+            (Ok(must_wait), Ok(store)) => (must_wait, store),
+            (Err(error), _) | (_, Err(error)) => return Some(event(Err(error))),
+        };
+        if let ReadRequest::Block { .. } = request {
+            let (store, starter) = (store.clone().uncached(), self.pool.starter());
+            let start =
+                move |written| starter.run(move || answer_after(written, &store, &request), event);
+            if must_wait { self.behind.read(start) } else { start(Ok(())) }
+        } else if must_wait {
+            let (store, report) = (store.clone(), Arc::clone(&self.report));
+            self.behind.read(move |written| report(event(answer_after(written, &store, &request))));
+        } else {
+            return Some(event(answer(store, &request)));
         }
-        Some(StorageEvent::Read(token, store.and_then(|store| answer(store, &request))))
+        None
     }
 }
 
@@ -218,6 +237,30 @@ impl Drop for RocksStores {
         self.snapshots.clear();
         self.end_threads();
     }
+}
+
+/// Reads after the writes that the request has waited for.
+fn answer_after(
+    written: Result<(), StorageError>,
+    store: &RocksStore,
+    request: &ReadRequest,
+) -> Result<ReadReply, StorageError> {
+    written?;
+    store.check_whole()?;
+    answer(store, request)
+}
+
+fn open_folder(shared: &Shared, shard: &Path, id: ShardId) -> Result<RocksStore, StorageError> {
+    let prepare = || {
+        for folder in ["data", "wal/checkpoints", "indexes"] {
+            make_directory(&shard.join(folder))?;
+        }
+        write_metadata(shard, id)?;
+        // Make the directories' names durable: the log purges entries because this store contains them.
+        shard.ancestors().take(2).try_for_each(sync_directory)
+    };
+    prepare().map_err(|e| explain_io(&e))?;
+    RocksStore::open(shared, &shard.join("data"), id)
 }
 
 fn write_metadata(shard: &Path, id: ShardId) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! The worker thread for long jobs: flushes, incoming snapshots, removals.
+//! The worker thread for long jobs: flushes, incoming snapshots, the opening and removal of stores.
 //!
 //! Each job installs one chunk of a snapshot, so that jobs of other stores do not wait for the whole snapshot.
 
@@ -20,6 +20,7 @@ use crate::disk::sync_directory;
 
 /// A long job.
 pub(super) enum Job {
+    Open(Box<dyn FnOnce() + Send>),
     Flush(Token, RocksStore),
     Stage { token: Token, path: PathBuf, chunk: Bytes },
     Install { token: Token, store: RocksStore, path: PathBuf },
@@ -33,6 +34,7 @@ pub(super) fn work(inbox: &Receiver<Job>, report: &Report) {
     let mut installations = BTreeMap::new();
     while let Ok(job) = inbox.recv() {
         match job {
+            Job::Open(open) => open(),
             Job::Flush(token, store) => {
                 let done = store.flush();
                 drop(store);
@@ -92,6 +94,7 @@ fn collect(store: &RocksStore, task: &Collection) -> Result<Collected, StorageEr
 /// Closes a store and removes its files. They are renamed first, so that a crash leaves all of them or none.
 fn remove(store: Option<RocksStore>, shard: &Path) -> io::Result<()> {
     if let Some(store) = store {
+        store.memtables.remove(store.id());
         // Snapshots were released before. A compaction ends here, so the wait is short.
         store.db().cancel_all_background_work(true);
         while store.is_shared() {

@@ -1,7 +1,7 @@
 //! Clients that create tables and insert rows to fill the logs.
 
 use shardforge_core::base::time::Mono;
-use shardforge_io_sim::{ClientScript, Next, Outcome, World};
+use shardforge_io_sim::{ClientScript, Fault, FaultPlan, Next, Outcome, World};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -65,6 +65,14 @@ pub(crate) fn keep_writing(world: &mut World, clients: u32, row_bytes: usize) {
         let next = 1_000_000 * (client + 1);
         world.add_client(Box::new(Writer { next, row_bytes }));
     }
+}
+
+/// Injects a fault now.
+pub(crate) fn strike(world: &mut World, fault: Fault) {
+    let mut plan = FaultPlan::none();
+    plan.events.push((Duration::ZERO, fault));
+    world.schedule(&plan);
+    world.run_for(Duration::from_millis(1));
 }
 
 struct Writer {

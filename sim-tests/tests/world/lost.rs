@@ -14,7 +14,7 @@ use shardforge_io_sim::host::Host;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
-use crate::filler::{add, fill};
+use crate::filler::{add, fill, strike};
 
 const SHARD: ShardId = ShardId(1);
 const ROWS: u32 = 300;
@@ -30,13 +30,6 @@ fn filled() -> (World, [NodeId; 3]) {
     let mut nodes = [1, 2, 3].map(NodeId::machine);
     nodes.sort_by_key(|id| (*id != leader, *id != NodeId::machine(2)));
     (world, nodes)
-}
-
-fn strike(world: &mut World, fault: Fault) {
-    let mut plan = FaultPlan::none();
-    plan.events.push((Duration::ZERO, fault));
-    world.schedule(&plan);
-    world.run_for(Duration::from_millis(1));
 }
 
 fn is_damaged(host: &Host) -> bool {

@@ -1,10 +1,13 @@
 //! Tests of the core in the simulated cluster.
 
 mod aimed;
+mod commits;
 mod filler;
+mod gateways;
 mod idle;
 mod install;
 mod lost;
+mod majority;
 mod memory;
 mod notify;
 mod recovery;
@@ -16,6 +19,7 @@ mod scripts;
 mod segments;
 mod sequences;
 mod smoke;
+mod space;
 mod stopped;
 
 /// A simulated transaction allocates memory some hundred times.

@@ -19,6 +19,7 @@ use crate::raft::{
 use crate::replica::command::{Command, ScrubOrder};
 use crate::replica::machine::Machine;
 use crate::step::Mutex;
+use crate::step::channel::oneshot;
 use crate::storage::port::{Family, StorageEffect, WriteOp};
 
 /// One shard's state machine.
@@ -58,6 +59,10 @@ impl StateMachine for ShardMachine {
         self.scrubber.begin(&self.store, order, self.machine.threshold());
         answers.extend(self.write(&entries[at + 1..]));
         answers
+    }
+
+    fn busy(&self) -> Option<oneshot::Receiver<()>> {
+        self.store.outbox.end_of_congestion()
     }
 
     fn open_snapshot(&self) -> LocalBoxFuture<'_, Result<OpenSnapshot, SnapshotError>> {

@@ -1,0 +1,129 @@
+//! Tests of commits that take long, and of the cost of commits in several shards.
+
+use std::time::Duration;
+
+use shardforge_core::base::id::{NodeId, ShardId};
+use shardforge_io_sim::ailment::Ailment;
+use shardforge_io_sim::trace::Trace;
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
+
+use crate::filler::strike;
+use crate::remote::Remote;
+
+const FIRST: NodeId = NodeId::machine(1);
+const PARENTS: u32 = 12_000;
+
+/// Returns a cluster whose first node has the only replicas, and a client of its last node.
+fn one_replica(nodes: u32, shards: u32) -> (World, Remote) {
+    let mut cluster = Cluster::of(nodes);
+    cluster.config.replication_factor = 1;
+    cluster.config.initial_shard_count = shards;
+    cluster.config.row_cache_bytes = 0;
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    let client = (0..nodes).map(|_| Remote::of(&mut world)).fold(Remote::default(), |_, last| last);
+    (world, client)
+}
+
+#[test]
+fn a_single_node_waits_for_the_outcome_of_a_commit_on_a_slow_disk() {
+    for shards in [1, 4] {
+        let (mut world, client) = one_replica(1, shards);
+        client.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
+        client.rows(&mut world, "BEGIN; INSERT INTO t SELECT generate_series(1, 20)");
+        client.send("COMMIT");
+        strike(&mut world, Fault::Ail(FIRST, Ailment::Space(100)));
+        world.run_for(Duration::from_secs(13));
+        assert!(client.is_waiting(), "{:?}", client.outcome(&mut world));
+        strike(&mut world, Fault::Ail(FIRST, Ailment::Space(0)));
+        let outcome = client.outcome(&mut world);
+        assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
+    }
+}
+
+/// The shard needs two seconds to read the referenced rows. That is more than the time limit of one request.
+#[test]
+fn a_commit_with_many_references_succeeds_on_a_slow_node() {
+    for nodes in [1, 2] {
+        let (mut world, client) = one_replica(nodes, 1);
+        for sql in [
+            "CREATE TABLE parents (id int PRIMARY KEY)",
+            "CREATE TABLE children (id int PRIMARY KEY REFERENCES parents)",
+            &format!("INSERT INTO parents SELECT generate_series(1, {PARENTS})"),
+            &format!("BEGIN; INSERT INTO children SELECT generate_series(1, {PARENTS})"),
+        ] {
+            client.rows(&mut world, sql);
+        }
+        strike(&mut world, Fault::Ail(FIRST, Ailment::SlowNode(Duration::from_millis(18))));
+        client.rows(&mut world, "COMMIT");
+        strike(&mut world, Fault::Ail(FIRST, Ailment::SlowNode(Duration::ZERO)));
+        let count = client.rows(&mut world, "SELECT count(*) FROM children");
+        assert_eq!(count, [[Some(PARENTS.to_string())]]);
+    }
+}
+
+/// The locks are lost with the leader, so only the check of the commit protects the references.
+#[test]
+fn a_commit_with_many_locks_fails_if_one_of_their_rows_was_deleted() {
+    for locking in ["INSERT INTO children SELECT id FROM parents", "SELECT FROM parents FOR UPDATE"]
+    {
+        let (mut world, client) = one_replica(2, 1);
+        for sql in [
+            "CREATE TABLE parents (id int PRIMARY KEY); CREATE TABLE notes (id int)",
+            "CREATE TABLE children (id int PRIMARY KEY REFERENCES parents)",
+            "INSERT INTO parents SELECT generate_series(1, 5000)",
+            "SET transaction_retry = off",
+            "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO notes VALUES (1)",
+            locking,
+        ] {
+            client.rows(&mut world, sql);
+        }
+        world.crash(FIRST);
+        world.run_for(Duration::from_secs(3));
+        Remote::of(&mut world).rows(&mut world, "DELETE FROM parents WHERE id = 4321");
+        let outcome = client.ask(&mut world, "COMMIT");
+        assert!(
+            matches!(&outcome, Outcome::Failed { error, .. } if &error.state.0 == b"40001"),
+            "{locking}: {outcome:?}"
+        );
+    }
+}
+
+#[test]
+fn the_outcome_of_a_commit_in_several_shards_shares_the_entry_of_the_next_commit() {
+    let (mut world, client) = one_replica(1, 2);
+    client.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY, n int)");
+    client.rows(&mut world, "INSERT INTO t SELECT generate_series(1, 20), 0");
+    let entries = |world: &World| -> u64 {
+        let replicas = world.hosts()[&FIRST].node.as_ref().expect("it runs").raft_status();
+        replicas[1..].iter().filter_map(|(_, status)| status.last_log).map(|at| at.index).sum()
+    };
+    let before = entries(&world);
+    for _ in 0..50 {
+        client.rows(&mut world, "UPDATE t SET n = n + 1");
+    }
+    let added = entries(&world) - before;
+    assert!((100..110).contains(&added), "{added} entries for 50 commits in two shards");
+}
+
+#[test]
+fn congested_stores_delay_writes_but_no_reads_and_cause_no_election() {
+    let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
+    world.init();
+    let (writer, reader) = (Remote::of(&mut world), Remote::of(&mut world));
+    writer.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
+    let congest = |world: &mut World, is_congested| {
+        for id in world.ids() {
+            strike(world, Fault::Ail(id, Ailment::Congested(is_congested)));
+        }
+    };
+    let leader = world.leader_of(ShardId(1));
+    congest(&mut world, true);
+    writer.send("INSERT INTO t VALUES (2)");
+    assert_eq!(reader.rows(&mut world, "SELECT id FROM t WHERE id = 1").len(), 1);
+    world.run_for(Duration::from_secs(3));
+    assert!(writer.is_waiting() && world.leader_of(ShardId(1)) == leader);
+    congest(&mut world, false);
+    assert!(matches!(writer.outcome(&mut world), Outcome::Done { .. }));
+    assert_eq!(reader.rows(&mut world, "SELECT id FROM t").len(), 2);
+}

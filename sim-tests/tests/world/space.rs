@@ -1,0 +1,39 @@
+//! Tests of the return of disk space.
+
+use std::time::Duration;
+
+use shardforge_core::base::id::ShardId;
+use shardforge_core::storage::memory::MemoryStore;
+use shardforge_core::storage::port::Family;
+use shardforge_io_sim::ailment::Ailment;
+use shardforge_io_sim::trace::Trace;
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
+
+use crate::filler::{execute, fill, strike};
+
+fn use_disks(world: &mut World, percent: u8) {
+    for id in world.ids() {
+        strike(world, Fault::Ail(id, Ailment::Space(percent)));
+    }
+    world.run_for(Duration::from_secs(1));
+}
+
+fn have_rows(world: &World) -> Vec<bool> {
+    let sum = |store: &MemoryStore| store.checksum(&[Family::Data]);
+    let stores = world.hosts().values().filter_map(|host| host.stores.store(ShardId(1)).ok());
+    stores.map(|store| sum(store) != sum(&MemoryStore::default())).collect()
+}
+
+/// The purge of the logs can take the disks just below the second watermark before a table is dropped.
+#[test]
+fn a_table_that_is_dropped_after_the_disks_were_full_frees_its_space_soon() {
+    let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
+    world.init();
+    fill(&mut world, 1, 10);
+    use_disks(&mut world, 95);
+    use_disks(&mut world, 88);
+    assert_eq!(have_rows(&world), [true; 3]);
+    execute(&mut world, &["DROP TABLE t0"]);
+    world.run_for(Duration::from_secs(10));
+    assert_eq!(have_rows(&world), [false; 3]);
+}

@@ -67,7 +67,7 @@ const STALL_MIN: Duration = Duration::from_millis(500);
 /// Runs a node until it halts. Must be called where tasks can be spawned locally: in a `LocalRuntime` or a
 /// `LocalSet`.
 ///
-/// `on_serving` is called whenever the node starts to accept SQL.
+/// `on_serving` is called when the node first starts to accept SQL.
 pub async fn run<Net: Network, N, S, L>(
     network: Net,
     identity: Arc<Identity>,
@@ -171,13 +171,10 @@ async fn watch_thread() {
     }
 }
 
-/// Calls `on_serving` each time `serving` becomes true.
+/// Calls `on_serving` when `serving` first becomes true.
 async fn announce(mut serving: watch::Receiver<bool>, on_serving: impl Fn()) {
-    while serving.wait_for(|serving| *serving).await.is_ok() {
+    if serving.wait_for(|serving| *serving).await.is_ok() {
         on_serving();
-        if serving.wait_for(|serving| !*serving).await.is_err() {
-            return;
-        }
     }
 }
 

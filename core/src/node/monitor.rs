@@ -10,6 +10,7 @@ use super::host::ShardHost;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{repair, scrub};
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::NodeId;
 use crate::bug;
 use crate::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
@@ -20,6 +21,7 @@ use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 
 /// A follower that lacks more committed entries does not get the leadership.
 const LAG_MAX: u64 = 64;
+const NO_MAJORITY: &str = "no majority of the replicas is reachable";
 
 /// The alarm lasts so long after the last panic of a statement.
 const PANIC_ALARM: std::time::Duration = std::time::Duration::from_secs(600);
@@ -39,6 +41,8 @@ pub(super) struct Recovery {
     /// Some replica's disk is full, so old versions are removed before their time.
     pub(super) needs_space: Cell<bool>,
     is_reclaiming: Cell<bool>,
+    /// Clients are refused because no majority is reachable.
+    refuses_clients: Cell<bool>,
 }
 
 impl Recovery {
@@ -61,6 +65,7 @@ impl Recovery {
             drops_entries,
             needs_space,
             is_reclaiming,
+            refuses_clients: Cell::new(false),
         }
     }
 }
@@ -94,6 +99,7 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
         examine_replica(shared, &host, voters.len(), &mut problems);
         scrub::schedule(shared, &host);
     }
+    update_service(shared, problems.contains_key(&Problem::NoQuorum));
     let actions = recovery.coordinator.borrow_mut().update(now, problems);
     for action in actions {
         match action {
@@ -125,6 +131,21 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
     HealthReport { space, delay: health.delay(), was_slow: health.was_slow(now), replicas }
 }
 
+/// Refuses new clients while no majority is reachable, so that they try another node at once.
+fn update_service(shared: &Shared, lacks_majority: bool) {
+    let has_begun = shared.serving.get() && !shared.draining.get();
+    let Some(instance) = shared.instance.borrow().clone().filter(|_| has_begun) else { return };
+    if shared.recovery.refuses_clients.replace(lacks_majority) == lacks_majority {
+        return;
+    }
+    if lacks_majority {
+        instance.refuse(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, NO_MAJORITY));
+    } else {
+        instance.accept();
+    }
+    shared.outbox.push(Effect::ServiceChanged(!lacks_majority));
+}
+
 fn examine_peers(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
     let now = shared.step.now().mono;
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
@@ -141,7 +162,7 @@ fn examine_peers(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
     let lost =
         voters.iter().filter(|id| problems.contains_key(&Problem::Unreachable(**id))).count();
     if voters.len() <= 2 * lost {
-        problems.insert(Problem::NoQuorum, "no majority of the replicas is reachable".to_owned());
+        problems.insert(Problem::NoQuorum, NO_MAJORITY.to_owned());
     }
     let health = shared.recovery.health.borrow();
     if health.is_slow() {

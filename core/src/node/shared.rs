@@ -42,7 +42,7 @@ pub(super) struct Shared {
     pub(super) instance: RefCell<Option<Rc<Instance>>>,
     /// Whether this node may send messages: its incarnation is durable.
     pub(super) awake: Cell<bool>,
-    /// Whether this node accepts SQL.
+    /// Whether this node has begun to accept SQL.
     pub(super) serving: Cell<bool>,
     pub(super) draining: Cell<bool>,
     pub(super) halted: Cell<bool>,

@@ -133,7 +133,7 @@ mod tests {
             paths.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect();
         let size = |line: &str| {
             let (_, rest) = line.split_once("[data] ")?.1.split_once("Level-0 flush table #")?;
-            rest.split_once(": ")?.1.strip_suffix(" bytes OK")?.parse().ok()
+            rest.split_once(": ")?.1.split_once(" bytes OK")?.0.parse().ok()
         };
         logs.lines().filter_map(size).collect()
     }

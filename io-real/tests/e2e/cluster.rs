@@ -1,10 +1,11 @@
 //! Tests with three nodes: `init`, replication, the loss of a node, a damaged log.
 
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::server::{Directory, Server, Starting, run};
+use crate::server::{Directory, Server, Starting, get, run};
 
 struct Member {
     directory: Directory,
@@ -44,7 +45,7 @@ fn members(peers: &[String]) -> Vec<Member> {
             "--peer-addr",
             peer,
             "--http-addr",
-            "off",
+            "127.0.0.1:0",
             "--join",
             &peers.join(","),
             "--insecure",
@@ -106,6 +107,31 @@ fn three_nodes_agree_and_survive_the_loss_of_one() {
 
     let back = members[0].start().ready();
     assert_eq!(insist(&back, "SELECT count(*) FROM t"), "4\n");
+}
+
+#[test]
+fn the_last_node_reports_the_loss_of_the_majority_and_its_return() {
+    let (members, peers, mut servers) = cluster();
+    let last = servers.remove(2);
+    let status = || run(&members[2].directory, &["status", "--peer-addr", &peers[2]]);
+    servers.into_iter().for_each(Server::kill);
+    std::thread::sleep(Duration::from_secs(2));
+    assert!(get(&last.http, "/readyz").starts_with("HTTP/1.1 503"), "{}", last.log());
+    assert!(get(&last.http, "/metrics").contains("shardforge_serving 0"));
+    assert_eq!(status().status.code(), Some(3));
+    let began = Instant::now();
+    let mut login = TcpStream::connect(&last.sql).unwrap();
+    login.write_all(b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0").unwrap();
+    let mut answer = Vec::new();
+    login.read_to_end(&mut answer).unwrap();
+    let answer = String::from_utf8_lossy(&answer);
+    assert!(answer.starts_with('E') && answer.contains("C57P03"), "{answer:?}");
+    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+
+    let _back = members[0].start().ready();
+    insist(&last, "CREATE TABLE t (id int)");
+    assert!(get(&last.http, "/readyz").starts_with("HTTP/1.1 200"));
+    assert_eq!(status().status.code(), Some(0));
 }
 
 /// A bit in one node's log has changed. The node recovers the lost entries, and then its vote is needed for a

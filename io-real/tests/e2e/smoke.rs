@@ -1,18 +1,8 @@
 //! Basic tests of a node: start, SQL, HTTP, `status`, passwords, stop.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::Command;
 
-use crate::server::{Directory, Server, run};
-
-fn get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
-}
+use crate::server::{Directory, Server, get, run};
 
 #[test]
 fn psql_writes_and_reads() {

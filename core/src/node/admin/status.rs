@@ -23,6 +23,8 @@ use crate::storage::log::LogPosition;
 
 /// How long to wait for the other nodes. The answer lacks what they would have added after that.
 const PEERS_WAIT: Duration = Duration::from_millis(500);
+/// The role of a replica that does not run.
+const UNKNOWN: &str = "unknown";
 
 /// Requests the state of the cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -72,7 +74,7 @@ pub struct ShardStatus {
     pub id: ShardId,
     /// Its epoch.
     pub epoch: u64,
-    /// Its leader. `None` if the called node has no information about one.
+    /// Its leader. `None` if there is none, or if it or a majority of the replicas is not live.
     pub leader: Option<NodeId>,
     /// The leader's term.
     pub term: u64,
@@ -112,6 +114,9 @@ impl GetStatus {
             let mut status = known_status(&shared);
             for answer in answers {
                 merge(&mut status, answer);
+            }
+            if let Some(cluster) = &shared.membership.borrow().cluster {
+                show_losses(&mut status, cluster);
             }
             reply.answer(Ok(status));
         });
@@ -233,7 +238,7 @@ fn role_name(role: Role) -> &'static str {
         Role::Leader => "leader",
         Role::Learner => "learner",
         Role::Follower | Role::Candidate => "follower",
-        Role::Shutdown => "unknown",
+        Role::Shutdown => UNKNOWN,
     }
 }
 
@@ -261,6 +266,29 @@ fn merge(status: &mut ClusterStatus, other: ClusterStatus) {
                 }
             }
         }
+    }
+}
+
+/// Adds the shards that no node has returned, and removes the leaders that cannot serve. A replica keeps its last
+/// leader until another one is elected, which needs a majority.
+fn show_losses(status: &mut ClusterStatus, cluster: &ClusterRecord) {
+    let ClusterStatus { nodes, shards, .. } = status;
+    let is_live = |id: &NodeId| nodes.iter().any(|node| node.id == *id && node.live);
+    let mut known: BTreeMap<_, _> = shards.drain(..).map(|shard| (shard.id, shard)).collect();
+    for descriptor in cluster.shard_map().shards() {
+        let (id, voters) = (descriptor.id, &descriptor.replicas);
+        let unknown =
+            |node| ReplicaStatus { node, role: UNKNOWN.to_owned(), ..ReplicaStatus::default() };
+        let mut shard = known.remove(&id).unwrap_or_else(|| {
+            let replicas = voters.iter().copied().map(unknown).collect();
+            ShardStatus { id, epoch: descriptor.epoch.0, replicas, ..ShardStatus::default() }
+        });
+        let has_majority = voters.len() < 2 * voters.iter().filter(|node| is_live(node)).count();
+        shard.leader = shard.leader.filter(|leader| has_majority && is_live(leader));
+        for replica in shard.replicas.iter_mut().filter(|replica| !is_live(&replica.node)) {
+            UNKNOWN.clone_into(&mut replica.role);
+        }
+        shards.push(shard);
     }
 }
 

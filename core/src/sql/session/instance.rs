@@ -17,6 +17,7 @@ use crate::sql::protocol::ClientRequest;
 use crate::sql::statement::activity::Activity;
 use crate::sql::statement::services::{ClientInfo, InstanceConfig, Services};
 use crate::step::StepHandle;
+use crate::step::channel::watch;
 use crate::txn::source::TxnSource;
 
 /// Bits of a process number for the machine and for the session's counter. Clients expect a positive `int4`.
@@ -27,7 +28,7 @@ const COUNTER_BITS: u32 = 20;
 pub struct Instance {
     pub(crate) services: Rc<Services>,
     pub(super) plans: RefCell<PlanCache>,
-    accepting: RefCell<Option<SqlError>>,
+    refusal: watch::Sender<Option<SqlError>>,
     connected: RefCell<BTreeMap<u32, Connected>>,
     next_process: Cell<u32>,
 }
@@ -57,7 +58,7 @@ impl Instance {
         Rc::new(Self {
             services: Rc::new(Services::new(config, source, clock)),
             plans: RefCell::default(),
-            accepting: RefCell::new(Some(starting)),
+            refusal: watch::channel(Some(starting)).0,
             connected: RefCell::default(),
             next_process: Cell::new(1),
         })
@@ -65,12 +66,12 @@ impl Instance {
 
     /// Accepts clients from now on.
     pub fn accept(&self) {
-        *self.accepting.borrow_mut() = None;
+        self.refusal.send_if_modified(|refusal| refusal.take().is_some());
     }
 
-    /// Refuses new clients with this error from now on: 57P03 before `init`, 57P01 during shutdown.
+    /// Refuses new clients with this error from now on: 57P03 without a majority, 57P01 during shutdown.
     pub fn refuse(&self, why: SqlError) {
-        *self.accepting.borrow_mut() = Some(why);
+        self.refusal.send_if_modified(|refusal| refusal.replace(why).is_none());
     }
 
     /// Ends every session as soon as it is idle.
@@ -116,8 +117,16 @@ impl Instance {
         }
     }
 
-    pub(super) fn refusal(&self) -> Option<SqlError> {
-        self.accepting.borrow().clone()
+    /// Returns the error for new clients, as soon as there is one.
+    pub(super) async fn refusal(&self) -> SqlError {
+        let mut refusal = self.refusal.subscribe();
+        loop {
+            if let Some(error) = refusal.borrow_and_update().clone() {
+                return error;
+            }
+            // The sender is a part of this instance, so it is not dropped.
+            let _ = refusal.changed().await;
+        }
     }
 
     pub(super) fn register(

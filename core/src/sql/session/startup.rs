@@ -1,6 +1,9 @@
 //! Start of a session: authentication, and the messages before the first query.
 
+use std::pin::pin;
 use std::rc::Rc;
+
+use futures_util::future::{Either, select};
 
 use super::inbox::Signal;
 use super::session::{End, Flow, Session, violation};
@@ -32,12 +35,7 @@ impl Session {
             ClientRequest::Cancel { .. } | ClientRequest::Terminate => return Err(End::Quietly),
             _ => return Err(violation("expected a start-up message")),
         };
-        if let Some(refusal) = self.instance.refusal() {
-            return Err(End::Fatal(refusal));
-        }
-        let services = Rc::clone(&self.services);
-        let newest = services.catalog.refresh(&services.source).await;
-        let catalog = newest.map_err(|failure| End::Fatal(failure.into()))?;
+        let catalog = self.newest_catalog().await.map_err(End::Fatal)?;
         self.authenticate(&catalog, &user).await?;
         let database = if database.is_empty() { user } else { database };
         let Some(found) = catalog.database(&database) else {
@@ -55,6 +53,15 @@ impl Session {
         self.settings.log_in(Rc::clone(&self.user));
         self.settings.freeze_initial();
         self.apply_parameters(&parameters, &catalog).map_err(End::Fatal)
+    }
+
+    /// Returns the current catalog, unless the node refuses clients now or begins to do so during the wait.
+    async fn newest_catalog(&self) -> Result<Rc<Catalog>, SqlError> {
+        let newest = self.services.catalog.refresh(&self.services.source);
+        match select(pin!(self.instance.refusal()), pin!(newest)).await {
+            Either::Left((refusal, _)) => Err(refusal),
+            Either::Right((catalog, _)) => Ok(catalog?),
+        }
     }
 
     async fn first_message(&mut self) -> Result<ClientRequest, End> {

@@ -242,7 +242,7 @@ fn watch_leader(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 }
 
 /// Handles the decision that a node's incarnation is dead: releases its locks and transactions in all replicas of
-/// this node. If the dead incarnation is our own, starts a new one.
+/// this node.
 fn watch_verdicts(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     let weak = Rc::downgrade(shared);
     host.machine.machine.on_verdict(Rc::new(move |node, incarnation| {
@@ -250,9 +250,6 @@ fn watch_verdicts(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
         shared.log(LogLevel::Warn, format!("{node} declared dead (incarnation {incarnation})"));
         for host in shared.all_hosts() {
             host.replica.coordinator_dead(node, incarnation);
-        }
-        if node == shared.me && incarnation == shared.incarnation.get() {
-            super::boot::begin_incarnation(&shared);
         }
     }));
 }

@@ -291,9 +291,8 @@ impl Replica {
             let incarnation = self.lives.borrow().get(node).map(|(incarnation, _)| *incarnation);
             incarnation.is_some() && incarnation <= self.over.borrow().get(node).copied()
         };
-        let members = || self.ports.consensus.members();
-        let is_open =
-            is_over || members().iter().all(|node| reported.contains(node) || has_stopped(node));
+        let is_open = is_over
+            || self.config.nodes.iter().all(|node| reported.contains(node) || has_stopped(node));
         self.leader.borrow_mut().advisory.is_open = is_open;
         is_open
     }

@@ -36,8 +36,6 @@ pub trait Consensus {
     fn is_serving_leader(&self) -> bool;
     /// Returns the probable leader.
     fn leader(&self) -> Option<NodeId>;
-    /// Returns the nodes with a replica.
-    fn members(&self) -> Vec<NodeId>;
 }
 
 impl Consensus for RaftGroup {
@@ -76,10 +74,6 @@ impl Consensus for RaftGroup {
 
     fn leader(&self) -> Option<NodeId> {
         self.leader()
-    }
-
-    fn members(&self) -> Vec<NodeId> {
-        self.status().membership.membership.members.keys().copied().collect()
     }
 }
 

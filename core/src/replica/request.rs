@@ -520,6 +520,8 @@ pub enum ShardResponse {
     Block(PackedPairs, Option<Key>),
     /// The first key of each part of a table, and a timestamp that no write to this part exceeds.
     WriteTimes(Vec<(Key, Timestamp)>),
+    /// To a heartbeat of an incarnation that was declared dead.
+    DeclaredDead,
 }
 
 impl ShardResponse {

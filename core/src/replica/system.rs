@@ -77,6 +77,8 @@ impl Replica {
         }
     }
 
+    /// Records a heartbeat. The response is how a node finds out that it was declared dead, because not every node
+    /// applies that log entry.
     pub(super) async fn beat(&self, body: &BeatBody) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
         let term = self.enter().await?;
@@ -87,7 +89,8 @@ impl Replica {
         if let Some(oracle) = &mut leader.oracle {
             oracle.hear_wall(body.node, Wall(wall_us), now);
         }
-        Ok(ShardResponse::Led(term))
+        let is_dead = Some(body.incarnation) <= self.ports.machine.dead(body.node);
+        Ok(if is_dead { ShardResponse::DeclaredDead } else { ShardResponse::Led(term) })
     }
 
     pub(super) async fn timestamps(

@@ -346,8 +346,4 @@ impl Consensus for SimGroup {
     fn leader(&self) -> Option<NodeId> {
         Some(NODE)
     }
-
-    fn members(&self) -> Vec<NodeId> {
-        vec![NODE]
-    }
 }

@@ -23,7 +23,7 @@ use crate::base::key::Span;
 use crate::base::time::Mono;
 use crate::node::effect::Effect;
 use crate::node::membership::Peer;
-use crate::node::scrub;
+use crate::node::{boot, scrub};
 use crate::replica::error::ReplicaError;
 use crate::replica::liveness::SILENCE_MAX;
 use crate::replica::ranges::RowRef;
@@ -128,22 +128,25 @@ impl PendingCalls {
         self.asked.borrow_mut().retain(|_, asked| stays(asked));
     }
 
-    /// Sends a heartbeat to the leader of the system shard. Does not wait for the answer.
+    /// Sends a heartbeat to the leader of the system shard. Does not wait for the answer. If this incarnation was
+    /// declared dead, starts a new one.
     pub(in super::super) fn beat(&self, shared: &Rc<Shared>) {
         let Some(source) = shared.txns.borrow().clone() else { return };
-        let body = BeatBody {
-            node: shared.me,
-            incarnation: shared.incarnation.get(),
-            wall_ms: shared.step.now().wall.unix_ms(),
-        };
+        let (node, incarnation) = (shared.me, shared.incarnation.get());
+        let body = BeatBody { node, incarnation, wall_ms: shared.step.now().wall.unix_ms() };
         let now = shared.step.now().mono;
         let deadline = now + HEARTBEAT_TIMEOUT;
+        let sender = Rc::clone(shared);
         shared.step.spawn_detached(async move {
             let body = RequestBody::Beat(body);
             // The next heartbeat replaces a lost one.
             let sent = source.router().send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await;
-            if let Ok(ShardResponse::Led(term)) = sent {
-                source.report_advisory_locks(term, now);
+            match sent {
+                Ok(ShardResponse::Led(term)) => source.report_advisory_locks(term, now),
+                Ok(ShardResponse::DeclaredDead) if incarnation == sender.incarnation.get() => {
+                    boot::begin_incarnation(&sender);
+                }
+                Ok(_) | Err(_) => {}
             }
         });
     }

@@ -106,8 +106,4 @@ impl Consensus for GuardedGroup {
     fn leader(&self) -> Option<NodeId> {
         self.0.leader()
     }
-
-    fn members(&self) -> Vec<NodeId> {
-        self.0.members()
-    }
 }

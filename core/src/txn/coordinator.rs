@@ -5,7 +5,7 @@
 //!
 //! If a response is lost, the coordinator asks the shard whether any attempt has succeeded. This question also
 //! prevents that an earlier attempt succeeds afterwards. Without an answer before the deadline the result is
-//! [`TxnError::Unknown`], because the commit may have happened.
+//! [`TxnError::Unknown`], because the commit may have happened. Each answer renews the deadline.
 //!
 //! The module `distributed` commits larger transactions and those that have written in several shards.
 
@@ -21,9 +21,10 @@ use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
 use crate::base::border::{Critical, PanicSite};
 use crate::base::id::{SYSTEM_SHARD, ShardId};
-use crate::base::key::Span;
+use crate::base::key::{Key, Span};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
+use crate::base::work;
 use crate::bug;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
@@ -36,6 +37,9 @@ pub(super) const TRIES_MAX: usize = 64;
 
 /// Minimum time to find out whether a failed commit has really not happened.
 const RESOLVE_TIME_MIN: Duration = Duration::from_millis(1_000);
+
+/// A transaction with more locks checks them before its commit, in requests of this size.
+pub(super) const LOCKS_IN_COMMIT_MAX: usize = 1_024;
 
 /// A commit in progress.
 struct Attempt {
@@ -136,11 +140,12 @@ impl Transaction {
         let locked = self.state.borrow().locked_floor;
         if attempt.catalog || attempt.at <= locked {
             // A commit at or below a version that it has locked would be pushed.
-            attempt.at = self.later_timestamp(&attempt, locked.next()).await?;
+            attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
         } else if !self.holds_until(attempt.at).await? {
             return Err(TxnError::Serialization("a row that was read changed"));
         }
         for _ in 0..TRIES_MAX {
+            attempt.deadline = self.commit_deadline();
             let outcome = match self.try_commit(&attempt).await {
                 Ok(Tried::Outcome(outcome)) => outcome,
                 // B31: a commit without a response is reported as failed.
@@ -165,7 +170,7 @@ impl Transaction {
                 // A repeated copy of the request cannot succeed at the old timestamp, because the reason for the push
                 // persists.
                 CommitOutcome::Pushed(floor) => {
-                    attempt.at = self.later_timestamp(&attempt, floor).await?;
+                    attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
                 }
                 CommitOutcome::Changed(_) => {
                     let error = TxnError::Serialization("a row changed before the commit");
@@ -182,20 +187,26 @@ impl Transaction {
 
     fn attempt(&self, share: Share) -> Attempt {
         let locked = self.only_locked(share.shard);
-        let deadline = self.source.router.clock().now().mono + self.source.config.commit_patience;
+        let deadline = self.commit_deadline();
         let state = self.state.borrow();
         let catalog = state.changes_catalog && share.shard == SYSTEM_SHARD;
         Attempt { share, locked, catalog, at: state.at, tried: Vec::new(), deadline }
     }
 
+    /// Returns the deadline for the next step of a commit.
+    pub(super) fn commit_deadline(&self) -> Mono {
+        self.source.router.clock().now().mono + self.source.config.commit_patience
+    }
+
     /// Returns the locked keys in a shard that the commit must check. Most written keys need no such check.
     pub(super) fn only_locked(&self, shard: ShardId) -> Vec<LockedKey> {
         let state = self.state.borrow();
-        let check_locks = self.options.isolation != Isolation::Serializable;
+        let sends_all = state.sends_locks_to(shard);
+        let check_locks = sends_all && self.options.isolation != Isolation::Serializable;
         let locked = state.locked.iter().filter(|(key, locked)| {
             let is_needed = match locked.purpose {
                 Purpose::Row => check_locks && state.buffer.get(key).is_none(),
-                Purpose::Referenced(_) => state.buffer.get(key).is_none(),
+                Purpose::Referenced(_) => sends_all && state.buffer.get(key).is_none(),
                 Purpose::Removed => true,
             };
             is_needed && locked.shard == shard
@@ -244,12 +255,11 @@ impl Transaction {
         mut attempt: Attempt,
         error: TxnError,
     ) -> Result<Timestamp, TxnError> {
-        attempt.tried.push(attempt.at);
-        let now = self.source.router.clock().now().mono;
-        attempt.deadline = attempt.deadline.max(now + RESOLVE_TIME_MIN);
-        if bug!(self.source.config.faults, 38, true, false) {
+        let is_certain = attempt.tried.is_empty() && self.source.router.is_alone();
+        if bug!(self.source.config.faults, 38, true, is_certain) {
             return Err(error);
         }
+        attempt.tried.push(attempt.at);
         match self.resolve_attempts(&attempt).await? {
             Some(at) => Ok(at),
             None => Err(error),
@@ -268,18 +278,11 @@ impl Transaction {
             prepared: false,
         });
         let router = &self.source.router;
-        match router.send(attempt.share.shard, body, Repeat::Freely, attempt.deadline).await {
+        let deadline = attempt.deadline.max(router.clock().now().mono + RESOLVE_TIME_MIN);
+        match router.send(attempt.share.shard, body, Repeat::Freely, deadline).await {
             Ok(ShardResponse::Resolved(at)) => Ok(at),
             Ok(_) | Err(_) => Err(TxnError::Unknown),
         }
-    }
-
-    async fn later_timestamp(
-        &self,
-        attempt: &Attempt,
-        floor: Timestamp,
-    ) -> Result<Timestamp, TxnError> {
-        self.commit_timestamp(floor, attempt.catalog, attempt.deadline).await
     }
 
     /// Returns a new commit timestamp of at least `floor` at which all reads are valid.
@@ -287,10 +290,9 @@ impl Transaction {
         &self,
         floor: Timestamp,
         catalog: bool,
-        deadline: Mono,
     ) -> Result<Timestamp, TxnError> {
         self.delay_readers().await?;
-        let oracle = &self.source.oracle;
+        let (oracle, deadline) = (&self.source.oracle, self.commit_deadline());
         let grant = if catalog {
             oracle.grant_held(self.id, floor, deadline).await?
         } else {
@@ -318,12 +320,14 @@ impl Transaction {
         }
     }
 
-    /// Whether no row has changed that the transaction has locked and not written. A shard checks this with the writes
-    /// that it gets, so only the other shards are asked.
+    /// Whether no row has changed that the transaction has locked and not written. Asks only the shards that do not
+    /// get the locks with the writes.
     async fn locked_rows_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
-        let is_elsewhere = |state: &State, locked: &Locked| {
-            let shards = &state.commit_shards;
-            locked.purpose == Purpose::Row && !shards.is_empty() && !shards.contains(&locked.shard)
+        let is_elsewhere = |state: &State, key: &Key, locked: &Locked| {
+            locked.purpose == Purpose::Row
+                && !state.commit_shards.is_empty()
+                && !state.sends_locks_to(locked.shard)
+                && state.buffer.get(key).is_none()
         };
         self.locks_hold(to, is_elsewhere).await
     }
@@ -331,7 +335,7 @@ impl Transaction {
     /// Returns the error for a duplicate key, or for a conflict if a locked row has changed. The transaction has then lost
     /// a lock, and the key may be that of a newer version of the same row.
     pub(super) async fn confirm_duplicate(&self, duplicate: TxnError) -> TxnError {
-        let is_row = |_: &State, locked: &Locked| {
+        let is_row = |_: &State, _: &Key, locked: &Locked| {
             !matches!(locked.purpose, Purpose::Referenced(_)) && !locked.place.is_system()
         };
         let holds = async {
@@ -352,13 +356,13 @@ impl Transaction {
     async fn locks_hold(
         &self,
         to: Timestamp,
-        is_selected: impl Fn(&State, &Locked) -> bool,
+        is_selected: impl Fn(&State, &Key, &Locked) -> bool,
     ) -> Result<bool, TxnError> {
         let mut others: BTreeMap<ShardId, Vec<RefreshSpan>> = BTreeMap::new();
         {
             let state = self.state.borrow();
             for (key, locked) in &state.locked {
-                if is_selected(&state, locked) && locked.seen != Some(OWN_VERSION) {
+                if is_selected(&state, key, locked) && locked.seen != Some(OWN_VERSION) {
                     let (span, from) = (Span::point(key.clone()), locked.valid_to);
                     others.entry(locked.shard).or_default().push(RefreshSpan {
                         place: locked.place,
@@ -369,11 +373,35 @@ impl Transaction {
             }
         }
         for (shard, spans) in others {
-            if !self.refresh_spans(shard, spans, to).await? {
-                return Ok(false);
+            for spans in spans.chunks(LOCKS_IN_COMMIT_MAX) {
+                if !self.refresh_spans(shard, spans.to_vec(), to).await? {
+                    return Ok(false);
+                }
+                self.count_checked_keys(spans.len()).await?;
             }
         }
         Ok(true)
+    }
+
+    /// Call this between the requests of a long check. Other tasks run, and readers of spilled rows stay delayed.
+    pub(super) async fn count_checked_keys(&self, count: usize) -> Result<(), TxnError> {
+        work::charge(work::WRITE * count as u64);
+        if count < LOCKS_IN_COMMIT_MAX {
+            return Ok(()); // the last request
+        }
+        let clock = self.source.router.clock();
+        if work::is_slice_spent() {
+            clock.pause().await;
+            clock.resume_foreground();
+        }
+        self.delay_readers().await
+    }
+}
+
+impl State {
+    /// Whether the commit sends its locks in a shard with its writes, so that the shard checks both at once.
+    pub(super) fn sends_locks_to(&self, shard: ShardId) -> bool {
+        self.locked.len() <= LOCKS_IN_COMMIT_MAX && self.commit_shards.contains(&shard)
     }
 }
 

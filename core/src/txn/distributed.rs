@@ -50,6 +50,7 @@ struct Attempt {
     participants: Vec<Participant>,
     catalog: bool,
     at: Timestamp,
+    /// For the parts that are being sent.
     deadline: Mono,
 }
 
@@ -82,13 +83,12 @@ impl Transaction {
         let mut attempt = self.begin_attempt(shares);
         let locked = self.state.borrow().locked_floor;
         if attempt.catalog || attempt.at <= locked {
-            let (catalog, deadline) = (attempt.catalog, attempt.deadline);
-            attempt.at = self.commit_timestamp(locked.next(), catalog, deadline).await?;
+            attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
         } else if !self.holds_until(attempt.at).await? {
             return Err(TxnError::Serialization("a row that was read changed"));
         }
         for _ in 0..TRIES_MAX {
-            let refusals = self.prepare(&attempt).await?;
+            let refusals = self.prepare(&mut attempt).await?;
             if refusals.is_empty() {
                 self.report(&attempt, true);
                 return Ok(attempt.at);
@@ -102,8 +102,7 @@ impl Transaction {
                     Refusal::Locked => self.await_locks(&attempt, piece).await?,
                 }
             }
-            let (catalog, deadline) = (attempt.catalog, attempt.deadline);
-            attempt.at = self.commit_timestamp(floor, catalog, deadline).await?;
+            attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
         }
         Err(pushed_too_often())
     }
@@ -114,10 +113,7 @@ impl Transaction {
             Participant { shard: share.shard, place: first.place, key: first.key.clone() }
         });
         let participants = participants.collect();
-        let bytes = shares.iter().flat_map(|share| &share.writes).map(write_bytes).sum::<usize>();
-        let travel = Duration::from_millis((bytes / BYTES_PER_MS) as u64);
-        let patience = self.source.config.commit_patience + travel;
-        let deadline = self.source.router.clock().now().mono + patience;
+        let deadline = self.commit_deadline();
         let state = self.state.borrow();
         let is_system = |share: &Share| share.shard == SYSTEM_SHARD;
         let catalog = state.changes_catalog && shares.iter().any(is_system);
@@ -130,10 +126,14 @@ impl Transaction {
     /// # Errors
     ///
     /// [`TxnError::Unknown`] if a shard does not answer, so that the transaction may be committed.
-    async fn prepare(&self, attempt: &Attempt) -> Result<Vec<(usize, Refusal)>, TxnError> {
+    async fn prepare(&self, attempt: &mut Attempt) -> Result<Vec<(usize, Refusal)>, TxnError> {
         let count = attempt.shares.len();
         for first in (0..count).step_by(PARTS_AT_ONCE) {
             let end = count.min(first + PARTS_AT_ONCE);
+            let writes = attempt.shares[first..end].iter().flat_map(|share| &share.writes);
+            let bytes = writes.map(write_bytes).sum::<usize>();
+            attempt.deadline =
+                self.commit_deadline() + Duration::from_millis((bytes / BYTES_PER_MS) as u64);
             match self.prepare_some(attempt, first..end).await {
                 Ok(refusals) if refusals.is_empty() => {}
                 // Without the parts that are not sent yet, the transaction is certainly not committed.

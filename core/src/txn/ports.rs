@@ -37,6 +37,11 @@ pub trait ShardCalls {
     /// Returns the nodes that may run transactions: this node, and all from which a message has arrived recently.
     fn nodes(&self) -> Vec<NodeId>;
 
+    /// Whether the cluster has no other node. Then no call is lost or repeated, and no other leader can answer.
+    fn is_alone(&self) -> bool {
+        false
+    }
+
     /// Executes a request on this node without waiting. Returns `None` if it would have to wait; use [`Self::call`]
     /// then.
     fn try_call(&self, _request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {

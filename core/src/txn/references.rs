@@ -22,6 +22,7 @@
 
 use std::collections::BTreeMap;
 
+use super::coordinator::LOCKS_IN_COMMIT_MAX;
 use super::error::TxnError;
 use super::keys::RoutedKey;
 use super::reads::Reads;
@@ -133,8 +134,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether all keys with new references exist at `to`. The shards in which the transaction writes check this with the
-    /// writes, so only the others are asked.
+    /// Whether all keys with new references exist at `to`. Asks only the shards that do not get the locks with the
+    /// writes.
     pub(super) async fn referenced_keys_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
         let mut others: BTreeMap<(ShardId, u32, u32), (IndexRef, Vec<Key>)> = BTreeMap::new();
         {
@@ -145,7 +146,7 @@ impl Transaction {
             for (key, locked) in &state.locked {
                 let is_stale =
                     matches!(locked.purpose, Purpose::Referenced(valid_to) if valid_to < to);
-                let is_elsewhere = !state.commit_shards.contains(&locked.shard);
+                let is_elsewhere = !state.sends_locks_to(locked.shard);
                 if is_stale && is_elsewhere && state.buffer.get(key).is_none() {
                     let id = (locked.shard, locked.place.table.0, locked.place.index.0);
                     let group = others.entry(id).or_insert_with(|| (locked.place, Vec::new()));
@@ -154,14 +155,16 @@ impl Transaction {
             }
         }
         for ((shard, ..), (place, keys)) in others {
-            if !self.exist_at(shard, place, &keys, to).await? {
-                return Ok(false);
-            }
-            let mut state = self.state.borrow_mut();
-            for key in &keys {
-                if let Some(locked) = state.locked.get_mut(key) {
-                    locked.purpose = Purpose::Referenced(to);
+            for keys in keys.chunks(LOCKS_IN_COMMIT_MAX) {
+                if !self.exist_at(shard, place, keys, to).await? {
+                    return Ok(false);
                 }
+                for key in keys {
+                    if let Some(locked) = self.state.borrow_mut().locked.get_mut(key) {
+                        locked.purpose = Purpose::Referenced(to);
+                    }
+                }
+                self.count_checked_keys(keys.len()).await?;
             }
         }
         Ok(true)

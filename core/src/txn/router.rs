@@ -2,6 +2,8 @@
 //!
 //! A request that may run twice is repeated until the deadline. Other requests are repeated only if a node has
 //! definitely refused them; otherwise the result is [`SendError::Lost`].
+//!
+//! A single node waits for each response without a time limit. A disk that does not sync stops the node.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -85,6 +87,11 @@ impl Router {
         &self.clock
     }
 
+    /// See [`ShardCalls::is_alone`].
+    pub(super) fn is_alone(&self) -> bool {
+        self.calls.is_alone()
+    }
+
     /// Sends a request to the leader of a shard and returns the response.
     ///
     /// # Errors
@@ -110,10 +117,16 @@ impl Router {
             let now = self.clock.now().mono;
             let Some(to) = self.target(shard, failures) else { return Err(SendError::Unavailable) };
             let call = self.calls.call(to, request.clone());
-            let guessed = self.cache.leader(shard).is_none() && repeat == Repeat::Freely;
-            let until =
-                deadline.min(now + if guessed { GUESS_TIMEOUT } else { ATTEMPT_TIMEOUT } + travel);
-            let answer = self.clock.timeout_at(until, call).await.unwrap_or(Err(CallError::Lost));
+            let answer = if self.is_alone() {
+                call.await
+            } else {
+                let guessed = self.cache.leader(shard).is_none() && repeat == Repeat::Freely;
+                let until = now + if guessed { GUESS_TIMEOUT } else { ATTEMPT_TIMEOUT } + travel;
+                self.clock
+                    .timeout_at(until.min(deadline), call)
+                    .await
+                    .unwrap_or(Err(CallError::Lost))
+            };
             match answer {
                 Ok(response) => {
                     self.cache.set_leader(shard, to);

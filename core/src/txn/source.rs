@@ -27,7 +27,7 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(1_000);
 pub struct TxnConfig {
     /// How long a request for a read, a lock or a timestamp is repeated before it fails.
     pub patience: Duration,
-    /// How long a commit is attempted. If its outcome is still unknown then, it fails with [`TxnError::Unknown`].
+    /// How long a commit waits for the next answer. If its outcome is still unknown then, it fails with [`TxnError::Unknown`].
     pub commit_patience: Duration,
     /// Size of a write buffer from which on its rows are spilled, in bytes.
     pub spill_bytes: usize,

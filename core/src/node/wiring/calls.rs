@@ -237,6 +237,10 @@ impl ShardCalls for NodeCalls {
         peers.map(|(id, _)| *id).chain([shared.me]).collect()
     }
 
+    fn is_alone(&self) -> bool {
+        self.0.upgrade().is_some_and(|shared| shared.membership.borrow().peers.is_empty())
+    }
+
     fn try_call(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
         let shared = self.0.upgrade()?;
         let hosts = shared.hosts.borrow();

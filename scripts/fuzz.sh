@@ -52,6 +52,8 @@ run() {
     mkdir -p "$found" "$artifacts"
     [[ -d $corpus ]] && inputs=("$corpus")
     options=(-artifact_prefix="$artifacts/" -timeout=10 -rss_limit_mb=2048 -print_final_stats=1)
+    # One input of this target starts a node and runs many statements.
+    [[ $target != sql_statements ]] || options+=(-timeout=60 -len_control=0 -max_len=2048)
     words=fuzz/dictionaries/$target.dict
     [[ -f $words ]] && options+=(-dict="$words")
     count=$(find ${inputs[@]:-/dev/null} -type f | wc -l)

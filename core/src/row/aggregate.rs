@@ -30,7 +30,7 @@ use pairs::PairSums;
 use resolve::is_integer;
 
 pub use pairs::PairStatistic;
-pub use resolve::{is_aggregate, is_ordered_set, resolve};
+pub use resolve::{AGGREGATES, is_aggregate, is_ordered_set, resolve};
 
 /// An aggregate function for certain argument types.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Hash, Serialize, Deserialize)]

@@ -5,7 +5,8 @@ use super::{AggregateCall, AggregateKind};
 use crate::row::dimensions::stacked_type;
 use crate::row::types::DataType;
 
-const NAMES: &[&str] = &[
+/// The names of all aggregate functions, in ascending order.
+pub const AGGREGATES: &[&str] = &[
     "any_value",
     "array_agg",
     "avg",
@@ -49,7 +50,7 @@ const NAMES: &[&str] = &[
 
 /// Whether an aggregate function with this name exists.
 pub fn is_aggregate(name: &str) -> bool {
-    NAMES.binary_search(&name).is_ok()
+    AGGREGATES.binary_search(&name).is_ok()
 }
 
 /// Whether an aggregate reads its rows in the order of WITHIN GROUP.

@@ -169,14 +169,18 @@ pub(super) async fn change(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
-    let grantees = grantees(&change.grantees, context, &catalog)?;
+    let (mut grantees, mut seen) =
+        (grantees(&change.grantees, context, &catalog)?, BTreeSet::new());
+    grantees.retain(|role| seen.insert(*role));
     if change.is_grant && change.option && grantees.contains(&privilege::EVERY_ROLE) {
         let message = "grant options can only be granted to roles";
         return Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message));
     }
     for object in objects(change, context, &catalog)? {
         let wanted = wanted(change, &object, &catalog)?;
+        context.tick(wanted.len() * grantees.len()).await;
         edit(object.of, context, |protection| {
+            normalize(&object, protection);
             for (column, rights) in wanted {
                 let (grantor, permitted) =
                     grantor(&object, protection, (column, rights), context, &catalog)?;
@@ -260,6 +264,15 @@ fn grantor(
         .unwrap_or_default())
 }
 
+/// Writes the present owner as such in all lists. The role may have been a grantee or a grantor before.
+fn normalize(object: &Secured, protection: &mut Protection) {
+    let columns: Vec<i16> = protection.lists.keys().copied().collect();
+    for column in columns {
+        let list = object.list(Some(&*protection), column);
+        protection.lists.insert(column, list);
+    }
+}
+
 /// REVOKE on a table applies to its columns too.
 fn apply(
     change: &PrivilegeChange,
@@ -268,7 +281,10 @@ fn apply(
     column: i16,
     item: AclItem,
 ) {
-    let columns: BTreeSet<i16> = protection.lists.keys().copied().chain([column]).collect();
+    let mut columns = BTreeSet::from([column]);
+    if column == 0 && !change.is_grant {
+        columns.extend(protection.lists.keys().copied());
+    }
     for own in columns {
         let mut list = object.list(Some(protection), own);
         if change.is_grant {

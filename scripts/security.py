@@ -257,9 +257,10 @@ def audit_flood():
     with secure(1, "security.client_auth_required = true\n") as [node]:
         command("cert", "client", "ann", "--certs", node.certs)
         run = lambda role, sql: psql(node, sql, f"user={role} sslcert={node.certs}/client-{role}.crt sslkey={node.certs}/client-{role}.key")
-        columns = [f"c{number}" for number in range(1000)]
+        columns, tables = ([f"{letter}{number}" for number in range(32)] for letter in "cw")
         roles = "public, postgres, pg_monitor, pg_checkpoint, pg_read_all_data, pg_write_all_data, pg_read_all_stats, pg_read_all_settings, pg_signal_backend"
-        run("postgres", f"create user ann; create table t (); create table wide ({' int, '.join(columns)} int); alter table wide owner to ann")
+        run("postgres", "create user ann; create table t (); grant create on schema public to ann")
+        run("ann", "".join(f"create table {table} ({' int, '.join(columns)} int);" for table in tables))
         run("ann", DENIALS % (1000, 0))
         counts = lambda: [record["count"] for record in audit_records(node) if record["event"] == "denied"]
         until(lambda: counts()[:1] == [1] and sum(counts()) == 1000)
@@ -271,16 +272,17 @@ def audit_flood():
         for _ in range(66):
             run("ann", DENIALS % (250, "i"))
         run("postgres", "grant select on t to ann;\nrevoke select on t from ann;\n" * 100)
-        assert "timeout" in run("ann", f"set statement_timeout = '3s';\ngrant select ({', '.join(columns)}) on wide to {roles}")
+        assert "cannot be written" in run("ann", f"grant select ({', '.join(columns)}) on {', '.join(tables)} to {roles}")
         file.rmdir()
         file.with_name("aside").rename(file)
-        assert run("ann", "grant update on wide to public") == ""
+        until(lambda: run("ann", "grant update on w0 to public") == "")
+        until(lambda: b"UPDATE granted by ann" in file.read_bytes())
         node.stop()
         command("audit", "verify", "--data", node.data)
         records = audit_records(node)
         changes = [(record["action"], record["grantee"]) for record in records if record.get("object") == "table public.t"]
         assert changes[1:] == [("grant", "ann"), ("revoke", "ann")] * 100, changes
-        assert records[-2]["detail"] == "UPDATE granted by ann" and any(record["event"] == "lost" for record in records)
+        assert any(record["event"] == "lost" for record in records)
 
 
 def is_closed(stream):

@@ -29,6 +29,8 @@ mod objects;
 #[cfg(debug_assertions)]
 #[path = "sql/panics.rs"]
 mod panics;
+#[path = "sql/packets.rs"]
+mod packets;
 #[path = "sql/protocol.rs"]
 mod protocol;
 #[path = "sql/references.rs"]

@@ -3,13 +3,41 @@
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, SessionId};
+use shardforge_core::base::rng::Rng;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
 use crate::client::{Link, Next, Outcome};
 use crate::world::{Event, QUERY_PATIENCE, RECONNECT_AFTER, World};
 
+/// The share of single statements that are sent with the extended protocol; see [`World::divide_messages`].
+const EXTENDED_SHARE: f64 = 0.2;
+
 impl World {
+    /// Lets all clients send some statements as Parse, Bind, Describe, Execute and Sync, with pauses at random places.
+    /// No result may depend on these pauses.
+    pub fn divide_messages(&mut self) {
+        self.packet_rng = Some(Rng::stream(self.seed, "packets"));
+    }
+
+    fn send_query(&mut self, id: NodeId, session: SessionId, sql: String) {
+        // COPY would need a second Sync.
+        let is_single = !sql.contains(';')
+            && !sql.get(..4).is_some_and(|word| word.eq_ignore_ascii_case("copy"));
+        let is_extended =
+            self.packet_rng.as_mut().is_some_and(|rng| is_single && rng.chance(EXTENDED_SHARE));
+        let (true, Some(rng)) = (is_extended, &mut self.packet_rng) else {
+            return self.request(id, session, ClientRequest::Query(sql));
+        };
+        let pauses =
+            [(); 5].map(|()| if rng.chance(0.3) { self.net.latency(rng) } else { Duration::ZERO });
+        let (life, mut delay) = (self.hosts[&id].life, self.net.latency(&mut self.net_rng));
+        for (request, pause) in extended(sql).into_iter().zip(pauses) {
+            self.after(delay, Event::Request(id, life, session, request));
+            delay += pause;
+        }
+    }
+
     pub(crate) fn connect(&mut self, number: usize) {
         let client = &mut self.clients[number];
         client.targets.rotate_left(1);
@@ -147,7 +175,7 @@ impl World {
                 if let Some(delay) = self.clients[number].script.cancel_after() {
                     self.after(delay, Event::Cancel(number, turn));
                 }
-                self.request(id, session, ClientRequest::Query(sql));
+                self.send_query(id, session, sql);
             }
             (Next::Sleep(time), Some(_)) => self.after(time, Event::ClientWakes(number, turn)),
             (Next::Reconnect, Some(_)) => self.hang_up(number),
@@ -160,4 +188,22 @@ impl World {
             (Next::Query(_) | Next::Sleep(_) | Next::Reconnect, None) => {}
         }
     }
+}
+
+/// Returns the messages with which libpq runs a statement without parameters.
+fn extended(sql: String) -> [ClientRequest; 5] {
+    let bind = ClientRequest::Bind {
+        portal: String::new(),
+        statement: String::new(),
+        parameter_formats: Vec::new(),
+        parameters: Vec::new(),
+        result_formats: Vec::new(),
+    };
+    [
+        ClientRequest::Parse { name: String::new(), sql, parameter_types: Vec::new() },
+        bind,
+        ClientRequest::DescribePortal(String::new()),
+        ClientRequest::Execute { portal: String::new(), rows_max: 0 },
+        ClientRequest::Sync,
+    ]
 }

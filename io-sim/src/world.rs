@@ -122,7 +122,7 @@ pub type Observer = Box<dyn FnMut(&BTreeMap<NodeId, Host>, NodeId)>;
 
 /// The simulated cluster with its clients, network and event queue.
 pub struct World {
-    seed: u64,
+    pub(crate) seed: u64,
     pub(crate) now: Mono,
     sequence: u64,
     queue: BinaryHeap<Reverse<Planned>>,
@@ -145,6 +145,8 @@ pub struct World {
     /// Added to the time of every flush.
     pub(crate) flush_time: Duration,
     pub(crate) late_rng: Rng,
+    /// See [`World::divide_messages`].
+    pub(crate) packet_rng: Option<Rng>,
     /// See [`Cluster::real_times`].
     pub(crate) real_times: bool,
     /// Whether a panic in a node only ends its process, as in the server. Otherwise it ends the run.
@@ -204,6 +206,7 @@ impl World {
             aimed_strike: None,
             flush_time: Duration::ZERO,
             late_rng: Rng::stream(seed, "late frames"),
+            packet_rng: None,
             real_times: cluster.real_times,
             panics_are_crashes: false,
             handled: 0,

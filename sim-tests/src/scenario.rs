@@ -281,6 +281,9 @@ fn attack(
     plan: &FaultPlan,
 ) -> Result<Report, Violation> {
     world.panics_are_crashes = run.muted.contains(&Oracle::NoPanic);
+    if run.extras != Extras::None {
+        world.divide_messages();
+    }
     let extras = run.extras.of(run.seed);
     let row_bytes = if extras.contains(&Extra::Large) { limit::ROW_BYTES_MAX } else { 0 };
     let mut watch = Watch::new(judge.clone(), row_bytes);

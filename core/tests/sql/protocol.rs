@@ -390,7 +390,7 @@ fn a_portal_gives_its_rows_in_parts() {
     client.send(ClientRequest::Sync);
     world.run();
     let output = render(&client.take());
-    assert_eq!(output, "1\n2\n(suspended)\n3\n4\n(suspended)\n5\nSELECT 5\n");
+    assert_eq!(output, "1\n2\n(suspended)\n3\n4\n(suspended)\n5\nSELECT 1\n");
 }
 
 #[test]
@@ -427,7 +427,7 @@ fn a_suspended_portal_keeps_its_snapshot() {
         client.send(ClientRequest::Flush);
         world.run();
         let output = render(&client.take());
-        assert!(output.ends_with("2|2\n3|3\n4|4\nSELECT 4\n"), "{level}: {output}");
+        assert!(output.ends_with("2|2\n3|3\n4|4\nSELECT 3\n"), "{level}: {output}");
     }
 }
 

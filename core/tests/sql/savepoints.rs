@@ -83,7 +83,7 @@ fn portals_since_the_savepoint_are_closed() {
     assert_eq!(new_replies(&mut world, &client), "SELECT 0\n-- InTransaction\n");
     world.query(&client, "rollback to s");
     for (portal, answer) in [
-        ("old", "9\nSELECT 2\n-- InTransaction\n"),
+        ("old", "9\nSELECT 1\n-- InTransaction\n"),
         ("young", "ERROR 34000: portal \"young\" does not exist\n-- Failed\n"),
     ] {
         client.send(ClientRequest::Execute { portal: portal.to_owned(), rows_max: 0 });

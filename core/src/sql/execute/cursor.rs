@@ -132,6 +132,11 @@ impl Cursor {
         self.count
     }
 
+    /// Lets the command tag count only the rows that are returned from now on, as that of one Execute does.
+    pub(crate) fn restart_count(&mut self) {
+        (self.count, self.counts_rows) = (0, true);
+    }
+
     /// Returns the encoder that writes the rows for the client.
     pub(crate) fn encoder<'a>(&'a self, formats: Option<&'a Formats>) -> Encoder<'a> {
         let context = &*self.run.context;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::prepared::{Prepared, Work};
+use super::prepared::{Portal, PortalState, Prepared, Work};
 use super::run::{Completion, Request, describe};
 use super::session::Session;
 use super::transaction::Block;
@@ -65,7 +65,7 @@ impl Session {
             // `cached_batch` has read them.
             let _ = self.inbox.try_next();
         }
-        self.portals.remove("");
+        self.finish_unnamed_portal(&done);
         self.activity.begin(&done.prepared.text, self.services.clock.now().wall);
         self.replies.push(ClientReply::BindComplete);
         if let Some(described) = done.prepared.described(&done.formats) {
@@ -80,6 +80,23 @@ impl Session {
             self.record(&request, mark, &completion);
             self.complete(completion);
         }))
+    }
+
+    /// Leaves the unnamed portal as the normal path does. It lasts until the end of the block.
+    fn finish_unnamed_portal(&mut self, done: &Batch) {
+        if self.transactions.block == Block::Idle {
+            self.portals.remove("");
+            return;
+        }
+        let portal = Portal {
+            prepared: Rc::clone(&done.prepared),
+            parameters: Rc::clone(&done.parameters),
+            formats: done.formats.clone(),
+            state: PortalState::Done,
+            depth: self.transactions.savepoints.len(),
+            memory: None,
+        };
+        self.portals.insert(String::new(), portal);
     }
 
     fn cached_batch(&self, queue: &VecDeque<ClientRequest>) -> Option<Batch> {

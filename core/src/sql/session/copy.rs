@@ -5,6 +5,8 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::session::{End, Session};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
@@ -135,14 +137,20 @@ impl Session {
         let out = CopyOut::new(Rc::clone(fields), copy.options.clone(), text);
         let width = u16::try_from(fields.len()).unwrap_or(u16::MAX);
         self.replies.push(ClientReply::CopyOutResponse(u8::from(out.is_binary()), width));
-        self.replies.copy_data(out.header().into_iter().collect());
+        // Clients expect the binary header in one message with the first row, or with the trailer.
+        let mut header = out.header();
+        self.replies.copy_data(header.take_if(|_| !out.is_binary()).into_iter().collect());
+        let mut headed = |bytes: Bytes| match header.take() {
+            Some(header) => [header, bytes].concat().into(),
+            None => bytes,
+        };
         let mut cursor = Cursor::start(plan, context).await?;
         let mut count = 0u64;
         while let Started::Rows(rows) = cursor.next(u64::MAX).await? {
             count += rows.len() as u64;
             let mut lines = Vec::with_capacity(rows.len());
             for row in &rows {
-                lines.push(out.row(row)?);
+                lines.push(headed(out.row(row)?));
                 if work::is_slice_spent() {
                     self.replies.copy_data(std::mem::take(&mut lines));
                     self.replies.flow().await;
@@ -152,7 +160,7 @@ impl Session {
             self.replies.copy_data(lines);
             self.replies.flow().await;
         }
-        self.replies.copy_data(out.trailer().into_iter().collect());
+        self.replies.copy_data(out.trailer().map(headed).into_iter().collect());
         self.replies.push(ClientReply::CopyDone);
         Ok(count)
     }

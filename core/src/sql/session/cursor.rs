@@ -34,7 +34,7 @@ impl Session {
         open: &Rc<OpenTransaction>,
     ) -> Result<String, SqlError> {
         let name = &declare.name.text;
-        if !declare.hold && !self.in_block() {
+        if !declare.hold && self.transactions.block.is_absent() {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
         }

@@ -1,8 +1,8 @@
 //! The extended query protocol: Parse, Bind, Describe, Execute, Close and Sync.
 //!
-//! Outside of a transaction block, all messages up to Sync form one transaction. If Sync has already arrived when
-//! Execute starts and no transaction is open, the statement commits at once. Its CommandComplete is then sent after
-//! the commit.
+//! Outside of a transaction block, all messages up to Sync form one transaction. If Sync is the next message after
+//! Execute and no transaction is open, the statement commits at once. Its CommandComplete is then sent after the commit.
+//! Such an Execute waits for the next message, so that no result depends on when messages arrive.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -67,7 +67,7 @@ impl Session {
 
     pub(super) async fn sync(&mut self) -> Flow {
         self.skip_to_sync = false;
-        if matches!(self.transactions.block, Block::Idle | Block::Implicit) {
+        if matches!(self.transactions.block, Block::Idle | Block::Implicit | Block::Batch) {
             let kept = self.keep_cursors().await;
             self.end_transaction_portals();
             let result = match kept {
@@ -397,6 +397,13 @@ impl Session {
         Ok(())
     }
 
+    /// Waits until the inbox has a message. A client that wants a result must send Sync or Flush after Execute.
+    pub(super) async fn await_successor(&mut self) -> Flow {
+        let next = self.next_request().await?;
+        self.inbox.put_back(next);
+        Ok(())
+    }
+
     pub(super) async fn execute_portal(
         &mut self,
         name: &str,
@@ -419,9 +426,10 @@ impl Session {
             }
             PortalState::Declared(cursor) => self.execute_cursor(name, cursor, rows_max).await?,
             PortalState::Fresh => {
-                let autocommit = self.inbox.is_sync_next();
+                let autocommit = self.inbox.is_sync_next()
+                    || prepared.statement.as_deref().is_some_and(runs_alone);
                 if !autocommit && self.transactions.block == Block::Idle {
-                    self.transactions.enter(Block::Implicit, None);
+                    self.transactions.enter(Block::Batch, None);
                 }
                 let formats = Some(formats);
                 let request = Request { prepared, parameters, formats, autocommit };
@@ -452,7 +460,7 @@ impl Session {
         }
         self.check_failed_block(&statement)?;
         if self.transactions.block == Block::Idle {
-            self.transactions.enter(Block::Implicit, None);
+            self.transactions.enter(Block::Batch, None);
         }
         self.transactions.journal.end();
         self.settle_portals(&statement).await?;
@@ -501,6 +509,7 @@ impl Session {
         formats: &Formats,
         rows_max: u64,
     ) -> Result<Completion, SqlError> {
+        cursor.restart_count();
         let completion = self.send_rows(&mut cursor, Some(formats), rows_max).await?;
         self.conclude(cursor.context())?;
         if let (Completion::Suspended, Some(portal)) = (&completion, self.portals.get_mut(name)) {
@@ -508,6 +517,12 @@ impl Session {
         }
         Ok(completion)
     }
+}
+
+/// Whether a statement that begins a batch is a transaction of its own, because it cannot be a part of one.
+fn runs_alone(statement: &Statement) -> bool {
+    !statement.properties().in_block
+        || matches!(statement, Statement::DiscardAll | Statement::DiscardTemporary)
 }
 
 fn no_portal(name: &str) -> SqlError {
@@ -518,7 +533,13 @@ fn no_portal(name: &str) -> SqlError {
 fn done_again(prepared: &Prepared) -> Result<Completion, SqlError> {
     match (&prepared.statement, &prepared.fields) {
         (None, _) => Ok(Completion::Empty),
-        (Some(_), Some(_)) => Ok(Completion::Tag("SELECT 0".to_owned())),
+        (Some(statement), Some(_)) => Ok(Completion::Tag(match &**statement {
+            Statement::Insert(_) => "INSERT 0 0".to_owned(),
+            Statement::Update(_) | Statement::Delete(_) | Statement::Merge(_) => {
+                format!("{} 0", statement.properties().tag)
+            }
+            _ => "SELECT 0".to_owned(), // a query
+        })),
         (Some(_), None) => Err(SqlError::new(
             sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
             "portal cannot be run anymore",

@@ -114,7 +114,7 @@ impl Session {
         deferred: bool,
         open: &Rc<OpenTransaction>,
     ) -> Result<String, SqlError> {
-        if self.transactions.block == Block::Idle {
+        if self.transactions.block.is_absent() {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
             self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
         }

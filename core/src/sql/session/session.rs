@@ -228,7 +228,7 @@ impl Session {
     fn idle_limit(&self) -> Option<(Mono, SqlError)> {
         let hot = self.settings.hot();
         let (limit, state, what) = match self.transactions.block {
-            Block::Idle | Block::Implicit => {
+            Block::Idle | Block::Implicit | Block::Batch => {
                 (hot.idle_timeout, IDLE_SESSION_TIMEOUT, "idle-session timeout")
             }
             Block::Explicit | Block::Failed => (
@@ -288,6 +288,11 @@ impl Session {
                 self.in_batch(result).await
             }
             ClientRequest::Execute { portal, rows_max } => {
+                if self.transactions.block == Block::Idle
+                    && self.inbox.look(|queue| queue.is_empty())
+                {
+                    Box::pin(self.await_successor()).await?;
+                }
                 let result = self.execute_portal(&portal, rows_max).await;
                 self.in_batch(result).await
             }

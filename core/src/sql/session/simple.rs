@@ -50,10 +50,10 @@ impl Session {
             return Ok(());
         }
         let then = match self.transactions.block {
-            Block::Idle | Block::Implicit => Block::Idle,
+            Block::Idle | Block::Implicit | Block::Batch => Block::Idle,
             Block::Explicit | Block::Failed => Block::Failed,
         };
-        self.end_transaction_portals();
+        self.stop_portals(then == Block::Failed);
         self.transactions.abort(&services, then).await;
         // The settings of a failed block are restored when the block ends.
         if then == Block::Idle {
@@ -66,11 +66,16 @@ impl Session {
     /// Closes all portals, because their cursors belong to the transaction that ends. Only SQL cursors that an earlier
     /// transaction has kept remain open.
     pub(super) fn end_transaction_portals(&mut self) {
+        self.stop_portals(false);
+    }
+
+    /// Drops the cursors of the transaction. The portals of a failed block keep their names until it ends.
+    fn stop_portals(&mut self, keeps_names: bool) {
         self.portals.retain(|_, portal| match &portal.state {
             PortalState::Declared(cursor) => cursor.is_held,
             _ => {
                 portal.state = PortalState::Done;
-                true
+                keeps_names
             }
         });
     }
@@ -105,14 +110,14 @@ impl Session {
         let text: Rc<str> = Rc::from(sql.get(parsed.range.clone()).unwrap_or(sql));
         let statement = Rc::new(parsed.statement);
         let runner = statement.properties().runner;
-        if several && self.transactions.block == Block::Idle && runner != Runner::Block {
+        if several && self.transactions.block.is_absent() && runner != Runner::Block {
             self.transactions.enter(Block::Implicit, None);
         }
         let prepared = Rc::new(Prepared::raw(text, statement));
         let autocommit = !several;
         let request = Request { prepared, parameters: Rc::from([]), formats: None, autocommit };
         let completion = self.run_retried(&request).await?;
-        if is_last && self.transactions.block == Block::Implicit {
+        if is_last && matches!(self.transactions.block, Block::Implicit | Block::Batch) {
             self.keep_cursors().await?;
             self.end_transaction_portals();
             self.commit_block().await?;

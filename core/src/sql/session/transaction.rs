@@ -20,12 +20,22 @@ pub(super) enum Block {
     /// There is no block. Each statement is a transaction of its own.
     #[default]
     Idle,
-    /// A query string with several statements, or an extended batch, without BEGIN.
+    /// A query string with several statements, without BEGIN.
     Implicit,
+    /// The statements of an extended batch up to Sync, without BEGIN. They are one transaction, but statements that need
+    /// a block are refused.
+    Batch,
     /// After BEGIN.
     Explicit,
     /// After BEGIN and an error.
     Failed,
+}
+
+impl Block {
+    /// Whether the client has written no block, so that LOCK TABLE and SET LOCAL are out of place.
+    pub(super) fn is_absent(self) -> bool {
+        matches!(self, Self::Idle | Self::Batch)
+    }
 }
 
 /// The transaction block and the open transaction of a session.
@@ -64,7 +74,7 @@ impl Transactions {
     /// Returns the status for ReadyForQuery.
     pub(super) fn status(&self) -> TransactionStatus {
         match self.block {
-            Block::Idle | Block::Implicit => TransactionStatus::Idle,
+            Block::Idle | Block::Implicit | Block::Batch => TransactionStatus::Idle,
             Block::Explicit => TransactionStatus::InTransaction,
             Block::Failed => TransactionStatus::Failed,
         }

@@ -104,7 +104,7 @@ impl Session {
     ) -> Result<String, SqlError> {
         let block = self.transactions.block;
         let modes = self.transactions.modes();
-        if matches!(block, Block::Idle | Block::Implicit) {
+        if matches!(block, Block::Idle | Block::Implicit | Block::Batch) {
             if chain {
                 let verb = if commit { "COMMIT" } else { "ROLLBACK" };
                 let message = format!("{verb} AND CHAIN can only be used in transaction blocks");
@@ -133,11 +133,11 @@ impl Session {
     }
 
     pub(super) fn in_block(&self) -> bool {
-        matches!(self.transactions.block, Block::Explicit | Block::Implicit)
+        matches!(self.transactions.block, Block::Explicit | Block::Implicit | Block::Batch)
     }
 
     pub(super) fn set(&mut self, setting: &Setting) -> Result<String, SqlError> {
-        if setting.scope == SettingScope::Local && self.transactions.block == Block::Idle {
+        if setting.scope == SettingScope::Local && self.transactions.block.is_absent() {
             self.warn(
                 sqlstate::NO_ACTIVE_SQL_TRANSACTION,
                 "SET LOCAL can only be used in transaction blocks",
@@ -274,7 +274,7 @@ impl Session {
         statement: &Statement,
         open: &Rc<OpenTransaction>,
     ) -> Result<String, SqlError> {
-        if matches!(statement, Statement::Lock(_)) && !self.in_block() {
+        if matches!(statement, Statement::Lock(_)) && self.transactions.block.is_absent() {
             let message = "LOCK TABLE can only be used in transaction blocks";
             return Err(SqlError::new(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
         }

@@ -1,0 +1,116 @@
+//! Tests that replies depend on the sequence of a client's messages, and not on when they arrive.
+
+use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
+
+use crate::harness::{World, render};
+
+const TABLES: &str = "create table p (a int primary key, b int); insert into p values (1, 10), (2, 20); \
+    create table c (a int references p deferrable initially deferred)";
+
+fn execute(portal: &str, rows_max: u32) -> ClientRequest {
+    ClientRequest::Execute { portal: portal.to_owned(), rows_max }
+}
+
+fn bound(portal: &str, sql: &str) -> Vec<ClientRequest> {
+    let parse =
+        ClientRequest::Parse { name: String::new(), sql: sql.to_owned(), parameter_types: vec![] };
+    let bind = ClientRequest::Bind {
+        portal: portal.to_owned(),
+        statement: String::new(),
+        parameter_formats: vec![],
+        parameters: vec![],
+        result_formats: vec![],
+    };
+    vec![parse, bind, ClientRequest::DescribePortal(portal.to_owned())]
+}
+
+/// Returns the messages that run some statements, with Sync at the end.
+fn batch(statements: &[&str]) -> Vec<ClientRequest> {
+    let each = statements.iter().flat_map(|sql| [bound("", sql), vec![execute("", 0)]]).flatten();
+    each.chain([ClientRequest::Sync]).collect()
+}
+
+/// Returns the replies to some messages. They must be the same wherever the client pauses.
+fn replies(messages: &[ClientRequest]) -> String {
+    let with_pause = |pause: usize| {
+        let mut world = World::new();
+        let client = world.client();
+        world.query(&client, TABLES);
+        for part in [&messages[..pause], &messages[pause..]] {
+            part.iter().for_each(|message| client.send(message.clone()));
+            world.run();
+        }
+        render(&client.take())
+    };
+    let whole = with_pause(0);
+    for pause in 1..messages.len() {
+        assert_eq!(with_pause(pause), whole, "with a pause before {:?}", messages[pause]);
+    }
+    whole
+}
+
+#[test]
+fn a_statement_that_needs_no_block_runs_at_the_start_of_a_batch() {
+    assert_eq!(replies(&batch(&["vacuum p"])), "VACUUM\n");
+    assert_eq!(replies(&batch(&["create index concurrently on p (b)"])), "CREATE INDEX\n");
+    assert_eq!(replies(&batch(&["discard all", "select 1"])), "DISCARD ALL\n1\nSELECT 1\n");
+    assert!(replies(&batch(&["select 1", "vacuum p"])).contains("ERROR 25001"));
+}
+
+#[test]
+fn a_batch_is_no_transaction_block() {
+    for sql in ["lock table p", "declare k cursor for select 1"] {
+        assert!(replies(&batch(&[sql])).starts_with("ERROR 25P01"), "{sql}");
+        assert!(replies(&batch(&["select 1", sql])).contains("ERROR 25P01"), "{sql}");
+    }
+    assert!(
+        replies(&batch(&["set local work_mem = 100", "select 1"])).starts_with("Warning 25P01")
+    );
+}
+
+#[test]
+fn a_commit_that_fails_has_one_answer() {
+    assert!(replies(&batch(&["insert into c values (3)"])).starts_with("ERROR 23503"));
+}
+
+#[test]
+fn a_portal_lasts_as_long_as_its_transaction() {
+    let read = batch(&["select b from p where a = 1"]);
+    let again =
+        [read.clone(), read[1..].to_vec(), vec![execute("", 0), ClientRequest::Sync]].concat();
+    assert!(replies(&again).contains("ERROR 34000"));
+    assert!(
+        replies(&[batch(&["begin"]), again].concat()).ends_with("SELECT 0\n-- InTransaction\n")
+    );
+    let named = [bound("n", "select 1"), vec![execute("n", 0), ClientRequest::Sync]].concat();
+    assert_eq!(replies(&[named.clone(), named].concat()), "1\nSELECT 1\n1\nSELECT 1\n");
+}
+
+#[test]
+fn the_tag_of_a_portal_counts_the_rows_of_the_last_execute() {
+    let insert = bound("", "insert into p values (3, 0), (4, 0), (5, 0) returning a");
+    let parts = vec![execute("", 2), execute("", 2), execute("", 2), ClientRequest::Sync];
+    assert_eq!(
+        replies(&[insert, parts].concat()),
+        "3\n4\n(suspended)\n5\nINSERT 0 1\nINSERT 0 0\n"
+    );
+}
+
+#[test]
+fn the_header_of_a_binary_copy_is_no_message_of_its_own() {
+    let mut world = World::new();
+    let client = world.client();
+    // The header has 19 bytes, a row of one integer 10, and the trailer 2.
+    for (rows, expected) in [(2, vec![29, 10, 2]), (0, vec![21])] {
+        let sql = format!("copy (select generate_series(1, {rows})) to stdout (format binary)");
+        client.send(ClientRequest::Query(sql));
+        world.run();
+        let mut lengths = Vec::new();
+        for reply in client.take() {
+            if let ClientReply::CopyData(messages) = reply {
+                lengths.extend(messages.iter().map(|message| message.len()));
+            }
+        }
+        assert_eq!(lengths, expected);
+    }
+}

@@ -6,6 +6,8 @@
 mod advisory;
 #[path = "sql/analytic.rs"]
 mod analytic;
+#[path = "sql/answers.rs"]
+mod answers;
 #[path = "sql/applications.rs"]
 mod applications;
 #[path = "sql/audit.rs"]
@@ -26,11 +28,11 @@ mod naive_window;
 mod notify;
 #[path = "sql/objects.rs"]
 mod objects;
+#[path = "sql/packets.rs"]
+mod packets;
 #[cfg(debug_assertions)]
 #[path = "sql/panics.rs"]
 mod panics;
-#[path = "sql/packets.rs"]
-mod packets;
 #[path = "sql/protocol.rs"]
 mod protocol;
 #[path = "sql/references.rs"]

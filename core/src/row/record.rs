@@ -130,7 +130,7 @@ impl Record {
         }
     }
 
-    /// Compares two values field by field. Returns `None` for SQL's unknown.
+    /// Compares two values field by field, as `ROW(…) op ROW(…)` does. Returns `None` for SQL's unknown.
     pub fn test(&self, op: CompareOp, other: &Self) -> Option<bool> {
         let mut unknown = false;
         for (left, right) in self.values.iter().zip(&other.values) {
@@ -150,11 +150,11 @@ impl Record {
     }
 }
 
-/// Compares two values. Returns `None`, SQL's unknown, if one of them is null.
+/// Compares two values. Returns `None`, SQL's unknown, if one of them is null. Null fields of composite
+/// values are equal, as are null elements of arrays.
 pub fn compare(op: CompareOp, left: &Datum, right: &Datum) -> Option<bool> {
     match (left, right) {
         (Datum::Null, _) | (_, Datum::Null) => None,
-        (Datum::Record(left), Datum::Record(right)) => left.test(op, right),
         _ => Some(op.holds(left.compare(right))),
     }
 }

@@ -90,7 +90,7 @@ impl CompareOp {
 }
 
 /// A scalar expression after binding.
-#[derive(Debug, Eq, PartialEq)]
+#[derive(Debug)]
 pub enum Expr {
     /// A constant and its type.
     Const(Datum, DataType),

@@ -17,6 +17,7 @@ mod pattern;
 mod progress;
 mod regex;
 mod run;
+mod same;
 
 #[cfg(test)]
 mod tests;

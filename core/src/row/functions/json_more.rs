@@ -50,6 +50,15 @@ fn typed(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) ->
     }
 }
 
+/// As [`typed`], for the object of a whole row.
+fn typed_object(value: &str, ty: &DataType, base: &Datum, context: &EvalContext<'_>) -> Outcome {
+    if kind(value) != JsonKind::Object {
+        let message = format!("cannot convert a JSON {} to a record", kind(value).name());
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+    }
+    typed(value, ty, base, context)
+}
+
 fn typed_array(
     value: &str,
     element: &DataType,
@@ -77,7 +86,7 @@ fn typed_array(
 pub(super) fn populate(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
     args.datum(1).as_str().map_or_else(
         || Ok(args.datum(0).clone()),
-        |value| typed(value, &args.array(2)?.element, args.datum(0), context),
+        |value| typed_object(value, &args.array(2)?.element, args.datum(0), context),
     )
 }
 
@@ -91,7 +100,7 @@ pub(super) fn populate_rows(
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     }
     for (_, part) in parts(value).into_iter().flatten() {
-        rows.push(typed(part, &args.array(2)?.element, args.datum(0), context)?)?;
+        rows.push(typed_object(part, &args.array(2)?.element, args.datum(0), context)?)?;
     }
     Ok(Box::new(rows.into_items().into_iter().map(|row| Ok(vec![row]))))
 }

@@ -33,6 +33,8 @@ impl FunctionId {
     pub const SEQUENCE_STATE: Self = Self(9205);
     /// `json_populate_record`.
     pub const FROM_JSON: Self = Self(3960);
+    /// `json_populate_recordset`.
+    pub const ROWS_FROM_JSON: Self = Self(3961);
     /// The sort key of a string in the collation that the second argument names.
     pub const SORT_KEY: Self = Self(9213);
     /// Replaces elements of an array or of a `jsonb` value.

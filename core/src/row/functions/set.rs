@@ -195,9 +195,10 @@ pub(super) fn json_elements<const BINARY: bool, const AS_TEXT: bool>(
     Ok(Box::new(OwnedParts::new(text).map(|part| Ok(vec![json_value::<AS_TEXT>(&part?.1)?]))))
 }
 
-/// `json_to_record` and `jsonb_to_record`: the object itself. The binder adds the access to its members.
-pub(super) fn json_record(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    column(std::iter::once(args.datum(0).clone()))
+/// `json_to_record` and its relatives without a list of columns. With one, the binder calls another function.
+pub(super) fn json_record(_: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let message = "function returning record called in context that cannot accept type record";
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
 }
 
 /// `json_object_keys` and `jsonb_object_keys`.

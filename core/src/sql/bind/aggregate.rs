@@ -1,7 +1,7 @@
 //! Binds aggregate functions and GROUP BY.
 
-use super::apply::apply;
-use super::binder::{AGGREGATE_BASE, Binder, GROUPING_BASE, SLOT_BASE, Typed, WINDOW_BASE};
+use super::apply::apply_with;
+use super::binder::{AGGREGATE_BASE, Binder, Clause, GROUPING_BASE, SLOT_BASE, Typed, WINDOW_BASE};
 use super::coerce::cast_to;
 use super::grouping::{GroupKeys, grouping_value};
 use super::registry::{Choice, choose_function};
@@ -20,14 +20,14 @@ impl Binder<'_> {
         call: &FunctionCall,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        self.check_aggregate_place(position)?;
         let name = call.name.name().text.clone();
         if 1 < call.within_group.len() {
             return Err(SqlError::unsupported("several values in WITHIN GROUP").at(position));
         }
-        self.level().in_aggregate = true;
+        let captures: Vec<usize> = self.levels.iter().map(|level| level.captures.len()).collect();
+        let is_nested = std::mem::replace(&mut self.level().in_aggregate, true);
         let parts = self.aggregate_parts(call);
-        self.level().in_aggregate = false;
+        self.level().in_aggregate = is_nested;
         let (args, filter, mut order_by) = parts?;
         if is_ordered_set(&name) == call.within_group.is_empty() {
             let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
@@ -51,26 +51,106 @@ impl Binder<'_> {
         {
             key.expr.clone_from(value);
         }
-        // In PostgreSQL, an aggregate that reads only columns of an outer query belongs to that query.
-        let reads = |wanted: fn(&Expr) -> bool| {
-            let mut found = false;
-            args.iter().for_each(|arg| arg.walk(&mut |part| found |= wanted(part)));
-            found
-        };
-        if reads(|part| matches!(part, Expr::Param(slot) if SLOT_BASE <= *slot))
-            && !reads(|part| matches!(part, Expr::Column(_)))
-        {
-            return Err(SqlError::unsupported("an aggregate of an outer query").at(position));
-        }
         let distinct = call.distinct;
-        let aggregate =
+        let mut aggregate =
             Aggregate { kind, name, args, arg_types, distinct, filter, order_by, ty: ty.clone() };
-        let aggregates = &mut self.level().aggregates;
-        let at = aggregates.iter().position(|known| *known == aggregate).unwrap_or_else(|| {
-            aggregates.push(aggregate);
-            aggregates.len() - 1
-        });
-        Ok(Typed { expr: Expr::Column(AGGREGATE_BASE + at), ty, position })
+        let (innermost, depth) = (self.levels.len() - 1, self.level_of(&mut aggregate));
+        if depth < innermost {
+            self.move_out(&mut aggregate, depth, position)?;
+            // The levels between read the result, and not the arguments.
+            for (level, count) in self.levels.iter_mut().zip(captures).skip(depth + 1) {
+                level.captures.truncate(count);
+            }
+        }
+        let level = &mut self.levels[depth];
+        level.check_aggregate_place(position)?;
+        // Each volatile call has its own value, unless ORDER BY repeats an item of the select list.
+        let is_own =
+            level.clause != Clause::OrderBy && aggregate.exprs_mut().any(|expr| expr.is_volatile());
+        let aggregates = &mut level.aggregates;
+        let at = aggregates.iter().position(|known| !is_own && *known == aggregate);
+        let column = AGGREGATE_BASE
+            + at.unwrap_or_else(|| {
+                aggregates.push(aggregate);
+                aggregates.len() - 1
+            });
+        let expr =
+            if depth < innermost { self.capture(depth, column, &ty) } else { Expr::Column(column) };
+        Ok(Typed { expr, ty, position })
+    }
+
+    /// Returns the level that an aggregate belongs to: the innermost one whose columns it reads, or else the current one.
+    fn level_of(&mut self, aggregate: &mut Aggregate) -> usize {
+        let innermost = self.levels.len() - 1;
+        let mut open: Vec<Expr> = aggregate.exprs_mut().map(|expr| expr.clone()).collect();
+        let mut depth = None;
+        while let Some(expr) = open.pop() {
+            expr.walk(&mut |part| match part {
+                Expr::Column(_) => depth = Some(innermost),
+                Expr::Param(slot @ SLOT_BASE..) => {
+                    depth = depth.max(self.source_of(*slot).map(|(own, _)| own))
+                }
+                Expr::Subquery(number) => {
+                    let subquery =
+                        self.level().subqueries.get_mut(*number).and_then(Option::as_mut);
+                    open.extend(
+                        subquery
+                            .into_iter()
+                            .flat_map(|own| own.operands())
+                            .map(|expr| expr.clone()),
+                    );
+                }
+                _ => {} // reads no row
+            });
+        }
+        depth.unwrap_or(innermost)
+    }
+
+    /// Returns the level and the column whose value a parameter passes to the current level.
+    fn source_of(&self, slot: usize) -> Option<(usize, usize)> {
+        self.levels.iter().skip(1).enumerate().find_map(|(depth, inner)| {
+            inner.captures.iter().find_map(|capture| match capture {
+                (own, Expr::Column(column)) if *own == slot => Some((depth, *column)),
+                _ => None, // another value, or one that this level only passes on
+            })
+        })
+    }
+
+    /// Changes an aggregate of the current level into one over the rows of the outer level `depth`.
+    fn move_out(
+        &mut self,
+        aggregate: &mut Aggregate,
+        depth: usize,
+        position: u32,
+    ) -> Result<(), SqlError> {
+        let refused =
+            |message: &str| Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(position));
+        let outer = &self.levels[depth];
+        if !outer.has_from && outer.clause.refuses_aggregates().is_none() {
+            return refused(
+                "aggregate functions are not allowed in FROM clause of their own query level",
+            );
+        }
+        let mut open: Vec<&mut Expr> = aggregate.exprs_mut().collect();
+        while let Some(part) = open.pop() {
+            match *part {
+                Expr::Param(slot) => match self.source_of(slot).filter(|(own, _)| *own == depth) {
+                    Some((_, GROUPING_BASE..)) => {
+                        return refused("aggregate function calls cannot be nested");
+                    }
+                    Some((_, column)) => *part = Expr::Column(column),
+                    None => {} // has the same value in both levels
+                },
+                Expr::Subquery(_) => {
+                    return Err(SqlError::unsupported(
+                        "a subquery in an aggregate of an outer query",
+                    )
+                    .at(position));
+                }
+                _ => open.extend(part.children_mut()),
+            }
+        }
+        Ok(())
     }
 
     /// Chooses the aggregate for the types of its arguments and casts them.
@@ -169,8 +249,13 @@ impl Binder<'_> {
         let mut aggregates = std::mem::take(&mut level.aggregates);
         // The other clauses are compared with the keys as they were before their subqueries became columns.
         let mut computed = grouping.keys.clone();
-        let args = aggregates.iter_mut().flat_map(Aggregate::exprs_mut).chain(&mut computed);
-        let input = apply(input, &mut level.subqueries, &mut args.collect::<Vec<_>>());
+        let input = apply_with(input, &mut level.subqueries, |applied| {
+            for Aggregate { args, filter, order_by, .. } in &mut aggregates {
+                let values = args.iter_mut().chain(order_by.iter_mut().map(|key| &mut key.expr));
+                applied.place_alternatives(None, [(filter.as_mut(), values.collect())]);
+            }
+            computed.iter_mut().for_each(|key| applied.place(key));
+        });
         let (scope, named) = (std::mem::take(&mut level.scope), std::mem::take(&mut level.named));
         let mut used: Vec<usize> = exprs.iter().flat_map(|expr| expr.columns()).collect();
         used.extend(level.exprs().into_iter().flat_map(|expr| expr.columns()));

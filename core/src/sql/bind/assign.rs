@@ -1,6 +1,7 @@
 //! Binds the assignments of SET.
 
-use super::binder::{Binder, Clause};
+use super::binder::{Binder, Clause, Typed};
+use super::row::field_named;
 use super::stored::bind_default;
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
@@ -20,6 +21,7 @@ impl Binder<'_> {
         assignments: &[Assignment],
     ) -> Result<Vec<(usize, Expr)>, SqlError> {
         let mut bound: Vec<(usize, Expr)> = Vec::with_capacity(assignments.len());
+        let mut row = None;
         for assignment in assignments {
             let name = &assignment.column;
             let Some(ordinal) = self.target.ordinal(table, &name.text) else {
@@ -47,14 +49,35 @@ impl Binder<'_> {
                     })?,
                 (ExprKind::Default, _) => Expr::Const(Datum::Null, column.ty.clone()),
                 _ => {
-                    let value =
-                        self.within(Clause::Update, |binder| binder.expr(&assignment.value))?;
+                    let value = self.within(Clause::Update, |binder| {
+                        binder.assigned(&assignment.value, &mut row)
+                    })?;
                     self.assign(value, &column.ty, &column.name)?
                 }
             };
             bound.push((ordinal, value));
         }
         Ok(bound)
+    }
+
+    /// Binds an assigned value. In `(a, b) = (SELECT …)` each value is a field of one subquery, which `row` keeps.
+    fn assigned<'e>(
+        &mut self,
+        value: &'e ast::Expr,
+        row: &mut Option<(&'e ast::Expr, Typed)>,
+    ) -> Result<Typed, SqlError> {
+        if let ExprKind::Field { operand, field } = &value.kind
+            && matches!(operand.kind, ExprKind::ScalarQuery(_))
+            && field.position == operand.position
+        {
+            if row.as_ref().is_none_or(|(known, _)| *known != &**operand) {
+                *row = Some((operand, self.expr(operand)?));
+            }
+            if let Some(value) = row.as_ref().and_then(|(_, row)| field_named(row, field)) {
+                return Ok(value);
+            }
+        }
+        self.expr(value)
     }
 }
 

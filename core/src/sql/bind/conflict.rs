@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 
+use super::apply::apply_with;
 use super::binder::Binder;
 use super::from::shift;
 use super::names::Relation;
@@ -145,21 +146,25 @@ impl Binder<'_> {
         self.level().scope.columns.append(&mut excluded.columns);
         let mut assignments = self.assignments(table, &update.assignments)?;
         let mut filter = self.where_clause(update.filter.as_ref())?;
-        let mut exprs: Vec<&mut Expr> =
-            assignments.iter_mut().map(|(_, value)| value).chain(filter.as_mut()).collect();
-        let subqueries = self.subqueries_over(2 * width, &mut exprs);
+        let values = assignments.iter_mut().map(|(_, value)| value).collect();
+        let subqueries = self.subqueries_over(2 * width, filter.as_mut(), values);
         Ok(BoundConflictUpdate { subqueries, assignments, filter })
     }
 
-    /// Returns the subqueries in `exprs`, which then read their values from the columns after the first `width`.
+    /// Returns the subqueries in a filter and in the values for the rows that pass it. These expressions then read the
+    /// columns after the first `width`.
     pub(super) fn subqueries_over(
         &mut self,
         width: usize,
-        exprs: &mut [&mut Expr],
+        filter: Option<&mut Expr>,
+        values: Vec<&mut Expr>,
     ) -> Vec<crate::sql::plan::Subquery<LogicalPlan>> {
         // Only the number of columns matters.
         let rows = LogicalPlan::Values { rows: Vec::new(), width };
-        match self.apply_subqueries(rows, exprs) {
+        let pending = &mut self.level().subqueries;
+        match apply_with(rows, pending, |applied| {
+            applied.place_alternatives(None, [(filter, values)])
+        }) {
             LogicalPlan::Apply { subqueries, .. } => subqueries,
             _ => Vec::new(), // no subqueries
         }

@@ -72,9 +72,8 @@ impl Binder<'_> {
             both(self.target.guard.take(), self.target.filter.take()),
             self.where_clause(filter)?,
         );
-        let mut exprs: Vec<&mut Expr> =
-            exprs.iter_mut().map(|expr| &mut **expr).chain(filter.as_mut()).collect();
-        let subqueries = self.subqueries_over(table.columns.len(), &mut exprs);
+        let values = exprs.iter_mut().map(|expr| &mut **expr).collect();
+        let subqueries = self.subqueries_over(table.columns.len(), filter.as_mut(), values);
         Ok(BoundChange::Scan(BoundModify { table, subqueries, filter }))
     }
 

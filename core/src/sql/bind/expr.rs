@@ -1,6 +1,6 @@
 //! Binds expressions: dispatches by kind, and resolves column names.
 
-use super::binder::{Binder, Typed};
+use super::binder::{Binder, Level, Typed};
 use super::coerce::cannot_cast;
 use super::collation::collated;
 use super::constant;
@@ -264,14 +264,15 @@ impl Binder<'_> {
         let expr = super::types::restricted_row(value.expr, &value.ty, self.names);
         Ok(Typed { expr: restricted(expr, &value.ty, rules), ..value })
     }
+}
 
+impl Level {
     /// Returns PostgreSQL's error if the current clause may not contain an aggregate.
-    pub(super) fn check_aggregate_place(&mut self, position: u32) -> Result<(), SqlError> {
-        let level = self.level();
-        let message = if level.in_aggregate {
+    pub(super) fn check_aggregate_place(&self, position: u32) -> Result<(), SqlError> {
+        let message = if self.in_aggregate {
             "aggregate function calls cannot be nested".to_owned()
         } else {
-            match level.clause.refuses_aggregates() {
+            match self.clause.refuses_aggregates() {
                 None => return Ok(()),
                 Some(place) => format!("aggregate functions are not allowed in {place}"),
             }

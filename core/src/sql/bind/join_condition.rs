@@ -3,17 +3,11 @@
 //! The subqueries of an inner join are computed for each pair of rows, as in WHERE. In a left join a row without a match
 //! remains, so the subqueries are computed on the right side. Values of the left row are passed as parameters.
 
-use super::apply::apply;
+use super::apply::{apply, conjuncts, has_subquery};
 use super::binder::{Binder, SLOT_BASE};
 use crate::base::error::SqlError;
 use crate::row::eval::Expr;
 use crate::sql::plan::{JoinType, LogicalPlan, Subquery};
-
-fn holds_subquery(expr: &Expr) -> bool {
-    let mut found = false;
-    expr.walk(&mut |part| found |= matches!(part, Expr::Subquery(_)));
-    found
-}
 
 impl Binder<'_> {
     /// Joins two plans. The scope contains the columns of both.
@@ -30,13 +24,13 @@ impl Binder<'_> {
             let (left, right) = (Box::new(left), Box::new(right));
             LogicalPlan::Join { kind, left, right, on, lateral }
         };
-        let Some(condition) = on.as_mut().filter(|on| holds_subquery(on)) else {
+        let Some(condition) = on.as_mut().filter(|on| has_subquery(on)) else {
             return Ok(join(right, on, lateral));
         };
         match kind {
             JoinType::Inner => {
                 let pairs = join(right, None, lateral);
-                let input = Box::new(self.apply_subqueries(pairs, &mut [condition]));
+                let input = Box::new(self.apply_subqueries(pairs, &mut conjuncts(condition)));
                 let predicate = condition.clone();
                 Ok(LogicalPlan::Filter { input, predicate }.trimmed(width))
             }
@@ -44,7 +38,7 @@ impl Binder<'_> {
                 let pending = &mut self.level().subqueries;
                 let pairs = LogicalPlan::Values { rows: Vec::new(), width };
                 let LogicalPlan::Apply { mut subqueries, .. } =
-                    apply(pairs, pending, &mut [condition])
+                    apply(pairs, pending, &mut conjuncts(condition))
                 else {
                     return Ok(join(right, on, lateral)); // never: there is a subquery
                 };

@@ -1,5 +1,6 @@
 //! Binds MERGE as a left join of the source with the target.
 
+use super::apply::apply_with;
 use super::binder::{Binder, Clause};
 use super::from::{check_duplicates, shift};
 use super::insert::target_columns;
@@ -9,6 +10,7 @@ use super::table::relation_scope;
 use super::target::filtered;
 use crate::auth::privilege;
 use crate::base::error::SqlError;
+use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::parse::ast::{
     InsertSource, MergeClause, MergeStatement, MergeVerb, Query, SetBody, TriggerKind,
@@ -63,13 +65,17 @@ impl Binder<'_> {
             self.level().scope = if clause.matched { both.clone() } else { source.clone() };
             actions.push(self.merge_action(&table, clause)?);
         }
-        let mut exprs: Vec<_> = actions
-            .iter_mut()
-            .flat_map(|action| {
-                action.values.iter_mut().map(|(_, value)| value).chain(&mut action.condition)
-            })
-            .collect();
-        let plan = self.apply_subqueries(plan, &mut exprs);
+        let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
+            for matched in [true, false] {
+                let row_id = Box::new(Expr::Column(first + table.columns.len()));
+                let own = actions.iter_mut().filter(|action| action.matched == matched);
+                let own = own.map(|MergeAction { condition, values, .. }| {
+                    (condition.as_mut(), values.iter_mut().map(|(_, value)| value).collect())
+                });
+                applied
+                    .place_alternatives(Some(Expr::IsNull { expr: row_id, negated: matched }), own);
+            }
+        });
         self.level().scope = both;
         let (returning, fields) = self.returning_items(&merge.returning)?;
         Ok((BoundRoot::Merge(BoundJoin { table, plan, first }, actions, returning), fields))

@@ -29,6 +29,7 @@ mod merge;
 mod names;
 mod naming;
 mod operator;
+mod output;
 mod predicate;
 pub(crate) mod print;
 mod query;
@@ -64,6 +65,7 @@ pub use stored::bind_default;
 pub(crate) use stored::{
     StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
 };
+pub(crate) use target::is_updatable;
 pub(crate) use types::{
     resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
 };

@@ -102,10 +102,15 @@ pub trait Names {
     fn note_policies(&self, _check: Option<RowCheck>) {}
 }
 
-/// The names of stored expressions, which contain no relations.
+/// The names of stored definitions. They refer to relations only by their numbers.
 impl Names for CatalogScope<'_> {
     fn relation(&self, _: Option<&str>, _: &str) -> Option<Relation> {
         None
+    }
+
+    fn relation_by_oid(&self, oid: u32) -> Option<Relation> {
+        let table = self.catalog.table_by_oid(oid).cloned().map(Relation::Table);
+        table.or_else(|| self.catalog.view_by_oid(oid).cloned().map(Relation::UserView))
     }
 
     fn has_schema(&self, schema: &str) -> bool {

@@ -1,6 +1,7 @@
 //! Binds operators: comparisons by type category, all others by overload.
 
 use super::binder::{Binder, Typed};
+use super::coerce::cast_to;
 use super::collation::collated;
 use super::expr::boolean;
 use super::registry::{self, Choice};
@@ -86,6 +87,14 @@ impl Binder<'_> {
             return Ok(boolean(expr, position));
         }
         let types = [left.ty.clone(), right.ty.clone()];
+        // Beside a string, `||` casts a boolean. That gives `true`, and not its output `t`.
+        if op == "||" && types.contains(&DataType::Bool) && types.iter().any(is_textual) {
+            let [left, right] = [left, right].map(|side| match side.ty {
+                DataType::Bool => cast_to(side, &DataType::Text, CastContext::Explicit),
+                _ => Ok(side), // the string
+            });
+            return self.binary_typed(op, left?, right?, position);
+        }
         match registry::choose_operator(op, &types) {
             Choice::One(candidate) => self.call_candidate(&candidate, vec![left, right], position),
             choice => Err(no_operator(op, &types, position, &choice)),
@@ -99,15 +108,12 @@ impl Binder<'_> {
         operand: &ast::Expr,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        // `-1` is a constant. So is `-2147483648`, which has type int8 as in PostgreSQL.
-        if let (ExprKind::Literal(Literal::Number(_)), "-") = (&operand.kind, op) {
-            let value = self.expr(operand)?;
-            if let Expr::Const(datum, ty) = &value.expr
-                && let Some(datum) = negated(datum)
-            {
-                let expr = Expr::Const(datum, ty.clone());
-                return Ok(Typed { expr, ty: value.ty, position });
-            }
+        // The sign belongs to an integer constant, so `-2147483648` has type int4.
+        if let (ExprKind::Literal(Literal::Number(digits)), "-") = (&operand.kind, op)
+            && let Ok(value) = format!("-{digits}").parse::<i64>()
+        {
+            let datum = i32::try_from(value).map_or(Datum::Int8(value), Datum::Int4);
+            return Ok(Typed { ty: datum.natural_type(), expr: Expr::constant(datum), position });
         }
         let operand = self.expr(operand)?;
         let types = [operand.ty.clone()];
@@ -164,8 +170,8 @@ fn is_integer_pair(from: &DataType, to: &DataType) -> bool {
 }
 
 /// Returns the type in which two values are compared.
-fn comparison_type(left: &DataType, right: &DataType) -> Option<DataType> {
-    use DataType::{Float4, Float8, InternalChar, Name, Oid, Text, Unknown};
+pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataType> {
+    use DataType::{Char, Float4, Float8, InternalChar, Name, Oid, Text, Unknown, Varchar};
     if left.is_pseudo() && *left != Unknown || right.is_pseudo() && *right != Unknown {
         return None;
     }
@@ -209,6 +215,7 @@ fn comparison_type(left: &DataType, right: &DataType) -> Option<DataType> {
         return Some(match (left, right) {
             (Name, Name) => Name,
             (InternalChar, InternalChar) => InternalChar,
+            (Char(_), Varchar(_)) | (Varchar(_), Char(_)) => Char(None),
             _ => Text,
         });
     }
@@ -243,14 +250,6 @@ fn pattern_flags(op: &str) -> Option<(bool, bool)> {
         "!~*" | "!~~*" => (true, true),
         _ => return None,
     })
-}
-
-fn negated(datum: &Datum) -> Option<Datum> {
-    match datum {
-        Datum::Int4(value) => value.checked_neg().map(Datum::Int4),
-        Datum::Int8(value) => value.checked_neg().map(Datum::Int8),
-        _ => None, // the operator computes it
-    }
 }
 
 fn no_operator(op: &str, types: &[DataType], position: u32, choice: &Choice) -> SqlError {

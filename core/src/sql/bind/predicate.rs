@@ -4,7 +4,8 @@ use super::binder::{Binder, SLOT_BASE, Typed};
 use super::coerce::cast_to;
 use super::expr::boolean;
 use super::local::Locals;
-use super::operator::{is_integer, is_textual};
+use super::operator::{comparison_type, is_textual};
+use super::row::is_constructor;
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
@@ -31,6 +32,23 @@ fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
         }
         None => pattern, // never: the table of functions contains it
     }
+}
+
+/// Whether IN compares all items in their common type. As in PostgreSQL, this type counts only if at least two items read
+/// no column, and only for these. Other items are compared as by `=`.
+fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
+    // The other common types give the same results as `=`.
+    let may_differ = matches!(common, DataType::Float4 | DataType::Varchar(_) | DataType::Char(_))
+        || matches!(operand.ty, DataType::Char(_));
+    if !may_differ {
+        return true;
+    }
+    let is_fixed = |item: &&Typed| item.expr.columns().is_empty();
+    let is_list = 1 < items.iter().filter(is_fixed).count();
+    let own = comparison_type(common, common);
+    items
+        .iter()
+        .all(|item| is_list && is_fixed(&item) || comparison_type(&operand.ty, &item.ty) == own)
 }
 
 impl Binder<'_> {
@@ -148,7 +166,10 @@ impl Binder<'_> {
         let items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
         let all = std::iter::once(&operand).chain(&items);
         let is_row = matches!(operand.ty, DataType::Row(_));
-        if let (false, Ok(ty)) = (is_row, types::common(all.map(|item| &item.ty))) {
+        let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
+        if let (false, Ok(ty)) = (is_row, common)
+            && compares_in(&ty, &operand, &items)
+        {
             let expr = Box::new(self.coerce(operand, &ty)?.expr);
             let list = items
                 .into_iter()
@@ -182,20 +203,21 @@ impl Binder<'_> {
             return self.any_element(op, all, left, right, position);
         };
         let (left, array) = match right.ty.element() {
-            // Integers of different widths can be compared without a cast. Without a cast, the column can use
-            // an index.
-            Some(element) if is_integer(&left.ty) && is_integer(&element) => (left, right),
+            Some(element) if element.oid() == left.ty.oid() && !is_constructor(&left) => {
+                (left, right)
+            }
+            Some(element) if left.ty == DataType::Unknown || is_constructor(&left) => {
+                (self.coerce(left, &element.without_modifier())?, right)
+            }
+            // The elements get the type that a comparison with one of them would have.
             Some(element) => {
-                match self.coerce(left.clone(), &element) {
-                    Ok(left) => (left, right),
-                    // The elements get the type that a comparison with one of them would have.
-                    Err(_) => {
-                        let expr = Expr::Column(0);
-                        let item = Typed { expr, ty: element, position: right.position };
-                        let (left, item) = self.comparable(op, left, item, position)?;
-                        let array = DataType::array_of(item.ty.without_modifier());
-                        (left, cast_to(right, &array, CastContext::Explicit)?)
-                    }
+                let item = Typed { expr: Expr::Column(0), ty: element, position: right.position };
+                let (left, item) = self.comparable(op, left, item, position)?;
+                if item.expr == Expr::Column(0) {
+                    (left, right)
+                } else {
+                    let array = DataType::array_of(item.ty.without_modifier());
+                    (left, cast_to(right, &array, CastContext::Explicit)?)
                 }
             }
             None if right.ty == DataType::Unknown => {
@@ -252,7 +274,7 @@ impl Binder<'_> {
         let input = Box::new(LogicalPlan::Expand { input, calls, ordinality: false });
         let plan = LogicalPlan::Project { input, exprs: vec![test.expr] };
         let left = Expr::Const(Datum::Bool(true), DataType::Bool);
-        let kind = SubqueryKind::Compare { left, op: CompareOp::Eq, all };
+        let kind = SubqueryKind::Compare { left, op: CompareOp::Eq, all, by_fields: false };
         let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None });
         Ok(boolean(expr, position))
     }
@@ -268,12 +290,10 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let left = self.expr(left)?;
         let (mut bound, outer) = self.nested_query(query)?;
-        let left = match &left.ty {
-            DataType::Row(row) if row.fields.len() == bound.fields.len() => {
-                self.row_of_query(left, &mut bound, (op, position))?
-            }
-            _ => left, // one column
-        };
+        let by_fields = is_constructor(&left)
+            && matches!(&left.ty, DataType::Row(row) if row.fields.len() == bound.fields.len());
+        let left =
+            if by_fields { self.row_of_query(left, &mut bound, (op, position))? } else { left };
         let [field] = bound.fields.as_slice() else {
             let message = if bound.fields.is_empty() {
                 "subquery has too few columns"
@@ -283,14 +303,12 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         };
         let column = Typed { expr: Expr::Column(0), ty: field.ty.clone(), position };
-        let is_row = matches!(left.ty, DataType::Row(_));
-        let (left, right) =
-            if is_row { (left, column) } else { self.comparable(op, left, column, position)? };
+        let (left, right) = self.comparable(op, left, column, position)?;
         let mut plan = bound.plan;
         if right.expr != Expr::Column(0) {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
         }
-        let kind = SubqueryKind::Compare { left: left.expr, op: compare, all };
+        let kind = SubqueryKind::Compare { left: left.expr, op: compare, all, by_fields };
         let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None });
         Ok(boolean(expr, position))
     }

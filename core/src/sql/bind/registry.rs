@@ -269,7 +269,11 @@ impl Candidate {
                 _ => {} // determines no type
             }
         }
-        let element = element.unwrap_or(DataType::Text);
+        let mut element = element.unwrap_or(DataType::Text);
+        // The length or scale of one argument applies neither to another one nor to a result of both.
+        if 1 < self.args.iter().filter(|arg| is_polymorphic(arg)).count() {
+            element = element.without_modifier();
+        }
         for (arg, ty) in self.args.iter_mut().zip(types) {
             *arg = match arg {
                 DataType::Any if *ty == DataType::Unknown => DataType::Text,

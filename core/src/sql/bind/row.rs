@@ -197,7 +197,7 @@ impl Binder<'_> {
         if matches!(compare, CompareOp::Eq | CompareOp::Ne) {
             let mut tests = Vec::with_capacity(pairs.len());
             for (left, right) in pairs {
-                tests.push(self.compare(op, compare, left, right, position)?.expr);
+                tests.push(self.compare_values(op, compare, left, right, position)?.expr);
             }
             let is_equal = compare == CompareOp::Eq;
             let expr = if is_equal { Expr::And(tests) } else { Expr::Or(tests) };
@@ -212,11 +212,12 @@ impl Binder<'_> {
         let mut result: Option<Expr> = None;
         for (left, right) in pairs.into_iter().rev() {
             result = Some(match result {
-                None => self.compare(op, compare, left, right, position)?.expr,
+                None => self.compare_values(op, compare, left, right, position)?.expr,
                 Some(rest) => {
                     let (l, r) = (left.clone(), right.clone());
-                    let before = self.compare(strict.0, strict.1, l, r, position)?.expr;
-                    let equal = self.compare("=", CompareOp::Eq, left, right, position)?.expr;
+                    let before = self.compare_values(strict.0, strict.1, l, r, position)?.expr;
+                    let equal =
+                        self.compare_values("=", CompareOp::Eq, left, right, position)?.expr;
                     Expr::Or(vec![before, Expr::And(vec![equal, rest])])
                 }
             });
@@ -279,6 +280,11 @@ impl Binder<'_> {
         let letter = self.call_candidate(&substr, args, position)?;
         super::coerce::cast_to(letter, &DataType::InternalChar, CastContext::Explicit)
     }
+}
+
+/// Whether a value is written as `ROW(…)` or `(a, b)`.
+pub(super) fn is_constructor(value: &Typed) -> bool {
+    matches!(value.expr, Expr::Row { is_whole: false, .. })
 }
 
 /// Returns a field of a row.

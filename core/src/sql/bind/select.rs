@@ -1,14 +1,14 @@
 //! Binds SELECT.
 
-use super::apply::apply;
+use super::apply::conjuncts;
 use super::binder::{Binder, BoundQuery, Clause, Typed};
 use super::collation::collated;
 use super::grouping::GroupKeys;
 use super::naming;
-use super::query::{check_width, ordinal, sort_key};
+use super::output::Parts;
+use super::query::{check_width, ordinal};
 use super::scope::ScopeColumn;
-use super::sets::{reads_later, reads_set};
-use super::window::BoundWindow;
+use super::sets::reads_set;
 use crate::base::budget;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::eval::Expr;
@@ -16,7 +16,7 @@ use crate::row::types::DataType;
 use crate::sql::parse::ast::{
     self, Distinct, ExprKind, LockingClause, ObjectName, OrderItem, Query, Select, SelectItem,
 };
-use crate::sql::plan::{Field, LogicalPlan, RowLock, SortKey, SubqueryKind};
+use crate::sql::plan::{Field, LogicalPlan, RowLock};
 
 /// The bound items of a select list.
 pub(super) struct Items<'q> {
@@ -24,6 +24,28 @@ pub(super) struct Items<'q> {
     pub(super) fields: Vec<Field>,
     /// The syntax tree of each item. `None` for columns of a star.
     sources: Vec<Option<&'q ast::Expr>>,
+}
+
+/// A key of ORDER BY or DISTINCT ON.
+pub(super) enum OutputKey {
+    /// The item of the select list at this position.
+    Item(usize),
+    /// A value that the select list does not contain.
+    Own(Expr),
+}
+
+impl Items<'_> {
+    /// Returns the key for a value. It is the first item that equals the value, if there is one.
+    fn key(&self, expr: Expr) -> OutputKey {
+        let at = self.values.iter().position(|value| value.expr == expr);
+        at.map_or(OutputKey::Own(expr), OutputKey::Item)
+    }
+
+    /// Returns the key for an item. A volatile item has another value than an earlier one that looks the same.
+    fn key_at(&self, at: usize) -> OutputKey {
+        let expr = &self.values[at].expr;
+        if expr.is_volatile() { OutputKey::Item(at) } else { self.key(expr.clone()) }
+    }
 }
 
 impl Binder<'_> {
@@ -86,14 +108,13 @@ impl Binder<'_> {
         let plan = match &mut parts.having {
             Some(having) => {
                 let width = plan.width();
-                let input = Box::new(self.apply_subqueries(plan, &mut [having]));
+                let input = Box::new(self.apply_subqueries(plan, &mut conjuncts(having)));
                 let predicate = having.clone();
                 LogicalPlan::Filter { input, predicate }.trimmed(width)
             }
             None => plan,
         };
         parts.having = None;
-        let plan = self.compute(plan, &mut parts)?;
         self.output(plan, parts, select, query)
     }
 
@@ -117,34 +138,6 @@ impl Binder<'_> {
         self.expand(plan, &roots, &mut exprs)
     }
 
-    /// Adds operators that compute the subqueries, window functions and set-returning functions of the select list
-    /// and ORDER BY.
-    fn compute(
-        &mut self,
-        plan: LogicalPlan,
-        parts: &mut Parts<'_>,
-    ) -> Result<LogicalPlan, SqlError> {
-        // Subqueries are computed first, so that they run once for each row that a function repeats.
-        let level = self.level();
-        let mut pending = std::mem::take(&mut level.subqueries);
-        let waits = pending.iter().flatten().any(|subquery| match &subquery.kind {
-            SubqueryKind::Compare { left, .. } => reads_later(left),
-            _ => false, // reads only columns
-        });
-        let sets = level.sets.iter_mut().flatten();
-        let mut exprs: Vec<&mut Expr> = sets.flat_map(|set| &mut set.call.args).collect();
-        exprs.extend(level.windows.iter_mut().flat_map(BoundWindow::exprs_mut));
-        if !waits {
-            exprs.append(&mut parts.all());
-        }
-        let plan = apply(plan, &mut pending, &mut exprs);
-        level.subqueries = pending;
-        let plan = self.add_windows(plan, &mut parts.all());
-        let roots: Vec<Expr> = parts.all().into_iter().map(|expr| expr.clone()).collect();
-        let plan = self.expand(plan, &roots, &mut parts.all())?;
-        Ok(self.apply_subqueries(plan, &mut parts.all()))
-    }
-
     /// Binds WHERE over the rows of a plan.
     pub(super) fn filter(
         &mut self,
@@ -155,72 +148,8 @@ impl Binder<'_> {
         let mut predicate =
             self.within(Clause::Where, |binder| binder.condition(filter, "WHERE"))?;
         let width = plan.width();
-        let input = Box::new(self.apply_subqueries(plan, &mut [&mut predicate]));
+        let input = Box::new(self.apply_subqueries(plan, &mut conjuncts(&mut predicate)));
         Ok(LogicalPlan::Filter { input, predicate }.trimmed(width))
-    }
-
-    /// Binds the select list, DISTINCT, ORDER BY and LIMIT over the rows of `plan`.
-    fn output(
-        &mut self,
-        plan: LogicalPlan,
-        parts: Parts<'_>,
-        select: &Select,
-        query: &Query,
-    ) -> Result<BoundQuery, SqlError> {
-        let fields = parts.items.fields;
-        let width = fields.len();
-        let mut exprs: Vec<Expr> = parts.items.values.into_iter().map(|v| v.expr).collect();
-        // An ORDER BY key that equals an item of the select list uses its column. Others follow as new
-        // columns.
-        let mut place = |expr: Expr| {
-            let at = exprs.iter().position(|known| *known == expr).unwrap_or_else(|| {
-                exprs.push(expr);
-                exprs.len() - 1
-            });
-            Expr::Column(at)
-        };
-        let mut order = Vec::with_capacity(parts.order.len());
-        for key in parts.order {
-            order.push(SortKey { expr: place(key.expr), ..key });
-        }
-        let ties = order.clone();
-        let on: Option<Vec<Expr>> =
-            parts.distinct_on.map(|keys| keys.into_iter().map(&mut place).collect());
-        if select.distinct == Distinct::All && width < exprs.len() {
-            let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
-            let position = query.order_by.first().map_or(0, |item| item.expr.position);
-            let state = sqlstate::INVALID_COLUMN_REFERENCE;
-            return Err(SqlError::new(state, message).at(position));
-        }
-        // The columns that identify the rows to be locked come last.
-        let mut locked = std::mem::take(&mut self.level().scope.locked);
-        for table in &mut locked {
-            exprs.push(Expr::Column(table.column));
-            table.column = exprs.len() - 1;
-        }
-        let mut plan = LogicalPlan::Project { input: Box::new(plan), exprs };
-        if select.distinct == Distinct::All {
-            plan = LogicalPlan::Distinct { input: Box::new(plan), on: None };
-        }
-        if let Some(on) = on {
-            check_distinct_on(&on, &order, query)?;
-            let mut keys = order.clone();
-            for expr in &on {
-                if !keys.iter().any(|key| key.expr == *expr) {
-                    let expr = expr.clone();
-                    keys.push(SortKey { expr, descending: false, nulls_first: false });
-                }
-            }
-            plan = LogicalPlan::Sort { input: Box::new(plan), keys };
-            plan = LogicalPlan::Distinct { input: Box::new(plan), on: Some(on) };
-        } else if !order.is_empty() {
-            plan = LogicalPlan::Sort { input: Box::new(plan), keys: order };
-        }
-        if !locked.is_empty() {
-            plan = LogicalPlan::Lock { input: Box::new(plan), tables: locked };
-        }
-        let plan = self.limit(plan, query, &ties)?.trimmed(width);
-        Ok(BoundQuery { plan, fields })
     }
 
     /// Binds the items of a select list or of RETURNING.
@@ -335,20 +264,16 @@ impl Binder<'_> {
         &mut self,
         order_by: &[OrderItem],
         items: &Items<'_>,
-    ) -> Result<Vec<SortKey>, SqlError> {
-        let mut keys: Vec<SortKey> = Vec::with_capacity(order_by.len());
-        for item in order_by {
-            let expr = match collated(&item.expr) {
-                Some((operand, name)) => {
-                    self.within(Clause::OrderBy, |binder| binder.collation_key(operand, name))?
-                }
-                None => self.output_value(&item.expr, items, "ORDER BY")?,
-            };
-            if !keys.iter().any(|key| key.expr == expr) {
-                keys.push(sort_key(expr, item));
+    ) -> Result<Vec<OutputKey>, SqlError> {
+        let key = |item: &OrderItem| match collated(&item.expr) {
+            Some((operand, name)) => {
+                let key =
+                    self.within(Clause::OrderBy, |binder| binder.collation_key(operand, name));
+                Ok(items.key(key?))
             }
-        }
-        Ok(keys)
+            None => self.output_value(&item.expr, items, "ORDER BY"),
+        };
+        order_by.iter().map(key).collect()
     }
 
     fn output_value(
@@ -356,11 +281,11 @@ impl Binder<'_> {
         expr: &ast::Expr,
         items: &Items<'_>,
         clause: &str,
-    ) -> Result<Expr, SqlError> {
+    ) -> Result<OutputKey, SqlError> {
         if let ExprKind::Literal(_) = &expr.kind
             && let Some(at) = ordinal(expr, items.values.len(), clause)?
         {
-            return Ok(items.values[at].expr.clone());
+            return Ok(items.key_at(at));
         }
         if let ExprKind::Column(names) = &expr.kind
             && let [name] = names.as_slice()
@@ -374,21 +299,21 @@ impl Binder<'_> {
                     let state = sqlstate::AMBIGUOUS_COLUMN;
                     return Err(SqlError::new(state, message).at(expr.position));
                 }
-                return Ok(value.clone());
+                return Ok(items.key_at(first));
             }
         }
         budget::search(2 * items.sources.len());
         if let Some(at) = items.sources.iter().position(|source| *source == Some(expr)) {
-            return Ok(items.values[at].expr.clone());
+            return Ok(items.key_at(at));
         }
-        Ok(self.within(Clause::OrderBy, |binder| binder.value(expr))?.expr)
+        Ok(items.key(self.within(Clause::OrderBy, |binder| binder.value(expr))?.expr))
     }
 
     fn distinct_keys(
         &mut self,
         keys: &[ast::Expr],
         items: &Items<'_>,
-    ) -> Result<Vec<Expr>, SqlError> {
+    ) -> Result<Vec<OutputKey>, SqlError> {
         keys.iter().map(|key| self.output_value(key, items, "SELECT DISTINCT ON")).collect()
     }
 
@@ -427,27 +352,6 @@ pub(super) fn not_lockable(lock: &LockingClause, what: &str) -> SqlError {
     SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
 }
 
-/// The bound clauses of a SELECT.
-struct Parts<'q> {
-    items: Items<'q>,
-    having: Option<Expr>,
-    order: Vec<SortKey>,
-    distinct_on: Option<Vec<Expr>>,
-}
-
-impl Parts<'_> {
-    fn all(&mut self) -> Vec<&mut Expr> {
-        self.items
-            .values
-            .iter_mut()
-            .map(|value| &mut value.expr)
-            .chain(self.having.as_mut())
-            .chain(self.order.iter_mut().map(|key| &mut key.expr))
-            .chain(self.distinct_on.iter_mut().flatten())
-            .collect()
-    }
-}
-
 fn lock_of(locking: &[LockingClause], table: &str) -> Option<RowLock> {
     let applies = |clause: &&LockingClause| {
         clause.of.is_empty() || clause.of.iter().any(|name| name.text == table)
@@ -463,14 +367,4 @@ fn column_field(column: &ScopeColumn) -> Field {
         table_oid: column.table_oid,
         column: column.attnum,
     }
-}
-
-fn check_distinct_on(on: &[Expr], order: &[SortKey], query: &Query) -> Result<(), SqlError> {
-    let leading = order.iter().take(on.len()).all(|key| on.contains(&key.expr));
-    if leading {
-        return Ok(());
-    }
-    let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
-    let position = query.order_by.first().map_or(0, |item| item.expr.position);
-    Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message).at(position))
 }

@@ -3,9 +3,9 @@
 use super::binder::{Binder, Typed};
 use super::expr::boolean;
 use super::local::Locals;
+use super::row::is_constructor;
 use super::types;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::datum::Datum;
 use crate::row::dimensions::stacked_type;
 use crate::row::eval::{CompareOp, Expr};
 use crate::row::functions::FunctionId;
@@ -33,7 +33,7 @@ impl Binder<'_> {
                 Some(operand) => {
                     let when = self.expr(&branch.when)?;
                     let at = when.position;
-                    self.compare("=", CompareOp::Eq, operand.clone(), when, at)?.expr
+                    self.compare_values("=", CompareOp::Eq, operand.clone(), when, at)?.expr
                 }
             };
             whens.push(when);
@@ -67,6 +67,8 @@ impl Binder<'_> {
                 return Err(no_common_type(what, &one, &other, position));
             }
         };
+        let untyped = values.iter().filter(|value| value.ty == DataType::Unknown);
+        let ty = types::widened(ty, untyped.map(|value| &value.expr));
         let exprs = values
             .into_iter()
             .map(|value| Ok(self.coerce(value, &ty)?.expr))
@@ -137,20 +139,14 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        // Only `=` and `<>` of two row constructors use each field once.
-        let is_list = |side: &Typed| matches!(&side.expr, Expr::Row { ty, .. } if ty.oid == 0);
-        let is_single =
-            matches!(compare, CompareOp::Eq | CompareOp::Ne) && is_list(&left) && is_list(&right);
-        if is_single || !matches!((&left.ty, &right.ty), (DataType::Row(_), DataType::Row(_))) {
-            return self.compare_copies(op, compare, left, right, position);
+        if is_constructor(&left) && is_constructor(&right) {
+            return self.compare_fields(op, compare, left, right, position);
         }
-        let mut locals = Locals::default();
-        let (left, right) = (locals.once(left), locals.once(right));
-        self.compare_copies(op, compare, left, right, position).map(|test| locals.around(test))
+        self.compare_values(op, compare, left, right, position)
     }
 
-    /// As [`Self::compare`], for operands that may be copied.
-    fn compare_copies(
+    /// Compares two rows field by field.
+    fn compare_fields(
         &mut self,
         op: &str,
         compare: CompareOp,
@@ -158,28 +154,43 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty) {
-            if one.oid != 0 && one.oid == other.oid {
-                // Null fields of composite values are equal, as are null elements of arrays.
-                let is_null = [&left, &right]
-                    .map(|side| Expr::IsNull { expr: Box::new(side.expr.clone()), negated: false });
-                let [left, right] = [left, right]
-                    .map(|side| Expr::Array { element: side.ty, items: vec![side.expr] });
-                let branches =
-                    vec![(Expr::Or(is_null.into()), Expr::Const(Datum::Null, DataType::Bool))];
-                return Ok(boolean(
-                    Expr::Case {
-                        operand: None,
-                        branches,
-                        otherwise: Some(Box::new(Expr::compare(compare, left, right))),
-                    },
-                    position,
-                ));
-            }
+        // Only `=` and `<>` of two row constructors use each field once.
+        if matches!(compare, CompareOp::Eq | CompareOp::Ne)
+            && is_constructor(&left)
+            && is_constructor(&right)
+        {
             return self.compare_rows(op, compare, &left, &right, position);
+        }
+        let mut locals = Locals::default();
+        let (left, right) = (locals.once(left), locals.once(right));
+        self.compare_rows(op, compare, &left, &right, position).map(|test| locals.around(test))
+    }
+
+    /// As [`Self::compare`], but null fields of rows are equal, as they are in all composite values.
+    pub(super) fn compare_values(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
+            && !one.types().map(stored_as).eq(other.types().map(stored_as))
+        {
+            return self.compare_fields(op, compare, left, right, position);
         }
         let (left, right) = self.comparable(op, left, right, position)?;
         Ok(boolean(Expr::compare(compare, left.expr, right.expr), position))
+    }
+}
+
+/// Returns the OID of a type whose values can be compared with those of `ty` without a cast.
+fn stored_as(ty: &DataType) -> u32 {
+    if matches!(ty, DataType::Unknown | DataType::Varchar(_)) {
+        DataType::Text.oid()
+    } else {
+        ty.oid()
     }
 }
 

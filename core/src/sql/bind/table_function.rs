@@ -8,11 +8,11 @@ use super::types::{restricted, restricted_row};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
-use crate::row::functions::FunctionId;
+use crate::row::functions::{self, FunctionId};
 use crate::row::record::RowType;
 use crate::row::types::{CastContext, DataType};
 use crate::sql::parse::ast;
-use crate::sql::parse::ast::{ExprKind, FunctionCall, FunctionTable, Name, TypeName};
+use crate::sql::parse::ast::{ExprKind, FunctionCall, FunctionTable, Name};
 use crate::sql::plan::{Field, LogicalPlan, SetCall};
 use std::sync::Arc;
 
@@ -66,11 +66,21 @@ impl Binder<'_> {
         {
             field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
+        let defined = self.defined_type(function, &fields)?;
+        defined.iter().for_each(|ty| populate(&mut calls[0], ty));
         let ordinality = function.ordinality;
         let width = input.width();
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
-        self.define_columns(function, &mut exprs, &mut fields)?;
+        if let Some(ty) = defined {
+            let record = Typed {
+                expr: exprs[0].clone(),
+                ty: DataType::Record,
+                position: function.position(),
+            };
+            exprs[0] = cast_to(record, &ty, CastContext::Assignment)?.expr;
+            fields[0].ty = ty;
+        }
         for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates(function)) {
             *expr = restricted_row(expr.clone(), &field.ty, self.names);
         }
@@ -127,20 +137,18 @@ impl Binder<'_> {
         })
     }
 
-    /// Gives the columns of a function their types from a list such as `AS t(a integer, b text)`. The function
-    /// returns JSON objects, whose members become columns.
-    fn define_columns(
+    /// Returns the type of the rows that a list such as `AS t(a integer, b text)` defines, if there is such a list.
+    fn defined_type(
         &mut self,
         function: &FunctionTable,
-        exprs: &mut Vec<Expr>,
-        fields: &mut Vec<Field>,
-    ) -> Result<(), SqlError> {
+        fields: &[Field],
+    ) -> Result<Option<DataType>, SqlError> {
         let position = function.position();
         let error =
             |message: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         let returns_record = fields.iter().any(|field| field.ty == DataType::Record);
         match (returns_record, function.types.as_slice()) {
-            (false, []) => return Ok(()),
+            (false, []) => return Ok(None),
             (false, _) => {
                 let message =
                     "a column definition list is only allowed for functions returning \"record\"";
@@ -157,61 +165,28 @@ impl Binder<'_> {
             }
             (true, _) => {}
         }
-        let Some(alias) = &function.alias else { return Ok(()) };
-        if !function.calls[0].name.name().text.starts_with("json") {
-            let columns = alias
-                .columns
-                .iter()
-                .zip(&function.types)
-                .map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
-            fields[0].ty =
-                DataType::Row(Arc::new(RowType::new(columns.collect::<Result<_, SqlError>>()?)));
-            exprs[0] = cast_to(
-                Typed { expr: exprs[0].clone(), ty: DataType::Record, position },
-                &fields[0].ty,
-                CastContext::Assignment,
-            )?
-            .expr;
-            return Ok(());
-        }
-        let binary = function.calls[0].name.name().text.starts_with("jsonb");
-        let ty = if binary { DataType::Jsonb } else { DataType::Json };
-        let object = Typed { expr: exprs.remove(0), ty, position };
-        fields.clear();
-        let mut members = Vec::new();
-        for (name, ty) in alias.columns.iter().zip(&function.types) {
-            let value = self.member(&object, name, ty)?;
-            fields.push(plain(&name.text, value.ty));
-            members.push(value.expr);
-        }
-        members.append(exprs);
-        *exprs = members;
-        Ok(())
+        let Some(alias) = &function.alias else { return Ok(None) };
+        let columns = alias.columns.iter().zip(&function.types);
+        let columns = columns.map(|(name, ty)| Ok((name.text.clone(), self.data_type(ty)?)));
+        Ok(Some(DataType::Row(Arc::new(RowType::new(columns.collect::<Result<_, SqlError>>()?)))))
     }
+}
 
-    /// Returns the member of a JSON object that has the name of a column, in the column's type.
-    fn member(&mut self, object: &Typed, name: &Name, ty: &TypeName) -> Result<Typed, SqlError> {
-        let to = self.data_type(ty)?;
-
-        let key = Expr::Const(Datum::text(&name.text), DataType::Text);
-        let key = Typed { expr: key, ty: DataType::Text, position: name.position };
-        if matches!(to, DataType::Array(_) | DataType::Row(_)) {
-            let member = self.binary_typed("->", object.clone(), key, name.position)?;
-            let args = vec![
-                Expr::Const(Datum::Null, to.clone()),
-                member.expr,
-                Expr::constant(Datum::array(to.clone(), Vec::new())),
-            ];
-            return Ok(Typed {
-                expr: Expr::Call { function: FunctionId::FROM_JSON, args, ty: to.clone() },
-                ty: to,
-                ..member
-            });
-        }
-        let is_json = matches!(to, DataType::Json | DataType::Jsonb);
-        let op = if is_json { "->" } else { "->>" };
-        let value = self.binary_typed(op, object.clone(), key, name.position)?;
-        cast_to(value, &to, CastContext::Explicit)
+/// Changes a call of `json_to_record` or `json_to_recordset` into one of `json_populate_record` or
+/// `json_populate_recordset` for rows of type `ty`. Other calls do not change.
+fn populate(call: &mut SetCall, ty: &DataType) {
+    let name = call.function.and_then(functions::by_id).map_or("", |def| def.name);
+    let is_set = match name {
+        "json_to_record" | "jsonb_to_record" => false,
+        "json_to_recordset" | "jsonb_to_recordset" => true,
+        _ => return, // returns records
+    };
+    call.args.insert(0, Expr::Const(Datum::Null, ty.clone()));
+    call.args.push(Expr::constant(Datum::array(ty.clone(), Vec::new())));
+    call.function = is_set.then_some(FunctionId::ROWS_FROM_JSON);
+    if !is_set {
+        let args = std::mem::take(&mut call.args);
+        call.args = vec![Expr::Call { function: FunctionId::FROM_JSON, args, ty: ty.clone() }];
     }
 }
 

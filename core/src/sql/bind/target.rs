@@ -123,6 +123,11 @@ impl Binder<'_> {
     }
 }
 
+/// Whether INSERT, UPDATE and DELETE accept a view as their target.
+pub(crate) fn is_updatable(view: &Rc<ViewDescriptor>, names: &dyn super::Names) -> bool {
+    Binder::new(names, &[]).nested(|binder| binder.target_view(Rc::clone(view))).is_ok()
+}
+
 impl TargetPart {
     /// The table's ordinal for a column of the target.
     pub(super) fn ordinal(&self, table: &TableDescriptor, name: &str) -> Option<usize> {

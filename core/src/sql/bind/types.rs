@@ -4,6 +4,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::functions::FunctionId;
+use crate::row::text::fit_string;
 use crate::row::types::{CastContext, DataType, can_cast};
 use crate::sql::bind::names::Names;
 use crate::sql::catalog::objects::{TypeRules, TypeShape};
@@ -132,6 +133,17 @@ pub(super) fn common<'a>(
         Some(ty) if same && (!literals || matches!(ty, DataType::Char(_))) => Ok(ty),
         Some(ty) => Ok(ty.without_modifier()),
     }
+}
+
+/// Returns a common type without its length, unless all values without a type are literals that fit it.
+pub(super) fn widened<'a>(ty: DataType, mut untyped: impl Iterator<Item = &'a Expr>) -> DataType {
+    let fits = |expr: &Expr| match expr {
+        Expr::Const(value, _) => {
+            value.as_str().is_none_or(|text| fit_string(&ty, text, false).is_ok())
+        }
+        _ => false, // a parameter
+    };
+    if untyped.all(fits) { ty } else { ty.without_modifier() }
 }
 
 /// Returns the precision in the name of a built-in type, or `None` if there is no such type.

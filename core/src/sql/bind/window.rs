@@ -7,6 +7,7 @@
 //!
 //! PostgreSQL 15, "Window Functions"; `parse_clause.c` (`transformWindowDefinitions`).
 
+use super::apply::Applied;
 use super::binder::{Binder, Clause, Typed, WINDOW_BASE};
 use super::sets::reads_set;
 use crate::base::budget;
@@ -28,6 +29,13 @@ pub(super) struct BoundWindow {
 }
 
 impl BoundWindow {
+    /// Replaces the subqueries in the call by columns. FILTER guards those in the arguments.
+    pub(super) fn place_subqueries(&mut self, applied: &mut Applied<'_>) {
+        let WindowCall { args, filter, .. } = &mut self.call;
+        applied.place_alternatives(None, [(filter.as_mut(), args.iter_mut().collect())]);
+        self.exprs_mut().for_each(|expr| applied.place(expr));
+    }
+
     /// Returns all expressions of the call and its window.
     pub(super) fn exprs_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
         let order = self.order.iter_mut().map(|key| &mut key.expr);
@@ -107,9 +115,12 @@ impl Binder<'_> {
             return Err(unsupported(message, position).hint(hint));
         }
         let call = WindowCall { function, args, filter, frame };
-        let bound = BoundWindow { partition, order, call };
+        let mut bound = BoundWindow { partition, order, call };
+        // Each volatile call has its own value, unless ORDER BY repeats an item of the select list.
+        let is_own = self.level().clause != Clause::OrderBy
+            && bound.call.exprs_mut().any(|expr| expr.is_volatile());
         let windows = &mut self.level().windows;
-        let at = windows.iter().position(|known| *known == bound).unwrap_or_else(|| {
+        let at = windows.iter().position(|known| !is_own && *known == bound).unwrap_or_else(|| {
             windows.push(bound);
             windows.len() - 1
         });

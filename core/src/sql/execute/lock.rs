@@ -10,6 +10,7 @@
 
 use std::rc::Rc;
 
+use super::one_by_one::build_lazy;
 use super::operators::{BoxOperator, Operator, build, limits};
 use super::run::{Pending, Run, bytes_of};
 use super::write::OldRow;
@@ -120,7 +121,8 @@ impl LockOp {
         wanted: usize,
         run: &Run,
     ) -> Result<Result<Vec<Row>, Changed>, SqlError> {
-        let mut input: BoxOperator = build(&self.input);
+        let mut input: BoxOperator =
+            if self.limit.is_some() { build_lazy(&self.input) } else { build(&self.input) };
         let mut out: Vec<Row> = Vec::new();
         while out.len() < wanted
             && let Some(rows) = input.pull(run).await?

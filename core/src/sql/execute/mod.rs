@@ -24,6 +24,7 @@ mod lock;
 mod maintenance;
 mod merge;
 mod merge_sort;
+mod one_by_one;
 mod operators;
 mod paced;
 pub(crate) mod planned;

@@ -12,6 +12,7 @@ use super::explain::counted;
 use super::group::grouping;
 use super::join::{keyed_join, nested_loop};
 use super::lock::LockOp;
+use super::one_by_one::build_lazy;
 use super::paced::paced;
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, StackChecked, bytes_of, row_bytes};
@@ -97,7 +98,8 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Limit { input, limit, offset, ties } => {
             let (limit, offset, ties) = (limit.clone(), offset.clone(), ties.clone());
-            Box::new(LimitOp { input: build(input), limit, offset, left: None, ties, last: None })
+            let input = if limit.is_some() { build_lazy(input) } else { build(input) };
+            Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
         }
         PhysicalPlan::Lock { input, tables, limit, offset } => {
             Box::new(LockOp::new(input, tables, limit.clone(), offset.clone()))
@@ -108,9 +110,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Append { inputs } if plan.reads_blocks() => {
             Box::new(Pipeline::concatenated(inputs.iter().map(build).map(Pipeline::of)))
         }
-        PhysicalPlan::Append { inputs } => {
-            Box::new(AppendOp { inputs: inputs.iter().map(build).collect() })
-        }
+        PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build)),
         PhysicalPlan::SetOperation { intersect, all, left, right } => {
             set_operation((*intersect, *all), [build(left), build(right)], left.width())
         }
@@ -150,7 +150,8 @@ pub(super) async fn rows_of(
     run: &Run,
 ) -> Result<Vec<Row>, SqlError> {
     let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
-    let rows = first_rows(&mut build(plan), count, run).await?;
+    let mut operator = if count == usize::MAX { build(plan) } else { build_lazy(plan) };
+    let rows = first_rows(&mut operator, count, run).await?;
     let ctes = run.cte_bytes().saturating_sub(ctes_before);
     run.context.release_to(before + ctes + bytes_of(&rows));
     Ok(rows)
@@ -531,6 +532,11 @@ pub(super) fn projection(mut input: BoxOperator, exprs: Vec<Expr>) -> BoxOperato
     }
     let input = paced(input, exprs.iter().any(Expr::is_volatile));
     Box::new(ProjectOp { input, columns: ascending_columns(&exprs), exprs, rest: None })
+}
+
+/// Returns the rows of one operator after those of the other.
+pub(super) fn appended(inputs: impl Iterator<Item = BoxOperator>) -> BoxOperator {
+    Box::new(AppendOp { inputs: inputs.collect() })
 }
 
 /// Skips some rows and returns some.

@@ -77,12 +77,13 @@ impl Subqueries {
                 }
                 _ => Datum::Null, // only a comparison has a left side
             };
+            let by_fields = matches!(subquery.kind, SubqueryKind::Compare { by_fields: true, .. });
             let value = if subquery.outer.is_empty() {
                 if self.once[at].is_none() {
                     let mut rows = depended_on(subquery, run).await?;
                     if is_membership(&subquery.kind) {
-                        let order =
-                            |a: &Row, b: &Row| (has_null(&a[0]), a).cmp(&(has_null(&b[0]), b));
+                        let is_open = |row: &Row| has_null(&row[0], by_fields);
+                        let order = |a: &Row, b: &Row| (is_open(a), a).cmp(&(is_open(b), b));
                         let pause = async || run.context.pause_if_spent().await;
                         rows = sorted(rows.into_iter(), order, pause).await;
                     }
@@ -92,7 +93,11 @@ impl Subqueries {
                 value(
                     &subquery.kind,
                     &left,
-                    if is_membership(&subquery.kind) { decisive_rows(&left, rows) } else { rows },
+                    if is_membership(&subquery.kind) {
+                        decisive_rows(&left, rows, by_fields)
+                    } else {
+                        rows
+                    },
                 )?
             } else {
                 for (slot, expr) in &subquery.outer {
@@ -144,18 +149,24 @@ fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlEr
             }
         },
         SubqueryKind::Array(element) => stacked(element, rows.iter().map(first).collect()),
-        SubqueryKind::Compare { op, all, .. } => Ok(compared(*op, *all, left, rows)),
+        SubqueryKind::Compare { op, all, by_fields, .. } => {
+            Ok(compared(*op, *all, *by_fields, left, rows))
+        }
     }
 }
 
 /// Evaluates `left op ANY (rows)` or `left op ALL (rows)`. The result is NULL if a comparison with NULL could change
 /// it.
-fn compared(op: CompareOp, all: bool, left: &Datum, rows: &[Row]) -> Datum {
+fn compared(op: CompareOp, all: bool, by_fields: bool, left: &Datum, rows: &[Row]) -> Datum {
     let mut unknown = false;
     for row in rows {
         work::charge(work::COMPARISON);
         let right = row.first().unwrap_or(&Datum::Null);
-        match compare(op, left, right) {
+        let holds = match (left, right) {
+            (Datum::Record(left), Datum::Record(right)) if by_fields => left.test(op, right),
+            _ => compare(op, left, right), // one value
+        };
+        match holds {
             None => unknown = true,
             Some(holds) if holds != all => return Datum::Bool(!all),
             Some(_) => {}
@@ -173,22 +184,23 @@ fn is_membership(kind: &SubqueryKind) -> bool {
     )
 }
 
-/// Whether a value is NULL, or a row with a NULL at any depth.
-fn has_null(value: &Datum) -> bool {
+/// Whether a value is NULL, or a row with a NULL field that is compared by its fields.
+fn has_null(value: &Datum, by_fields: bool) -> bool {
     match value {
-        Datum::Record(record) => record.values.iter().any(has_null),
+        Datum::Record(record) if by_fields => record.values.iter().any(Datum::is_null),
         other => other.is_null(),
     }
 }
 
 /// Returns those of the rows that decide IN: an equal one, or else those whose comparison may be NULL. The rows must be
 /// sorted, with those that contain NULL at the end.
-fn decisive_rows<'a>(left: &Datum, rows: &'a [Row]) -> &'a [Row] {
-    let (complete, others) = rows.split_at(rows.partition_point(|row| !has_null(&row[0])));
+fn decisive_rows<'a>(left: &Datum, rows: &'a [Row], by_fields: bool) -> &'a [Row] {
+    let (complete, others) =
+        rows.split_at(rows.partition_point(|row| !has_null(&row[0], by_fields)));
     match (left, complete.binary_search_by(|row| row[0].cmp(left))) {
-        (Datum::Record(_), _) if has_null(left) => rows,
+        (Datum::Record(_), _) if has_null(left, by_fields) => rows,
         (_, Ok(at)) => &complete[at..=at],
-        (Datum::Record(_), Err(_)) => others,
+        (_, Err(_)) if by_fields => others,
         (_, Err(_)) => &rows[rows.len().saturating_sub(1)..],
     }
 }

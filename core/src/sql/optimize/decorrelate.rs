@@ -14,6 +14,7 @@ use super::lower::{Lowering, fold};
 use super::{not_in, order};
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
+use crate::sql::bind::SLOT_BASE;
 use crate::sql::plan::{Aggregate, Estimate, JoinType, LogicalPlan, Subquery, SubqueryKind};
 use std::cell::LazyCell;
 
@@ -30,14 +31,14 @@ struct Unnested {
     value: Expr,
 }
 
-/// Returns the condition that a value equals the column with this number. The fields of a row are compared one by one, so
-/// that the join can use them as keys.
-fn equal(value: Expr, column: usize) -> Expr {
-    let Expr::Row { items, .. } = value else {
-        return Expr::compare(CompareOp::Eq, value, Expr::Column(column));
+/// Returns the condition that a value equals the column with this number. With `by_fields`, the fields of a row
+/// are compared one by one.
+fn equal(value: &Expr, column: usize, by_fields: bool) -> Expr {
+    let (Expr::Row { items, .. }, true) = (value, by_fields) else {
+        return Expr::compare(CompareOp::Eq, value.clone(), Expr::Column(column));
     };
     let field = |at| Expr::Field { record: Box::new(Expr::Column(column)), at };
-    let tests = items.into_iter().enumerate();
+    let tests = items.iter().cloned().enumerate();
     Expr::And(tests.map(|(at, item)| Expr::compare(CompareOp::Eq, item, field(at))).collect())
 }
 
@@ -106,13 +107,13 @@ impl Correlation<'_> {
     /// Unnests a subquery whose value must be `truth`.
     fn condition(self, subquery: &Subquery<LogicalPlan>, truth: bool) -> Option<Unnested> {
         let (right, on) = match (&subquery.kind, &subquery.plan) {
-            (SubqueryKind::Compare { left, op: CompareOp::Eq, all: false }, plan)
+            (SubqueryKind::Compare { left, op: CompareOp::Eq, all: false, by_fields }, plan)
                 if truth
                     && self.0.is_empty()
                     && !left.columns().is_empty()
                     && !left.is_volatile() =>
             {
-                (plan.clone(), vec![equal(left.clone(), self.1)])
+                (plan.clone(), vec![equal(left, self.1, *by_fields)])
             }
             (SubqueryKind::Exists, plan) => {
                 let (right, on) = self.separate(tested_rows(plan)?)?;
@@ -260,6 +261,14 @@ pub(super) fn rewrite(
     needed: &[bool],
 ) -> Result<LogicalPlan, (LogicalPlan, Subqueries)> {
     let (width, planning) = (input.width(), lowering.planning);
+    for subquery in &mut subqueries {
+        // A guard that reads another subquery would prevent the joins.
+        let waits =
+            subquery.guard.as_ref().is_some_and(|guard| !conjuncts::reads_only(guard, 0..width));
+        if waits && cannot_fail(subquery) {
+            subquery.guard = None;
+        }
+    }
     if JOINED_MAX < subqueries.len()
         || !subqueries
             .iter_mut()
@@ -303,6 +312,23 @@ pub(super) fn rewrite(
         return Err((input, subqueries));
     }
     Ok(joined(input, subqueries.into_iter().zip(joins), joined_width, conditions))
+}
+
+/// Whether a subquery may run for rows that do not need its value.
+fn cannot_fail(subquery: &mut Subquery<LogicalPlan>) -> bool {
+    let has_one_row = matches!(&subquery.plan, LogicalPlan::Project { input, .. }
+        if matches!(&**input, LogicalPlan::Aggregate { keys, sets, .. } if keys.is_empty() && sets.is_empty()));
+    // In the subquery, a parameter is a value of the outer row.
+    let may_fail = |expr: &Expr| {
+        let is_outer = |part: &Expr| matches!(part, Expr::Param(SLOT_BASE..));
+        let computes = |part: &Expr| matches!(part, Expr::Call { .. } | Expr::Cast { .. });
+        !conjuncts::is_harmless(expr)
+            || conjuncts::contains(expr, |part| {
+                computes(part) && conjuncts::contains(part, is_outer)
+            })
+    };
+    (subquery.kind == SubqueryKind::Exists || subquery.kind == SubqueryKind::Scalar && has_one_row)
+        && !subquery.plan.has_expr(may_fail)
 }
 
 /// Adds the joins and the remaining subqueries to the input. `joined_width` is the width after all joins.

@@ -379,8 +379,8 @@ impl<'a> Lowering<'a> {
     pub(super) fn subquery(self, subquery: Subquery<LogicalPlan>) -> Subquery<PhysicalPlan> {
         let Subquery { kind, plan, outer, guard } = subquery;
         let kind = match kind {
-            SubqueryKind::Compare { left, op, all } => {
-                SubqueryKind::Compare { left: fold(left), op, all }
+            SubqueryKind::Compare { left, op, all, by_fields } => {
+                SubqueryKind::Compare { left: fold(left), op, all, by_fields }
             }
             other => other, // contains no expression
         };

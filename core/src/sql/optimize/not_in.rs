@@ -18,7 +18,9 @@ pub(super) fn anti_joins(
     truth: bool,
     width: usize,
 ) -> Option<[(LogicalPlan, Expr); 2]> {
-    let (SubqueryKind::Compare { left, op, all }, plan) = (&subquery.kind, &subquery.plan) else {
+    let (SubqueryKind::Compare { left, op, all, by_fields }, plan) =
+        (&subquery.kind, &subquery.plan)
+    else {
         return None;
     };
     // Each of these operators returns the same rows in every run, in whatever order its input comes.
@@ -37,7 +39,7 @@ pub(super) fn anti_joins(
         && subquery.outer.is_empty()
         && !left.columns().is_empty()
         && !left.is_volatile()
-        && !matches!(left, Expr::Row { .. }) // any field of a row may be NULL
+        && !by_fields // any field of a row may be NULL
         && lowering.planning.is_large(plan)
         && plan.nodes().all(is_repeatable)
         && !plan.clone().has_expr(|expr| !conjuncts::is_harmless(expr));

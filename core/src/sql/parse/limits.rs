@@ -6,7 +6,7 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::scan::Scan;
+use super::scan::{Scan, is_isnull};
 use super::syntax::too_complex;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::{budget, limit, stack};
@@ -126,7 +126,7 @@ pub(super) fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
                     level.operators = 0;
                 }
                 Keyword::WHEN | Keyword::THEN | Keyword::ELSE => level = Level::default(),
-                keyword if is_chaining(keyword) => level.operators += 1,
+                keyword if is_chaining(keyword) || is_isnull(word) => level.operators += 1,
                 _ => {}
             },
             Token::Word(_)
@@ -157,6 +157,7 @@ fn is_chaining(keyword: Keyword) -> bool {
             | Keyword::ILIKE
             | Keyword::SIMILAR
             | Keyword::IS
+            | Keyword::NOTNULL
             | Keyword::IN
             | Keyword::BETWEEN
             | Keyword::COLLATE

@@ -227,6 +227,10 @@ impl Scanner<'_> {
         {
             return false;
         }
+        // The type of these two numbers depends on the sign before them.
+        if fits && (integer == 1 << 31 || integer == 1 << 63) {
+            return false;
+        }
         let value = if fits && whole == self.at { i64::try_from(integer).ok() } else { None };
         let kind = match value {
             Some(value) if i32::try_from(value).is_ok() => TextLiteralKind::Int4,

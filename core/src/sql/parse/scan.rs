@@ -7,7 +7,8 @@
 use std::ops::Range;
 
 use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Word};
 
 use super::syntax::{error_at_end, error_near, scan_error};
 use crate::base::error::{SqlError, sqlstate};
@@ -72,6 +73,11 @@ fn check_escapes(text: &str, start: Location) -> Result<(), SqlError> {
     Err(error.at(u32::try_from(start.column).unwrap_or(u32::MAX)))
 }
 
+/// Whether a word is ISNULL, which is no keyword of sqlparser.
+pub(super) fn is_isnull(word: &Word) -> bool {
+    word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull")
+}
+
 impl<'a> Scan<'a> {
     /// Splits `text` into tokens.
     ///
@@ -117,7 +123,7 @@ impl<'a> Scan<'a> {
 
     fn push(
         &mut self,
-        token: Token,
+        mut token: Token,
         start: Location,
         end: Location,
         bytes: Range<usize>,
@@ -139,6 +145,12 @@ impl<'a> Scan<'a> {
                 return self.push_escaped_name(&word.value, end, bytes.end);
             }
             _ => {} // has no Unicode escapes
+        }
+        // Every word is a name after a dot.
+        if let Token::Word(word) = &mut token
+            && self.tokens.last().is_some_and(|last| last.token == Token::Period)
+        {
+            word.keyword = Keyword::NoKeyword;
         }
         self.tokens.push(TokenWithSpan { token, span: Span { start, end } });
         self.bytes.push(bytes);

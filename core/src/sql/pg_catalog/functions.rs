@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::cluster::UTF8;
 use super::partitions::partition_key_text;
 use super::statistics::relation_size;
-use super::{advisory, comments, definition, names, paths, references, views};
+use super::{advisory, comments, definition, names, paths, properties, references, views};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
@@ -65,7 +65,6 @@ pub(crate) fn call(
         }
         "pg_get_userbyid" => user_name(context, oid(0))?,
         "pg_get_expr" => shown_expression(context, args)?,
-        "pg_relation_filenode" => args.first().cloned().unwrap_or(Datum::Null),
         "pg_get_indexdef" => return index_definition(context, args),
         "pg_get_viewdef" => return view_definition(context, args),
         "pg_get_constraintdef" => {
@@ -87,59 +86,48 @@ pub(crate) fn call(
         "pg_encoding_to_char" => Datum::text(""),
         "pg_char_to_encoding" if text(0).eq_ignore_ascii_case("utf8") => Datum::Int4(UTF8),
         "pg_char_to_encoding" => Datum::Int4(-1),
-        other => match constant(context, other) {
+        other => match of_server(context, other) {
             Some(value) => value,
+            None if name.contains("advisory") => return advisory::call(context, name, args),
+            None if let Some(value) = properties::call(context, name, args)? => value,
             None if name.starts_with("pg_get_function") || name == "pg_get_triggerdef" => {
                 return super::routines::definition(context, name, args);
             }
             None if is_size(name) => return relation_size(context, name, &args[0]),
-            None if name.contains("advisory") => return advisory::call(context, name, args),
             None => return super::privileges::call(context, name, args),
         },
     })
 }
 
-/// Returns the result of a function that does not depend on its arguments. Returns `None` for other functions.
-fn constant(context: &ExecContext, name: &str) -> Option<Datum> {
+/// Returns the result of a function that describes the server, the session or its transaction. Returns `None` for other
+/// functions.
+fn of_server(context: &ExecContext, name: &str) -> Option<Datum> {
+    let open = &context.open;
+    let number = || Datum::Int8(i64::try_from(open.txn.id().number).unwrap_or(i64::MAX));
     Some(match name {
         "pg_client_encoding" => {
             Datum::text(&context.settings().show("client_encoding").unwrap_or_default())
         }
-        // Partitions, extended statistics and locations of tablespaces are not supported.
-         "pg_get_statisticsobjdef_columns"
-        | "pg_tablespace_location"
-        | "pg_get_function_sqlbody"
-        | "pg_get_function_arg_default"
-        | "pg_get_partition_constraintdef"
-        | "pg_get_statisticsobjdef"
-        | "pg_get_statisticsobjdef_expressions"
-        | "pg_relation_filepath"
-        | "pg_partition_root"
-        // The addresses of the connection are only available outside of the core.
-        | "inet_client_addr"
-        | "inet_client_port"
-        | "inet_server_addr"
-        | "inet_server_port" => Datum::Null,
         "getdatabaseencoding" => Datum::text("UTF8"),
         "pg_trigger_depth" => Datum::Int4(context.nesting.triggers as i32),
-        // INSERT, UPDATE and DELETE are possible.
-        "pg_relation_is_updatable" => Datum::Int4(28),
-        "txid_current" | "txid_current_if_assigned" => {
-            Datum::Int8(i64::try_from(context.open.txn.id().number).unwrap_or(i64::MAX))
+        "txid_current" => {
+            open.volatile.has_shown_number.set(true);
+            number()
         }
-        "pg_export_snapshot" => Datum::text(&format!("{:016X}", context.open.txn.read_timestamp().0)),
-        "pg_column_is_updatable" => Datum::Bool(true),
-        _ if name.ends_with("_is_visible") => Datum::Bool(true),
-        // These counters are not recorded yet.
-         "pg_tablespace_size"
-        | "pg_stat_get_numscans"
-        | "pg_stat_get_live_tuples"
-        | "pg_stat_get_dead_tuples" => Datum::Int8(0),
-        "pg_is_in_recovery"
-        | "pg_is_other_temp_schema"
-        | "pg_jit_available"
-        | "pg_relation_is_publishable" => Datum::Bool(false),
-        _ => return None, // depends on the arguments
+        "txid_current_if_assigned"
+            if open.txn.has_writes() || open.volatile.has_shown_number.get() =>
+        {
+            number()
+        }
+        "txid_current_if_assigned" => Datum::Null,
+        "pg_export_snapshot" => Datum::text(&format!("{:016X}", open.txn.read_timestamp().0)),
+        // `track_counts` is off. PostgreSQL then returns 0, too.
+        "pg_stat_get_numscans" | "pg_stat_get_live_tuples" | "pg_stat_get_dead_tuples" => {
+            Datum::Int8(0)
+        }
+        // Every node accepts writes, and no node compiles queries.
+        "pg_is_in_recovery" | "pg_jit_available" => Datum::Bool(false),
+        _ => return None,
     })
 }
 
@@ -440,5 +428,5 @@ fn routine(context: &ExecContext, oid: u32, args: &[Datum]) -> Outcome {
 }
 
 fn is_size(name: &str) -> bool {
-    name.ends_with("_size") && name != "pg_column_size"
+    name.ends_with("_size") && !matches!(name, "pg_column_size" | "pg_tablespace_size")
 }

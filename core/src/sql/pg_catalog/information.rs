@@ -1,6 +1,7 @@
 //! Views of the standard's `information_schema`.
 
 use super::line::Line;
+use super::properties::view_is_updatable;
 use super::relations::{each_sequence, owner};
 use super::rows::Source;
 use super::{definition, references};
@@ -62,7 +63,7 @@ fn tables(source: &Source<'_>) -> Vec<Row> {
             .text("table_schema", &view.schema)
             .text("table_name", &view.name)
             .text("table_type", kind(&view.schema, "VIEW"))
-            .text("is_insertable_into", "NO")
+            .text("is_insertable_into", updatable(source, view))
             .text("is_typed", "NO")
             .done()
     };
@@ -77,6 +78,10 @@ fn tables(source: &Source<'_>) -> Vec<Row> {
     tables.map(line).chain(views.map(view)).collect()
 }
 
+fn updatable(source: &Source<'_>, view: &std::rc::Rc<ViewDescriptor>) -> &'static str {
+    if view_is_updatable(source.context, &source.catalog, view) { "YES" } else { "NO" }
+}
+
 fn views(source: &Source<'_>) -> Vec<Row> {
     let line = |view: &std::rc::Rc<ViewDescriptor>| {
         source
@@ -86,8 +91,8 @@ fn views(source: &Source<'_>) -> Vec<Row> {
             .text("table_name", &view.name)
             .text("view_definition", &definition::view(source.context, &source.catalog, view))
             .text("check_option", "NONE")
-            .text("is_updatable", "NO")
-            .text("is_insertable_into", "NO")
+            .text("is_updatable", updatable(source, view))
+            .text("is_insertable_into", updatable(source, view))
             .text("is_trigger_updatable", "NO")
             .text("is_trigger_deletable", "NO")
             .text("is_trigger_insertable_into", "NO")

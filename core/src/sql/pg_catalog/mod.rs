@@ -17,6 +17,7 @@ mod names;
 mod partitions;
 mod paths;
 mod privileges;
+mod properties;
 mod references;
 mod relations;
 mod routines;

@@ -346,3 +346,15 @@ pub(super) fn definition(
     };
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }
+
+/// `pg_get_function_arg_default`. The first parameter has the number 1.
+pub(super) fn argument_default(
+    context: &ExecContext,
+    catalog: &Catalog,
+    oid: u32,
+    number: i64,
+) -> Option<Datum> {
+    let parameter =
+        catalog.routine(oid)?.parameters.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
+    Some(Datum::text(&names::expression(context, parameter.default.as_ref()?)))
+}

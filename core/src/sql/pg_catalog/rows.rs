@@ -94,11 +94,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_settings") => cluster::settings(source),
         (_, "pg_stat_activity") => activity::activity(source),
         (_, "pg_locks") => activity::locks(source),
-        (_, "pg_tablespace") => cluster::tablespaces(source),
-        (_, "pg_collation") => cluster::collations(source),
         (_, "pg_language") => cluster::languages(source),
-        (_, "pg_opclass") => fixed::operator_classes(source),
-        (_, "pg_opfamily") => fixed::operator_families(source),
         (_, "pg_cast") => fixed::casts(source),
         (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
         (_, "pg_rewrite") => super::depend::rules(source),
@@ -114,6 +110,29 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_prepared_statements") => session::prepared_statements(source),
         (_, "pg_prepared_xacts") => session::prepared_transactions(source).await?,
         (_, "pg_timezone_names") => session::time_zones(source),
-        _ => Vec::new(), // views of features that are not supported
+        _ => of_fixed_table(source),
     })
+}
+
+/// Returns the rows of a table of `pg_catalog` whose objects no statement creates.
+pub(super) fn fixed_rows(name: &str, context: &ExecContext) -> Result<Vec<Row>, SqlError> {
+    let Some(view) = view("pg_catalog", name) else { return Ok(Vec::new()) };
+    let database = context.facts.database.oid;
+    Ok(of_fixed_table(&Source {
+        view,
+        context,
+        catalog: context.catalog()?,
+        database,
+        wanted: &[],
+    }))
+}
+
+fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
+    match source.view.name {
+        "pg_tablespace" => cluster::tablespaces(source),
+        "pg_collation" => cluster::collations(source),
+        "pg_opclass" => fixed::operator_classes(source),
+        "pg_opfamily" => fixed::operator_families(source),
+        _ => Vec::new(), // views of features that are not supported
+    }
 }

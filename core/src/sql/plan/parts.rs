@@ -102,6 +102,9 @@ pub enum SubqueryKind {
         op: CompareOp,
         /// ALL if true, ANY otherwise.
         all: bool,
+        /// Whether the operand is `ROW(…)` and the subquery returns its columns as such a row. A null field then makes a
+        /// comparison null. In other composite values, null fields are equal.
+        by_fields: bool,
     },
     /// All its values as an array of this element type.
     Array(DataType),

@@ -117,9 +117,13 @@ fn several(columns: Vec<Name>, value: Expr, position: u32) -> Result<Vec<Assignm
             if width(query).is_some_and(|width| width != columns.len()) {
                 return Err(wrong_count());
             }
-            let value = |at| Expr {
-                kind: ExprKind::ScalarQuery(Box::new(column_of(query, columns.len(), at))),
-                position: value.position,
+            // The binder recognizes the copies of the subquery, so that it runs once.
+            let (row, position) =
+                (ExprKind::ScalarQuery(Box::new(row_of(query, columns.len()))), value.position);
+            let value = |at: usize| {
+                let operand = Box::new(Expr { kind: row.clone(), position });
+                let field = Name::new(&format!("f{}", at + 1), true, position);
+                Expr { kind: ExprKind::Field { operand, field }, position }
             };
             let pairs = columns.iter().enumerate();
             Ok(pairs
@@ -148,8 +152,8 @@ fn width(query: &Query) -> Option<usize> {
     }
 }
 
-/// Returns the query `SELECT cN FROM (query) AS row(c1, c2, …)`.
-fn column_of(query: &Query, width: usize, at: usize) -> Query {
+/// Returns the query `SELECT ROW(c1, c2, …) FROM (query) AS row(c1, c2, …)`.
+fn row_of(query: &Query, width: usize) -> Query {
     let name = |text: String| Name { text, position: 0 };
     let column = |at: usize| name(format!("c{at}"));
     let alias =
@@ -160,7 +164,8 @@ fn column_of(query: &Query, width: usize, at: usize) -> Query {
         alias: Some(alias),
         position: 0,
     };
-    let expr = Expr { kind: ExprKind::Column(vec![column(at)]), position: 0 };
+    let field = |at| Expr { kind: ExprKind::Column(vec![column(at)]), position: 0 };
+    let expr = Expr { kind: ExprKind::Row((0..width).map(field).collect()), position: 0 };
     Query::selecting(SelectItem::Expr { expr, alias: None }, vec![from])
 }
 

@@ -195,7 +195,8 @@ impl Lower<'_> {
                 Ok(self.named_call("timezone", position, "at", args))
             }
             sp::Expr::Extract { field, syntax: sp::ExtractSyntax::From, expr } => {
-                let text = Literal::String(field.to_string().to_ascii_lowercase());
+                let text =
+                    Literal::String(field.to_string().trim_matches('\'').to_ascii_lowercase());
                 let field = Expr { kind: ExprKind::Literal(text), position };
                 let args = vec![field, self.expr(*expr)?];
                 Ok(self.named_call("extract", position, "extract", args))

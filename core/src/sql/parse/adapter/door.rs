@@ -2,10 +2,11 @@
 //! PostgreSQL's.
 
 use sqlparser::ast as sp;
-use sqlparser::dialect::{Dialect as _, PostgreSqlDialect, Precedence};
+use sqlparser::dialect::{Dialect as _, Precedence};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::dialect::Grammar;
 use super::lower::Lower;
 use super::rewrite::{Rewritten, overriding};
 use crate::base::error::SqlError;
@@ -58,7 +59,7 @@ pub(in crate::sql::parse) fn expression(cursor: &mut Cursor<'_>) -> Result<Expr,
 /// Parses the default of a column. As in PostgreSQL's `b_expr`, `IS`, `NOT NULL`, `AND` and `OR` end it
 /// unless they are in parentheses.
 pub(in crate::sql::parse) fn default_expression(cursor: &mut Cursor<'_>) -> Result<Expr, SqlError> {
-    let least = PostgreSqlDialect {}.prec_value(Precedence::Is);
+    let least = Grammar.prec_value(Precedence::Is);
     let parsed = run_part(cursor, |parser| parser.parse_subexpr(least))?;
     Lower { scan: cursor.scan }.expr(parsed)
 }
@@ -101,7 +102,7 @@ fn run<T>(
     cursor: &mut Cursor<'_>,
     parse: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
 ) -> Result<T, SqlError> {
-    let dialect = PostgreSqlDialect {};
+    let dialect = Grammar;
     budget::steps(cursor.rest().len());
     let mut written = Rewritten::new(cursor.rest())
         .map_err(|wrong| cursor.scan.unexpected((cursor.index + wrong).min(cursor.end)))?;

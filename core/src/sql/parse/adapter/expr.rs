@@ -213,7 +213,14 @@ impl Lower<'_> {
         let operand = Box::new(self.value(value)?);
         let position = operand.position;
         refuse!(position; uses_odbc_syntax => "the ODBC syntax");
-        let ty = self.type_name(&data_type, position)?;
+        let mut ty = self.type_name(&data_type, position)?;
+        // In a cast, these names have the length 1. A literal keeps its own.
+        if matches!(
+            data_type,
+            sp::DataType::Char(None) | sp::DataType::Character(None) | sp::DataType::Bit(None)
+        ) {
+            ty.modifiers.clear();
+        }
         Ok(Expr { kind: ExprKind::Cast { operand, ty }, position })
     }
 

@@ -6,6 +6,7 @@
 
 mod assign;
 mod call;
+mod dialect;
 mod dml;
 mod door;
 mod expr;

@@ -19,6 +19,8 @@ struct Level {
     query: bool,
     /// Whether this is a list of tables, so that another table follows a comma.
     list: bool,
+    /// The level is between UPDATE and its SET. Elsewhere, SET is a name.
+    updates: bool,
     /// The level is within the assignments of SET.
     assigns: bool,
     /// Whether a table name follows.
@@ -52,8 +54,9 @@ impl TablePlaces {
         }
         let Some(level) = self.levels.last_mut() else { return };
         match keyword(token) {
-            Some(Keyword::SET) => level.assigns = true,
+            Some(Keyword::SET) if level.updates => (level.updates, level.assigns) = (false, true),
             Some(Keyword::RETURNING) => level.assigns = false,
+            None if !is_part_of_a_target(&token.token) => level.updates = false,
             _ => {}
         }
         let was_next = std::mem::take(&mut level.next);
@@ -64,11 +67,13 @@ impl TablePlaces {
             {
                 (level.list, level.next) = (true, true);
             }
-            Some(Keyword::UPDATE) if last != Some(Keyword::FOR) && last != Some(Keyword::KEY) => {
-                *level = Level { query: true, next: true, ..Level::default() };
+            // Within a query, UPDATE is a name or a part of a locking clause.
+            Some(Keyword::UPDATE) if !level.query || last == Some(Keyword::DO) => {
+                *level = Level { query: true, next: true, updates: true, ..Level::default() };
             }
             Some(Keyword::JOIN) => level.next = true,
             Some(Keyword::LATERAL) => level.next = was_next,
+            Some(Keyword::DELETE) if level.query => {} // a name
             Some(Keyword::SELECT | Keyword::DELETE) => {
                 *level = Level { query: true, ..Level::default() };
             }
@@ -82,7 +87,6 @@ impl TablePlaces {
                 | Keyword::OFFSET
                 | Keyword::FETCH
                 | Keyword::FOR
-                | Keyword::SET
                 | Keyword::RETURNING
                 | Keyword::UNION
                 | Keyword::INTERSECT
@@ -91,6 +95,11 @@ impl TablePlaces {
             Some(_) => {}
         }
     }
+}
+
+/// Whether a token can stand between UPDATE and SET.
+fn is_part_of_a_target(token: &Token) -> bool {
+    matches!(token, Token::Word(_) | Token::Period | Token::RParen)
 }
 
 /// Finds the table name after the word ONLY, as in `ONLY t` and `ONLY (s.t)`. Returns the range of the name

@@ -9,7 +9,7 @@ use crate::base::error::SqlError;
 use crate::sql::parse::ast::{
     Cte, Expr, ExprKind, Literal, OrderItem, Query, SetBody, SetOperation, SetOperator,
 };
-use crate::sql::parse::syntax::unsupported;
+use crate::sql::parse::syntax::{error_near, unsupported};
 
 impl Lower<'_> {
     /// Converts a query.
@@ -49,6 +49,9 @@ impl Lower<'_> {
         let (mut limit, offset) = self.limit(limit_clause)?;
         let with_ties = fetch.as_ref().is_some_and(|fetch| fetch.with_ties);
         if let Some(fetch) = fetch {
+            if let Some(limit) = &limit {
+                return Err(error_near("fetch", self.find_after(limit.position, "fetch")));
+            }
             limit = Some(self.fetch(fetch)?);
         }
         let locking = locks.into_iter().map(|lock| self.locking(lock)).collect::<Result<_, _>>()?;

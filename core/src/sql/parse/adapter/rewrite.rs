@@ -8,6 +8,7 @@
 //! * `EXCLUDE TIES` and the other exclusions at the end of a window are removed. `window` reads them from the text.
 //! * A SELECT list before `ON CONFLICT` gets `WHERE TRUE`. sqlparser would take `ON` for the name of a column.
 //! * An offset of a frame that begins with a string gets parentheses. sqlparser would take the string for an interval.
+//! * `ISNULL` becomes `IS NULL`.
 //! * `LIKE ALL` becomes `~~ ALL`.
 //! * `OVERRIDING … VALUE` in INSERT is removed. The caller finds it with [`overriding`].
 //! * `inet '10.0.0.1'`, with a type that sqlparser does not have, becomes `CAST('10.0.0.1' AS inet)`.
@@ -19,6 +20,7 @@ use super::locking;
 use super::only::{TablePlaces, keyword, name_end, only};
 use crate::base::budget;
 use crate::sql::parse::ast::Overriding;
+use crate::sql::parse::scan::is_isnull;
 
 /// Number of tokens of `OVERRIDING SYSTEM VALUE`.
 const OVERRIDING_TOKENS: usize = 3;
@@ -103,7 +105,7 @@ impl Rewritten {
                 at += 1;
             } else if overriding(tokens, at).is_some() {
                 at += OVERRIDING_TOKENS;
-            } else if let Some((clause, count)) = locking::rewritten(&tokens[at..]) {
+            } else if let Some((clause, count)) = replaced_clause(tokens, at) {
                 for token in clause {
                     places.pass(&token, None);
                     out.push(token, at + count);
@@ -235,6 +237,22 @@ impl Rewritten {
             }
         }
     }
+}
+
+/// Returns the tokens that replace a locking clause or ISNULL at `at`, and the number of tokens that they replace.
+fn replaced_clause(tokens: &[TokenWithSpan], at: usize) -> Option<(Vec<TokenWithSpan>, usize)> {
+    // ISNULL can only be a name after a dot or AS, or as that of a function.
+    let is_label =
+        |last: &TokenWithSpan| last.token == Token::Period || keyword(last) == Some(Keyword::AS);
+    if matches!(&tokens[at].token, Token::Word(word) if is_isnull(word))
+        && !tokens[..at].last().is_none_or(is_label)
+        && tokens.get(at + 1).is_none_or(|next| next.token != Token::LParen)
+    {
+        let test = ["IS", "NULL"]
+            .map(|word| TokenWithSpan::new(Token::make_keyword(word), tokens[at].span));
+        return Some((test.into(), 1));
+    }
+    locking::rewritten(&tokens[at..])
 }
 
 /// Returns a quoted name at the position of another token.

@@ -2,6 +2,7 @@
 
 use sqlparser::ast as sp;
 
+use super::dialect::NO_ITEMS;
 use super::lower::{Lower, refuse, start};
 use crate::base::error::SqlError;
 use crate::sql::parse::ast::{Distinct, Expr, Select, SelectItem};
@@ -17,7 +18,7 @@ impl Lower<'_> {
             select_modifiers,
             top,
             top_before_distinct: _, // only the position of `top`
-            projection,
+            mut projection,
             exclude,
             into,
             from,
@@ -52,6 +53,7 @@ impl Lower<'_> {
             value_table_mode.is_some() => "SELECT AS",
             flavor != sp::SelectFlavor::Standard => "FROM before SELECT",
         );
+        projection.pop_if(|item| *item == sp::SelectItem::UnnamedExpr(NO_ITEMS));
         Ok(Select {
             distinct: self.distinct(distinct)?,
             items: self.select_items(projection)?,

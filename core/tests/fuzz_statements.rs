@@ -61,6 +61,12 @@ fn random_statements_of_a_role_without_privileges_do_no_harm() {
     assert!(all < 3 * count("none") && 20 * count("42601") < all, "too few statements are valid");
 }
 
+#[test]
+fn drop_owned_keeps_the_privileges_that_another_role_has_granted() {
+    let answers = attack("", &[simple("drop owned by m")], Limits::default()).unwrap();
+    assert_eq!(answers[0].error, None);
+}
+
 /// Returns the first line of the failure of a statement, after a superuser has run `preparation`.
 fn failure(preparation: &str, sql: &str, limits: Limits) -> String {
     let failure = attack(preparation, &[simple(sql)], limits).expect_err(sql);

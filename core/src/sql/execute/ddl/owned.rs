@@ -9,7 +9,7 @@ use super::{grant, lock, names, schema};
 use crate::auth::principal::Principal;
 use crate::auth::privilege::SecuredKind;
 use crate::base::error::{SqlError, sqlstate};
-use crate::sql::catalog::authorize::Operation;
+use crate::sql::catalog::authorize::{Operation, Reach};
 use crate::sql::catalog::descriptor::FIRST_USER_OID;
 use crate::sql::catalog::security::{Protection, Secured};
 use crate::sql::catalog::snapshot::Catalog;
@@ -115,10 +115,15 @@ pub(super) async fn remove(
         [here, own.of.1].contains(&own.of.0) && roles.iter().any(|role| mentions(own, *role))
     }) {
         // Without this, a role could remove a restrictive policy that applies to it.
-        let is_owner = context.authority(&catalog).authorize(Operation::Own, own.of.1).is_ok();
+        let authority = context.authority(&catalog);
+        let is_owner = authority.authorize(Operation::Own, own.of.1).is_ok();
+        // As with REVOKE, a privilege on an object of another role needs its grantor.
+        let may_revoke = |grantor: u32| {
+            is_owner || own.of.2.is_some() || authority.reaches(grantor, Reach::Privileges)
+        };
         grant::edit(own.of, context, |own| {
             own.lists.retain(|_, list| {
-                list.retain(|item| !roles.contains(&item.grantee));
+                list.retain(|item| !roles.contains(&item.grantee) || !may_revoke(item.grantor));
                 !roles.contains(&own.of.1)
             });
             own.policies.retain_mut(|policy| {

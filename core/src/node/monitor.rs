@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
@@ -12,6 +13,7 @@ use super::shared::Shared;
 use super::{repair, scrub};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::NodeId;
+use crate::base::time::Mono;
 use crate::bug;
 use crate::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
 use crate::recovery::error::{Problem, RecoveryStrategy};
@@ -21,6 +23,8 @@ use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 
 /// A follower that lacks more committed entries does not get the leadership.
 const LAG_MAX: u64 = 64;
+/// For so long after a disk was full, space is freed at once until all disks are below the first watermark.
+const SPACE_RECOVERY: Duration = Duration::from_secs(60);
 const NO_MAJORITY: &str = "no majority of the replicas is reachable";
 
 /// The alarm lasts so long after the last panic of a statement.
@@ -38,8 +42,12 @@ pub(super) struct Recovery {
     pub(super) refused_configuration: RefCell<Option<String>>,
     /// The disk is nearly exhausted, and the other replicas can commit without this one.
     pub(super) drops_entries: Cell<bool>,
-    /// Some replica's disk is full, so old versions are removed before their time.
+    /// Some replica's disk is full, or was so recently and has little space. So old versions are removed before their time.
     pub(super) needs_space: Cell<bool>,
+    /// Until when little space counts as a full disk for `needs_space`.
+    recovers_until: Cell<Mono>,
+    /// Disk space is low, so the node moves the live entries out of the oldest segment of its log once.
+    pub(super) shortens_log: Cell<bool>,
     is_reclaiming: Cell<bool>,
     /// Clients are refused because no majority is reachable.
     refuses_clients: Cell<bool>,
@@ -65,6 +73,8 @@ impl Recovery {
             drops_entries,
             needs_space,
             is_reclaiming,
+            recovers_until: Cell::default(),
+            shortens_log: Cell::new(false),
             refuses_clients: Cell::new(false),
         }
     }
@@ -221,7 +231,13 @@ fn examine_disks(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
         lack.iter()
             .map(|reason| (Problem::WritesRefused, format!("new rows are refused: {reason}"))),
     );
-    shared.recovery.needs_space.set(!full.is_empty());
+    let (now, recovers_until) = (shared.step.now().mono, &shared.recovery.recovers_until);
+    if !full.is_empty() {
+        recovers_until.set(now + SPACE_RECOVERY);
+    }
+    let is_low = !full.is_empty() || others.iter().any(|(_, level)| *level == SpaceLevel::Low);
+    shared.recovery.needs_space.set(is_low && now < recovers_until.get());
+    shared.recovery.shortens_log.set(SpaceLevel::Low <= own);
     shared.recovery.drops_entries.set(own == SpaceLevel::Exhausted && has_majority);
     if let Some(source) = &*shared.txns.borrow() {
         source.lack_of_space.replace(lack);
@@ -310,6 +326,7 @@ fn apply(shared: &Rc<Shared>, strategy: RecoveryStrategy) -> Option<(&'static st
         RecoveryStrategy::Restore(shard) => {
             Some(("restore", format!("copying {shard} from {}", repair::start(shared, shard)?)))
         }
+        RecoveryStrategy::Reclaim if !shared.recovery.needs_space.get() => None,
         RecoveryStrategy::Reclaim => {
             reclaim(shared).then(|| ("reclaim", "compacting the stores".to_owned()))
         }

@@ -28,6 +28,9 @@ use crate::step::Stepper;
 use crate::storage::log::{AppendPlan, LogRecord, LogWriter};
 use crate::storage::port::StorageEvent;
 
+/// Segments of the log while disk space is low.
+const SHORT_LOG_SEGMENTS: u64 = 2;
+
 /// One node of a cluster.
 pub struct Node {
     shared: Rc<Shared>,
@@ -258,6 +261,7 @@ impl Node {
     fn flush(&mut self, now: Now) {
         let batch = self.shared.outbox.take_log();
         if let Some(log) = &mut self.log {
+            let mut segments_max = None;
             if !batch.records.is_empty() {
                 let plan = log.append(batch.records);
                 let waiters = batch.waiters;
@@ -270,12 +274,19 @@ impl Node {
                     self.waiters.push((plan.ticket, waiters));
                 }
                 Self::append(&self.shared, plan);
-                for copies in stragglers(&self.shared, log) {
+                segments_max = Some(log.segments_max());
+            } else if let Some(plan) = log.seal(now.mono) {
+                Self::append(&self.shared, plan);
+            }
+            if self.shared.recovery.shortens_log.take() {
+                segments_max = Some(SHORT_LOG_SEGMENTS);
+                log.seal_again_if_freed();
+            }
+            if let Some(segments_max) = segments_max {
+                for copies in stragglers(&self.shared, log, segments_max) {
                     let plan = log.rewrite(copies);
                     Self::append(&self.shared, plan);
                 }
-            } else if let Some(plan) = log.seal(now.mono) {
-                Self::append(&self.shared, plan);
             }
         }
         for (to, messages) in self.shared.outbox.take_frames() {
@@ -300,13 +311,17 @@ impl Node {
 /// A group with many entries in the segment flushes its store instead if it can purge them afterwards. Nothing is
 /// copied if the log is long because entries must be kept, for example for a node that is down. Copies would only
 /// make it longer.
-fn stragglers(shared: &Shared, log: &LogWriter) -> Vec<Vec<(ShardId, LogRecord)>> {
-    let named = log.stragglers();
+fn stragglers(
+    shared: &Shared,
+    log: &LogWriter,
+    segments_max: u64,
+) -> Vec<Vec<(ShardId, LogRecord)>> {
+    let named = log.stragglers(segments_max);
     if named.is_empty() {
         return Vec::new();
     }
     let kept: usize = shared.all_hosts().iter().map(|host| host.group.status().log_bytes).sum();
-    let copying_helps = kept as u64 <= log.bytes_max() / 2;
+    let copying_helps = kept as u64 <= segments_max * shared.config.segment_bytes / 2;
     let copied_bytes_max = shared.config.segment_bytes / 8;
     let mut copies = Vec::new();
     for straggler in named {

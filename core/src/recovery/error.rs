@@ -86,7 +86,7 @@ pub enum RecoveryStrategy {
     Failover(ShardId),
     /// Copy the store from another replica.
     Restore(ShardId),
-    /// Purge the log and compact the stores.
+    /// Purge the log and compact the stores, if a disk is full or was so recently.
     Reclaim,
     /// Stop the node.
     Stop,
@@ -126,10 +126,9 @@ impl DatabaseError {
         match self.problem {
             Problem::UnfitLeader(shard) => RecoveryStrategy::Failover(shard),
             Problem::Damaged(shard) => RecoveryStrategy::Restore(shard),
-            Problem::DiskFull => RecoveryStrategy::Reclaim,
+            Problem::DiskLow | Problem::DiskFull => RecoveryStrategy::Reclaim,
             Problem::DiskStalled => RecoveryStrategy::Stop,
-            Problem::DiskLow
-            | Problem::WritesRefused
+            Problem::WritesRefused
             | Problem::Slow
             | Problem::Diverged(_)
             | Problem::Unreachable(_)

@@ -35,11 +35,12 @@ fn a_new_leader_waits_for_the_advisory_locks_of_a_node_without_replicas() {
     for seed in 1..4 {
         let (mut world, [_, waiter, _, holder, _]) = five_nodes(seed);
         holder.rows(&mut world, "SELECT pg_advisory_lock(1)");
-        waiter.send("SELECT pg_advisory_lock(1)");
         let leader = world.leader_of(SYSTEM_SHARD).expect("there is a leader");
         // The leader hands over its shards. The pause is too short for the node to be declared dead.
         strike(&mut world, Fault::Ail(leader, Ailment::Space(95)));
         strike(&mut world, Fault::Pause(NodeId::machine(4), Duration::from_millis(700)));
+        world.run_for(Duration::from_millis(600));
+        waiter.send("SELECT pg_advisory_lock(1)");
         world.run_for(Duration::from_secs(4));
         assert_ne!(world.leader_of(SYSTEM_SHARD), Some(leader));
         assert!(waiter.is_waiting(), "seed {seed}: two sessions have held the lock");

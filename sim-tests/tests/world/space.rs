@@ -37,3 +37,28 @@ fn a_table_that_is_dropped_after_the_disks_were_full_frees_its_space_soon() {
     world.run_for(Duration::from_secs(10));
     assert_eq!(have_rows(&world), [false; 3]);
 }
+
+/// The few entries of the system shard keep the first segment, and with it all later ones.
+#[test]
+fn an_idle_log_shrinks_when_disk_space_is_low() {
+    let mut cluster = Cluster::of(1);
+    cluster.config.segment_bytes = 64 << 10;
+    cluster.config.log_keep_entries = 20;
+    cluster.config.log_flush_bytes = 8 << 10;
+    let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+    world.init();
+    fill(&mut world, 1, 900);
+    let segments = |world: &World| -> usize {
+        world.hosts().values().map(|host| host.disk.image().segments.len()).sum()
+    };
+    assert!(
+        4 < segments(&world),
+        "{} segments are too few for a meaningful test",
+        segments(&world)
+    );
+    use_disks(&mut world, 88);
+    world.run_for(Duration::from_secs(3));
+    // The simulated disk removes retired segments with its next sync.
+    execute(&mut world, &["INSERT INTO t0 VALUES (0, '')"]);
+    assert!(segments(&world) <= 2, "{} segments remain", segments(&world));
+}

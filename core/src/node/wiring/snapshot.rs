@@ -161,6 +161,8 @@ impl Sink {
             self.target.store.recreate().await.map_err(failed)?;
         }
         self.target.store.replace(self.arrival, left).await.map_err(failed)?;
+        // The files of the old content remain until a compaction.
+        self.target.store.condition.has_garbage.set(true);
         let pairs = self.target.store.meta().await.map_err(failed)?;
         let state = Machine::applied_of(&pairs).map_err(failed)?;
         assert!(

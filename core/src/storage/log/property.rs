@@ -437,7 +437,7 @@ fn stragglers_are_named_and_rewriting_them_frees_segments() {
         scene.disk.take(plan);
         scene.persist(scene.writer.last_ticket());
     }
-    let stragglers = scene.writer.stragglers();
+    let stragglers = scene.writer.stragglers(scene.writer.segments_max());
     assert_eq!(stragglers, [Straggler { group: ShardId(9), first: 0, last: 0, bytes: 3 }]);
     let plan = scene.writer.rewrite(vec![(ShardId(9), old)]);
     scene.disk.take(plan);

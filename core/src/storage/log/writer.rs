@@ -77,7 +77,7 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Maximum size of a batch in bytes. More records are written in several batches.
     pub batch_bytes_max: usize,
-    /// Number of segments above which [`LogWriter::stragglers`] returns entries.
+    /// Number of segments above which the oldest one should be freed.
     pub segments_max: u64,
 }
 
@@ -250,6 +250,12 @@ impl LogWriter {
         Some(AppendPlan { ticket: self.sequence - 1, writes, seal: true })
     }
 
+    /// Makes another seal due if segments are no longer needed. They can be removed only after later batches are
+    /// durable, and an idle log has none.
+    pub fn seal_again_if_freed(&mut self) {
+        self.sealed &= self.usage.first_needed(self.segment) <= self.start;
+    }
+
     /// The newest ticket known durable.
     pub fn durable(&self) -> u64 {
         self.durable
@@ -265,15 +271,15 @@ impl LogWriter {
         self.segment + 1 - self.usage.first_needed(self.segment)
     }
 
-    /// Total size of all segments, in bytes, above which [`stragglers`](Self::stragglers) returns entries.
-    pub fn bytes_max(&self) -> u64 {
-        self.config.segments_max * self.config.segment_bytes
+    /// Number of segments above which the oldest one should be freed.
+    pub fn segments_max(&self) -> u64 {
+        self.config.segments_max
     }
 
-    /// Returns the live entries in the oldest needed segment if too many segments are in use. Otherwise returns
-    /// nothing.
-    pub fn stragglers(&self) -> Vec<Straggler> {
-        if self.segment_count() <= self.config.segments_max {
+    /// Returns the live entries in the oldest needed segment if more than `segments_max` segments are in use.
+    /// Otherwise returns nothing.
+    pub fn stragglers(&self, segments_max: u64) -> Vec<Straggler> {
+        if self.segment_count() <= segments_max {
             return Vec::new();
         }
         let holders = self.usage.holders(self.usage.first_needed(self.segment));

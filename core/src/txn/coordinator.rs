@@ -338,18 +338,35 @@ impl Transaction {
         let is_row = |_: &State, _: &Key, locked: &Locked| {
             !matches!(locked.purpose, Purpose::Referenced(_)) && !locked.place.is_system()
         };
-        let holds = async {
-            if self.state.borrow().locked.is_empty() {
-                return Ok(true);
-            }
-            let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
-            self.locks_hold(now.first, is_row).await
-        };
-        match Box::pin(holds).await {
+        match Box::pin(self.locks_hold_now(is_row)).await {
             Ok(true) => duplicate,
             Ok(false) => TxnError::Serialization("a row that was locked changed"),
             Err(error) => error,
         }
+    }
+
+    /// Checks that no other transaction has changed a row of the catalog that this one has locked. Otherwise this one
+    /// has lost its locks and cannot commit, and others may have written to the tables that it changes.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Serialization`] if a row has changed; [`TxnError::Unavailable`] if the system shard does not answer.
+    pub(crate) async fn confirm_catalog_locks(&self) -> Result<(), TxnError> {
+        match self.locks_hold_now(|_, _, locked| locked.place.is_system()).await? {
+            true => Ok(()),
+            false => Err(TxnError::Serialization("a locked object was changed")),
+        }
+    }
+
+    async fn locks_hold_now(
+        &self,
+        is_selected: impl Fn(&State, &Key, &Locked) -> bool,
+    ) -> Result<bool, TxnError> {
+        if self.state.borrow().locked.is_empty() {
+            return Ok(true);
+        }
+        let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        self.locks_hold(now.first, is_selected).await
     }
 
     /// Whether the selected locked keys have no new version up to `to`.

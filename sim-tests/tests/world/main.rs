@@ -10,6 +10,7 @@ mod lost;
 mod majority;
 mod memory;
 mod notify;
+mod partitions;
 mod recovery;
 mod remote;
 mod routines;

@@ -36,7 +36,12 @@ async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<
     let before = context.open.catalog().await?;
     context.note_definition(&before, may_restrict(statement));
     permit::authorize(statement, context, &before)?;
-    let tag = Box::pin(perform(statement, context)).await?;
+    let performed = Box::pin(perform(statement, context)).await;
+    // An error about rows may be the result of writes that the transaction's locks should have excluded.
+    if performed.as_ref().is_err_and(|error| matches!(error.state.0, [b'2', b'2' | b'3', ..])) {
+        Box::pin(context.open.txn.confirm_catalog_locks()).await?;
+    }
+    let tag = performed?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()
     {

@@ -1,0 +1,40 @@
+//! Tests of changes of partitions under faults.
+
+use std::time::Duration;
+
+use shardforge_core::base::id::NodeId;
+use shardforge_io_sim::trace::Trace;
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
+
+use crate::filler::strike;
+use crate::remote::Remote;
+
+/// A row moves into the range of a detached partition after the detaching transaction has lost its locks. That is a
+/// conflict, and no violation of the default partition's constraint.
+#[test]
+fn a_schema_change_that_has_lost_its_locks_reports_a_conflict_and_no_violation() {
+    let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
+    world.init();
+    let [writer, _, changer] = [(); 3].map(|()| Remote::of(&mut world));
+    // A node can be declared dead only after its first heartbeat.
+    world.run_for(Duration::from_secs(1));
+    for sql in [
+        "CREATE TABLE visits (id int PRIMARY KEY, day int) PARTITION BY RANGE (day)",
+        "CREATE TABLE early PARTITION OF visits FOR VALUES FROM (0) TO (5)",
+        "CREATE TABLE late PARTITION OF visits DEFAULT; INSERT INTO visits VALUES (1, 1), (2, 7)",
+        "SET transaction_retry = off",
+        "BEGIN ISOLATION LEVEL READ COMMITTED; ALTER TABLE visits DETACH PARTITION early",
+    ] {
+        changer.rows(&mut world, sql);
+    }
+    strike(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(4)));
+    world.run_for(Duration::from_secs(3));
+    writer.rows(&mut world, "UPDATE visits SET day = 2 WHERE id = 2");
+    let attach = "ALTER TABLE visits ATTACH PARTITION early FOR VALUES FROM (0) TO (5)";
+    let outcome = changer.ask(&mut world, attach);
+    assert!(
+        matches!(&outcome, Outcome::Failed { error, .. } if &error.state.0 == b"40001"),
+        "{outcome:?}"
+    );
+    assert_eq!(writer.rows(&mut world, "TABLE early").len(), 2);
+}

@@ -255,7 +255,7 @@ impl Transaction {
         mut attempt: Attempt,
         error: TxnError,
     ) -> Result<Timestamp, TxnError> {
-        let is_certain = attempt.tried.is_empty() && self.source.router.is_alone();
+        let is_certain = attempt.tried.is_empty() && self.source.router.is_single_node();
         if bug!(self.source.config.faults, 38, true, is_certain) {
             return Err(error);
         }

@@ -38,7 +38,7 @@ pub trait ShardCalls {
     fn nodes(&self) -> Vec<NodeId>;
 
     /// Whether the cluster has no other node. Then no call is lost or repeated, and no other leader can answer.
-    fn is_alone(&self) -> bool {
+    fn is_single_node(&self) -> bool {
         false
     }
 

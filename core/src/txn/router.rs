@@ -87,9 +87,9 @@ impl Router {
         &self.clock
     }
 
-    /// See [`ShardCalls::is_alone`].
-    pub(super) fn is_alone(&self) -> bool {
-        self.calls.is_alone()
+    /// See [`ShardCalls::is_single_node`].
+    pub(super) fn is_single_node(&self) -> bool {
+        self.calls.is_single_node()
     }
 
     /// Sends a request to the leader of a shard and returns the response.
@@ -117,7 +117,7 @@ impl Router {
             let now = self.clock.now().mono;
             let Some(to) = self.target(shard, failures) else { return Err(SendError::Unavailable) };
             let call = self.calls.call(to, request.clone());
-            let answer = if self.is_alone() {
+            let answer = if self.is_single_node() {
                 call.await
             } else {
                 let guessed = self.cache.leader(shard).is_none() && repeat == Repeat::Freely;

@@ -237,7 +237,7 @@ impl ShardCalls for NodeCalls {
         peers.map(|(id, _)| *id).chain([shared.me]).collect()
     }
 
-    fn is_alone(&self) -> bool {
+    fn is_single_node(&self) -> bool {
         self.0.upgrade().is_some_and(|shared| shared.membership.borrow().peers.is_empty())
     }
 

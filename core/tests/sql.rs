@@ -14,6 +14,8 @@ mod applications;
 mod audit;
 #[path = "sql/budgets.rs"]
 mod budgets;
+#[path = "sql/catalog_cost.rs"]
+mod catalog_cost;
 #[path = "sql/harness.rs"]
 mod harness;
 #[path = "sql/indexed.rs"]

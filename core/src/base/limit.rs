@@ -58,6 +58,8 @@ pub const VERSIONS_READ_MAX: usize = 1_000;
 pub const VERSIONS_COLLECTED_MAX: usize = 10_000;
 /// Keys in one request to a store. Reading them takes about one slice of the node's thread.
 pub const KEYS_READ_MAX: usize = 128;
+/// Changed keys of the catalog that a node reads one by one. If there are more, it reads the whole catalog.
+pub const CATALOG_KEYS_MAX: usize = 256;
 /// Length of a chunk of a snapshot, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Size from which on a batch of a bulk load is sent, in bytes.

@@ -15,6 +15,7 @@ pub mod limit;
 pub mod map;
 pub mod privilege;
 pub mod rng;
+pub(crate) mod shared_map;
 pub mod stack;
 pub mod time;
 pub mod timestamp;

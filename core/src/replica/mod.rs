@@ -27,6 +27,7 @@
 
 pub mod advisory;
 mod block;
+mod catalog;
 pub mod command;
 pub mod dead;
 pub mod error;

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 
 use super::advisory::AdvisoryState;
+use super::catalog::CatalogWrites;
 use super::error::ReplicaError;
 use super::fence::Fences;
 use super::horizon::{Reports, VERSIONS_TTL};
@@ -107,6 +108,7 @@ pub(super) struct Leader {
     /// Occurs when the catalog change that delays other timestamps has been evaluated.
     pub(super) hold_over: Option<Event>,
     pub(super) catalog_changes: u64,
+    pub(super) catalog_writes: CatalogWrites,
     pub(super) liveness: Liveness,
     /// Whether a task looks for prepared transactions without a reported outcome.
     pub(super) watches_prepared: bool,
@@ -249,6 +251,9 @@ impl Replica {
             RequestBody::FollowNotifications { after } => self.follow_notifications(*after).await,
             RequestBody::Scrub(order) => {
                 self.order_scrub(*order).await.map(|()| ShardResponse::Done)
+            }
+            RequestBody::CatalogWrites { after, up_to } => {
+                self.catalog_writes(*after, *up_to).await
             }
             RequestBody::Horizon(body) => self.horizon(body).await,
             RequestBody::RaiseThreshold { up_to, all } => {

@@ -292,6 +292,13 @@ pub enum RequestBody {
     Block(ScanBody),
     /// Counts as a read of the span, but returns only when its parts were written. Response: `WriteTimes`.
     WriteTimes(ScanBody),
+    /// Returns the keys that changes of the catalog may have written between two timestamps. Response: `Keys`.
+    CatalogWrites {
+        /// The lower timestamp, excluded.
+        after: Timestamp,
+        /// The higher one.
+        up_to: Timestamp,
+    },
 }
 
 impl RequestBody {
@@ -522,6 +529,8 @@ pub enum ShardResponse {
     WriteTimes(Vec<(Key, Timestamp)>),
     /// To a heartbeat of an incarnation that was declared dead.
     DeclaredDead,
+    /// To `CatalogWrites`. `None` means that any key may have changed.
+    Keys(Option<Vec<Key>>),
 }
 
 impl ShardResponse {

@@ -457,6 +457,7 @@ impl Replica {
         }
         let mut leader = self.leader.borrow_mut();
         leader.catalog_changes += 1;
+        leader.catalog_writes.add(body);
         if let Some(oracle) = &mut leader.oracle {
             oracle.release(body.txn.id);
         }

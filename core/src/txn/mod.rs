@@ -39,6 +39,7 @@ pub mod advisory;
 mod ahead;
 pub(crate) mod block;
 mod buffer;
+mod catalog;
 mod command;
 mod coordinator;
 pub mod detached;

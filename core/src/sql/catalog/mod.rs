@@ -14,6 +14,7 @@ mod first_view;
 pub mod foreign_key;
 pub mod index;
 pub(crate) mod items;
+mod load;
 pub mod lookup;
 pub mod numbers;
 pub mod objects;

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use super::descriptor::FIRST_USER_OID;
 use super::objects::ViewDescriptor;
 use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
-use super::store;
 use super::store::{Described, SystemTable};
 use super::stored::{decode_resolved, resolutions};
 use crate::auth::principal::{Principal, RoleGrant, SUPERUSER_OID};
@@ -19,8 +18,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::format;
 use crate::base::format::Format;
 use crate::base::key::Key;
-use crate::txn::error::TxnError;
-use crate::txn::transaction::Transaction;
+use crate::base::shared_map::SharedMap;
 
 pub(crate) const READ_ALL_STATS: u32 = 3375;
 pub(crate) const SIGNAL_BACKEND: u32 = 4200;
@@ -118,14 +116,15 @@ impl Described for Protection {
 }
 
 /// The part of a catalog that decides on access.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct SecurityCatalog {
-    pub(crate) roles: BTreeMap<u32, Rc<Principal>>,
-    pub(crate) protections: BTreeMap<ProtectionKey, Protection>,
+    pub(crate) roles: SharedMap<u32, Rc<Principal>>,
+    pub(crate) protections: SharedMap<ProtectionKey, Protection>,
 }
 
-impl SecurityCatalog {
-    pub(super) async fn load(txn: &Transaction) -> Result<Self, TxnError> {
+impl Default for SecurityCatalog {
+    /// Has only the predefined roles.
+    fn default() -> Self {
         let predefined = PREDEFINED_ROLES.iter().map(|(oid, name)| {
             let mut role = Principal::plain(*oid, name);
             let grant = |role| RoleGrant {
@@ -140,18 +139,13 @@ impl SecurityCatalog {
             }
             role
         });
-        let roles = predefined
-            .chain(store::load_all(txn).await?)
-            .map(|role| (role.oid, Rc::new(role)))
-            .collect();
-        let protections = store::load_all::<Protection>(txn)
-            .await?
-            .into_iter()
-            .map(|protection| (protection.of, protection))
-            .collect();
-        Ok(Self { roles, protections })
+        let mut roles = SharedMap::default();
+        predefined.for_each(|role| roles.set(role.oid, Some(Rc::new(role))));
+        Self { roles, protections: SharedMap::default() }
     }
+}
 
+impl SecurityCatalog {
     /// The condition of a policy, by the number of its view.
     pub(crate) fn condition(&self, oid: u32) -> Option<&ViewDescriptor> {
         self.protections

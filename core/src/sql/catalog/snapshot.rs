@@ -1,29 +1,24 @@
-//! Catalog snapshot: the whole catalog at one version, immutable and shared by sessions.
+//! Catalog snapshot: the whole catalog at one version, immutable and shared by sessions. The module `load` makes it.
 
-use bytes::Bytes;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::descriptor::{DatabaseDescriptor, IndexDescriptor, SequenceDescriptor, TableDescriptor};
+use super::load::CatalogRows;
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
-    TypeShape, ViewDescriptor,
+    ViewDescriptor,
 };
 use super::routine::RoutineDescriptor;
 use super::security::SecurityCatalog;
-use super::store;
-use super::store::{Described, SystemTable};
 use crate::auth::principal::SUPERUSER_OID;
-use crate::base::codec::CodecError;
 use crate::base::id::TableId;
-use crate::row::enums::EnumType;
+use crate::base::key::Key;
+use crate::base::shared_map::SharedMap;
 use crate::row::record::RowType;
 use crate::row::types::DataType;
-use crate::txn::error::TxnError;
-use crate::txn::transaction::Transaction;
-use crate::txn::types::Found;
 
 mod late;
 
@@ -58,10 +53,6 @@ pub enum Relation {
 }
 
 impl Relation {
-    fn full_name(&self) -> (u32, &str, &str) {
-        (self.database(), self.schema(), self.name())
-    }
-
     /// Its number.
     pub fn oid(&self) -> u32 {
         match self {
@@ -130,23 +121,21 @@ pub struct UserType {
 /// The whole catalog at one version.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
-    version: u64,
-    databases: BTreeMap<String, Rc<DatabaseDescriptor>>,
-    schemas: BTreeMap<(u32, String), Rc<SchemaDescriptor>>,
-    relations: BTreeMap<u32, Relation>,
-    names: Vec<Relation>,
-    /// The rows of the tables and sequences in the order of their keys, each with its OID.
-    stored: Vec<(Found, u32)>,
-    /// The rows of the types and routines. A decoded table depends on them.
-    definitions: Vec<Bytes>,
-    types: BTreeMap<u32, UserType>,
-    comments: BTreeMap<(u32, u32, u32), Rc<CommentDescriptor>>,
-    extensions: Vec<Rc<ExtensionDescriptor>>,
+    pub(super) version: u64,
+    pub(super) source: CatalogRows,
+    pub(super) databases: SharedMap<String, Rc<DatabaseDescriptor>>,
+    pub(super) schemas: SharedMap<(u32, String), Rc<SchemaDescriptor>>,
+    pub(super) relations: SharedMap<u32, Relation>,
+    /// Relations by database, schema, name and OID. The index of a partition may have the name of another relation.
+    pub(super) names: SharedMap<(u32, Rc<str>, Rc<str>, u32), Relation>,
+    pub(super) types: SharedMap<u32, UserType>,
+    pub(super) comments: SharedMap<(u32, u32, u32), Rc<CommentDescriptor>>,
+    pub(super) extensions: SharedMap<Key, Rc<ExtensionDescriptor>>,
     /// Foreign keys by the number of the referenced table.
-    references: BTreeMap<u32, Vec<Reference>>,
-    routines: BTreeMap<u32, Rc<RoutineDescriptor>>,
+    pub(super) references: SharedMap<u32, Rc<[Reference]>>,
+    pub(super) routines: SharedMap<u32, Rc<RoutineDescriptor>>,
     /// Defaults of settings. Later ones have priority.
-    pub(crate) settings: Vec<DefaultSetting>,
+    pub(crate) settings: SharedMap<Key, DefaultSetting>,
     /// The executor's parsed and planned code of routines, by the OIDs of routine and table.
     pub(crate) compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
     pub(crate) security: Rc<SecurityCatalog>,
@@ -160,100 +149,6 @@ pub struct Catalog {
 pub type Reference = (Rc<TableDescriptor>, usize);
 
 impl Catalog {
-    /// Reads the whole catalog through a transaction, at its timestamp.
-    ///
-    /// # Errors
-    ///
-    /// Those of the scans.
-    ///
-    /// Tables and sequences whose rows are the same as in `earlier` are not decoded again.
-    pub async fn load(
-        txn: &Transaction,
-        version: u64,
-        earlier: Option<&Self>,
-    ) -> Result<Self, TxnError> {
-        let mut catalog = Self { version, ..Self::default() };
-        for database in store::load_all::<DatabaseDescriptor>(txn).await? {
-            catalog.databases.insert(database.name.clone(), Rc::new(database));
-        }
-        catalog.security = Rc::new(SecurityCatalog::load(txn).await?);
-        for schema in store::load_all::<SchemaDescriptor>(txn).await? {
-            catalog.schemas.insert((schema.database, schema.name.clone()), Rc::new(schema));
-        }
-        let (types, routines) = (
-            store::rows_of(txn, SystemTable::Types).await?,
-            store::rows_of(txn, SystemTable::Routines).await?,
-        );
-        catalog.add_types(&mut store::decode_all(&types)?);
-        catalog.definitions =
-            types.iter().chain(&routines).map(|found| found.row.clone()).collect();
-        let mut rows = store::rows_of(txn, SystemTable::Tables).await?;
-        let tables = rows.len();
-        rows.extend(store::rows_of(txn, SystemTable::Sequences).await?);
-        catalog.add_stored(
-            rows,
-            tables,
-            earlier.filter(|earlier| earlier.definitions == catalog.definitions),
-        )?;
-        for mut view in store::load_all::<ViewDescriptor>(txn).await? {
-            view.columns.iter_mut().for_each(|column| catalog.complete(&mut column.ty));
-            catalog.add(Relation::View(Rc::new(view)));
-        }
-        for comment in store::load_all::<CommentDescriptor>(txn).await? {
-            let key = (comment.object, comment.class, comment.part);
-            catalog.comments.insert(key, Rc::new(comment));
-        }
-        let extensions = store::load_all::<ExtensionDescriptor>(txn).await?;
-        catalog.extensions = extensions.into_iter().map(Rc::new).collect();
-        for mut routine in store::decode_all::<RoutineDescriptor>(&routines)? {
-            routine.parameters.iter_mut().for_each(|parameter| catalog.complete(&mut parameter.ty));
-            catalog.complete(&mut routine.returns);
-            catalog.routines.insert(routine.oid, Rc::new(routine));
-        }
-        // Most of the list is in order already, which makes the stable sort fast.
-        catalog.names.sort_by(|a, b| a.full_name().cmp(&b.full_name()));
-        catalog.settings = store::load_all(txn).await?;
-        Ok(catalog)
-    }
-
-    /// Adds types, each after those that it contains.
-    fn add_types(&mut self, types: &mut Vec<TypeDescriptor>) {
-        let parts = |ty: &TypeDescriptor| match &ty.shape {
-            TypeShape::Enum => Vec::new(),
-            TypeShape::Domain(domain) => vec![domain.base.user_oid()],
-            TypeShape::Composite(fields) => fields.iter().map(|(_, ty)| ty.user_oid()).collect(),
-        };
-        while let Some(at) = types
-            .iter()
-            .rposition(|ty| parts(ty).iter().flatten().all(|oid| self.types.contains_key(oid)))
-        {
-            let mut descriptor = types.swap_remove(at);
-            let own = descriptor.definition.clone();
-            let ty = match &mut descriptor.shape {
-                TypeShape::Enum => DataType::Enum(Arc::new(own)),
-                TypeShape::Domain(domain) => {
-                    self.complete(&mut domain.base);
-                    domain.base.clone()
-                }
-                TypeShape::Composite(fields) => {
-                    fields.iter_mut().for_each(|(_, ty)| self.complete(ty));
-                    let EnumType { oid, array_oid, schema, name, .. } = own;
-                    DataType::Row(Arc::new(RowType {
-                        fields: fields.clone(),
-                        oid,
-                        array_oid,
-                        schema,
-                        name,
-                    }))
-                }
-            };
-            self.types.insert(
-                descriptor.definition.oid,
-                UserType { descriptor: Rc::new(descriptor), ty },
-            );
-        }
-    }
-
     /// Returns a function or procedure.
     pub fn routine(&self, oid: u32) -> Option<&Rc<RoutineDescriptor>> {
         self.present.as_ref().and_then(|now| now.routine(oid)).or_else(|| self.routines.get(&oid))
@@ -289,7 +184,10 @@ impl Catalog {
 
     /// Returns the comments on an object and on its parts.
     pub fn comments_on(&self, object: u32) -> impl Iterator<Item = &Rc<CommentDescriptor>> {
-        self.comments.range((object, 0, 0)..=(object, u32::MAX, u32::MAX)).map(|(_, text)| text)
+        self.comments
+            .after(move |key| key.0 < object)
+            .take_while(move |(key, _)| key.0 == object)
+            .map(|(_, text)| text)
     }
 
     /// Returns all comments, ordered by object.
@@ -299,7 +197,7 @@ impl Catalog {
 
     /// Returns the extensions of a database, ordered by name.
     pub fn extensions(&self, database: u32) -> impl Iterator<Item = &Rc<ExtensionDescriptor>> {
-        self.extensions.iter().filter(move |extension| extension.database == database)
+        self.extensions.values().filter(move |extension| extension.database == database)
     }
 
     /// The version of this snapshot.
@@ -365,8 +263,10 @@ impl Catalog {
 
     /// Returns all relations of a database, ordered by schema and name.
     pub fn relations(&self, database: u32) -> impl Iterator<Item = &Relation> {
-        let first = self.names.partition_point(|own| own.database() < database);
-        self.names[first..].iter().take_while(move |own| own.database() == database)
+        self.names
+            .after(move |own| own.0 < database)
+            .map(|(_, own)| own)
+            .take_while(move |own| own.database() == database)
     }
 
     /// Returns all tables of a database.
@@ -387,7 +287,7 @@ impl Catalog {
 
     /// Returns the foreign keys that refer to a table.
     pub fn references_to(&self, table: u32) -> &[Reference] {
-        self.holder_of(table).references.get(&table).map_or(&[], Vec::as_slice)
+        self.holder_of(table).references.get(&table).map_or(&[], |all| &all[..])
     }
 
     /// Returns the table whose rows are stored under this id.
@@ -410,7 +310,8 @@ impl Catalog {
 
     /// Returns all schemas of a database, ordered by name.
     pub fn schemas(&self, database: u32) -> impl Iterator<Item = Rc<SchemaDescriptor>> {
-        let own = self.schemas.keys().filter(|(known, _)| *known == database);
+        let own = self.schemas.after(move |own| own.0 < database).map(|(key, _)| key);
+        let own = own.take_while(|(known, _)| *known == database);
         let mut names: Vec<&str> = own.map(|(_, name)| name.as_str()).collect();
         names.extend(BUILT_IN.map(|(name, ..)| name));
         names.sort_unstable();
@@ -472,111 +373,6 @@ impl Catalog {
         }
     }
 
-    /// Replaces a stored type, which only has the number of a user-defined type, by the whole type.
-    fn complete(&self, ty: &mut DataType) {
-        match ty {
-            DataType::Enum(stored) => {
-                if let Some(known) = self.data_type(stored.oid, -1) {
-                    *ty = known;
-                }
-            }
-            DataType::Array(element) if matches!(**element, DataType::Enum(_)) => {
-                self.complete(element);
-            }
-            _ => {} // complete
-        }
-    }
-
-    fn add_table(&mut self, table: Rc<TableDescriptor>) {
-        for part in table.partitions() {
-            self.add_table(Rc::new(table.derived(part)));
-        }
-        for at in 0..table.indexes.len() {
-            self.add(Relation::Index(Rc::clone(&table), at));
-        }
-
-        self.add(Relation::Table(table));
-    }
-
-    fn add(&mut self, relation: Relation) {
-        self.names.push(relation.clone());
-        self.relations.insert(relation.oid(), relation);
-    }
-}
-
-impl Catalog {
-    /// Adds the relations of `rows`: first so many `tables`, then sequences.
-    fn add_stored(
-        &mut self,
-        rows: Vec<Found>,
-        tables: usize,
-        earlier: Option<&Self>,
-    ) -> Result<(), TxnError> {
-        let (mut old, mut gone) =
-            (earlier.iter().flat_map(|earlier| &earlier.stored).peekable(), BTreeSet::new());
-        let mut same = |found: &Found| {
-            while let Some((own, oid)) = old.next_if(|(own, _)| own.key <= found.key) {
-                if own.key == found.key && own.row == found.row {
-                    return Some(*oid);
-                }
-                gone.insert(*oid);
-            }
-            None
-        };
-        let unchanged: Vec<_> = rows.iter().map(&mut same).collect();
-        gone.extend(old.map(|(_, oid)| *oid));
-        if let Some(earlier) = earlier {
-            let stays = |own: &Relation| match own {
-                Relation::Table(table) | Relation::Index(table, _) => {
-                    !gone.contains(&table.partition.map_or(table.oid, |(parent, _)| parent))
-                }
-                Relation::Sequence(sequence) => !gone.contains(&sequence.oid),
-                Relation::View(_) => false,
-            };
-            self.names = earlier.names.iter().filter(|own| stays(own)).cloned().collect();
-            self.relations = earlier.relations.clone();
-            self.relations.retain(|_, own| stays(own));
-        }
-        for (at, (found, oid)) in rows.into_iter().zip(unchanged).enumerate() {
-            let oid = match oid {
-                Some(oid) => oid,
-                None => self.add_row(&found.row, at < tables).map_err(store::corrupted)?,
-            };
-            self.stored.push((found, oid));
-        }
-        for relation in self.relations.values() {
-            let Relation::Table(table) = relation else { continue };
-            for (at, key) in table.foreign_keys.iter().enumerate() {
-                self.references.entry(key.table).or_default().push((Rc::clone(table), at));
-            }
-        }
-        Ok(())
-    }
-
-    /// Decodes and adds a table or a sequence. Returns its OID.
-    fn add_row(&mut self, row: &[u8], is_table: bool) -> Result<u32, CodecError> {
-        if !is_table {
-            let sequence = Rc::new(SequenceDescriptor::decode(row)?);
-            self.add(Relation::Sequence(Rc::clone(&sequence)));
-            return Ok(sequence.oid);
-        }
-        let mut table = TableDescriptor::decode(row)?;
-        table.columns.iter_mut().for_each(|column| self.complete(&mut column.ty));
-        for index in &mut table.indexes {
-            index.options.expressions.iter_mut().for_each(|(_, ty)| self.complete(ty));
-        }
-        table
-            .materialized
-            .iter_mut()
-            .flat_map(|own| &mut own.view.columns)
-            .for_each(|column| self.complete(&mut column.ty));
-        let oid = table.oid;
-        self.add_table(Rc::new(table));
-        Ok(oid)
-    }
-}
-
-impl Catalog {
     /// The descriptor with which the rows of a table are read and written. For a partition it is that of its table.
     pub(crate) fn storage_of(&self, table: Rc<TableDescriptor>) -> Rc<TableDescriptor> {
         match table.partition.and_then(|(parent, _)| self.table_by_oid(parent)) {

@@ -318,16 +318,22 @@ pub(super) fn corrupted(error: impl std::fmt::Display) -> TxnError {
 ///
 /// Those of the scan; [`TxnError::Corrupted`] if a row cannot be decoded.
 pub async fn load_all<D: Described>(txn: &Transaction) -> Result<Vec<D>, TxnError> {
-    decode_all(&rows_of(txn, D::TABLE).await?)
-}
-
-pub(super) fn decode_all<D: Described>(rows: &[Found]) -> Result<Vec<D>, TxnError> {
+    let rows = rows_of(txn, D::TABLE).await?;
     rows.iter().map(|found| D::decode(&found.row).map_err(corrupted)).collect()
 }
 
 /// All rows of a system table, in the order of their keys.
 pub(super) async fn rows_of(txn: &Transaction, table: SystemTable) -> Result<Vec<Found>, TxnError> {
-    let (mut rows, mut span) = (Vec::new(), Some(table.span()));
+    rows_in(txn, table, table.span()).await
+}
+
+/// The rows of a system table in a span, in the order of their keys.
+pub(super) async fn rows_in(
+    txn: &Transaction,
+    table: SystemTable,
+    span: Span,
+) -> Result<Vec<Found>, TxnError> {
+    let (mut rows, mut span) = (Vec::new(), Some(span));
     while let Some(rest) = span {
         let request = ScanRequest {
             place: table.place(),

@@ -160,10 +160,6 @@ pub(super) fn default_settings(source: &Source<'_>) -> Vec<Row> {
             .set("setconfig", Datum::array(DataType::Text, values.collect()))
             .done()
     };
-    source
-        .catalog
-        .settings
-        .chunk_by(|a, b| (a.role, a.database) == (b.role, b.database))
-        .map(line)
-        .collect()
+    let settings: Vec<_> = source.catalog.settings.values().cloned().collect();
+    settings.chunk_by(|a, b| (a.role, a.database) == (b.role, b.database)).map(line).collect()
 }

@@ -45,7 +45,7 @@ impl Session {
         self.database = Rc::clone(found);
         self.check_admission(&catalog).map_err(End::Fatal)?;
         // Stored defaults were authorized when they were set.
-        for own in catalog.settings.iter().filter(|own| {
+        for own in catalog.settings.values().filter(|own| {
             [0, found.oid].contains(&own.database) && [0, self.user.oid].contains(&own.role)
         }) {
             self.settings.start_up(&own.name, &own.value).map_err(End::Fatal)?;

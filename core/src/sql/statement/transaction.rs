@@ -189,7 +189,9 @@ impl OpenTransaction {
             true => None, // loaded on the next access
             false => Some(self.with_authority(services.catalog.of(&self.txn).await?).await?),
         };
-        *self.catalog.borrow_mut() = renewed;
+        if let Some(old) = self.catalog.replace(renewed) {
+            self.outdated.replace(self.catalog_is_own.get().then_some(old));
+        }
         Ok(())
     }
 
@@ -278,6 +280,10 @@ impl OpenTransaction {
     /// Call this after a change of the catalog. It is loaded again in this transaction, which sees its own changes.
     pub(crate) fn catalog_changed(&self) {
         self.catalog_is_own.set(true);
+        self.outdate_catalog();
+    }
+
+    fn outdate_catalog(&self) {
         if let Some(catalog) = self.catalog.take() {
             self.outdated.replace(Some(catalog));
         }

@@ -12,16 +12,17 @@ impl Catalog {
 
     /// Returns a relation by its database, schema and name.
     pub(super) fn named(&self, name: (u32, &str, &str)) -> Option<&Relation> {
-        match self.names.binary_search_by(|own| own.full_name().cmp(&name)) {
-            Ok(at) => self.names.get(at),
-            Err(_) => {
-                self.later()?.named(name).filter(|new| !self.relations.contains_key(&new.oid()))
+        let first = self.names.after(|own| (own.0, &*own.1, &*own.2) < name).next();
+        match first.map(|(_, own)| own) {
+            Some(own) if (own.database(), own.schema(), own.name()) == name => Some(own),
+            Some(_) | None => {
+                self.later()?.named(name).filter(|new| self.relations.get(&new.oid()).is_none())
             }
         }
     }
 
     /// Returns the catalog that contains the relation with an OID, if one does.
     pub(super) fn holder_of(&self, oid: u32) -> &Self {
-        self.later().filter(|_| !self.relations.contains_key(&oid)).unwrap_or(self)
+        self.later().filter(|_| self.relations.get(&oid).is_none()).unwrap_or(self)
     }
 }

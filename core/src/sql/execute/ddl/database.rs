@@ -243,7 +243,7 @@ async fn remove_defaults(
     catalog: &Catalog,
     is_it: impl Fn(&&DefaultSetting) -> bool,
 ) -> Result<(), SqlError> {
-    for own in catalog.settings.iter().filter(is_it) {
+    for own in catalog.settings.values().filter(is_it) {
         store::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
             .await?;
     }

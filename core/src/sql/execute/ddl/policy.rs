@@ -166,7 +166,8 @@ pub(super) async fn remove_unused(
         _ => return Ok(()),
     };
     let now = context.open.catalog().await?;
-    for (&(database, oid, defaults), old) in &now.security.protections {
+    for old in now.security.protections.values() {
+        let (database, oid, defaults) = old.of;
         let exists =
             |catalog: &Catalog, used: &ViewUse| match (catalog.table_by_oid(used.oid), used.column)
             {

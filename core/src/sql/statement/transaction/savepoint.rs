@@ -92,7 +92,7 @@ impl OpenTransaction {
         self.txn.undo_writes(savepoint).await?;
         let has_own_catalog = self.catalog_is_own.replace(state.catalog_is_own);
         if has_own_catalog {
-            *self.catalog.borrow_mut() = None;
+            self.outdate_catalog();
         }
         self.changed_catalog.set(state.changed_catalog);
         self.new_tables.borrow_mut().clone_from(&state.new_tables);

@@ -90,6 +90,8 @@ pub(crate) struct Client {
     pub(crate) turn: u64,
     /// Whether the connection was lost during a query, so that its outcome is unknown.
     pub(crate) lost: bool,
+    /// The value of `turn` during a query of which a reply was lost.
+    pub(crate) broken_turn: Option<u64>,
     pub(crate) rows: Rows,
     pub(crate) tags: Vec<String>,
     pub(crate) error: Option<SqlError>,
@@ -107,6 +109,7 @@ impl Client {
             targets,
             turn: 0,
             lost: false,
+            broken_turn: None,
             rows: Rows::new(),
             tags: Vec::new(),
             error: None,

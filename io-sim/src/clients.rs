@@ -94,7 +94,10 @@ impl World {
 
     pub(crate) fn replies(&mut self, id: NodeId, session: SessionId, replies: Vec<ClientReply>) {
         let Some(number) = self.client_of(id, session) else { return };
-        if !self.net.clients_reach(id) {
+        let client = &mut self.clients[number];
+        if !self.net.clients_reach(id) || client.broken_turn == Some(client.turn) {
+            // A stream has no gaps, so the later replies to this query are lost too.
+            client.broken_turn = matches!(client.link, Link::Busy(..)).then_some(client.turn);
             return; // the client notices it by its timeout
         }
         for reply in replies {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use shardforge_core::base::id::NodeId;
+use shardforge_core::base::id::{NodeId, SessionId};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_core::base::work;
@@ -186,6 +186,18 @@ impl World {
             return self.after(delay, Event::Free(id, life));
         }
         self.free(id);
+    }
+
+    /// Gives a node a client's request. Other inputs can overtake the backlog, but a connection keeps its order.
+    pub(crate) fn deliver(&mut self, id: NodeId, session: SessionId, request: ClientRequest) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        let is_earlier = |input: &Input| matches!(input, Input::ClientRequested { session: own, .. } if *own == session);
+        let input = Input::ClientRequested { session, request };
+        if host.backlog.iter().any(is_earlier) {
+            host.backlog.push_back(input);
+        } else {
+            self.input(id, input);
+        }
     }
 
     /// Gives a node the inputs of its backlog until it is busy again.

@@ -1,6 +1,8 @@
 //! Grants and revokes a privilege while two tenants use a table with a policy.
 //!
 //! The transaction that changes the privilege of a tenant also stores it in a row. So each reader can check its result.
+//! The newest privileges apply, and the reader's snapshot may be older. So a result that differs from the row is wrong
+//! only if the next transaction finds that the row has not changed since.
 
 use shardforge_core::base::error::SqlError;
 use shardforge_core::base::rng::Rng;
@@ -13,7 +15,8 @@ use crate::history::{Fate, History, Span};
 pub fn schema() -> Vec<String> {
     [
         "CREATE ROLE tenant0; CREATE ROLE tenant1",
-        "CREATE TABLE granted (tenant int PRIMARY KEY, has bool); INSERT INTO granted VALUES (0, false), (1, false)",
+        "CREATE TABLE granted (tenant int PRIMARY KEY, has bool, changes int)",
+        "INSERT INTO granted VALUES (0, false, 0), (1, false, 0)",
         "CREATE TABLE secret (id int PRIMARY KEY); INSERT INTO secret VALUES (1)",
         "CREATE TABLE notes (owner text PRIMARY KEY); INSERT INTO notes VALUES ('tenant0'), ('tenant1')",
         "GRANT SELECT ON granted, notes TO PUBLIC; ALTER TABLE notes ENABLE ROW LEVEL SECURITY",
@@ -22,37 +25,63 @@ pub fn schema() -> Vec<String> {
     ].map(str::to_owned).into()
 }
 
+const DENIED: &str = "permission denied for table secret";
+
 /// Reads as a tenant, or changes its privilege.
 #[derive(Debug, Default)]
 pub struct Tenant {
     number: u64,
     change: Option<bool>,
-    has: bool,
+    /// The tenant's row of `granted`, as the last reader has found it.
+    row: Rows,
+    /// Whether the last access has disagreed with `row`, so that the row must be read again.
+    is_in_doubt: bool,
     wrong: Option<String>,
+}
+
+impl Tenant {
+    fn read_row(&self) -> String {
+        format!("SELECT has, changes FROM granted WHERE tenant = {}", self.number)
+    }
+
+    fn note_access(&mut self, is_permitted: bool) {
+        self.is_in_doubt = is_permitted != (self.row[0][0].as_deref() == Some("t"));
+    }
 }
 
 impl Work for Tenant {
     fn begin(&mut self, rng: &mut Rng) -> bool {
-        *self = Self {
-            number: rng.below(2),
-            change: rng.chance(0.03).then(|| rng.chance(0.5)),
-            ..Self::default()
-        };
+        if !self.is_in_doubt {
+            *self = Self {
+                number: rng.below(2),
+                change: rng.chance(0.03).then(|| rng.chance(0.5)),
+                ..Self::default()
+            };
+        }
         false
     }
 
     fn statement(&mut self, step: usize, rows: &Rows, _: &str) -> Option<String> {
         let (number, only) = (self.number, |text: &str| *rows == [[Some(text.to_owned())]]);
         Some(match (self.change, step) {
-            (Some(has), 0) => format!("UPDATE granted SET has = {has} WHERE tenant = {number}"),
+            (_, 0) if self.is_in_doubt => self.read_row(),
+            _ if self.is_in_doubt => {
+                self.is_in_doubt = false;
+                self.wrong = (*rows == self.row)
+                    .then(|| format!("the access of tenant {number} disagrees with {rows:?}"));
+                return None;
+            }
+            (Some(has), 0) => format!(
+                "UPDATE granted SET has = {has}, changes = changes + 1 WHERE tenant = {number}"
+            ),
             (Some(true), 1) => format!("GRANT SELECT ON secret TO tenant{number}"),
             (Some(false), 1) => format!("REVOKE SELECT ON secret FROM tenant{number}"),
             (Some(_), _) => return None,
             // Roles share plans only if they have the same search path.
             (None, 0) => format!("SET LOCAL ROLE tenant{number}; SET LOCAL search_path = public"),
-            (None, 1) => format!("SELECT has FROM granted WHERE tenant = {number}"),
+            (None, 1) => self.read_row(),
             (None, 2) => {
-                self.has = only("t");
+                self.row.clone_from(rows);
                 "SELECT owner FROM notes".to_owned()
             }
             (None, 3) => {
@@ -61,9 +90,7 @@ impl Work for Tenant {
                 "SELECT id FROM secret WHERE id = 1".to_owned()
             }
             (None, _) => {
-                if !self.has {
-                    self.wrong = Some(format!("tenant {number} has read without the privilege"));
-                }
+                self.note_access(true);
                 return None;
             }
         })
@@ -74,6 +101,13 @@ impl Work for Tenant {
     }
 
     fn allows(&self, error: &SqlError) -> bool {
-        !self.has && error.message == "permission denied for table secret"
+        !self.row.is_empty() && error.message == DENIED
+    }
+
+    fn recover(&mut self, error: &SqlError) -> Option<String> {
+        if self.allows(error) {
+            self.note_access(false);
+        }
+        None
     }
 }

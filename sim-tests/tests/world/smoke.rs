@@ -24,6 +24,8 @@ pub(crate) fn run(run: Run) -> Report {
         std::fs::write(&path, lines.join("\n")).expect("SIM_TRACE is a folder");
     }
     result.unwrap_or_else(|finding| {
+        // The search for the necessary faults can take minutes.
+        eprintln!("seed {seed} has failed: {}", finding.violation);
         let (shown, page) = (
             Shown::of_failure(&run, finding.violation.oracle),
             format!("{}/seed-{seed}.html", env!("CARGO_TARGET_TMPDIR")),

@@ -48,17 +48,15 @@ fn an_idle_log_shrinks_when_disk_space_is_low() {
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 900);
-    let segments = |world: &World| -> usize {
-        world.hosts().values().map(|host| host.disk.image().segments.len()).sum()
+    let segments = |world: &World| -> Vec<u64> {
+        world.hosts().values().flat_map(|host| host.disk.image().segments.into_keys()).collect()
     };
-    assert!(
-        4 < segments(&world),
-        "{} segments are too few for a meaningful test",
-        segments(&world)
-    );
+    assert!(4 < segments(&world).len(), "too few segments for a meaningful test");
     use_disks(&mut world, 88);
     world.run_for(Duration::from_secs(3));
-    // The simulated disk removes retired segments with its next sync.
+    // The simulated disk removes retired segments with its next sync. The write for it may begin a new segment.
+    let mut old = segments(&world);
     execute(&mut world, &["INSERT INTO t0 VALUES (0, '')"]);
-    assert!(segments(&world) <= 2, "{} segments remain", segments(&world));
+    old.retain(|segment| segments(&world).contains(segment));
+    assert!(old.len() <= 2, "the segments {old:?} remain");
 }

@@ -58,7 +58,8 @@ impl Real {
         self.token += 1;
         let mut ready = VecDeque::new();
         self.stores.perform(effect(Token(self.token)), &mut ready);
-        ready.pop_front().unwrap_or_else(|| self.late.recv().unwrap())
+        let is_answer = |event: &StorageEvent| !matches!(event, StorageEvent::Congested(_));
+        ready.pop_front().or_else(|| self.late.iter().find(is_answer)).unwrap()
     }
 
     fn write(&mut self, batch: &WriteBatch) {

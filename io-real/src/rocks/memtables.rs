@@ -63,7 +63,9 @@ impl Memtables {
 
     /// Adds a store that was just opened.
     pub(super) fn add(&self, id: ShardId, db: &Arc<DB>) {
-        self.members().insert(id, (Arc::downgrade(db), active_bytes(db)));
+        // The size of a memtable includes its filter only after the first write. Rows and index entries have one each.
+        let empty_bytes = active_bytes(db) + 2 * self.next_filter_bytes();
+        self.members().insert(id, (Arc::downgrade(db), empty_bytes));
     }
 
     /// Starts no further flush of a store.
@@ -129,8 +131,12 @@ mod tests {
     /// The bytes of rows in each flush of the stores, from RocksDB's log. It is complete when they are closed.
     fn flushes(stores: Vec<RocksStore>) -> Vec<usize> {
         let paths: Vec<_> = stores.into_iter().map(|store| store.path().join("LOG")).collect();
-        let logs: String =
-            paths.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect();
+        // RocksDB flushes what is left when a store is closed.
+        let before_closing = |path| {
+            let log = std::fs::read_to_string(path).unwrap();
+            log.split_once("Shutdown: canceling").expect("the store is closed").0.to_owned()
+        };
+        let logs: String = paths.iter().map(before_closing).collect();
         let size = |line: &str| {
             let (_, rest) = line.split_once("[data] ")?.1.split_once("Level-0 flush table #")?;
             rest.split_once(": ")?.1.split_once(" bytes OK")?.0.parse().ok()

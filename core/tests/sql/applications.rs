@@ -68,7 +68,6 @@ fn statements_that_would_damage_data_or_block_the_node_are_refused() {
     let nested = format!("select {}1{}", "row(".repeat(16), ")".repeat(16));
     for (sql, state) in [
         ("drop function f cascade", "0A000"),
-        ("create function lower(varchar) returns text return 'q'", "0A000"),
         (&nested, "54001"),
         ("delete from only p", "0A000"),
         ("truncate only p", "0A000"),
@@ -79,4 +78,9 @@ fn statements_that_would_damage_data_or_block_the_node_are_refused() {
         let answer = world.query(&client, sql);
         assert!(answer.starts_with(&format!("ERROR {state}")), "{sql}: {answer}");
     }
+    // An overload is accepted, because the index keeps the built-in function.
+    let overload = "create function lower(varchar) returns text return 'q'";
+    assert_eq!(world.query(&client, overload), "CREATE FUNCTION\n");
+    assert_eq!(world.query(&client, "insert into t values (1, 'a'), (2, 'b')"), "INSERT 0 2\n");
+    assert!(world.query(&client, "insert into t values (3, 'A')").starts_with("ERROR 23505"));
 }

@@ -40,6 +40,7 @@ fn routines_and_subqueries_share_one_stack() {
     let create = create.replace("r(", "depth(");
     let body = "begin if n = 0 then return 0; end if; return 1 + depth(n - 1); end";
     world.query(&client, &format!("{create} $$ {body} $$"));
+    assert_eq!(world.query(&client, "select depth(199)"), "199\nSELECT 1\n");
     assert_fails(&mut world, &client, "select depth(-1)", "54001");
 }
 
@@ -213,19 +214,24 @@ fn all_that_a_session_keeps_has_one_budget() {
     let large = bytes::Bytes::from(vec![b'a'; 8_000_000]);
     let sql = "select $1::text".to_owned();
     client.send(ClientRequest::Parse { name: "q".into(), sql, parameter_types: Vec::new() });
-    world.query(&client, "begin");
-    let bound = (0..100).take_while(|at| {
-        client.send(ClientRequest::Bind {
-            portal: format!("p{at}"),
-            statement: "q".into(),
-            parameter_formats: Vec::new(),
-            parameters: vec![Some(large.clone())],
-            result_formats: Vec::new(),
+    // Begins a transaction and binds portals. Returns how many of them fit.
+    let bind = |world: &mut World, count: usize| {
+        world.query(&client, "begin");
+        let bound = (0..count).take_while(|at| {
+            client.send(ClientRequest::Bind {
+                portal: format!("p{at}"),
+                statement: "q".into(),
+                parameter_formats: Vec::new(),
+                parameters: vec![Some(large.clone())],
+                result_formats: Vec::new(),
+            });
+            client.send(ClientRequest::Sync);
+            !new_replies(world, &client).starts_with("ERROR 53200")
         });
-        client.send(ClientRequest::Sync);
-        !new_replies(&mut world, &client).starts_with("ERROR 53200")
-    });
-    assert_eq!(bound.count(), limit::SESSION_MEMORY_MAX / large.len());
+        bound.count()
+    };
+    let fitting = limit::SESSION_MEMORY_MAX / large.len();
+    assert_eq!(bind(&mut world, 100), fitting);
     world.query(&client, "rollback");
     let text = "a".repeat(60_000);
     for step in [
@@ -234,7 +240,7 @@ fn all_that_a_session_keeps_has_one_budget() {
             .to_owned(),
         format!("prepare p# as select '{text}'"),
     ] {
-        world.query(&client, "begin");
+        assert_eq!(bind(&mut world, fitting), fitting, "portals end with their transaction");
         let refused = (0..100).any(|at| {
             world.query(&client, &step.replace('#', &at.to_string())).contains("ERROR 53200")
         });

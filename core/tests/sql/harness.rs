@@ -136,7 +136,7 @@ impl World {
         let units = work::total() - before;
         self.longest_turn = self.longest_turn.max(units);
         if self.is_work_timed {
-            self.now = self.now + Duration::from_nanos(100 * units);
+            self.now += Duration::from_nanos(100 * units);
         }
         let mut inputs = self.inputs.borrow_mut();
         for effect in effects {

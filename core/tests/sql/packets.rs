@@ -43,8 +43,8 @@ fn replies(messages: &[ClientRequest]) -> String {
         render(&client.take())
     };
     let whole = with_pause(0);
-    for pause in 1..messages.len() {
-        assert_eq!(with_pause(pause), whole, "with a pause before {:?}", messages[pause]);
+    for (pause, message) in messages.iter().enumerate().skip(1) {
+        assert_eq!(with_pause(pause), whole, "with a pause before {message:?}");
     }
     whole
 }

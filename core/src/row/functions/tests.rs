@@ -11,7 +11,8 @@ fn every_row_of_the_tables_is_usable() {
         assert_eq!(by_id(FunctionId(def.oid)).map(|found| found.name), Some(def.name));
         assert!(DataType::from_oid(def.returns, -1).is_some(), "{}", def.name);
         assert!(def.args.iter().all(|oid| DataType::from_oid(*oid, -1).is_some()), "{}", def.name);
-        assert!(candidates(def.name).iter().any(|found| found.oid == def.oid));
+        let has_name = candidates(def.name).iter().any(|found| found.oid == def.oid);
+        assert_eq!(has_name, !def.is_internal(), "{}", def.name);
     }
     let mut oids: Vec<u32> = all().iter().map(|def| def.oid).collect();
     oids.dedup();

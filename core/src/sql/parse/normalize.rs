@@ -335,7 +335,7 @@ mod tests {
     #[test]
     fn kinds_follow_postgresql() {
         let (key, literals) =
-            run("select 2147483647, 2147483648, 9223372036854775808, 1.5, .5, 1e3, 'it''s', ''")
+            run("select 2147483647, 2147483649, 9223372036854775809, 1.5, .5, 1e3, 'it''s', ''")
                 .unwrap();
         assert!(key.ends_with("\0ibnnnnss"), "{key}");
         assert_eq!(literals[6..], ["it's", ""]);
@@ -362,6 +362,8 @@ mod tests {
             "select $1",
             "select $$a$$",
             "select 1a",
+            "select -2147483648",
+            "select -9223372036854775808",
             "select 'open",
             "begin read only",
             "set x = 1",

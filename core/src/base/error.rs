@@ -1,6 +1,7 @@
 //! Errors that SQL clients receive, each with a SQLSTATE. All modules can return them.
 
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
@@ -152,10 +153,31 @@ states! {
     DATA_CORRUPTED = "XX001";
 }
 
-/// An error that a SQL client receives. The fields are those of PostgreSQL's ErrorResponse message.
+/// An error that a SQL client receives. It dereferences to its [`ErrorFields`].
+///
+/// The fields are on the heap, so that a `Result` is not larger than its value. Statements move many of them.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize, thiserror::Error)]
-#[error("{state}: {message}")]
-pub struct SqlError {
+#[error("{}: {}", self.state, self.message)]
+#[serde(transparent)]
+pub struct SqlError(Box<ErrorFields>);
+
+impl Deref for SqlError {
+    type Target = ErrorFields;
+
+    fn deref(&self) -> &ErrorFields {
+        &self.0
+    }
+}
+
+impl DerefMut for SqlError {
+    fn deref_mut(&mut self) -> &mut ErrorFields {
+        &mut self.0
+    }
+}
+
+/// The content of an error: the fields of PostgreSQL's ErrorResponse message.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ErrorFields {
     /// The SQLSTATE.
     pub state: SqlState,
     /// One sentence in lower case, without a full stop.
@@ -180,7 +202,7 @@ pub struct SqlError {
 impl SqlError {
     /// Creates an error without the optional fields.
     pub fn new(state: SqlState, message: impl Into<String>) -> Self {
-        Self {
+        Self(Box::new(ErrorFields {
             state,
             message: message.into(),
             detail: None,
@@ -190,7 +212,25 @@ impl SqlError {
             column: None,
             constraint: None,
             is_raised: false,
-        }
+        }))
+    }
+
+    /// Returns the fields.
+    pub fn into_fields(self) -> ErrorFields {
+        *self.0
+    }
+
+    /// Returns the error after `change` has run on its fields.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut ErrorFields)) -> Self {
+        change(&mut self);
+        self
+    }
+
+    /// Removes the position. Use this if it refers to another text than the client's statement.
+    #[must_use]
+    pub fn without_position(self) -> Self {
+        self.with(|fields| fields.position = None)
     }
 
     /// Creates the error for a feature that is not supported.

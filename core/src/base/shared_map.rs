@@ -1,6 +1,6 @@
 //! An ordered map whose clones share their entries.
 //!
-//! The entries lie in pages. A clone copies one pointer for each page, and a change copies one page.
+//! The entries are stored in pages. A clone copies one pointer for each page, and a change copies one page.
 
 use std::borrow::Borrow;
 use std::rc::Rc;

@@ -38,7 +38,7 @@ pub(super) async fn create_single_node(shared: &Rc<Shared>) {
             start_cluster(shared).await;
         }
         Err(error) => {
-            let reason = error.map_or_else(String::new, |error| error.message);
+            let reason = error.map_or_else(String::new, |error| error.into_fields().message);
             shared.log(LogLevel::Error, format!("cannot create a cluster: {reason}"));
         }
     }

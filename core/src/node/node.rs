@@ -289,7 +289,7 @@ impl Node {
                 }
             }
         }
-        for (to, messages) in self.shared.outbox.take_frames() {
+        while let Some((to, messages)) = self.shared.outbox.take_messages() {
             for messages in frame::split(messages) {
                 let frame = self.shared.frame(to, messages);
                 self.shared.outbox.push(Effect::SendPeerMessage { to, frame });

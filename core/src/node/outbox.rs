@@ -160,9 +160,9 @@ impl Outbox {
         std::mem::take(&mut self.inner.borrow_mut().log)
     }
 
-    /// Removes and returns the collected messages for each node.
-    pub(super) fn take_frames(&self) -> BTreeMap<NodeId, Vec<Bytes>> {
-        std::mem::take(&mut self.inner.borrow_mut().frames)
+    /// Removes and returns the collected messages for the first node that has any.
+    pub(super) fn take_messages(&self) -> Option<(NodeId, Vec<Bytes>)> {
+        self.inner.borrow_mut().frames.pop_first()
     }
 
     /// Adds the collected replies as effects.

@@ -309,6 +309,9 @@ pub fn parse_bool(text: &str) -> Result<bool, SqlError> {
 }
 
 fn parse_integer<T: TryFrom<i64>>(text: &str, type_name: &str) -> Result<T, SqlError> {
+    if let Some(value) = text.parse::<i64>().ok().and_then(|value| T::try_from(value).ok()) {
+        return Ok(value);
+    }
     let trimmed = text.trim_matches(BLANKS);
     let digits = trimmed.strip_prefix(['+', '-']).unwrap_or(trimmed);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -13,6 +13,11 @@ use bytes::Bytes;
 use crate::base::error::SqlError;
 use crate::replica::sequencer::Notification;
 
+/// Returns the tag of CommandComplete for a command that counts rows, such as `UPDATE 3`.
+pub(crate) fn counted_tag(command: &str, rows: u64) -> String {
+    [command, " ", itoa::Buffer::new().format(rows)].concat()
+}
+
 /// A message from a client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ClientRequest {

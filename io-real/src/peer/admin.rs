@@ -224,7 +224,9 @@ async fn receive<C: OperatorCall>(
         match C::unpack(event) {
             Some(CallEvent::Progress(progress)) => on_progress(progress),
             Some(CallEvent::Answer(Ok(answer))) => return Ok(answer),
-            Some(CallEvent::Answer(Err(error))) => return Err(AdminError::Refused(error.message)),
+            Some(CallEvent::Answer(Err(error))) => {
+                return Err(AdminError::Refused(error.into_fields().message));
+            }
             None => return Err(invalid("it belongs to another call".into())),
         }
     }

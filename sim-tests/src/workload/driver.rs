@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use shardforge_core::base::error::SqlError;
+use shardforge_core::base::error::{ErrorFields, SqlError};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
@@ -164,7 +164,7 @@ impl<W: Work> Driver<W> {
             let mut history = self.history.borrow_mut();
             *history.errors.entry(state.to_owned()).or_default() += 1;
             if !ALLOWED.contains(&state) && !self.work.allows(error) {
-                let SqlError { message, detail, constraint, .. } = error;
+                let ErrorFields { message, detail, constraint, .. } = &**error;
                 let what = format!("{message}, detail {detail:?}, constraint {constraint:?}");
                 history.odd_errors.insert((state.to_owned(), what));
             }

@@ -72,7 +72,8 @@ fn shown_setting(value: &str) -> String {
     let zone = match Zone::of_setting(value) {
         Ok(zone) => zone,
         Err(error) => {
-            let detail = error.detail.map(|detail| format!(" / {detail}")).unwrap_or_default();
+            let detail =
+                error.detail.as_ref().map(|detail| format!(" / {detail}")).unwrap_or_default();
             return format!("{}\t{}{detail}", error.state, error.message);
         }
     };

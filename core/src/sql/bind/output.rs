@@ -19,7 +19,7 @@ use crate::sql::parse::ast::{Distinct, Query, Select};
 use crate::sql::plan::{LogicalPlan, SortKey, SubqueryKind};
 
 /// The bound clauses of a SELECT.
-pub(super) struct Parts<'q> {
+pub(super) struct SelectClauses<'q> {
     pub(super) items: Items<'q>,
     pub(super) having: Option<Expr>,
     /// The keys of ORDER BY, one for each item of the clause.
@@ -27,7 +27,7 @@ pub(super) struct Parts<'q> {
     pub(super) distinct_on: Option<Vec<OutputKey>>,
 }
 
-impl Parts<'_> {
+impl SelectClauses<'_> {
     /// Returns the expressions of all clauses.
     pub(super) fn all(&mut self) -> Vec<&mut Expr> {
         let keys = self.order.iter_mut().chain(self.distinct_on.iter_mut().flatten());
@@ -55,7 +55,7 @@ impl Binder<'_> {
     pub(super) fn output(
         &mut self,
         plan: LogicalPlan,
-        mut parts: Parts<'_>,
+        mut parts: SelectClauses<'_>,
         select: &Select,
         query: &Query,
     ) -> Result<BoundQuery, SqlError> {
@@ -113,7 +113,7 @@ impl Binder<'_> {
     fn compute(
         &mut self,
         plan: LogicalPlan,
-        parts: &mut Parts<'_>,
+        parts: &mut SelectClauses<'_>,
         postponed: &mut Postponed,
     ) -> Result<LogicalPlan, SqlError> {
         // Subqueries are computed first, so that they run once for each row that a function repeats.
@@ -175,7 +175,7 @@ impl Binder<'_> {
 }
 
 /// Takes the items that are computed after the sort from the select list, and leaves nulls in their places.
-fn postpone(parts: &mut Parts<'_>, level: &mut Level) -> Postponed {
+fn postpone(parts: &mut SelectClauses<'_>, level: &mut Level) -> Postponed {
     let values = &mut parts.items.values;
     let mut is_key = vec![false; values.len()];
     // The functions of one list return their rows side by side, so they are all called in one step.

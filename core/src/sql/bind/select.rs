@@ -5,7 +5,7 @@ use super::binder::{Binder, BoundQuery, Clause, Typed};
 use super::collation::collated;
 use super::grouping::GroupKeys;
 use super::naming;
-use super::output::Parts;
+use super::output::SelectClauses;
 use super::query::{check_width, ordinal};
 use super::scope::ScopeColumn;
 use super::sets::reads_set;
@@ -89,7 +89,7 @@ impl Binder<'_> {
             Distinct::On(keys) => Some(self.distinct_keys(keys, &items)?),
             Distinct::No | Distinct::All => None,
         };
-        let mut parts = Parts { items, having, order, distinct_on };
+        let mut parts = SelectClauses { items, having, order, distinct_on };
         let groups = self.level().groups() || !select.group_by.is_empty() || parts.having.is_some();
         if self.level().reads_work && self.level().groups() {
             let message =
@@ -123,7 +123,7 @@ impl Binder<'_> {
         &mut self,
         plan: LogicalPlan,
         keys: &mut GroupKeys,
-        parts: &mut Parts<'_>,
+        parts: &mut SelectClauses<'_>,
     ) -> Result<LogicalPlan, SqlError> {
         let keys = &mut keys.keys;
         if !keys.iter().any(reads_set) {

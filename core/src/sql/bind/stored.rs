@@ -87,7 +87,7 @@ pub(crate) fn bind_stored(
     let mut binder = Binder::new(names, &[]);
     binder.resolver = NameResolver::of(stored)?;
     let bound = parse_expression(&stored.text).and_then(|expr| binder.of_kind(&expr, kind));
-    bound.map_err(|error| SqlError { position: None, ..error })
+    bound.map_err(SqlError::without_position)
 }
 
 /// Binds the default of a column or parameter, and casts it to its type.

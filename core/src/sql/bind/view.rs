@@ -164,7 +164,7 @@ impl Binder<'_> {
         (self.views.within, self.views.mentions) = (within, mentions);
         (self.levels, self.visible_ctes) = (levels, ctes);
         // Positions in the view's query mean nothing to the client.
-        let (bound, _) = bound.map_err(|error| SqlError { position: None, ..error })?;
+        let (bound, _) = bound.map_err(SqlError::without_position)?;
         let types = bound.fields.iter().map(|field| &field.ty);
         if !types.eq(view.columns.iter().map(|column| &column.ty)) {
             let message = format!("the columns of view \"{}\" have changed", view.name);

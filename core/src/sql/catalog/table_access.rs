@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::base::codec::{CodecError, Reader};
 use crate::base::error::{SqlError, sqlstate};
@@ -173,7 +174,7 @@ impl TableAccess {
             let at = primary.columns.iter().position(|column| column.column == *ordinal);
             at.and_then(|at| values.get(at)).cloned()
         };
-        let sharding: Option<Vec<_>> = self.descriptor.shard_key.iter().map(of).collect();
+        let sharding: Option<SmallVec<[_; 2]>> = self.descriptor.shard_key.iter().map(of).collect();
         let route = sharding.map_or(Route::All, |columns| Route::Hash(hash16(&columns)));
         (key.into(), route)
     }

@@ -17,6 +17,7 @@ use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::sql::plan::{Field, PlanRoot};
+use crate::sql::protocol::counted_tag;
 use crate::sql::statement::command::RunningCommand;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::{Encoder, Formats};
@@ -157,7 +158,7 @@ impl Cursor {
             match next {
                 Some(rows) => self.held = rows.into(),
                 None if self.planned.is_call => return Ok(Started::Finished("CALL".to_owned())),
-                None => return Ok(Started::Finished(format!("{} {}", self.verb, self.count))),
+                None => return Ok(Started::Finished(counted_tag(self.verb, self.count))),
             }
         }
         let wanted = usize::try_from(rows_max).unwrap_or(usize::MAX).min(self.held.len());

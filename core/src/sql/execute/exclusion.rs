@@ -197,7 +197,7 @@ fn violation(
     let error = if index.is_key() {
         let message = format!("duplicate key value violates unique constraint \"{name}\"");
         let detail = is_shown.then(|| format!("Key {new} already exists."));
-        SqlError { detail, ..SqlError::new(sqlstate::UNIQUE_VIOLATION, message) }
+        SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with(|fields| fields.detail = detail)
     } else {
         let message = format!("conflicting key value violates exclusion constraint \"{name}\"");
         SqlError::new(sqlstate::EXCLUSION_VIOLATION, message).detail(match is_shown {

@@ -104,7 +104,9 @@ pub(super) async fn check(
     row: &[Datum],
 ) -> Result<(), SqlError> {
     let table = &access.descriptor;
-    let with_row = |error| SqlError { detail: context.failing_row(table, command, row), ..error };
+    let with_row = |error: SqlError| {
+        error.with(|fields| fields.detail = context.failing_row(table, command, row))
+    };
     let mut columns = table.columns.iter().zip(row);
     if let Some((column, _)) = columns.find(|(column, value)| !column.nullable && value.is_null()) {
         let message = format!(
@@ -214,7 +216,7 @@ fn check_partition(
             }),
         ),
     };
-    Err(SqlError { detail, ..SqlError::new(sqlstate::CHECK_VIOLATION, message) })
+    Err(SqlError::new(sqlstate::CHECK_VIOLATION, message).with(|fields| fields.detail = detail))
 }
 
 /// Fails with 42501 if the policies of the running plan do not permit a new or an old row.

@@ -240,7 +240,7 @@ impl<'a> Earlier<'a> {
         let CatalogScope { catalog, database, .. } = self.scope;
         let all = catalog
             .settings
-            .iter()
+            .values()
             .filter(|own| own.role == 0 && own.name.eq_ignore_ascii_case(name));
         let own = all.filter(|own| own.database == 0 || own.database == database);
         own.max_by_key(|own| own.database).map(|own| own.value.as_str())

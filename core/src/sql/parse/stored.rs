@@ -26,5 +26,5 @@ fn expression(scan: &Scan<'_>) -> Result<Expr, SqlError> {
 /// Parses the name of a type.
 pub(crate) fn parse_type_name(text: &str) -> Result<TypeName, SqlError> {
     limits::check_bytes(text)?;
-    super::type_name::parse_text(text, 0).map_err(|error| SqlError { position: None, ..error })
+    super::type_name::parse_text(text, 0).map_err(SqlError::without_position)
 }

@@ -45,8 +45,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<TypeName, SqlError> {
 pub(super) fn parse_text(text: &str, position: u32) -> Result<TypeName, SqlError> {
     let scan = Scan::new(text)?;
     let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
-    let mut ty =
-        parse(&mut cursor).map_err(|error| SqlError { position: Some(position), ..error })?;
+    let mut ty = parse(&mut cursor)
+        .map_err(|error| error.with(|fields| fields.position = Some(position)))?;
     if !cursor.at_end() {
         return Err(unsupported(&format!("type {text}"), position));
     }

@@ -16,7 +16,7 @@ use crate::row::datum::Datum;
 use crate::sql::execute::planned::Planned;
 use crate::sql::execute::point::first_row;
 use crate::sql::plan::Field;
-use crate::sql::protocol::{ClientReply, ClientRequest};
+use crate::sql::protocol::{ClientReply, ClientRequest, counted_tag};
 use crate::sql::statement::transaction::OpenTransaction;
 use crate::sql::statement::wire::{Encoder, Formats};
 use crate::txn::types::CommandNumber;
@@ -209,7 +209,7 @@ impl Session {
         if self.transactions.block == Block::Idle {
             self.settings.transaction_ended(rows.is_ok());
         }
-        rows.map(|rows| Completion::Tag(format!("SELECT {rows}")))
+        rows.map(|rows| Completion::Tag(counted_tag("SELECT", rows)))
     }
 
     fn send_row(

@@ -3,6 +3,7 @@
 //! An autocommit statement that fails because of a conflict with another transaction is repeated, as long as nothing
 //! was sent to the client.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use super::prepared::{Prepared, Work};
@@ -214,7 +215,7 @@ impl Session {
         let default = self.default_modes();
         let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
         let services = Rc::clone(&self.services);
-        let work = self.transactions.for_statement(&services, default, autocommit);
+        let work = pin!(self.transactions.for_statement(&services, default, autocommit));
         Self::guarded(&inbox, expiry, work).await
     }
 
@@ -305,7 +306,7 @@ impl Session {
         context: &Rc<ExecContext>,
     ) -> Result<Cursor, SqlError> {
         let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
-        let started = Self::guarded(&inbox, expiry, Cursor::start(planned, context)).await;
+        let started = Self::guarded(&inbox, expiry, pin!(Cursor::start(planned, context))).await;
         self.send_notices(context);
         started
     }
@@ -321,7 +322,7 @@ impl Session {
         let mut left = if rows_max == 0 { u64::MAX } else { rows_max };
         while 0 < left {
             let expiry = self.statement_expiry();
-            let next = Self::guarded(&inbox, expiry, cursor.next(left)).await;
+            let next = Self::guarded(&inbox, expiry, pin!(cursor.next(left))).await;
             self.send_notices(cursor.context());
             match next? {
                 Started::Rows(rows) => {

@@ -244,8 +244,7 @@ impl Session {
         {
             return Some((end, transaction_timed_out()));
         }
-        let message = format!("terminating connection due to {what}");
-        Some((at?, SqlError::new(state, message)))
+        at.map(|at| (at, SqlError::new(state, format!("terminating connection due to {what}"))))
     }
 
     fn transaction_deadline(&self) -> Option<Mono> {
@@ -325,6 +324,8 @@ impl Session {
     }
 
     /// Runs a part of a statement. Fails if the client cancels it or disconnects, or if the timeout expires.
+    ///
+    /// `work` is copied twice before it runs. Frequent callers pin a large future and pass the reference.
     pub(super) async fn guarded<T>(
         inbox: &Inbox,
         expiry: Option<Expiry>,

@@ -33,9 +33,10 @@ pub(super) fn resolve(
         table.filter(|table| table.oid != 0 && facts.catalog.table_by_oid(table.oid).is_none());
     let literals = NewTable { table, context };
     // Positions refer to the text of the expression, and the client expects those in the whole statement.
-    define(&source.text, kind, Definer::new(&facts, &literals)).map_err(|error| SqlError {
-        position: error.position.map(|position| position + source.position - 1),
-        ..error
+    define(&source.text, kind, Definer::new(&facts, &literals)).map_err(|error| {
+        error.with(|fields| {
+            fields.position = fields.position.map(|position| position + source.position - 1)
+        })
     })
 }
 
@@ -69,5 +70,5 @@ pub(super) fn resolve_again(
     let text = spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, table));
     let routines: Vec<_> = stored.uses().collect();
     let definer = Definer { routines: Some(&routines), ..Definer::new(&facts, context) };
-    define(&text, kind, definer).map_err(|error| SqlError { position: None, ..error })
+    define(&text, kind, definer).map_err(SqlError::without_position)
 }

@@ -418,7 +418,7 @@ async fn drop_index(
         Ok(false) if if_exists => skip(format!("index \"{}\" does not exist", name.name())),
         Ok(false) => Err(no_such(ObjectKind::Index, name)),
         Err(error) if error.state == sqlstate::INVALID_SCHEMA_NAME && if_exists => {
-            skip(error.message)
+            skip(error.into_fields().message)
         }
         Err(error) => Err(error),
     }

@@ -373,7 +373,7 @@ fn relation(
     catalog: &Catalog,
 ) -> Result<u32, SqlError> {
     match names::find(context, catalog, name)? {
-        None => Err(SqlError { position: None, ..names::undefined(name) }),
+        None => Err(names::undefined(name).without_position()),
         Some(Relation::Index(..)) => {
             Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index")))
         }

@@ -34,9 +34,7 @@ async fn condition(
         query,
         position: 1,
     };
-    let query = view::query(&create, true, context)
-        .await
-        .map_err(|error| SqlError { position: None, ..error })?;
+    let query = view::query(&create, true, context).await.map_err(SqlError::without_position)?;
     let view = ViewDescriptor {
         oid: context.new_number().await?,
         ..view::describe(&create, query, String::new(), context)?

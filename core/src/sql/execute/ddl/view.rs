@@ -80,9 +80,10 @@ pub(super) async fn query(
 ) -> Result<ViewQuery, SqlError> {
     let facts = PlanFacts::of(context).await?;
     // Positions refer to the text of the query, and the client expects those in the whole statement.
-    let moved = |error: SqlError| SqlError {
-        position: error.position.map(|position| position + create.position - 1),
-        ..error
+    let moved = |error: SqlError| {
+        error.with(|fields| {
+            fields.position = fields.position.map(|position| position + create.position - 1)
+        })
     };
     bind::view_query(&create.query, is_policy, Definer::new(&facts, context)).map_err(moved)
 }

@@ -34,8 +34,7 @@ pub(in crate::sql::execute) fn parsed(
         _ => variables(routine).map(|own| own.name.as_str()).collect(),
     };
     let parse = if routine.options.is_plpgsql { parse_plpgsql } else { parse_sql };
-    parse(&routine.options.body, &routine.name, &names)
-        .map_err(|error| SqlError { position: None, ..error })
+    parse(&routine.options.body, &routine.name, &names).map_err(SqlError::without_position)
 }
 
 pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>, SqlError> {
@@ -131,8 +130,7 @@ pub(in crate::sql::execute) async fn anonymous(
     code: &str,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let code =
-        parse_plpgsql(code, "", &[]).map_err(|error| SqlError { position: None, ..error })?;
+    let code = parse_plpgsql(code, "", &[]).map_err(SqlError::without_position)?;
     context.open.catalog().await?;
     context.allow_nested_writes();
     CallFrame::new(CompiledCode::new(code), Vec::new(), DataType::Void, context)?
@@ -227,7 +225,7 @@ async fn restrict(
                     check.name
                 ),
             );
-            return Err(SqlError { constraint: Some(check.name.clone()), ..error });
+            return Err(error.with(|fields| fields.constraint = Some(check.name.clone())));
         }
     }
     Ok(value)

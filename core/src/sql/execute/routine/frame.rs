@@ -177,7 +177,7 @@ impl CallFrame {
             caller.nesting.has_nested_writes.set(true);
         }
         caller.absorb(&self.context)?;
-        match (flow.map_err(|error| SqlError { position: None, ..error })?, self.set.take()) {
+        match (flow.map_err(SqlError::without_position)?, self.set.take()) {
             (_, Some(rows)) => Ok(Datum::array(self.returns, rows)),
             _ if self.returns == DataType::Void => Ok(Datum::text("")),
             (CodeFlow::Return(Some(value)), _) => Ok(value),

@@ -152,7 +152,7 @@ impl CallFrame {
             }
         }
         let severity = match raise.level.as_str() {
-            "exception" => return Err(SqlError { is_raised: true, ..error }),
+            "exception" => return Err(error.with(|fields| fields.is_raised = true)),
             "warning" => NoticeSeverity::Warning,
             "notice" => NoticeSeverity::Notice,
             "info" => NoticeSeverity::Info,

@@ -72,10 +72,8 @@ impl Lower<'_> {
         if bare != (kind == JoinKind::Cross) {
             // PostgreSQL requires a condition for every join except CROSS JOIN.
             let what = if bare { "a join without a condition" } else { "CROSS JOIN with one" };
-            return Err(SqlError {
-                state: crate::base::error::sqlstate::SYNTAX_ERROR,
-                ..unsupported(what, position)
-            });
+            return Err(unsupported(what, position)
+                .with(|fields| fields.state = crate::base::error::sqlstate::SYNTAX_ERROR));
         }
         Ok((kind, constraint))
     }

@@ -27,7 +27,7 @@ fn values_are_shown_in_their_largest_unit() {
 #[test]
 fn bad_values_give_postgresqls_words() {
     let mut s = Settings::new("postgres");
-    let text = |result: Result<(), SqlError>| result.unwrap_err().message;
+    let text = |result: Result<(), SqlError>| result.unwrap_err().into_fields().message;
     assert_eq!(
         text(set(&mut s, "statement_timeout", "-2")),
         "-2 ms is outside the valid range for parameter \"statement_timeout\" (0 .. 2147483647)"

@@ -13,7 +13,7 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
-stages=(setup fmt archive clippy docs house tests server symbols e2e fuzz)
+stages=(setup fmt archive clippy docs house tests server symbols instructions e2e fuzz)
 not_server=(--workspace --exclude shardforge-io-real)
 server=(--release -p shardforge-io-real)
 server_binary=$CARGO_TARGET_DIR/release/shardforge
@@ -31,6 +31,7 @@ about() {
         archive) echo "build RocksDB, once per machine" ;;
         server) echo "build the server" ;;
         symbols) echo "the server contains no simulated clock and no planted bug" ;;
+        instructions) echo "typical operations need at most 2 % more instructions than is recorded" ;;
         e2e) echo "the server's tests: processes, psql, pgbench" ;;
         fuzz) echo "replay the fuzz corpora, then fuzz each target for 20 s" ;;
         docs) echo "cargo doc, warnings are errors" ;;
@@ -90,6 +91,8 @@ stage_e2e() {
     done
     [[ $any == yes ]] || echo "scripts/e2e contains no scripts"
 }
+
+stage_instructions() { "$here/instructions.sh"; }
 
 stage_fuzz() { "$here/fuzz.sh"; }
 

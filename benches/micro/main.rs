@@ -4,6 +4,7 @@
 //! measured values are in benches/README.md. The benchmarks do not fail if a budget is exceeded.
 
 mod group;
+mod operations;
 mod server;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use shardforge_core::storage::memory::MemoryStores;
 use shardforge_core::storage::port::{Family, StorageEffect, WriteBatch};
 
 use group::SoloGroup;
+use operations::Operation;
 use server::Server;
 
 fn main() {
@@ -35,7 +37,7 @@ fn main() {
 /// Budget 1 µs: a serving node handles an input without a request.
 #[divan::bench]
 fn effect_hop(bencher: Bencher<'_, '_>) {
-    let mut server = Server::start();
+    let mut server = Server::start(1, 1);
     bencher.bench_local(|| server.idle_input());
 }
 
@@ -127,8 +129,8 @@ fn parse_plan(bencher: Bencher<'_, '_>) {
 /// Budget 10 µs: a SELECT of one row as a simple query, from input to replies.
 #[divan::bench]
 fn select_simple(bencher: Bencher<'_, '_>) {
-    let mut server = Server::start();
-    server.fill(1_000);
+    let mut server = Server::start(1, 1);
+    operations::fill(&mut server);
     let mut id = 0;
     bencher.bench_local(|| {
         id = (id + 7) % 1_000;
@@ -139,8 +141,8 @@ fn select_simple(bencher: Bencher<'_, '_>) {
 /// Budget 60 µs: an autocommit UPDATE of one row, with logs and stores in memory.
 #[divan::bench]
 fn update_simple(bencher: Bencher<'_, '_>) {
-    let mut server = Server::start();
-    server.fill(1_000);
+    let mut server = Server::start(1, 1);
+    operations::fill(&mut server);
     let mut id = 0;
     bencher.bench_local(|| {
         id = (id + 7) % 1_000;
@@ -152,61 +154,34 @@ fn update_simple(bencher: Bencher<'_, '_>) {
 /// input.
 #[divan::bench]
 fn select_prepared(bencher: Bencher<'_, '_>) {
-    let mut server = Server::start();
-    server.fill(1_000);
-    server.prepare("s", "SELECT v FROM t WHERE id = $1");
-    let mut id = 0;
-    bencher.bench_local(|| {
-        id = (id + 7) % 1_000;
-        server.execute("s", &[&id.to_string()])
-    });
+    repeat(bencher, operations::select);
 }
 
 /// Budget 12 µs: the sum of a hundred adjacent rows, as a prepared statement.
 #[divan::bench]
 fn sum_prepared(bencher: Bencher<'_, '_>) {
-    let mut server = Server::start();
-    server.fill(1_000);
+    let mut server = Server::start(1, 1);
+    operations::fill(&mut server);
     server.prepare("s", "SELECT sum(v) FROM t WHERE id BETWEEN $1 AND $2");
     let mut id = 0;
     bencher.bench_local(|| {
         id = (id + 7) % 900;
-        server.execute("s", &[&id.to_string(), &(id + 99).to_string()])
+        server.execute("s", &[id, id + 99])
     });
 }
-
-const TPCB: [(&str, &str); 5] = [
-    ("a", "UPDATE accounts SET balance = balance + $1 WHERE id = $2"),
-    ("s", "SELECT balance FROM accounts WHERE id = $1"),
-    ("t", "UPDATE tellers SET balance = balance + $1 WHERE id = $2"),
-    ("b", "UPDATE branches SET balance = balance + $1 WHERE id = $2"),
-    ("h", "INSERT INTO history VALUES ($1, $2, $3, $4, CURRENT_TIMESTAMP)"),
-];
 
 /// Budget 100 µs: a TPC-B transaction of prepared statements, with logs and stores in memory.
 #[divan::bench]
 fn tpcb_prepared(bencher: Bencher<'_, '_>) {
-    let mut server = Server::start();
-    for (table, rows) in [("accounts", 1_000), ("tellers", 100), ("branches", 10)] {
-        server.query(&format!("CREATE TABLE {table} (id int PRIMARY KEY, balance int)"));
-        let rows = format!("SELECT i, 0 FROM generate_series(0, {rows} - 1) i");
-        server.query(&format!("INSERT INTO {table} {rows}"));
-    }
-    server.query("CREATE TABLE history (t int, b int, a int, delta int, at timestamp)");
-    TPCB.iter().for_each(|(name, sql)| server.prepare(name, sql));
-    server.prepare("begin", "BEGIN");
-    server.prepare("end", "END");
-    let mut at = 0;
+    repeat(bencher, operations::tpcb);
+}
+
+fn repeat(bencher: Bencher<'_, '_>, prepare: fn(&mut Server) -> Operation) {
+    let mut server = Server::start(1, 1);
+    let mut operation = prepare(&mut server);
+    let mut run = 0;
     bencher.bench_local(|| {
-        at = (at + 7) % 1_000;
-        let (account, teller, branch) =
-            (at.to_string(), (at / 10).to_string(), (at / 100).to_string());
-        server.execute("begin", &[]);
-        server.execute("a", &["5", &account]);
-        server.execute("s", &[&account]);
-        server.execute("t", &["5", &teller]);
-        server.execute("b", &["5", &branch]);
-        server.execute("h", &[&teller, &branch, &account, "5"]);
-        server.execute("end", &[])
+        run += 1;
+        operation(&mut server, run);
     });
 }

@@ -1,0 +1,14 @@
+#!/usr/bin/env bash
+# Counts the instructions of typical operations and fails if one needs over 2 % more than is recorded.
+#
+#     scripts/instructions.sh [CASE...]       compare with benches/micro/instructions.txt
+#     UPDATE=1 scripts/instructions.sh        record the present counts
+#
+# benches/README.md describes the cases and how to read a profile.
+
+set -euo pipefail
+source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
+cd -- "$root"
+
+# The server's package is selected too, so that cargo uses the core that it has compiled for the server.
+exec cargo bench --locked -p shardforge-io-real -p shardforge-benches --bench instructions -- "$@"

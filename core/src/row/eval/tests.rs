@@ -129,9 +129,15 @@ fn depth_is_bounded() {
     for _ in 0..50_000 {
         expr = operator("+", expr, int(1));
     }
-    let zone = Zone::utc();
-    let error =
-        crate::base::stack::measured(|| eval(&expr, &[], &EvalContext::new(&zone))).unwrap_err();
+    let evaluate = || {
+        let zone = Zone::utc();
+        crate::base::stack::measured(|| eval(&expr, &[], &EvalContext::new(&zone))).unwrap_err()
+    };
+    // The size of a frame depends on the build. No build has 50,000 of them in this stack.
+    let error = std::thread::scope(|scope| {
+        let small = std::thread::Builder::new().stack_size(1 << 20);
+        small.spawn_scoped(scope, evaluate).unwrap().join().unwrap()
+    });
     assert_eq!(error.state, sqlstate::STATEMENT_TOO_COMPLEX);
 }
 

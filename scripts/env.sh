@@ -1,7 +1,7 @@
 # Sourced by start.sh, test.sh and fuzz.sh: sets the directories for builds.
 #
 # * Unsets RUSTFLAGS, which would replace the flags in .cargo/config.toml and so rebuild everything.
-# * In CI the target directory is outside the clone, so that later clones can reuse it.
+# * In CI the target directory is outside the clone, so that later clones can reuse the other crates.
 
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
 root=$(dirname -- "$here")
@@ -15,6 +15,8 @@ unset CARGO_ENCODED_RUSTFLAGS
 
 if [[ -n ${CI:-} && ${CI:-} != false && -z ${CARGO_TARGET_DIR:-} ]]; then
     CARGO_TARGET_DIR=$cache/target
+    # Each clone compiles our crates anew. Incremental compilation and line tables would only add to that.
+    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 fi
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Replays all fuzz corpora, then runs each fuzz target for a while.
 #
-#     scripts/fuzz.sh [--seconds 20] [--seed 1] [TARGET...]
+#     scripts/fuzz.sh [--seconds 20] [--seed 1] [--no-run] [TARGET...]
 #
 # A target is a file in fuzz/fuzz_targets. Its corpus is the directory fuzz/corpus/<target>, its dictionary
 # the file fuzz/dictionaries/<target>.dict.
@@ -18,12 +18,14 @@ cd -- "$root"
 
 seconds=20
 seed=1
+runs=yes
 targets=()
 while [[ $# -gt 0 ]]; do
     case $1 in
         --seconds) seconds=${2:?--seconds needs a number}; shift ;;
         --seed) seed=${2:?--seed needs a number}; shift ;;
-        -*) sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 2 ;;
+        --no-run) runs=no ;;
+        -*) sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 2 ;;
         *) targets+=("$1") ;;
     esac
     shift
@@ -41,6 +43,7 @@ fi
 # The flags in fuzz/.cargo/config.toml apply only if cargo is started in that directory.
 triple=x86_64-unknown-linux-gnu
 (cd fuzz && cargo build --locked --release --target "$triple" --bins)
+[[ $runs == yes ]] || exit 0
 
 run() {
     local target=$1 binary corpus found artifacts words count inputs=() options

@@ -3,6 +3,7 @@
 #
 #     scripts/instructions.sh [CASE...]       compare with benches/micro/instructions.txt
 #     UPDATE=1 scripts/instructions.sh        record the present counts
+#     scripts/instructions.sh --no-run        only compile the program that counts
 #
 # benches/README.md describes the cases and how to read a profile.
 
@@ -11,4 +12,6 @@ source "$(dirname -- "${BASH_SOURCE[0]}")/env.sh"
 cd -- "$root"
 
 # The server's package is selected too, so that cargo uses the core that it has compiled for the server.
-exec cargo bench --locked -p shardforge-io-real -p shardforge-benches --bench instructions -- "$@"
+bench=(cargo bench --locked -p shardforge-io-real -p shardforge-benches --bench instructions)
+[[ ${1:-} != --no-run ]] || exec "${bench[@]}" --no-run
+exec "${bench[@]}" -- "$@"

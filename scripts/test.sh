@@ -92,6 +92,16 @@ stage_e2e() {
     [[ $any == yes ]] || echo "scripts/e2e contains no scripts"
 }
 
+# The server's core is compiled on one thread. So the programs of the later stages are compiled beside the stages `house`
+# and `tests`, whose results do not depend on time. An error appears again in the stage that needs the program.
+build_ahead() {
+    use_rocksdb_archive
+    cargo test --locked "${server[@]}" --no-run
+    stage_server
+    "$here/instructions.sh" --no-run
+    "$here/fuzz.sh" --no-run
+}
+
 stage_instructions() { "$here/instructions.sh"; }
 
 stage_fuzz() { "$here/fuzz.sh"; }
@@ -138,7 +148,17 @@ verdict() { [[ $1 == 0 ]] && echo ok || echo FAILED; }
 for stage in "${stages[@]}"; do
     printf '\n== %s: %s\n' "$stage" "$(about "$stage")"
     stage_began=$SECONDS
-    case $stage in clippy | server | e2e | docs) use_rocksdb_archive ;; esac
+    case $stage in clippy | server | instructions | e2e | docs) use_rocksdb_archive ;; esac
+    if [[ $stage == house && ${#chosen[@]} == 0 ]]; then
+        # With job control the builds get a process group, which ends with this script.
+        set -m
+        build_ahead </dev/null >/dev/null 2>&1 &
+        set +m
+        ahead=$!
+        trap 'kill -- "-$ahead" 2>/dev/null || true' EXIT
+    elif [[ $stage == server ]]; then
+        wait
+    fi
     set +e
     (set -e; "stage_$stage")
     code=$?

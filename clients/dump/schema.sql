@@ -111,6 +111,7 @@ create unique index on sales (product);
 
 create table readings (id serial, day date, grid int[][] check (grid <> '{}'), primary key (day, id)) partition by range (day);
 create table readings_2024 partition of readings for values from ('2024-01-01') to ('2025-01-01');
+create table readings0 partition of readings for values from ('2000-01-01') to ('2001-01-01');
 create table readings_other partition of readings default;
 create index on readings (id);
 insert into readings (day, grid) values ('2024-05-01', '{{1,2},{3,4}}'), ('2020-01-01', null);

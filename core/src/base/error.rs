@@ -227,6 +227,12 @@ impl SqlError {
         self
     }
 
+    /// Returns the length of its texts, in bytes.
+    pub fn size_bytes(&self) -> usize {
+        let texts = [&self.detail, &self.hint, &self.table, &self.column, &self.constraint];
+        self.message.len() + texts.into_iter().flatten().map(String::len).sum::<usize>()
+    }
+
     /// Removes the position. Use this if it refers to another text than the client's statement.
     #[must_use]
     pub fn without_position(self) -> Self {

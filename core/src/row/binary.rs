@@ -7,6 +7,7 @@
 use bytes::BufMut;
 use std::sync::Arc;
 
+use super::bounds::InputSize;
 use super::datetime::{DATE_MAX, DATE_MIN, TIMESTAMP_END, TIMESTAMP_MIN};
 use super::datum::{Array, DAY_MICROS, Datum};
 use super::dimensions::{DIMENSIONS_MAX, element_count, shaped_array, too_many_dimensions};
@@ -310,9 +311,9 @@ fn read_array(element: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     if reader.rest().len() / 4 < count {
         return Err(bad("insufficient data left in message"));
     }
-    let mut items = Vec::with_capacity(count);
+    let (mut items, mut size) = (Vec::new(), InputSize::default());
     for _ in 0..count {
-        items.push(read_sized(element, reader)?);
+        items.push(size.counted(read_sized(element, reader)?)?);
     }
     shaped_array(element.clone(), items, &shape)
 }
@@ -336,8 +337,9 @@ fn read_record(ty: &Arc<RowType>, reader: &mut Reader<'_>) -> Result<Datum, SqlE
     if u32::from_be_bytes(fixed(reader)?) as usize != ty.fields.len() {
         return Err(bad("wrong number of columns"));
     }
+    let mut size = InputSize::default();
     let field = |ty: &DataType| match u32::from_be_bytes(fixed(reader)?) == ty.oid() {
-        true => read_sized(ty, reader),
+        true => size.counted(read_sized(ty, reader)?),
         false => Err(bad("wrong data type of a column")),
     };
     Ok(Record::datum(ty, ty.types().map(field).collect::<Result<_, _>>()?))

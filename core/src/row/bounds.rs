@@ -59,6 +59,27 @@ impl Allowance {
     }
 }
 
+/// Limits the memory of the values that one input is converted to. They can be far larger than the input.
+#[derive(Debug, Default)]
+pub struct InputSize(usize);
+
+impl InputSize {
+    /// Counts a value, and returns it.
+    ///
+    /// # Errors
+    ///
+    /// 54000 if all values take more memory than [`limit::ARRAY_BYTES_MAX`].
+    #[inline]
+    pub fn counted(&mut self, value: Datum) -> Result<Datum, SqlError> {
+        self.0 += value.size_bytes();
+        if limit::ARRAY_BYTES_MAX < self.0 {
+            let message = "the values of the input take too much memory";
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        Ok(value)
+    }
+}
+
 /// Collects the elements of an array and limits their size.
 #[derive(Debug, Default)]
 pub struct ArrayBuilder {

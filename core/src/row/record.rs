@@ -7,6 +7,7 @@
 use bytes::BufMut;
 use std::sync::Arc;
 
+use super::bounds::InputSize;
 use super::datum::Datum;
 use super::eval::CompareOp;
 use super::text::{ParseContext, RenderOptions, parse_text};
@@ -85,10 +86,10 @@ impl Record {
                     format!("malformed record literal: \"{text}\""),
                 )
             })?;
-        let values = ty
-            .types()
-            .zip(fields)
-            .map(|(ty, text)| text.map_or(Ok(Datum::Null), |text| parse_text(ty, &text, context)));
+        let mut size = InputSize::default();
+        let values = ty.types().zip(fields).map(|(ty, text)| {
+            text.map_or(Ok(Datum::Null), |text| size.counted(parse_text(ty, &text, context)?))
+        });
         Ok(Self::datum(ty, values.collect::<Result<_, _>>()?))
     }
 

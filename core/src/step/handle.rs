@@ -127,6 +127,13 @@ impl StepHandle {
         self.set_background(false);
     }
 
+    /// As [`Self::resume_foreground`], but the slice continues. Use this where a statement may come by for each row.
+    pub fn continue_in_foreground(&self) {
+        if let Some(id) = self.0.current.get() {
+            self.0.tasks.borrow_mut().set_background(id, false);
+        }
+    }
+
     /// Begins a new slice of the running task, in the background or in the foreground.
     pub(super) fn set_background(&self, background: bool) {
         self.0.slice_began.set(work::total());

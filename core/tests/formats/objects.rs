@@ -141,6 +141,7 @@ pub(crate) fn routine() -> RoutineDescriptor {
         owner: 10,
         parameters: vec![parameter],
         returns: DataType::Int4,
+        domain: None,
         options,
     }
 }

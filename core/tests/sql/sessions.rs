@@ -93,6 +93,11 @@ fn statements_and_cursors_keep_their_snapshots_and_wait_for_keys() {
 }
 
 #[test]
+fn changes_and_checks_find_rows_that_have_moved() {
+    run(include_str!("../sessions/moved_rows.txt"));
+}
+
+#[test]
 fn prepared_transactions() {
     run(include_str!("../sessions/two_phase.txt"));
 }

@@ -32,3 +32,4 @@ pub(crate) use regex::clear_regex_cache;
 pub use regex::{Matches, Search, with_regex};
 pub(crate) use run::check_row_work;
 pub use run::{eval, eval_filter};
+pub(crate) use same::{are_identical, is_identical};

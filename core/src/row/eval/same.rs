@@ -72,11 +72,14 @@ fn has_same_root(one: &Expr, other: &Expr) -> bool {
     }
 }
 
+/// Whether no function can distinguish two lists of values with the same types.
+pub(crate) fn are_identical(one: &[Datum], other: &[Datum]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).all(|(a, b)| is_identical(a, b))
+}
+
 /// Whether no function can distinguish two values of one type.
-fn is_identical(one: &Datum, other: &Datum) -> bool {
-    let all = |one: &[Datum], other: &[Datum]| {
-        one.len() == other.len() && one.iter().zip(other).all(|(a, b)| is_identical(a, b))
-    };
+pub(crate) fn is_identical(one: &Datum, other: &Datum) -> bool {
+    let all = are_identical;
     match (one, other) {
         (Datum::Float4(a), Datum::Float4(b)) => a.to_bits() == b.to_bits(),
         (Datum::Float8(a), Datum::Float8(b)) => a.to_bits() == b.to_bits(),

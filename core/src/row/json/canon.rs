@@ -110,7 +110,9 @@ fn write_number(out: &mut String, text: &str) -> Result<(), Fault> {
     if plain {
         out.push_str(text);
     } else {
-        out.push_str(&Numeric::parse(text).map_err(|_| Fault::Number)?.to_string());
+        let digits = Numeric::parse(text).map_err(|_| Fault::Number)?.to_string();
+        charge(&digits);
+        out.push_str(&digits);
     }
     Ok(())
 }

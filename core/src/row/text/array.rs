@@ -3,6 +3,8 @@
 use super::{Array, DataType, ParseContext};
 use super::{Datum, RenderOptions, parse_text};
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::work;
+use crate::row::bounds::InputSize;
 use crate::row::dimensions::{DIMENSIONS_MAX, shaped_array, too_many_dimensions};
 use std::iter::Peekable;
 use std::str::Chars;
@@ -87,13 +89,15 @@ pub(super) fn parse(
     if chars.any(|c| !c.is_ascii_whitespace()) {
         return Err(malformed(text, "Junk after closing right brace."));
     }
+    let mut size = InputSize::default();
+    work::charge(work::ROW * elements.len() as u64);
     let items: Result<Vec<Datum>, SqlError> = elements
         .into_iter()
         .map(|item| {
             if !item.quoted && item.text.eq_ignore_ascii_case("null") {
                 return Ok(Datum::Null);
             }
-            parse_text(element, &item.text, context)
+            size.counted(parse_text(element, &item.text, context)?)
         })
         .collect();
     shaped_array(element.clone(), items?, &shape)

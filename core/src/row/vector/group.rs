@@ -13,7 +13,7 @@ use super::column::{Vector, VectorData};
 use super::keys::{ABSENT, KeyTable};
 use super::word::WordKind;
 use crate::base::error::SqlError;
-use crate::base::work;
+use crate::base::{budget, work};
 use crate::row::aggregate::{Accumulator, AggregateCall, AggregateKind};
 use crate::row::datum::Datum;
 use crate::row::numeric::Numeric;
@@ -198,6 +198,40 @@ impl AggregateColumn {
         Ok(())
     }
 
+    /// Adds the rows of an input batch that pass FILTER and DISTINCT. Returns those that DISTINCT has refused.
+    fn add_input(
+        &mut self,
+        groups: &[u32],
+        batch: &ColumnBatch,
+    ) -> Result<Option<ColumnBatch>, SqlError> {
+        let (args, filter) = (self.spec.args.clone(), self.spec.filter);
+        if filter.is_none() && !self.spec.distinct {
+            return self.add(groups, &batch.vectors(args), None).map(|()| None);
+        }
+        let numbers = Vector::of_integers(groups.iter().map(|group| i64::from(*group)).collect());
+        let mut rows = ColumnBatch {
+            len: batch.len,
+            columns: [&[numbers.into()], &batch.columns[args]].concat(),
+        };
+        if let Some(filter) = filter {
+            rows = rows.subset(batch.vector(filter).true_rows());
+        }
+        if !self.spec.distinct {
+            return self.add_numbered(&rows).map(|()| None);
+        }
+        let (first, later) = self.seen.first_rows(&rows, rows.columns.len());
+        self.add_numbered(&first)?;
+        Ok((0 < later.len).then_some(later))
+    }
+
+    fn size_bytes(&self) -> usize {
+        8 * self.counts.len()
+            + 9 * self.sums.words.len()
+            + 64 * self.sums.rests.len()
+            + self.accumulator_bytes
+            + self.seen.size_bytes()
+    }
+
     /// Adds rows that consist of the group's number and the arguments.
     fn add_numbered(&mut self, rows: &ColumnBatch) -> Result<(), SqlError> {
         let groups: Vec<u32> = rows
@@ -297,36 +331,22 @@ impl GroupTable {
             batch = batch.subset(own);
             groups.retain(|group| *group != ABSENT);
         }
+        // The caller checks the memory only between batches, and many aggregates may copy the same large values.
+        let mut grown_bytes = 0;
         for (at, column) in self.aggregates.iter_mut().enumerate() {
+            let before = column.size_bytes();
             column.resize(self.table.keys.len);
-            let BatchAggregate { args, filter, distinct, .. } = column.spec.clone();
             if is_partial {
                 column.add(
                     &groups,
                     &[batch.vector(2 * at)],
                     batch.vector(2 * at + 1).words().as_ref().map(|(_, weights)| &**weights),
                 )?;
-                continue;
+            } else if let Some(later) = column.add_input(&groups, &batch)? {
+                refused.arguments.push((at, later));
             }
-            if filter.is_none() && !distinct {
-                column.add(&groups, &batch.vectors(args), None)?;
-                continue;
-            }
-            let numbers =
-                Vector::of_integers(groups.iter().map(|group| i64::from(*group)).collect());
-            let mut rows = ColumnBatch {
-                len: batch.len,
-                columns: [&[numbers.into()], &batch.columns[args]].concat(),
-            };
-            if let Some(filter) = filter {
-                rows = rows.subset(batch.vector(filter).true_rows());
-            }
-            if distinct {
-                let (first, later) = column.seen.first_rows(&rows, rows.columns.len());
-                refused.arguments.extend((0 < later.len).then_some((at, later)));
-                rows = first;
-            }
-            column.add_numbered(&rows)?;
+            grown_bytes += column.size_bytes().saturating_sub(before);
+            budget::check_memory(grown_bytes)?;
         }
         Ok(())
     }
@@ -357,14 +377,8 @@ impl GroupTable {
 
     /// Returns its memory in bytes.
     pub fn size_bytes(&self) -> usize {
-        let bytes = |column: &AggregateColumn| {
-            8 * column.counts.len()
-                + 9 * column.sums.words.len()
-                + 64 * column.sums.rests.len()
-                + column.accumulator_bytes
-                + column.seen.size_bytes()
-        };
-        self.table.size_bytes() + self.aggregates.iter().map(bytes).sum::<usize>()
+        let columns = self.aggregates.iter().map(AggregateColumn::size_bytes);
+        self.table.size_bytes() + columns.sum::<usize>()
     }
 
     /// Returns the keys and then the results of some groups.

@@ -9,7 +9,7 @@ use super::query::ordinal;
 use super::select::Items;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
-use crate::row::eval::Expr;
+use crate::row::eval::{CompareOp, Expr};
 use crate::row::types::DataType;
 use crate::sql::parse::ast::{self, ExprKind, GroupingKind};
 
@@ -28,6 +28,9 @@ pub(super) struct GroupKeys {
     pub(super) sets: Vec<Vec<usize>>,
 }
 
+/// A key, and the position of the item of the select list that it stands for.
+type ItemKey = (Expr, Option<usize>);
+
 fn too_many(message: &str, position: u32) -> SqlError {
     SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).at(position)
 }
@@ -37,7 +40,7 @@ impl Binder<'_> {
     pub(super) fn group_keys(
         &mut self,
         group_by: &[ast::Expr],
-        items: &Items<'_>,
+        items: &mut Items<'_>,
     ) -> Result<GroupKeys, SqlError> {
         let (mut keys, mut sets) = (Vec::new(), vec![Vec::new()]);
         for expr in group_by {
@@ -57,15 +60,15 @@ impl Binder<'_> {
         if sets.len() == 1 {
             sets.clear();
         }
-        Ok(GroupKeys { keys, sets })
+        Ok(GroupKeys { keys: keys.into_iter().map(|(key, _)| key).collect(), sets })
     }
 
     /// Returns the grouping sets of an item of GROUP BY, as positions in `keys`.
     fn grouping_sets(
         &mut self,
         expr: &ast::Expr,
-        items: &Items<'_>,
-        keys: &mut Vec<Expr>,
+        items: &mut Items<'_>,
+        keys: &mut Vec<ItemKey>,
     ) -> Result<Vec<Vec<usize>>, SqlError> {
         let position = expr.position;
         let (kind, parts) = match &expr.kind {
@@ -118,15 +121,17 @@ impl Binder<'_> {
     fn key_number(
         &mut self,
         expr: &ast::Expr,
-        items: &Items<'_>,
-        keys: &mut Vec<Expr>,
+        items: &mut Items<'_>,
+        keys: &mut Vec<ItemKey>,
     ) -> Result<usize, SqlError> {
-        let key = if let ExprKind::Literal(_) = &expr.kind
+        let (mut key, item) = if let ExprKind::Literal(_) = &expr.kind
             && let Some(at) = ordinal(expr, items.values.len(), "GROUP BY")?
         {
-            items.values[at].expr.clone()
+            (items.values[at].expr.clone(), Some(at))
         } else {
-            self.group_key(expr, items)?
+            let key = self.group_key(expr, items)?;
+            let item = items.values.iter().position(|value| value.expr == key);
+            (key, item)
         };
         let (mut aggregated, mut windowed) = (false, false);
         key.walk(&mut |part| {
@@ -146,9 +151,14 @@ impl Binder<'_> {
             let message = "window functions are not allowed in GROUP BY";
             return Err(SqlError::new(sqlstate::WINDOWING_ERROR, message).at(expr.position));
         }
-
-        Ok(keys.iter().position(|known| *known == key).unwrap_or_else(|| {
-            keys.push(key);
+        if let Some(at) = item
+            && keys.iter().any(|(known, other)| *known == key && *other != item)
+        {
+            key = distinguished(key, at);
+            items.values[at].expr = key.clone();
+        }
+        Ok(keys.iter().position(|(known, _)| *known == key).unwrap_or_else(|| {
+            keys.push((key, item));
             keys.len() - 1
         }))
     }
@@ -178,6 +188,14 @@ impl Binder<'_> {
         let expr = Expr::Column(GROUPING_BASE + groupings.len() - 1);
         Ok(Typed { expr, ty: DataType::Int4, position })
     }
+}
+
+/// Returns an expression with the same value that equals no other item. Two equal items are two keys: one of them can
+/// be missing in a grouping set, and volatile ones have two values.
+fn distinguished(key: Expr, item: usize) -> Expr {
+    let number = Expr::constant(Datum::Int8(item as i64));
+    let always = Expr::compare(CompareOp::Eq, number.clone(), number);
+    Expr::Case { operand: None, branches: vec![(always, key)], otherwise: None }
 }
 
 fn add(set: &mut Vec<usize>, at: usize) {

@@ -1,5 +1,6 @@
 //! Binds INSERT.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::binder::{Binder, Clause, Typed};
@@ -74,6 +75,7 @@ impl Binder<'_> {
             let row = self.with_fields(row)?;
             let position = row.get(targets.len()).map_or(0, |value| value.position);
             check_count(targets.len(), row.len(), insert, position)?;
+            self.check_distinct(table, &targets[..row.len()])?;
             let mut whole = defaults.clone();
             for (value, ordinal) in row.iter().zip(targets) {
                 self.require_column(table, *ordinal, privilege::INSERT);
@@ -103,6 +105,7 @@ impl Binder<'_> {
             targets.iter().map(|ordinal| table.columns[*ordinal].ty.clone()).collect();
         let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
         check_count(targets.len(), bound.fields.len(), insert, 0)?;
+        self.check_distinct(table, &targets[..bound.fields.len()])?;
         let mut exprs = self.defaults_row(table)?;
         for (index, (field, ordinal)) in bound.fields.iter().zip(targets).enumerate() {
             let column = &table.columns[*ordinal];
@@ -113,6 +116,18 @@ impl Binder<'_> {
             }
         }
         Ok(LogicalPlan::Project { input: Box::new(bound.plan), exprs })
+    }
+
+    /// Fails if two columns of a view that get values are the same column of its table.
+    fn check_distinct(&self, table: &TableDescriptor, targets: &[usize]) -> Result<(), SqlError> {
+        if self.target.view.is_none() {
+            return Ok(());
+        }
+        let mut seen = BTreeSet::new();
+        let Some(at) = targets.iter().find(|at| !seen.insert(**at)) else { return Ok(()) };
+        let message =
+            format!("multiple assignments to same column \"{}\"", table.columns[*at].name);
+        Err(SqlError::new(sqlstate::SYNTAX_ERROR, message))
     }
 
     /// Returns the default values of all columns.

@@ -18,6 +18,9 @@ use crate::row::eval::Expr;
 use crate::sql::parse::ast::{Distinct, Query, Select};
 use crate::sql::plan::{LogicalPlan, SortKey, SubqueryKind};
 
+/// Keys of ORDER BY that even the widest result can have beside its columns.
+const HIDDEN_KEYS_MIN: usize = 64;
+
 /// The bound clauses of a SELECT.
 pub(super) struct SelectClauses<'q> {
     pub(super) items: Items<'q>,
@@ -70,6 +73,8 @@ impl Binder<'_> {
         let mut order: Vec<SortKey> = Vec::with_capacity(parts.order.len());
         for (key, item) in parts.order.into_iter().zip(&query.order_by) {
             let expr = place(key, &mut exprs);
+            // As in PostgreSQL, the limit for a result includes the keys that are not part of it.
+            super::query::check_width(exprs.len().saturating_sub(HIDDEN_KEYS_MIN))?;
             if !order.iter().any(|known| known.expr == expr) {
                 order.push(super::query::sort_key(expr, item));
             }

@@ -77,7 +77,7 @@ impl Binder<'_> {
                 items.fields[at].ty = ty;
             }
         }
-        let mut keys = self.group_keys(&select.group_by, &items)?;
+        let mut keys = self.group_keys(&select.group_by, &mut items)?;
         let having = match &select.having {
             Some(having) => {
                 Some(self.within(Clause::Having, |binder| binder.condition(having, "HAVING"))?)

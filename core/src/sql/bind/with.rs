@@ -4,6 +4,8 @@
 //!
 //! PostgreSQL 15, "WITH Queries"; `parse_cte.c` for the rules and messages of recursive queries.
 
+use std::collections::BTreeSet;
+
 use super::binder::{Binder, BoundQuery, CteEntry, CteState, rename};
 use super::types;
 use crate::base::budget;
@@ -17,9 +19,10 @@ impl Binder<'_> {
     /// the first. They are then computed again whenever the query runs.
     pub(super) fn with(&mut self, query: &Query) -> Result<Option<usize>, SqlError> {
         let (first, mut depends) = (self.ctes.len(), false);
-        for (at, cte) in query.with.iter().enumerate() {
-            budget::search(at);
-            if query.with[..at].iter().any(|other| other.name.text == cte.name.text) {
+        let mut names = BTreeSet::new();
+        for cte in &query.with {
+            budget::step();
+            if !names.insert(&cte.name.text) {
                 let message = format!("WITH query name \"{}\" specified more than once", cte.name);
                 let state = sqlstate::DUPLICATE_ALIAS;
                 return Err(SqlError::new(state, message).at(cte.name.position));

@@ -219,8 +219,11 @@ impl<'a> Authority<'a> {
             .protections
             .get(&(self.database, table, None))
             .filter(|own| own.row_security)?;
+        // `authorize` would compare the policies of an earlier state, and so call this function again.
+        let object = self.catalog.present().secured(self.database, table);
+        let owns = |object: Secured| self.holds(Operation::Own, &object, |item| item.rights);
         if self.has(|role| role.options.bypasses_policies)
-            || !protection.is_forced && self.authorize(Operation::Own, table).is_ok()
+            || !protection.is_forced && object.is_some_and(owns)
         {
             return None;
         }

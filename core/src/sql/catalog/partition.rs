@@ -39,7 +39,10 @@ impl PartitionBound<Datum> {
     fn names(&self, value: &Datum) -> bool {
         match self {
             Self::Default => false,
-            Self::List(values) => values.contains(value),
+            Self::List(values) => {
+                work::charge(values.len() as u64 / 8);
+                values.contains(value)
+            }
             Self::Range(low, high) => {
                 !value.is_null()
                     && low.iter().all(|low| low <= value)
@@ -48,13 +51,18 @@ impl PartitionBound<Datum> {
         }
     }
 
-    /// Whether a value would belong to both partitions.
-    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+    /// Returns the test whether a value would belong to this partition and to another one.
+    pub(crate) fn overlap_test(&self) -> impl Fn(&Self) -> bool {
         let is_before = |low: &Option<Datum>, high: &Option<Datum>| {
             low.iter().zip(high).all(|(low, high)| low < high)
         };
-        match (self, other) {
-            (Self::List(values), _) => values.iter().any(|value| other.names(value)),
+        let mut sorted = if let Self::List(values) = self { values.clone() } else { Vec::new() };
+        sorted.sort();
+        move |other| match (self, other) {
+            (Self::List(_), Self::List(values)) => {
+                work::charge(work::ROW * values.len() as u64);
+                values.iter().any(|value| sorted.binary_search(value).is_ok())
+            }
             (Self::Range(a, b), Self::Range(c, d)) => is_before(a, d) && is_before(c, b),
             _ => self == other,
         }

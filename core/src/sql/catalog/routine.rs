@@ -44,6 +44,9 @@ pub struct RoutineDescriptor {
     pub parameters: Vec<RoutineParameter>,
     /// The type of the result, or of its rows. `record` if it consists of output parameters.
     pub returns: DataType,
+    /// The OID of the domain, if `returns` is its base type.
+    #[serde(skip)]
+    pub domain: Option<u32>,
     /// Its code and other properties.
     pub options: RoutineOptions,
 }
@@ -99,12 +102,15 @@ impl Described for RoutineDescriptor {
     }
 
     fn encode(&self) -> Bytes {
-        to_versioned(Self::FORMAT, &(self, resolutions(self)))
+        to_versioned(Self::FORMAT, &((self, self.domain), resolutions(self)))
     }
 
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
         let (version, parts) = split_version(Self::FORMAT, row)?;
-        decode_resolved(parts, 1 < version, |own: Self| own)
+        match version {
+            1 => decode_resolved(parts, false, |own: Self| own),
+            _ => decode_resolved(parts, true, |(own, domain)| Self { domain, ..own }),
+        }
     }
 }
 

@@ -51,6 +51,7 @@ impl RoutineDescriptor {
             .filter_map(DataType::user_oid);
         types
             .chain(self.parameters.iter().filter_map(|own| own.domain))
+            .chain(self.domain)
             .chain(self.parameters.iter().flat_map(|own| &own.default).flat_map(StoredSql::uses))
             .collect()
     }

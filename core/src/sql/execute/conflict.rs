@@ -17,7 +17,7 @@ use std::rc::Rc;
 use super::dml::{Changed, key_columns};
 use super::find::{LOOKS_MAX, changed_too_often};
 use super::operators::build;
-use super::run::Run;
+use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
 use super::subquery::Subqueries;
 use super::write::{OldRow, TableWriter};
 use crate::auth::privilege;
@@ -26,7 +26,7 @@ use crate::base::key::Key;
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::LockMode;
-use crate::row::datum::{Datum, Row};
+use crate::row::datum::Row;
 use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan};
@@ -93,10 +93,14 @@ impl<'a> Upsert<'a> {
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
             let count = if self.writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
-            let mut batch = Vec::new();
+            let (mut batch, mut bytes) = (Vec::new(), 0);
             for mut row in rows.by_ref().take(count) {
                 if self.writer.complete(&mut row).await? {
+                    bytes += row_bytes(&row);
                     batch.push(row);
+                }
+                if BATCH_BYTES_MAX < bytes {
+                    break;
                 }
             }
             self.add_batch(batch, returning, changed).await?;
@@ -202,10 +206,7 @@ impl<'a> Upsert<'a> {
             return Ok(None);
         }
         let mut new = old.values.clone();
-        for (ordinal, expr) in &update.assignments {
-            let value = self.run.values(std::slice::from_ref(expr), &wide).await?;
-            new[*ordinal] = value.into_iter().next().unwrap_or(Datum::Null);
-        }
+        self.run.assign(&update.assignments, &wide, &mut new).await?;
         if !self
             .writer
             .complete_update(old, &mut new, update.assignments.iter().map(|(at, _)| *at))

@@ -10,7 +10,7 @@ use super::conflict;
 use super::find::{RowFinder, WideRow};
 use super::operators::{build, collect};
 use super::routine::trigger;
-use super::run::{Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
 use super::write::TableWriter;
 use crate::base::error::SqlError;
 use crate::base::limit;
@@ -132,13 +132,10 @@ async fn update_rows(
     while rows.peek().is_some() {
         let count =
             if keys.is_empty() || writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
-        let (mut batch, mut with_new_keys) = (Vec::new(), Vec::new());
+        let (mut batch, mut with_new_keys, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (old, wide) in rows.by_ref().take(count) {
             let mut new = old.values.clone();
-            for (ordinal, expr) in &plan.assignments {
-                let value = run.values(std::slice::from_ref(expr), &wide).await?;
-                new[*ordinal] = value.into_iter().next().unwrap_or(Datum::Null);
-            }
+            run.assign(&plan.assignments, &wide, &mut new).await?;
             if !writer
                 .complete_update(&old, &mut new, plan.assignments.iter().map(|(at, _)| *at))
                 .await?
@@ -148,7 +145,11 @@ async fn update_rows(
             if keys.iter().any(|at| old.values[*at] != new[*at]) {
                 with_new_keys.push(old.key.clone());
             }
+            bytes += if 1 < count { row_bytes(&new) } else { 0 };
             batch.push((old, new, wide));
+            if BATCH_BYTES_MAX < bytes {
+                break;
+            }
         }
         if !with_new_keys.is_empty() {
             let how = (LockMode::Exclusive, run.context.facts.wait);

@@ -1,7 +1,7 @@
 //! Calls set-returning functions, in FROM and in a select list.
 
 use super::operators::{BoxOperator, Operator};
-use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
 use crate::row::datum::{Datum, Row};
@@ -28,22 +28,24 @@ impl ExpandOp {
 
     /// Calls the functions for a row.
     async fn begin(&self, row: &Row, run: &Run) -> Result<Vec<Option<SetRows>>, SqlError> {
-        let mut all = Vec::with_capacity(self.calls.len());
+        let (mut all, mut memory) = (Vec::with_capacity(self.calls.len()), RowMemory::default());
         for call in &self.calls {
-            let rows = run
+            let (rows, args) = run
                 .with_catalog(|context| {
                     let args = call.args.iter().map(|arg| eval(arg, row, context));
                     let args = args.collect::<Result<Row, _>>()?;
                     let Some(id) = call.function else {
-                        return Ok(Box::new(std::iter::once(Ok(args))) as SetRows);
+                        return Ok((Box::new(std::iter::once(Ok(args.clone()))) as SetRows, args));
                     };
                     let def = functions::by_id(id).ok_or_else(|| {
                         let message = format!("function with OID {} does not exist", id.0);
                         SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
                     })?;
-                    functions::call_set(def, &args, context)
+                    Ok((functions::call_set(def, &args, context)?, args))
                 })
                 .await?;
+            // The function keeps its arguments, or the rows that it has made of them.
+            memory.add(&args)?;
             all.push(Some(rows));
         }
         Ok(all)

@@ -8,6 +8,7 @@ use super::cursor::{Cursor, Started};
 use super::operators::{BoxOperator, Operator};
 use super::planned::Planned;
 use super::run::{Pending, Run};
+use crate::base::budget;
 use crate::base::error::SqlError;
 use crate::row::datum::Row;
 use crate::row::vector::fragment::Stage;
@@ -37,7 +38,7 @@ pub(crate) async fn explain(
         let millis = context.services.clock.now().mono.since(began).as_secs_f64() * 1e3;
         time = (wanted.timing && wanted.summary.unwrap_or(true)).then_some(millis);
     }
-    let mut lines = optimize::explain(&planned.plan, wanted.costs);
+    let mut lines = budget::bounded(|| Ok(optimize::explain(&planned.plan, wanted.costs)))?;
     let written = context.temporary_bytes.get();
 
     lines.extend((0 < written).then(|| format!("Temporary Files: {} kB", written.div_ceil(1_024))));

@@ -3,7 +3,8 @@
 //! Only rows that satisfy all conditions are locked, so a statement does not wait for rows that it does not change.
 //! If a row has changed before it was locked, it is evaluated again. At READ COMMITTED this uses the newest version,
 //! as in PostgreSQL. At SERIALIZABLE, and if the rows are found with a join, all rows are read again at a later
-//! timestamp.
+//! timestamp. A row that is missing may have got another primary key, so at READ COMMITTED all rows are read again then,
+//! too, if the statement has not written yet.
 //!
 //! A statement without joins and subqueries gets its rows in portions, so its memory does not depend on their number. If its
 //! conditions or subqueries may call VOLATILE routines, it gets them one by one.
@@ -14,7 +15,7 @@ use std::rc::Rc;
 use super::lock::named_row;
 use super::operators::{build, collect};
 use super::point;
-use super::run::{Run, row_bytes};
+use super::run::{Look, Run, row_bytes};
 use super::scan::Scanner;
 use super::subquery::Subqueries;
 use super::write::OldRow;
@@ -115,7 +116,8 @@ impl<'a> RowFinder<'a> {
         let rows =
             matching(source, &mut rest.subqueries, rest.rows.next().into_iter().collect(), run)
                 .await?;
-        let rows = locked(source, &mut rest.subqueries, rows, self.access, self.lock, run).await?;
+        let how = (self.lock, Missing::Skip);
+        let rows = locked(source, &mut rest.subqueries, rows, self.access, how, run).await?;
         self.progress = Progress::Single(rest);
         rows.ok_or_else(|| TxnError::Serialization("a row changed before it was locked").into())
     }
@@ -134,8 +136,8 @@ impl<'a> RowFinder<'a> {
             Some(scanner) => scanner,
             None => Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
         };
-        for _ in 0..LOOKS_MAX {
-            let mark = txn.mark_reads();
+        for attempt in 0..LOOKS_MAX {
+            let (mark, look) = (txn.mark_reads(), run.begin_look());
             let mut scanner =
                 start.clone().locking(if locks_all { self.lock } else { LockMode::None });
             let (rows, has_more) = read_portion(&mut scanner, locks_all, run).await?;
@@ -144,10 +146,14 @@ impl<'a> RowFinder<'a> {
             let rows = if locks_all {
                 Some(rows)
             } else {
-                locked(source, subqueries, rows, self.access, self.lock, run).await?
+                let missing = if is_first { Missing::Search(look, attempt) } else { Missing::Skip };
+                locked(source, subqueries, rows, self.access, (self.lock, missing), run).await?
             };
             match rows {
-                None if is_first => txn.look_again(mark).await?,
+                None if is_first => {
+                    txn.look_again(mark).await?;
+                    txn.move_command(run.command);
+                }
                 // A check of all earlier portions for each changed one would take quadratic time.
                 None => txn.look_again_unchecked(mark).await?,
                 Some(rows) => {
@@ -219,12 +225,13 @@ async fn scanned(
         let rows = point::rows_of(&source.scan, access, run, lock).await?;
         return matching(source, &mut Subqueries::new(&source.subqueries), rows, run).await;
     }
-    for _ in 0..LOOKS_MAX {
+    for attempt in 0..LOOKS_MAX {
         let look = run.begin_look();
         let rows = point::rows_of(&source.scan, access, run, LockMode::None).await?;
         let subqueries = &mut Subqueries::new(&source.subqueries);
         let rows = matching(source, subqueries, rows, run).await?;
-        if let Some(rows) = locked(source, subqueries, rows, access, lock, run).await? {
+        let how = (lock, Missing::Search(look, attempt));
+        if let Some(rows) = locked(source, subqueries, rows, access, how, run).await? {
             return Ok(rows);
         }
         run.look_again(look).await?;
@@ -255,13 +262,28 @@ async fn matching(
     Ok(out)
 }
 
+/// What READ COMMITTED does if a row is missing when it is locked.
+#[derive(Clone, Copy)]
+enum Missing {
+    Skip,
+    /// Reads all rows again if that is possible. Contains the start and the number of the present attempt.
+    Search(Look, usize),
+}
+
+impl Missing {
+    /// The last attempt skips the row, so that deletions cannot make a statement fail.
+    fn is_searched(self, run: &Run) -> bool {
+        matches!(self, Self::Search(look, attempt) if attempt + 1 < LOOKS_MAX && run.can_look_again(look))
+    }
+}
+
 /// Locks rows. Returns `None` if one has changed and all rows must be read again.
 async fn locked(
     source: &ModifySource,
     subqueries: &mut Subqueries,
     rows: Vec<WideRow>,
     access: &TableAccess,
-    lock: LockMode,
+    (lock, missing): (LockMode, Missing),
     run: &Run,
 ) -> Result<Option<Vec<WideRow>>, SqlError> {
     let open = &run.context.open;
@@ -282,6 +304,7 @@ async fn locked(
                         changed.push(OldRow { key, version, values });
                     }
                 }
+                None if missing.is_searched(run) => return Ok(None),
                 None => {} // deleted
             }
         }

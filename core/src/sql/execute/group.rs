@@ -10,13 +10,14 @@ use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use super::sort::sort_keyed;
 use crate::base::error::SqlError;
+use crate::base::work;
 use crate::row::aggregate::{Accumulator, AggregateCall};
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
 use crate::sql::plan::Aggregate;
 
-/// Estimated memory of a group in bytes, beyond its key.
+/// Estimated memory of a group in bytes, beyond its key, for each of its aggregates.
 const GROUP_BYTES: usize = 128;
 
 /// Returns one row for each group: its keys, followed by the aggregates.
@@ -37,6 +38,24 @@ struct Sum {
     seen: RowTable<()>,
     /// Sort keys and arguments, for ORDER BY. They are aggregated at the end.
     held: Vec<(Row, Row)>,
+    /// The memory that is charged for the growth of the accumulator, in bytes.
+    grown_bytes: usize,
+}
+
+impl Sum {
+    /// Adds the arguments of one row to the accumulator. Fails with 53200 if the query then needs too much memory.
+    fn update(&mut self, args: &[Datum], run: &Run) -> Result<(), SqlError> {
+        let before = self.accumulator.size_bytes();
+        self.accumulator.update(args)?;
+        let after = self.accumulator.size_bytes();
+        if after != before {
+            run.context.release(self.grown_bytes);
+            self.grown_bytes = (self.grown_bytes + after).saturating_sub(before);
+            run.context.charge(self.grown_bytes)?;
+            work::charge_bytes(after.saturating_sub(before));
+        }
+        Ok(())
+    }
 }
 
 impl GroupOp {
@@ -61,6 +80,7 @@ impl GroupOp {
             accumulator: Accumulator::new(&call_of(aggregate)),
             seen: RowTable::default(),
             held: Vec::new(),
+            grown_bytes: 0,
         };
         self.aggregates.iter().map(sum).collect()
     }
@@ -91,7 +111,7 @@ impl GroupOp {
                         self.add(sums, row, run).await?;
                         continue;
                     }
-                    run.context.charge(row_bytes(&key) + GROUP_BYTES)?;
+                    run.context.charge(row_bytes(&key) + GROUP_BYTES * fresh.len().max(1))?;
                     let mut sums = fresh.clone();
                     self.add(&mut sums, row, run).await?;
                     groups.insert_new(key, sums);
@@ -113,7 +133,8 @@ impl GroupOp {
                 && aggregate.order_by.is_empty()
                 && let Some(args) = plain_args(&aggregate.args, row)
             {
-                sum.accumulator.update(args)?;
+                sum.update(args, run)?;
+                run.context.pause_if_spent().await;
                 continue;
             }
             let args = run.values(&aggregate.args, row).await?;
@@ -125,7 +146,7 @@ impl GroupOp {
                 sum.seen.insert_new(args.clone(), ());
             }
             if aggregate.order_by.is_empty() {
-                sum.accumulator.update(&args)?;
+                sum.update(&args, run)?;
                 continue;
             }
             let exprs: Vec<_> = aggregate.order_by.iter().map(|key| key.expr.clone()).collect();
@@ -142,12 +163,16 @@ impl GroupOp {
         let set = if self.sets.is_empty() { None } else { row.pop() };
         for (aggregate, mut sum) in self.aggregates.iter().zip(sums) {
             if !sum.held.is_empty() {
-                for (_, args) in sort_keyed(&aggregate.order_by, sum.held, run).await {
+                for (_, args) in
+                    sort_keyed(&aggregate.order_by, std::mem::take(&mut sum.held), run).await
+                {
                     run.context.tick(1).await;
-                    sum.accumulator.update(&args)?;
+                    sum.update(&args, run)?;
                 }
             }
             row.push(sum.accumulator.finish()?);
+            run.context.release(sum.grown_bytes);
+            run.context.pause_if_spent().await;
         }
         row.extend(set);
         Ok(row)

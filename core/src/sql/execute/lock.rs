@@ -26,7 +26,7 @@ use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::{LockStrength, LockWait as WaitClause};
 use crate::sql::plan::{LockedTable, PhysicalPlan, RowLock};
 use crate::txn::error::TxnError;
-use crate::txn::types::LockWait;
+use crate::txn::types::{CommandNumber, LockWait};
 
 /// Maximum number of runs of a query while other transactions change its rows.
 const RUNS_MAX: usize = 32;
@@ -170,11 +170,37 @@ impl LockOp {
             }
             rows = free;
         }
+        for table in &self.tables {
+            rows = table.without_own_changes(rows, run).await?;
+        }
         Ok(Ok(rows))
     }
 }
 
 impl Table {
+    /// Removes the locked rows that the transaction has changed since the query began, as PostgreSQL does.
+    async fn without_own_changes(&self, rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, SqlError> {
+        let (txn, how) = (&run.context.open.txn, lock_mode(self.lock, run)?);
+        let mut kept = Vec::with_capacity(rows.len());
+        for row in rows {
+            if let Some((_, key)) = row.get(self.column).and_then(named_row)
+                && txn.may_have_written_since(run.command, &key)
+            {
+                let read = async |command| {
+                    let found = self.access.lock(txn, vec![key.clone()], how, command).await?;
+                    Ok::<_, SqlError>(found.into_iter().flatten().next().map(|found| found.row))
+                };
+                if Box::pin(read(run.command)).await?
+                    != Box::pin(read(CommandNumber::NEWEST)).await?
+                {
+                    continue;
+                }
+            }
+            kept.push(row);
+        }
+        Ok(kept)
+    }
+
     /// Locks this table's rows of a batch.
     async fn lock_rows(&self, rows: &[Row], run: &Run) -> Result<Result<(), Changed>, SqlError> {
         let named = rows.iter().filter_map(|row| row.get(self.column).and_then(named_row));

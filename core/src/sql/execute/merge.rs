@@ -10,7 +10,6 @@ use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
-use crate::row::eval::eval;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::plan::{MergeAction, MergePlan};
@@ -100,9 +99,7 @@ async fn perform(
         matched.chain(chosen.new.into_iter().map(|(action, wide)| (action, None, wide)))
     {
         let mut new = wide[target.clone()].to_vec();
-        for (at, expr) in &action.values {
-            new[*at] = run.with_catalog(|context| eval(expr, &wide, context)).await?;
-        }
+        run.assign(&action.values, &wide, &mut new).await?;
         match &old {
             Some(old) if action.event == Some(TriggerKind::DELETE) => {
                 if !writer.delete(old).await? {

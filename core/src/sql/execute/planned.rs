@@ -557,10 +557,7 @@ pub(crate) struct DefaultValues {
 impl DefaultValues {
     /// Sets these columns of a row.
     pub(crate) async fn fill(&self, row: &mut [Datum]) -> Result<(), SqlError> {
-        for (ordinal, expr) in &self.columns {
-            row[*ordinal] = self.run.with_catalog(|context| eval(expr, &[], context)).await?;
-        }
-        Ok(())
+        if self.is_empty() { Ok(()) } else { self.run.assign(&self.columns, &[], row).await }
     }
 
     /// Whether a default calls a routine that may read tables.

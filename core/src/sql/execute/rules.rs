@@ -1,7 +1,7 @@
 //! Computed columns and constraints of the rows that a statement writes.
 
 use super::planned::PlanFacts;
-use super::run::evaluated;
+use super::run::{RowMemory, evaluated};
 use crate::auth::privilege::Rights;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
@@ -89,8 +89,10 @@ pub(super) async fn compute(
     row: &mut [Datum],
 ) -> Result<(), SqlError> {
     let rules = rules(access, context)?;
+    let mut memory = RowMemory::default();
     for (at, expr) in rules.restricted.iter().chain(&rules.computed) {
         let value = evaluated(context, |context| eval(expr, row, context)).await?;
+        memory.add(std::slice::from_ref(&value))?;
         row[*at] = value;
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use super::cte::Ctes;
 use crate::base::error::SqlError;
-use crate::base::{stack, work};
+use crate::base::{budget, stack, work};
 use crate::row::datum::{Datum, Row};
 use crate::row::eval::{EvalContext, Expr, eval, eval_filter};
 use crate::sql::plan::{PhysicalPlan, Plan, PlanRoot};
@@ -99,6 +99,11 @@ impl Run {
         Ok(())
     }
 
+    /// Whether [`Self::look_again`] would repeat no write, and move no other part of the statement.
+    pub(super) fn can_look_again(&self, look: Look) -> bool {
+        look.write_count == self.context.open.txn.write_count() && !self.context.nesting.has_parts()
+    }
+
     /// Creates a run for expressions that do not belong to a plan. Its scans find all writes of the transaction.
     pub(crate) fn bare(context: &Rc<ExecContext>) -> Self {
         let rows = vec![Vec::new()];
@@ -149,6 +154,22 @@ impl Run {
     pub(crate) async fn values(&self, exprs: &[Expr], row: &[Datum]) -> Result<Row, SqlError> {
         self.with_catalog(|context| exprs.iter().map(|expr| eval(expr, row, context)).collect())
             .await
+    }
+
+    /// Computes expressions over `row`, and stores them in these columns of `new`. They share one limit of memory.
+    pub(super) async fn assign(
+        &self,
+        assignments: &[(usize, Expr)],
+        row: &[Datum],
+        new: &mut [Datum],
+    ) -> Result<(), SqlError> {
+        let mut pass = |context: &EvalContext<'_>| {
+            for (at, expr) in assignments {
+                new[*at] = eval(expr, row, context)?;
+            }
+            Ok(())
+        };
+        with_needs(&self.context, || self.with(&mut pass)).await
     }
 
     /// Returns the value of an expression without columns.
@@ -267,6 +288,18 @@ pub(crate) async fn evaluated<T>(
     with_needs(context, || evaluated_once(context, &[], &evaluate)).await
 }
 
+/// The memory of the values that an operator computes one after the other for the same row, in bytes.
+#[derive(Default)]
+pub(super) struct RowMemory(usize);
+
+impl RowMemory {
+    /// Counts values. Fails with 53200 if all of them take more memory than a query may use.
+    pub(super) fn add(&mut self, values: &[Datum]) -> Result<(), SqlError> {
+        self.0 += values.iter().map(Datum::size_bytes).sum::<usize>();
+        budget::check_memory(self.0)
+    }
+}
+
 /// Returns the estimated memory of rows in bytes.
 pub(super) fn bytes_of(rows: &[Row]) -> usize {
     rows.iter().map(|row| row_bytes(row)).sum()
@@ -282,10 +315,8 @@ fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
         match need {
             Need::Routine(oid, args) => {
                 // The values that the caller holds count towards the memory of the routine.
-                let held = context.progress.bytes();
-                context.charge(held)?;
-                let result = super::routine::call(oid, args, context).await;
-                context.release(held);
+                let call = super::routine::call(oid, args, context);
+                let result = context.holding(context.progress.bytes(), Box::pin(call)).await;
                 result.map(|result| context.meet(result))
             }
             Need::Pause => {

@@ -5,9 +5,9 @@
 use super::merge_sort::sorted;
 use super::operators::{BoxOperator, Operator, release, rows_of};
 use super::paced::paced;
-use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::{budget, work};
+use crate::base::work;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::dimensions::stacked;
@@ -63,7 +63,7 @@ impl Subqueries {
 
     /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.
     pub(super) async fn append(&mut self, row: &mut Row, run: &Run) -> Result<(), SqlError> {
-        let mut bytes = 0;
+        let mut memory = RowMemory::default();
         for at in 0..self.all.len() {
             let subquery = &self.all[at];
             if !is_needed(subquery.guard.as_ref(), row, run).await? {
@@ -109,8 +109,7 @@ impl Subqueries {
                 release(&rows, run);
                 value
             };
-            bytes += value.size_bytes();
-            budget::check_memory(bytes)?;
+            memory.add(std::slice::from_ref(&value))?;
             row.push(value);
         }
         Ok(())

@@ -81,7 +81,7 @@ async fn round(txn: &Transaction, all: Earlier<'_>) -> Result<bool, TxnError> {
     for old in catalog.routines(database) {
         is_changed |= rewrite(txn, &**old, |new| {
             for own in &mut new.parameters {
-                let kind = StoredKind::Value(&own.ty);
+                let kind = StoredKind::Default(&own.ty, &own.name);
                 own.default.iter_mut().for_each(|text| all.expression(text, kind, &old.schema));
             }
         })
@@ -97,7 +97,7 @@ async fn round(txn: &Transaction, all: Earlier<'_>) -> Result<bool, TxnError> {
                 (&old.definition.schema, Rc::new(DomainDefinition::table_for("", base)));
             default
                 .iter_mut()
-                .for_each(|text| all.expression(text, StoredKind::Value(base), schema));
+                .for_each(|text| all.expression(text, StoredKind::Default(base, ""), schema));
             for check in checks {
                 all.expression(&mut check.expr, StoredKind::Check(&table), schema);
             }
@@ -155,7 +155,7 @@ impl<'a> Earlier<'a> {
         for (at, column) in new.columns.iter_mut().enumerate() {
             let kind = match column.is_computed() {
                 true => StoredKind::Computed(old, at),
-                false => StoredKind::Value(&old.columns[at].ty),
+                false => StoredKind::Default(&old.columns[at].ty, &old.columns[at].name),
             };
             column.default.iter_mut().for_each(|text| resolve(text, kind));
         }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use super::columnar::paged::PagedRows;
 use super::frame::WindowPartition;
 use super::operators::{BoxOperator, Operator};
-use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
+use super::run::{BATCH_ROWS, Pending, RowMemory, Run, row_bytes};
 use super::sort::order;
 use super::window_value::WindowValue;
 use crate::base::error::SqlError;
@@ -97,12 +97,14 @@ impl WindowOp {
             group += i64::from(group_keys.as_ref().is_some_and(differs));
             row.extend(keys.iter().cloned().chain([Datum::Int8(group)]));
             group_keys = Some(keys);
+            let mut memory = RowMemory::default();
             for call in
                 self.values.iter().map(|value| &value.call).filter(|call| is_aggregate(call))
             {
                 let passes = run.passes(call.filter.as_ref(), &row).await?;
                 let mut args =
                     if passes { values_of(&call.args, &row, run).await? } else { Vec::new() };
+                memory.add(&args)?;
                 args.resize(call.args.len(), Datum::Null);
                 row.extend([Datum::Bool(passes)].into_iter().chain(args));
             }
@@ -141,8 +143,10 @@ impl Operator for WindowOp {
                 let mut row = Vec::with_capacity(self.width + self.values.len());
                 row.extend_from_slice(&self.partition.rows.get(self.at, run).await?[..self.width]);
                 bytes += row_bytes(&row);
+                let mut memory = RowMemory::default();
                 for value in &mut self.values {
                     let result = value.of(self.at, &mut self.partition, run).await?;
+                    memory.add(std::slice::from_ref(&result))?;
                     bytes += if value.is_repeated { 0 } else { result.size_bytes() };
                     row.push(result);
                 }

@@ -26,6 +26,7 @@ use crate::base::work;
 use crate::bug;
 use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
+use crate::row::eval::is_identical;
 use crate::shard::routing::IndexRef;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
@@ -163,6 +164,9 @@ impl<'a> TableWriter<'a> {
     ) -> Result<bool, SqlError> {
         if !self.access.descriptor.triggers.is_empty() {
             self.assigned = rules::updated_columns(&self.access, self.context, assigned)?;
+            // A BEFORE trigger does not see the computed columns of the new row.
+            let computed = &rules::rules(&self.access, self.context)?.computed;
+            computed.iter().for_each(|(at, _)| row[*at] = Datum::Null);
         }
         if !self.is_first_change(old)
             || !self
@@ -380,7 +384,8 @@ impl<'a> TableWriter<'a> {
         }
         let changes_key = |new: &[Datum]| {
             let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
-            unique.flat_map(|index| index.ordinals(table)).any(|at| old.values[at] != new[at])
+            let mut keys = unique.flat_map(|index| index.ordinals(table));
+            keys.any(|at| !is_identical(&old.values[at], &new[at]))
         };
         if !self.context.catalog()?.references_to(table.oid).is_empty()
             && new.is_none_or(changes_key)

@@ -2,6 +2,7 @@
 
 use super::estimate::estimate;
 use super::show::show;
+use crate::base::budget;
 use crate::row::eval::Expr;
 use crate::row::functions;
 use crate::sql::catalog::descriptor::IndexDescriptor;
@@ -462,8 +463,22 @@ fn key_names(scan: &TableScan, index: usize) -> Vec<String> {
     index.columns.iter().map(|key| index.key_name(&scan.table, key.column)).collect()
 }
 
+/// A computed column with a longer text appears as its number.
+const NAME_BYTES_MAX: usize = 1_024;
+
 /// Returns the names that a plan's columns have in conditions.
 fn plan_names(plan: &PhysicalPlan) -> Vec<String> {
+    budget::step();
+    let mut names = full_names(plan);
+    budget::steps(names.len());
+    // A name contains those of the input's columns, so its length could double at each level.
+    for (at, name) in names.iter_mut().enumerate().filter(|(_, name)| NAME_BYTES_MAX < name.len()) {
+        *name = format!("#{at}");
+    }
+    names
+}
+
+fn full_names(plan: &PhysicalPlan) -> Vec<String> {
     match plan {
         PhysicalPlan::Scan(scan) => {
             let table = &scan.table.name;

@@ -1,5 +1,6 @@
 //! Prints expressions for EXPLAIN.
 
+use crate::base::budget;
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::EvalContext;
@@ -10,6 +11,13 @@ use crate::row::types::DataType;
 /// Returns an expression as text, with `names` for its columns. Columns without a name appear as their
 /// number.
 pub(super) fn show(expr: &Expr, names: &[String]) -> String {
+    budget::step();
+    let text = show_root(expr, names);
+    budget::build(text.len());
+    text
+}
+
+fn show_root(expr: &Expr, names: &[String]) -> String {
     let inner = |expr: &Expr| show(expr, names);
     let list =
         |exprs: &[Expr], between: &str| exprs.iter().map(inner).collect::<Vec<_>>().join(between);

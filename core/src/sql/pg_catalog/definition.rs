@@ -283,6 +283,12 @@ fn aliased(name: String, relation: &Relation, table: &ViewTable, view: &ViewDesc
         // `*` must not return the new columns.
         let now: Vec<_> = pairs.iter().map(|(now, _)| now.as_str()).collect();
         format!("(SELECT {} FROM {name}) {alias}({former})", now.join(", "))
+    } else if present[pairs.len()..].iter().any(|(_, new)| may_capture(&view.query.text, new)) {
+        let hidden = present[pairs.len()..].iter();
+        let hidden =
+            hidden.map(|(id, _)| identifier(&format!("column {} of {}", id + 1, table.name)));
+        let all: Vec<_> = pairs.iter().map(|(_, former)| former.clone()).chain(hidden).collect();
+        format!("{name} {alias}({})", all.join(", "))
     } else if pairs.iter().any(|(now, former)| now != former) {
         format!("{name} {alias}({former})")
     } else if relation.name() == table.name {
@@ -290,6 +296,14 @@ fn aliased(name: String, relation: &Relation, table: &ViewTable, view: &ViewDesc
     } else {
         format!("{name} {alias}")
     }
+}
+
+/// Whether a new column could change the meaning of a query: the query contains its name, or a NATURAL JOIN.
+fn may_capture(query: &str, column: &str) -> bool {
+    let (query, column) = (query.to_lowercase(), column.to_lowercase());
+    let is_letter = |c: char| c.is_alphanumeric() || c == '_';
+    !column.chars().all(is_letter)
+        || query.split(|c| !is_letter(c)).any(|word| word == column || word == "natural")
 }
 
 /// Returns the definition of a CHECK constraint.

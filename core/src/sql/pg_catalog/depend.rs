@@ -7,7 +7,7 @@ use crate::row::type_table::TYPES;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::lookup::extension_of;
 use crate::sql::catalog::objects::ViewDescriptor;
-use crate::sql::catalog::snapshot::Relation;
+use crate::sql::catalog::snapshot::{Catalog, Relation};
 use std::collections::BTreeSet;
 
 /// OIDs of `pg_type`, `pg_proc`, `pg_class`, `pg_constraint` and `pg_attrdef`.
@@ -70,6 +70,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     }
     for table in catalog.tables(database) {
         of_table(table, &mut add);
+        of_partition(table, catalog, &mut add);
     }
     for extension in catalog.extensions(database) {
         for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
@@ -102,6 +103,19 @@ pub(super) fn rules(source: &Source<'_>) -> Vec<Row> {
             .done()
     };
     source.catalog.queries(source.database).map(line).collect()
+}
+
+/// Reports that a partition gets its keys from its table, so that pg_dump writes those of the table first.
+fn of_partition(
+    table: &TableDescriptor,
+    catalog: &Catalog,
+    add: &mut impl FnMut((u32, u32), BTreeSet<u32>),
+) {
+    let whole = table.partition.and_then(|(whole, _)| catalog.table_by_oid(whole));
+    let keys = whole.iter().flat_map(|whole| &whole.indexes).filter(|index| index.constraint);
+    for (own, key) in table.indexes.iter().zip(keys) {
+        add((CONSTRAINT, own.oid), [key.oid].into());
+    }
 }
 
 /// Reports what a table and its parts use.

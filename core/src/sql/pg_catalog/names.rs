@@ -1,6 +1,7 @@
 //! Names of catalog objects: conversion of OIDs to names and back, and visibility in the search path.
 
 use super::{fixed, views};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, SqlState, sqlstate};
 use crate::row::compound::CompoundType;
 use crate::row::datum::Datum;
@@ -10,6 +11,7 @@ use crate::row::type_table::TYPES;
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::{Spelling, identifier, split_name};
 use crate::sql::bind::{resolve_type, rules_in, with_precision};
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::lookup::{CatalogScope, extension_of};
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::catalog::stored::StoredSql;
@@ -190,6 +192,10 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
     let path = &context.facts.search_path;
     let temporary = path.iter().find(|own| schema == Some(PG_TEMP) && is_temporary(own));
     let schema = temporary.map(String::as_str).or(schema);
+    let named = schema.filter(|name| *name != context.facts.temporary.schema());
+    if let Some(own) = named.and_then(|name| catalog.schema(context.facts.database.oid, name)) {
+        context.authorize(&catalog, Operation::Whole(privilege::USAGE), own.oid)?;
+    }
     if let Some(found) = catalog.relation(context.facts.database.oid, path, schema, name) {
         return Ok(Some(found.oid()));
     }

@@ -8,9 +8,12 @@ use super::partitions::bound_text;
 use super::rows::Source;
 use super::statistics::rows_and_pages;
 use super::{ACCESS_METHODS, definition, system};
+use crate::auth::privilege;
+use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::types::DataType;
+use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{
     ColumnDescriptor, Generated, IndexDescriptor, SequenceDescriptor, TableDescriptor,
 };
@@ -364,9 +367,20 @@ pub(super) fn each_sequence<'a>(
     })
 }
 
-pub(super) fn sequences(source: &Source<'_>) -> Vec<Row> {
+/// Returns the last value of a sequence. It is NULL before the first one, and if the role may not use the sequence.
+async fn last_value(source: &Source<'_>, sequence: &SequenceDescriptor) -> Result<Datum, SqlError> {
+    let (services, rights) = (&source.context.services, privilege::SELECT | privilege::USAGE);
+    let authority = source.context.authority(&source.catalog);
+    if authority.authorize(Operation::Whole(rights), sequence.oid).is_err() {
+        return Ok(Datum::Null);
+    }
+    let (last, is_called) = services.numbers.state(&services.source, sequence).await?;
+    Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
+}
+
+pub(super) async fn sequences(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
     let plain = source.view.name == "pg_sequence";
-    let line = |sequence: &SequenceDescriptor| {
+    let line = |sequence: &SequenceDescriptor, last: Datum| {
         if plain {
             source
                 .line()
@@ -392,11 +406,16 @@ pub(super) fn sequences(source: &Source<'_>) -> Vec<Row> {
                 .int8("increment_by", sequence.increment)
                 .bool("cycle", sequence.cycle)
                 .int8("cache_size", sequence.cache)
-                .set("last_value", Datum::Null)
+                .set("last_value", last)
                 .done()
         }
     };
-    each_sequence(source).map(line).collect()
+    let mut rows = Vec::new();
+    for sequence in each_sequence(source) {
+        let last = if plain { Datum::Null } else { last_value(source, sequence).await? };
+        rows.push(line(sequence, last));
+    }
+    Ok(rows)
 }
 
 /// Returns the name of a role.

@@ -23,6 +23,12 @@ fn type_name(context: &ExecContext, ty: &DataType) -> String {
     names::name_of(context, &DataType::Regtype, ty.oid()).unwrap_or_else(|| ty.name())
 }
 
+/// Returns the name of a type as it was declared: that of the domain, if there is one.
+fn declared_type(context: &ExecContext, ty: &DataType, domain: Option<u32>) -> String {
+    let name = domain.and_then(|oid| names::name_of(context, &DataType::Regtype, oid));
+    name.unwrap_or_else(|| type_name(context, ty))
+}
+
 /// Returns the name of a routine with the types of its input parameters.
 pub(crate) fn routine_signature(context: &ExecContext, routine: &RoutineDescriptor) -> String {
     let types: Vec<_> = routine.signature().map(|ty| type_name(context, ty)).collect();
@@ -90,7 +96,7 @@ pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
             .text("proparallel", &options.parallel.to_string())
             .int2("pronargs", own.signature().count())
             .int2("pronargdefaults", all.iter().flat_map(|own| &own.default).count())
-            .oid("prorettype", own.returns.oid())
+            .oid("prorettype", own.domain.unwrap_or(own.returns.oid()))
             .set(
                 "proargtypes",
                 Datum::array(
@@ -257,7 +263,8 @@ fn listed(
             .as_ref()
             .filter(|_| with_defaults)
             .map(|text| format!(" DEFAULT {}", names::expression(context, text)));
-        format!("{mode}{name}{}{}", type_name(context, &own.ty), default.unwrap_or_default())
+        let ty = declared_type(context, &own.ty, own.domain);
+        format!("{mode}{name}{ty}{}", default.unwrap_or_default())
     };
     routine
         .parameters
@@ -277,7 +284,7 @@ fn result(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> 
         format!(
             "{}{}",
             if routine.options.returns_set { "SETOF " } else { "" },
-            type_name(context, &routine.returns)
+            declared_type(context, &routine.returns, routine.domain)
         )
     })
 }

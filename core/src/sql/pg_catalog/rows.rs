@@ -71,7 +71,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
             types::constraints(source),
         ]
         .concat(),
-        (_, "pg_sequence" | "pg_sequences") => relations::sequences(source),
+        (_, "pg_sequence" | "pg_sequences") => relations::sequences(source).await?,
         (_, "pg_tables") => relations::tables(source),
         (_, "pg_stat_user_tables" | "pg_stat_all_tables") => relations::table_statistics(source),
         (_, "pg_indexes") => relations::index_texts(source),

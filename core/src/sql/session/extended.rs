@@ -15,6 +15,7 @@ use super::session::{Flow, Session};
 use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
+use crate::row::bounds::InputSize;
 use crate::row::datetime::Moment;
 use crate::row::datum::Datum;
 use crate::row::enums::USER_TYPES_START;
@@ -357,10 +358,12 @@ impl Session {
         let hot = self.settings.hot();
         let now = wire::moment_micros(self.services.clock.now().wall);
         let moment = Moment { now, zone: &hot.zone, style: hot.style };
+        let mut size = InputSize::default();
         let decode = |at: usize| match &values[at] {
             None => Ok(Datum::Null),
             Some(bytes) => {
-                wire::decode_parameter(&prepared.parameters[at], formats.of(at), bytes, &moment)
+                let ty = &prepared.parameters[at];
+                size.counted(wire::decode_parameter(ty, formats.of(at), bytes, &moment)?)
             }
         };
         (0..wanted).map(decode).collect()

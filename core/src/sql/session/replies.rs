@@ -13,6 +13,8 @@ use crate::sql::protocol::{ClientReply, DataRows, NoticeSeverity, TransactionSta
 
 /// Size at which buffered replies are sent, in bytes.
 const BURST_BYTES_MAX: usize = 64 << 10;
+/// The estimated length of one column in a RowDescription message, in bytes.
+const FIELD_BYTES: usize = 48;
 
 /// Initial capacities for the replies and the rows of a request. Most results are short.
 const REPLIES_CAPACITY: usize = 6;
@@ -58,7 +60,12 @@ impl Replies {
         if self.pending.is_empty() {
             self.pending.reserve(REPLIES_CAPACITY);
         }
-        self.pending_bytes += 32;
+        self.pending_bytes += match &reply {
+            ClientReply::RowDescription(fields) => 32 + FIELD_BYTES * fields.len(),
+            ClientReply::ParameterDescription(types) => 32 + 4 * types.len(),
+            ClientReply::Notice(_, notice) => 32 + notice.size_bytes(),
+            _ => 32, // short, or counted by the caller
+        };
         self.pending.push(reply);
     }
 

@@ -36,8 +36,12 @@ use crate::txn::advisory::AdvisoryLocks;
 use crate::txn::notify::Listener;
 use crate::txn::types::LockWait;
 
+/// The least work of providing a [`Need`], in rows.
+const NEED_ROWS: usize = 10;
 /// Maximum number of notices of one statement.
 const NOTICES_MAX: usize = 1_000;
+/// Size of their texts above which large ones are dropped, in bytes. All are sent at once.
+const NOTICE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of calls of `set_config` in one statement.
 const SETTING_CHANGES_MAX: usize = 10_000;
 
@@ -155,9 +159,13 @@ impl ExecContext {
     /// Adds a notice. It is sent to the client at the end of the statement.
     pub(crate) fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
         let mut notices = self.notices.borrow_mut();
-        let texts = [Some(&notice.message), notice.detail.as_ref(), notice.hint.as_ref()];
+        let bytes = notice.size_bytes();
+        let is_small = bytes <= NOTICE_BYTES_MAX / NOTICES_MAX;
         if notices.len() < NOTICES_MAX
-            && self.charge(texts.into_iter().flatten().map(String::len).sum()).is_ok()
+            && (is_small
+                || bytes + notices.iter().map(|(_, own)| own.size_bytes()).sum::<usize>()
+                    <= NOTICE_BYTES_MAX)
+            && self.charge(bytes).is_ok()
         {
             notices.push((severity, notice));
         }
@@ -224,6 +232,22 @@ impl ExecContext {
         Ok(())
     }
 
+    /// Runs work while the caller holds so many bytes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::charge`] and of the work.
+    pub(crate) async fn holding<T>(
+        &self,
+        bytes: usize,
+        work: impl Future<Output = Result<T, SqlError>>,
+    ) -> Result<T, SqlError> {
+        self.charge(bytes)?;
+        let result = work.await;
+        self.release(bytes);
+        result
+    }
+
     /// Returns the memory charged to the statement in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes.get()
@@ -255,7 +279,8 @@ impl ExecContext {
 
     /// Returns a new, unique object id.
     pub(crate) async fn new_number(&self) -> Result<u32, SqlError> {
-        self.services.clock.resume_foreground();
+        self.pause_if_spent().await;
+        self.services.clock.continue_in_foreground();
         self.services
             .numbers
             .object(&self.services.source)
@@ -282,8 +307,9 @@ impl ExecContext {
     /// Provides what an expression needs.
     pub(crate) async fn fetch(&self, need: Need) -> Result<(), SqlError> {
         let source = &self.services.source;
+        self.tick(NEED_ROWS).await;
         // A sequence's values are taken in a separate transaction, whose commit holds a latch.
-        self.services.clock.resume_foreground();
+        self.services.clock.continue_in_foreground();
         if !matches!(need, Need::Values(_)) {
             self.open.volatile.forbid_repeat();
         }

@@ -150,7 +150,7 @@ impl Services {
     pub(crate) async fn parsed<T: Send + 'static>(
         &self,
         text: &str,
-        parse: fn(&str) -> Result<T, SqlError>,
+        parse: impl FnOnce(&str) -> Result<T, SqlError> + Send + 'static,
     ) -> Result<T, SqlError> {
         if !(LONG_TEXT_BYTES..=limit::STATEMENT_BYTES_MAX).contains(&text.len()) {
             return parse(text);

@@ -136,6 +136,9 @@ pub(crate) fn fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fiel
     }
 }
 
+/// A record with so many fields is too long for every table. Its further fields are not read.
+const FIELDS_MAX: usize = crate::base::limit::COLUMNS_MAX + 1;
+
 fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>, SqlError> {
     let mut fields = Vec::with_capacity(16);
     let mut at = 0;
@@ -143,7 +146,8 @@ fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>
         && memchr::memchr2(b'\\', 0, record).is_none()
         && let Ok(line) = std::str::from_utf8(record)
     {
-        for end in memchr::memchr_iter(options.delimiter, record).chain([record.len()]) {
+        let ends = memchr::memchr_iter(options.delimiter, record).chain([record.len()]);
+        for end in ends.take(FIELDS_MAX) {
             fields.push(
                 Some(&line[at..end]).filter(|field| *field != options.null).map(Cow::Borrowed),
             );
@@ -176,7 +180,7 @@ fn text_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>
         } else {
             fields.push(Some(text(Cow::Owned(unescaped(raw)))?));
         }
-        if record.len() <= at {
+        if record.len() <= at || fields.len() == FIELDS_MAX {
             return Ok(fields);
         }
         at += 1; // skip the delimiter
@@ -243,7 +247,7 @@ fn csv_fields<'a>(record: &'a [u8], options: &CopyOptions) -> Result<Fields<'a>,
         };
         let is_null = !quoted && *field == *options.null.as_bytes();
         fields.push(if is_null { None } else { Some(text(field)?) });
-        if record.len() <= at {
+        if record.len() <= at || fields.len() == FIELDS_MAX {
             return Ok(fields);
         }
         at += 1; // skip the delimiter

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::format;
 use crate::base::error::SqlError;
 use crate::base::work;
+use crate::row::bounds::InputSize;
 use crate::row::datetime::{Moment, Zone};
 use crate::row::datum::Datum;
 use crate::row::style::TextStyle;
@@ -68,13 +69,16 @@ impl RecordConverter {
             BatchEncoder::new(table, 0..table.indexes.len()),
             vec![Datum::Null; table.columns.len()],
         );
+        let mut size = InputSize::default();
         for (low, (_, record)) in (low..).zip(records.iter()) {
             let fields = format::fields(record, &self.options)
                 .ok()
                 .filter(|fields| fields.len() == self.columns.len())?;
             for (field, at) in fields.iter().zip(&self.columns) {
                 row[*at] = match field {
-                    Some(text) => field_value(&table.columns[*at].ty, text, &moment).ok()?,
+                    Some(text) => size
+                        .counted(field_value(&table.columns[*at].ty, text, &moment).ok()?)
+                        .ok()?,
                     None => Datum::Null,
                 };
             }

@@ -1,5 +1,6 @@
 //! COPY FROM STDIN: parses records and inserts them as rows.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
 use super::binary::RowReader;
@@ -7,6 +8,7 @@ use super::format::{self, Fields, Splitter};
 use super::parallel::{ParallelRecords, field_value};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::binary::read_binary;
+use crate::row::bounds::InputSize;
 use crate::row::datetime::Moment;
 use crate::row::datum::Datum;
 use crate::sql::catalog::descriptor::TableDescriptor;
@@ -196,11 +198,13 @@ impl<'a> CopyIn<'a> {
             let table = Rc::clone(&self.table);
             let place = |error, line| in_line(error, &table.name, line, None);
             let Some(fields) = next.map_err(|error| place(error, line + 1))? else { break };
-            let mut row = vec![Datum::Null; table.columns.len()];
+            let (mut row, mut size) =
+                (vec![Datum::Null; table.columns.len()], InputSize::default());
             for (field, ordinal) in fields.into_iter().zip(&self.columns) {
                 let Some(bytes) = field else { continue };
                 let column = &table.columns[*ordinal];
-                row[*ordinal] = read_binary(&column.ty, &bytes).map_err(|error| {
+                let value = read_binary(&column.ty, &bytes).and_then(|value| size.counted(value));
+                row[*ordinal] = value.map_err(|error| {
                     let place = format!("COPY {}, line {line}, column {}", table.name, column.name);
                     with_context(error, place)
                 })?;
@@ -217,7 +221,7 @@ impl<'a> CopyIn<'a> {
 
     async fn row(
         &self,
-        fields: Fields<'_>,
+        mut fields: Fields<'_>,
         line: u64,
         shown: &dyn Fn() -> String,
     ) -> Result<Vec<Datum>, SqlError> {
@@ -225,6 +229,11 @@ impl<'a> CopyIn<'a> {
             let error = SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message);
             in_line(error, &self.table.name, line, Some(&shown()))
         };
+        // An empty line is one empty field, or a row without columns.
+        let is_empty = |field: &Option<Cow<'_, str>>| field.as_deref().is_none_or(str::is_empty);
+        if self.columns.is_empty() && fields.len() == 1 && is_empty(&fields[0]) {
+            fields.clear();
+        }
         if self.columns.len() < fields.len() {
             return Err(bad("extra data after last expected column".to_owned()));
         }
@@ -238,11 +247,13 @@ impl<'a> CopyIn<'a> {
             zone: &facts.zone,
             style: facts.style,
         };
-        let mut row = vec![Datum::Null; self.table.columns.len()];
+        let (mut row, mut size) =
+            (vec![Datum::Null; self.table.columns.len()], InputSize::default());
         for (field, ordinal) in fields.into_iter().zip(&self.columns) {
             let Some(text) = field else { continue };
             let column = &self.table.columns[*ordinal];
-            let value = field_value(&column.ty, &text, &moment);
+            let value =
+                field_value(&column.ty, &text, &moment).and_then(|value| size.counted(value));
             row[*ordinal] = value.map_err(|error| {
                 let place = format!("{line}, column {}: \"{text}\"", column.name);
                 with_context(error, format!("COPY {}, line {place}", self.table.name))

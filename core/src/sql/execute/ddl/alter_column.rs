@@ -12,7 +12,7 @@ use crate::row::datum::Datum;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
 use crate::sql::bind::{StoredKind, bind_conversion, bind_default, rules_in};
-use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated};
+use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::error::SUCCESS;
@@ -221,11 +221,9 @@ async fn set_type(
     using: Option<&ast::Expr>,
 ) -> Result<(), SqlError> {
     let to = planned::data_type(name, change.context).await?;
-    let column = change.new.columns[ordinal].clone();
-    if to.is_pseudo() {
-        let message = format!("column \"{}\" has pseudo-type {}", column.name, to.name());
-        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
-    }
+    let before = Rc::new(change.new.clone());
+    let column = &before.columns[ordinal];
+    check_conversion(column, &to, using)?;
     check_users(change, ordinal).await?;
     let facts = PlanFacts::of(change.context).await?;
     let old = change.old.value.columns.iter().position(|old| old.id == column.id);
@@ -252,7 +250,7 @@ async fn set_type(
             return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
         }
         let options = SequenceOptions { ty: Some(name.clone()), ..SequenceOptions::default() };
-        change_sequences(change, &column, &options).await?;
+        change_sequences(change, column, &options).await?;
     }
     let is_plain = is_column(&value, old);
     let rules = rules_in(name, &facts);
@@ -264,35 +262,58 @@ async fn set_type(
     if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
         change.converts = true;
         change.values[ordinal] = value;
+        change.not_null.extend((!column.nullable).then_some(column.id));
         let reads = change.new.checks.iter().filter(|check| check.columns.contains(&column.id));
         change.checks.extend(reads.filter(|check| check.valid).map(|check| check.oid));
     }
+    let keeps_precision = column.rules.precision.unwrap_or(6) <= rules.precision.unwrap_or(6);
+    let stays_equal = is_plain && keeps_precision && keeps_values(&column.ty, &to);
     change.new.columns[ordinal].ty = to;
-    check_references(change, column.id, &column.name, is_plain).await?;
+    check_references(change, column.id, &column.name, stays_equal).await?;
     change.context.open.catalog().await?;
-    resolve_users(change, ordinal)?;
-    super::index::retype(&mut change.new, ordinal, change.context)
+    resolve_users(change, &before, ordinal)?;
+    super::index::retype((&before, &mut change.new), ordinal, change.context)
 }
 
-/// Resolves the constraints that read a column, and its own expression, for its new type.
-fn resolve_users(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
-    let (table, context) = (Rc::new(change.new.clone()), change.context);
-    let column = &mut change.new.columns[ordinal];
-    for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
-        check.expr = resolve_again(&check.expr, (&table, StoredKind::Check(&table)), context)?.0;
+/// Fails if a column cannot have a type, or cannot get its values from `USING`.
+fn check_conversion(
+    column: &ColumnDescriptor,
+    to: &DataType,
+    using: Option<&ast::Expr>,
+) -> Result<(), SqlError> {
+    if to.is_pseudo() {
+        let message = format!("column \"{}\" has pseudo-type {}", column.name, to.name());
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
-    if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
-        *own = resolve_again(own, (&table, StoredKind::Computed(&table, ordinal)), context)?.0;
+    if column.is_computed() && using.is_some() {
+        return Err(SqlError::unsupported("USING for a generated column"));
     }
     Ok(())
 }
 
-/// Fails if a new type or new values of a column could violate foreign keys. `is_plain` means that the values stay equal.
+/// Resolves the constraints that read a column, and its own expression, for its new type.
+fn resolve_users(
+    change: &mut TableChange<'_>,
+    before: &Rc<TableDescriptor>,
+    ordinal: usize,
+) -> Result<(), SqlError> {
+    let (table, context) = (Rc::new(change.new.clone()), change.context);
+    let column = &mut change.new.columns[ordinal];
+    for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
+        check.expr = resolve_again(&check.expr, (before, StoredKind::Check(&table)), context)?.0;
+    }
+    if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
+        *own = resolve_again(own, (before, StoredKind::Computed(&table, ordinal)), context)?.0;
+    }
+    Ok(())
+}
+
+/// Fails if a new type or new values of a column could violate foreign keys.
 async fn check_references(
     change: &TableChange<'_>,
     id: u16,
     name: &str,
-    is_plain: bool,
+    stays_equal: bool,
 ) -> Result<(), SqlError> {
     let (table, catalog) = (&change.new, change.context.open.catalog().await?);
     let own = table.foreign_keys.iter().filter(|key| key.columns.contains(&id));
@@ -311,8 +332,8 @@ async fn check_references(
             foreign_key::check_columns(other, table, key)?;
         }
     }
-    if 0 < count && !is_plain {
-        let what = format!("new values for column \"{name}\" of a foreign key");
+    if 0 < count && !stays_equal {
+        let what = format!("a change of the values of column \"{name}\" in a foreign key");
         return Err(SqlError::unsupported(what));
     }
     Ok(())
@@ -324,6 +345,16 @@ fn is_column(value: &Expr, column: usize) -> bool {
         Expr::Column(at) => *at == column,
         Expr::Cast { expr, .. } => is_column(expr, column),
         _ => false, // changes the value
+    }
+}
+
+/// Whether the conversion of a key gives an equal value if it succeeds. Others round.
+fn keeps_values(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Numeric { precision: from }, DataType::Numeric { precision: Some((_, to)) }) => {
+            from.is_some_and(|(_, from)| from <= *to)
+        }
+        _ => true, // fails for a value that does not fit
     }
 }
 

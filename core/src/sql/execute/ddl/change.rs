@@ -30,8 +30,8 @@ use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
 use crate::sql::catalog::store::Locked;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::planned::PlanFacts;
-use crate::sql::execute::rules;
 use crate::sql::execute::run::evaluated;
+use crate::sql::execute::{reference, rules};
 use crate::sql::parse::ast::Name;
 use crate::sql::statement::context::ExecContext;
 
@@ -331,9 +331,12 @@ impl<'a> TableChange<'a> {
         {
             names::hold_type(context, column.user_type()).await?;
         }
+        let rewrites = self.converts || self.moves;
+        if rewrites {
+            reference::settle_table(self.new.oid, context).await?;
+        }
         lock::fence(context, &self.old).await?;
         self.new.version += 1;
-        let rewrites = self.converts || self.moves;
         if rewrites {
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
@@ -349,7 +352,7 @@ impl<'a> TableChange<'a> {
         let filling = Filling {
             values: self.converts.then(|| self.values.clone()),
             not_null: columns
-                .filter(|(_, column)| self.not_null.contains(&column.id))
+                .filter(|(_, column)| !column.nullable && self.not_null.contains(&column.id))
                 .map(|(at, _)| at)
                 .collect(),
             checks: checks

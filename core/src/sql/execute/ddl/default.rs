@@ -1,12 +1,11 @@
 //! The default of a column, a domain or a parameter.
 
-use super::definition::resolve;
+use super::definition::{is_same, resolve};
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::datetime::Zone;
-use crate::row::eval::{EvalContext, Expr as BoundExpr, const_fold};
+use crate::row::eval::Expr as BoundExpr;
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::{Spelling, quoted};
-use crate::sql::bind::{Definer, StoredKind, bind_default, define, print};
+use crate::sql::bind::{Definer, StoredKind, define, define_into, print};
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 use crate::sql::catalog::stored::StoredSql;
 use crate::sql::execute::planned::PlanFacts;
@@ -46,13 +45,20 @@ pub(super) async fn stored(
     }
     let (facts, kind) = (PlanFacts::of(context).await?, StoredKind::Value(&column.ty));
     let (written, (bound, ty)) = resolve(source, kind, context)?;
+    // The bound form contains the present defaults of a routine's parameters.
+    let mut routines = written.uses().filter_map(|oid| facts.catalog.routine(oid));
+    let has_defaults = routines.any(|own| own.parameters.iter().any(|own| own.default.is_some()));
+    drop(routines);
     let again = printed(expr, (&bound, &ty), spelling(context, &facts.catalog))
+        .filter(|_| !has_defaults)
         .and_then(|text| define(&text, kind, Definer::new(&facts, context)).ok())
-        .filter(|(_, (again, _))| comparable(again.clone()) == comparable(bound));
-    let stored = again.map_or(written, |(stored, _)| stored);
-    bind_default(&stored, &column.ty, &column.name, &facts).map_err(|mut error| {
+        .filter(|(_, (again, _))| is_same(again, &bound));
+    let mut stored = again.map_or(written, |(stored, _)| stored);
+    // The cast to the column's type reads further literals, such as the fields of a row.
+    let assigned = StoredKind::Default(&column.ty, &column.name);
+    define_into(&mut stored, assigned, Definer::new(&facts, context)).map_err(|mut error| {
         error.message = error.message.replace(" but expression ", " but default expression ");
-        error
+        error.without_position()
     })?;
     Ok(stored)
 }
@@ -87,20 +93,4 @@ fn printed(
         ExprKind::Function(call) if call.bare => Some(call.name.to_string().to_uppercase()),
         _ => print::printed(bound, &[], false, spelling).ok(), // has the form of its bound tree
     }
-}
-
-/// Computes the constant parts, and marks all casts as explicit ones. The mark only matters for types with a maximum
-/// length.
-fn comparable(mut expr: BoundExpr) -> BoundExpr {
-    mark(&mut expr);
-    const_fold(expr, &EvalContext::new(&Zone::default()))
-}
-
-fn mark(expr: &mut BoundExpr) {
-    if let BoundExpr::Cast { to, explicit, .. } = expr
-        && to.typmod() == -1
-    {
-        *explicit = true;
-    }
-    expr.children_mut().into_iter().for_each(mark);
 }

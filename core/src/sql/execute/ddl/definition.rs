@@ -1,13 +1,16 @@
 //! Resolves the expressions of a statement that the catalog will store.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
+use crate::base::budget;
 use crate::base::error::SqlError;
+use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
-use crate::row::eval::Expr;
+use crate::row::eval::{EvalContext, Expr, const_fold};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::split_name;
-use crate::sql::bind::{Definer, LiteralReader, StoredKind, define};
+use crate::sql::bind::{Definer, LiteralReader, StoredKind, bind_stored, define, print};
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::stored::StoredSql;
 use crate::sql::execute::planned::PlanFacts;
@@ -58,17 +61,48 @@ impl LiteralReader for NewTable<'_> {
     }
 }
 
-/// Resolves an expression again after the type of one of its columns has changed. It can call no other routines than
-/// before.
+/// Resolves an expression again after the type of one of its columns has changed. `before` is its table without that
+/// change. It can call no other routines than before, and its constants keep their types.
 pub(super) fn resolve_again(
     stored: &StoredSql,
-    (table, kind): (&TableDescriptor, StoredKind<'_>),
+    (before, kind): (&Rc<TableDescriptor>, StoredKind<'_>),
     context: &ExecContext,
 ) -> Result<Defined, SqlError> {
     let facts = PlanFacts::held(context)?;
-    let spelling = spelling(context, &facts.catalog);
-    let text = spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, table));
-    let routines: Vec<_> = stored.uses().collect();
-    let definer = Definer { routines: Some(&routines), ..Definer::new(&facts, context) };
-    define(&text, kind, definer).map_err(SqlError::without_position)
+    let (spelling, routines) = (spelling(context, &facts.catalog), Vec::from_iter(stored.uses()));
+    let define = |text: &str, kind| {
+        define(text, kind, Definer { routines: Some(&routines), ..Definer::new(&facts, context) })
+    };
+    // The printed form names the type of each constant.
+    let typed = || {
+        let (bound, _) = bind_stored(stored, StoredKind::Key(before), &facts).ok()?;
+        let text = print::printed(&bound, &before.columns, false, spelling).ok()?;
+        let (_, (again, _)) = define(&text, StoredKind::Key(before)).ok()?;
+        is_same(&again, &bound).then_some(text)
+    };
+    let written =
+        || spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, before));
+    // The expression of a computed column does not read that column.
+    let text = if let StoredKind::Computed(..) = kind { None } else { typed() };
+    define(&text.unwrap_or_else(written), kind).map_err(SqlError::without_position)
+}
+
+/// Whether two expressions are equal after their constant parts are computed. It does not matter whether a cast is
+/// explicit, except for types with a maximum length.
+pub(super) fn is_same(one: &Expr, other: &Expr) -> bool {
+    let comparable = |expr: &Expr| {
+        let mut expr = expr.clone();
+        mark_casts(&mut expr);
+        const_fold(expr, &EvalContext::new(&Zone::default()))
+    };
+    budget::bounded(|| Ok(comparable(one) == comparable(other))).unwrap_or(false)
+}
+
+fn mark_casts(expr: &mut Expr) {
+    if let Expr::Cast { to, explicit, .. } = expr
+        && to.typmod() == -1
+    {
+        *explicit = true;
+    }
+    expr.children_mut().into_iter().for_each(mark_casts);
 }

@@ -176,9 +176,10 @@ pub(super) async fn change(
         let message = "grant options can only be granted to roles";
         return Err(SqlError::new(sqlstate::INVALID_GRANT_OPERATION, message));
     }
+    let columns: usize = change.rights.iter().map(|(_, columns)| columns.len()).sum();
     for object in objects(change, context, &catalog)? {
         let wanted = wanted(change, &object, &catalog)?;
-        context.tick(wanted.len() * grantees.len()).await;
+        context.tick(columns + wanted.len() * grantees.len()).await;
         edit(object.of, context, |protection| {
             normalize(&object, protection);
             for (column, rights) in wanted {

@@ -100,8 +100,9 @@ fn check_immutable(bound: &crate::row::eval::Expr, is_predicate: bool) -> Result
 }
 
 /// Checks the indexes of a table after the type of a column has changed, and resolves their expressions again.
+/// `before` is the table without that change.
 pub(super) fn retype(
-    table: &mut TableDescriptor,
+    (before, table): (&Rc<TableDescriptor>, &mut TableDescriptor),
     ordinal: usize,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
@@ -111,7 +112,7 @@ pub(super) fn retype(
     {
         let again = |stored: &StoredSql, is_predicate| {
             let kind = StoredKind::of_index(&shared, is_predicate);
-            let (stored, (bound, ty)) = resolve_again(stored, (&shared, kind), context)?;
+            let (stored, (bound, ty)) = resolve_again(stored, (before, kind), context)?;
             check_immutable(&bound, is_predicate).map(|()| (stored, ty))
         };
         for key in &mut index.options.expressions {

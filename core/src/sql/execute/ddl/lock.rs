@@ -35,6 +35,8 @@ use crate::txn::types::LockWait;
 
 /// Maximum number of lookups while other transactions keep changing the object.
 pub(super) const BINDS_MAX: usize = 64;
+/// The work of locking an object and looking it up again, in rows. A statement may name very many objects.
+pub(super) const LOOKUP_ROWS: usize = 250;
 
 /// An object that a schema change can lock.
 pub(super) trait Lockable: Described {
@@ -85,6 +87,7 @@ pub(super) async fn bind_against<D: Lockable>(
 ) -> Result<Option<Locked<D>>, SqlError> {
     let (open, wait) = (&context.open, context.facts.wait);
     for _ in 0..BINDS_MAX {
+        context.tick(LOOKUP_ROWS).await;
         let Some(found) = find(&*open.catalog().await?)? else { return Ok(None) };
         if !found.is_stored() {
             return Err(SqlError::unsupported("this change of a partition")
@@ -147,6 +150,7 @@ async fn used(
 ) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
     let open = &context.open;
     for _ in 0..BINDS_MAX {
+        context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
         if open.txn.use_table(table.id, what) {

@@ -4,7 +4,7 @@
 //! close the table to other transactions, as a schema change does. There are two ways to use a table and one lock
 //! against each, so some modes exclude more than in PostgreSQL (`docs/SQL.md`).
 
-use super::lock::{BINDS_MAX, used_table};
+use super::lock::{BINDS_MAX, LOOKUP_ROWS, used_table};
 use super::names;
 use crate::auth::privilege::{self, Rights};
 use crate::base::error::{SqlError, sqlstate};
@@ -63,6 +63,7 @@ async fn lock_one(
     };
     let open = &context.open;
     for _ in 0..BINDS_MAX {
+        context.tick(LOOKUP_ROWS).await;
         let table = names::table(context, &*open.catalog().await?, name)?;
         if !open.is_new(table.id) {
             open.txn.lock_table(table.id, against, wait).await?;

@@ -89,7 +89,8 @@ async fn new_bound(
             return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
         }
     };
-    if !bound.overlaps(&bound)
+    let overlaps = bound.overlap_test();
+    if !overlaps(&bound)
         || matches!(
             bound,
             PartitionBound::Range(Some(Datum::Null), _)
@@ -99,10 +100,15 @@ async fn new_bound(
         let message = format!("empty range bound specified for partition \"{name}\"");
         return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
     }
-    if let Some(other) = own.parts.iter().find(|part| part.bound.overlaps(&bound)) {
-        let message = format!("partition \"{name}\" would overlap partition \"{}\"", other.name);
-        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+    for other in &own.parts {
+        context.pause_if_spent().await;
+        if overlaps(&other.bound) {
+            let message =
+                format!("partition \"{name}\" would overlap partition \"{}\"", other.name);
+            return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+        }
     }
+    drop(overlaps);
     if PARTITIONS_MAX <= own.parts.len() {
         let message = format!("a table can have at most {PARTITIONS_MAX} partitions");
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
@@ -263,6 +269,7 @@ pub(super) async fn attach(
     for oid in parts.chain(old.foreign_keys.iter().map(|own| own.oid)) {
         comment::remove_on(context, &catalog, oid).await?;
     }
+    reference::settle_table(old.oid, context).await?;
     super::drop::remove_table(context, &locked).await?;
     context.open.catalog_changed();
     let part = add(table, (old.oid, &old.schema, &old.name), bound, context).await?;
@@ -286,6 +293,7 @@ pub(super) async fn detach(
         let message = format!("relation \"{name}\" is not a partition of relation \"{table}\"");
         return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
     };
+    reference::settle_table(parent.oid, context).await?;
     remove(oids, context).await?;
     create_detached(&part, &parent, context).await?;
     let catalog = context.open.catalog().await?;

@@ -16,7 +16,7 @@ use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::parse::ast::{
     AlterTableAction, CommentTarget, CreateRole, Drop, GrantTarget, MemberChange, Name,
     ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart, RoutineName,
-    SecurityStatement, SequenceOptions, Statement,
+    SecurityStatement, SequenceOptions, Statement, TableLockMode,
 };
 use crate::sql::statement::context::ExecContext;
 
@@ -75,14 +75,17 @@ impl Permit<'_> {
                     self.own_object(*kind, name)
                 }
             }),
-            Statement::Truncate { tables, .. } => tables.iter().try_for_each(|(name, _)| {
-                self.relation(name, Operation::Whole(privilege::TRUNCATE))
-            }),
+            Statement::Truncate { tables, .. } => {
+                tables.iter().try_for_each(|(name, _)| self.close(name, privilege::TRUNCATE))
+            }
             Statement::Lock(lock) => {
                 let rights = super::lock_table::rights(lock.mode);
-                lock.tables
-                    .iter()
-                    .try_for_each(|name| self.relation(name, Operation::Whole(rights)))
+                lock.tables.iter().try_for_each(|name| match lock.mode {
+                    TableLockMode::AccessShare
+                    | TableLockMode::RowShare
+                    | TableLockMode::RowExclusive => self.relation(name, Operation::Whole(rights)),
+                    _ => self.close(name, rights), // excludes other transactions
+                })
             }
             Statement::Comment(_) | Statement::Vacuum(_) | Statement::Analyze(_) => Ok(()),
             Statement::Object(own) => self.object(own),
@@ -320,6 +323,15 @@ impl Permit<'_> {
 
     fn relation(&self, name: &ObjectName, operation: Operation) -> Permitted {
         self.need(self.find(ObjectKind::Table, name), operation)
+    }
+
+    /// Authorizes a statement that closes a table to others. For a partition, that closes its whole table.
+    fn close(&self, name: &ObjectName, rights: Rights) -> Permitted {
+        self.relation(name, Operation::Whole(rights))?;
+        let table = names::table(self.context, self.catalog, name).ok();
+        table.and_then(|table| table.partition).map_or(Ok(()), |(whole, _)| {
+            self.context.authorize(self.catalog, Operation::Whole(rights), whole)
+        })
     }
 
     fn own(&self, name: &ObjectName) -> Permitted {

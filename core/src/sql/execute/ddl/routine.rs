@@ -32,7 +32,11 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
     let parameters = parameters(&create.parameters, context).await?;
     let facts = PlanFacts::of(context).await?;
     let returns = result(create, &parameters, &facts)?;
-    let domain = create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain);
+    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let domain = match outputs[..] {
+        [only] if !create.options.is_procedure => only.domain,
+        _ => create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain),
+    };
     let types = parameters.iter().map(|own| own.domain.or(own.ty.user_oid()));
     for used in types.chain([domain.or(returns.user_oid())]) {
         // The row type of a table has no descriptor of its own.
@@ -49,10 +53,11 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
         owner,
         parameters,
         returns,
+        domain,
         options: create.options.clone(),
     };
     if context.settings().show("check_function_bodies")? == "on" {
-        crate::sql::execute::routine::parsed(&new)?;
+        crate::sql::execute::routine::parsed(&new, context).await?;
     }
     let find = |catalog: &Catalog| {
         Ok(catalog
@@ -63,8 +68,8 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
     let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
     context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
     let old = &locked.value;
-    if (old.result(), old.options.returns_set, old.kind())
-        != (new.result(), new.options.returns_set, new.kind())
+    if (old.result(), old.domain, old.options.returns_set, old.kind())
+        != (new.result(), new.domain, new.options.returns_set, new.kind())
     {
         let hint = format!("Use DROP FUNCTION {} first.", routine_signature(context, old));
         let message = "cannot change return type of existing function";

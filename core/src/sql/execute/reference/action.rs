@@ -6,15 +6,15 @@ use super::link::ForeignLink;
 use crate::base::error::SqlError;
 use crate::replica::request::LockMode;
 use crate::row::datum::{Datum, Row};
+use crate::row::eval::are_identical;
 use crate::sql::catalog::foreign_key::ReferentialAction;
 use crate::sql::catalog::snapshot::Relation;
 use crate::sql::execute::planned::{self, PlanFacts};
 use crate::sql::execute::routine::trigger;
-use crate::sql::execute::write::{OldRow, TableWriter};
+use crate::sql::execute::write::TableWriter;
 use crate::sql::statement::command::RunningCommand;
 use crate::sql::statement::context::ExecContext;
-use crate::sql::statement::references::{ReplacedRow, encoded};
-use crate::txn::types::CommandNumber;
+use crate::sql::statement::references::ReplacedRow;
 
 /// Keys that were removed from a table, with their new values if the rows were updated.
 #[derive(Default)]
@@ -75,7 +75,9 @@ fn removed(link: &ForeignLink, action: ReferentialAction, rows: &[ReplacedRow]) 
         let own = if row.new.is_some() { link.key.on_update } else { link.key.on_delete };
         let old = link.parent_values(&row.old);
         let new = row.new.as_ref().map(|new| link.parent_values(new));
-        if own == action && !old.iter().any(Datum::is_null) && new.as_ref() != Some(&old) {
+        // An equal key in another form, such as 1.00 for 1.0, is a new key.
+        let is_kept = new.as_ref().is_some_and(|new| are_identical(new, &old));
+        if own == action && !old.iter().any(Datum::is_null) && !is_kept {
             removed.old.push(old);
             removed.new.push(new);
         }
@@ -110,13 +112,7 @@ async fn run(
             removed.old.into_iter().for_each(|key| keys.add(key));
             Ok(())
         }
-        ReferentialAction::Restrict => {
-            let _view = context.open.txn.view_newest().await?;
-            match link.referring(&removed.old, true, context).await?.first() {
-                Some((at, _)) => Err(link.still_referenced(&removed.old[*at], context)),
-                None => Ok(()),
-            }
-        }
+        ReferentialAction::Restrict => link.check_unreferenced(&removed.old, context).await,
         ReferentialAction::Cascade => cascade(link, removed, context).await,
         ReferentialAction::SetNull | ReferentialAction::SetDefault => {
             let is_default = action == ReferentialAction::SetDefault;
@@ -125,44 +121,13 @@ async fn run(
     }
 }
 
-/// Finds and locks the rows that refer to removed keys.
-async fn lock_referring(
-    link: &ForeignLink,
-    removed: &Removed,
-    lock: LockMode,
-    context: &Rc<ExecContext>,
-) -> Result<Vec<(usize, OldRow)>, SqlError> {
-    // The view ends before triggers fire, because their reads must be validated.
-    let _view = context.open.txn.view_newest().await?;
-    let found = link.referring(&removed.old, false, context).await?;
-    let keys = found.iter().map(|(_, row)| row.key.clone()).collect();
-    let newest = link
-        .child
-        .lock(&context.open.txn, keys, (lock, context.facts.wait), CommandNumber::NEWEST)
-        .await?;
-    let mut rows = Vec::with_capacity(found.len());
-    for ((at, old), now) in found.into_iter().zip(newest) {
-        let Some(now) = now else { continue };
-        if now.has_version(old.version) {
-            rows.push((at, old));
-            continue;
-        }
-        let values = link.child.decode(&now.row)?;
-        // The row may refer to another key now.
-        if encoded(&link.child_values(&values)) == encoded(&link.child_values(&old.values)) {
-            rows.push((at, OldRow { key: now.key, version: now.version, values }));
-        }
-    }
-    Ok(rows)
-}
-
 /// Deletes the referring rows, or changes their references to the new keys.
 async fn cascade(
     link: &ForeignLink,
     removed: Removed,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let rows = lock_referring(link, &removed, LockMode::Exclusive, context).await?;
+    let rows = link.lock_referring(&removed.old, LockMode::Exclusive, context).await?;
     let mut writer = TableWriter::for_changes(context, Rc::clone(&link.child));
     for (at, old) in rows {
         match &removed.new[at] {
@@ -223,7 +188,7 @@ async fn set_values(
         }
         false => None,
     };
-    let rows = lock_referring(link, &removed, LockMode::Exclusive, context).await?;
+    let rows = link.lock_referring(&removed.old, LockMode::Exclusive, context).await?;
     let mut writer = TableWriter::for_changes(context, Rc::clone(&link.child));
     for (_, old) in rows {
         let mut new = old.values.clone();

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::base::error::{SqlError, sqlstate};
+use crate::replica::request::LockMode;
 use crate::row::datum::{Datum, Row};
 use crate::shard::routing::IndexRef;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::foreign_key::ForeignKeyDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::execute::find::{LOOKS_MAX, changed_too_often};
 use crate::sql::execute::run::{Run, row_bytes};
 use crate::sql::execute::scan::{Scanner, key_value};
 use crate::sql::execute::write::OldRow;
@@ -18,7 +20,9 @@ use crate::sql::plan::{Access, ScanMethod, TableScan};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{ForeignKeyId, encoded};
 use crate::sql::statement::wire::text_of;
+use crate::txn::error::TxnError;
 use crate::txn::keys::RoutedKey;
+use crate::txn::types::{CommandNumber, Isolation};
 
 fn full_scan(table: &Rc<TableDescriptor>) -> TableScan {
     TableScan {
@@ -137,17 +141,75 @@ impl ForeignLink {
         pairs.map(|(value, at)| key_value(value, &columns[*at].ty)).collect()
     }
 
-    /// Returns the rows that refer to one of these keys, each with the position of its key. `keys` are values of the
-    /// referenced columns. Stops at the first row if `only_one` is set.
-    pub(super) async fn referring(
+    /// Finds and locks the newest rows that refer to removed keys, each with the position of its key. `keys` are values
+    /// of the referenced columns. With a lock that permits no change, it stops at the first row.
+    pub(super) async fn lock_referring(
         &self,
         keys: &[Row],
-        only_one: bool,
+        lock: LockMode,
         context: &Rc<ExecContext>,
     ) -> Result<Vec<(usize, OldRow)>, SqlError> {
-        let keys = keys.iter().enumerate();
-        let values = keys.filter_map(|(at, key)| Some((at, self.as_child(key)?))).collect();
-        self.rows_with(values, only_one, context).await
+        let (txn, memory_bytes) = (&context.open.txn, context.memory_bytes());
+        // An action must not change a row that the snapshot lacks. SERIALIZABLE commits at a later timestamp instead.
+        let snapshot = (context.open.isolation == Isolation::RepeatableRead
+            && lock != LockMode::KeyShared)
+            .then(|| txn.read_timestamp());
+        for _ in 0..LOOKS_MAX {
+            // The view ends before triggers fire, because their reads must be validated.
+            let _view = txn.view_newest().await?;
+            let values = keys.iter().enumerate();
+            let values = values.filter_map(|(at, key)| Some((at, self.as_child(key)?))).collect();
+            let mut rows = self.rows_with(values, lock == LockMode::KeyShared, context).await?;
+            if rows.is_empty() || self.lock_found(&mut rows, lock, context).await? {
+                let newest = rows.iter().filter_map(|(_, row)| row.version).max();
+                return match snapshot.zip(newest) {
+                    Some((snapshot, newest)) if snapshot < newest => {
+                        Err(TxnError::Serialization("a referring row is newer than the snapshot")
+                            .into())
+                    }
+                    _ => Ok(rows),
+                };
+            }
+            context.release_to(memory_bytes);
+        }
+        Err(changed_too_often())
+    }
+
+    /// Locks referring rows and replaces them by their newest versions. Returns `false` if one has lost its reference
+    /// or is missing. A missing row may still exist under another primary key.
+    async fn lock_found(
+        &self,
+        rows: &mut [(usize, OldRow)],
+        lock: LockMode,
+        context: &ExecContext,
+    ) -> Result<bool, SqlError> {
+        let keys = rows.iter().map(|(_, row)| row.key.clone()).collect();
+        let how = (lock, context.facts.wait);
+        let newest = self.child.lock(&context.open.txn, keys, how, CommandNumber::NEWEST).await?;
+        for ((_, old), now) in rows.iter_mut().zip(newest) {
+            let Some(now) = now else { return Ok(false) };
+            if now.has_version(old.version) {
+                continue;
+            }
+            let values = self.child.decode(&now.row)?;
+            if self.child_values(&values) != self.child_values(&old.values) {
+                return Ok(false);
+            }
+            *old = OldRow { key: now.key, version: now.version, values };
+        }
+        Ok(true)
+    }
+
+    /// Fails with 23503 if a row refers to one of the removed keys. Waits for a transaction that is deleting that row.
+    pub(super) async fn check_unreferenced(
+        &self,
+        keys: &[Row],
+        context: &Rc<ExecContext>,
+    ) -> Result<(), SqlError> {
+        match self.lock_referring(keys, LockMode::KeyShared, context).await?.first() {
+            Some((at, _)) => Err(self.still_referenced(&keys[*at], context)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the referring rows with these values, each with the number of its values.
@@ -230,7 +292,7 @@ impl ForeignLink {
     }
 
     /// Returns the error 23503 for a removed key with referring rows.
-    pub(super) fn still_referenced(&self, values: &[Datum], context: &ExecContext) -> SqlError {
+    fn still_referenced(&self, values: &[Datum], context: &ExecContext) -> SqlError {
         let (child, parent) = (&self.child.descriptor.name, &self.parent.descriptor.name);
         let name = &self.key.name;
         let message = format!(

@@ -16,4 +16,5 @@ mod settle;
 
 pub(super) use check::{check_early, find_missing};
 pub(super) use link::ForeignLink;
+pub(super) use settle::settle_table;
 pub(crate) use settle::{settle, settle_deferred};

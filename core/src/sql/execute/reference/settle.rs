@@ -13,7 +13,9 @@ use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::exclusion::check_new;
 use crate::sql::execute::routine::trigger;
 use crate::sql::statement::context::ExecContext;
-use crate::sql::statement::references::{ConstraintModes, KeyValues, PendingReferences};
+use crate::sql::statement::references::{
+    ConstraintModes, ForeignKeyId, KeyValues, PendingReferences,
+};
 
 /// Maximum number of actions that follow one statement, counted by table.
 const ACTIONS_MAX: usize = 10_000;
@@ -58,6 +60,34 @@ pub(crate) async fn settle_deferred(
         return Ok(());
     }
     Box::pin(check(pending, modes, context)).await
+}
+
+/// Performs the deferred checks of a table before its rows are converted or moved. They could not find the rows later.
+///
+/// # Errors
+///
+/// 23503 if a foreign key is violated.
+pub(in crate::sql::execute) async fn settle_table(
+    table: u32,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let mut pending = context.open.deferred().borrow().clone();
+    let is_referenced = |id: &ForeignKeyId| {
+        let mut keys = catalog.references_to(table).iter();
+        keys.any(|(child, at)| (child.oid, child.foreign_keys[*at].oid) == *id)
+    };
+    pending.added.retain(|id, _| id.0 == table);
+    pending.removed.retain(|id, _| is_referenced(id));
+    pending.entries.retain(|index, _| {
+        matches!(catalog.relation_by_oid(*index), Some(Relation::Index(own, _)) if own.oid == table)
+    });
+    if pending.is_empty() {
+        return Ok(());
+    }
+    let mut immediate = ConstraintModes::default();
+    immediate.set_all(false);
+    Box::pin(check(pending, &immediate, &Rc::new(context.child(Rc::from([]))))).await
 }
 
 async fn perform_actions(context: &Rc<ExecContext>) -> Result<(), SqlError> {
@@ -114,7 +144,6 @@ async fn check_removed(
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    let _view = txn.view_newest().await?;
     let (mut keys, mut rows): (Vec<_>, Vec<Row>) = Default::default();
     for row in values.rows {
         if let Some(key) = link.parent_key(&row)? {
@@ -122,11 +151,10 @@ async fn check_removed(
             rows.push(row);
         }
     }
+    let view = txn.view_newest().await?;
     let found = txn.get_routed(link.place(), &keys, LockMode::None, wait).await?;
+    drop(view);
     let gone = rows.into_iter().zip(found).filter(|(_, found)| found.is_none());
     let gone: Vec<Row> = gone.map(|(row, _)| row).collect();
-    match link.referring(&gone, true, context).await?.first() {
-        Some((at, _)) => Err(link.still_referenced(&gone[*at], context)),
-        None => Ok(()),
-    }
+    link.check_unreferenced(&gone, context).await
 }

@@ -4,7 +4,7 @@ use super::frame::{CallFrame, CompiledCode};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
-use crate::row::eval::{Expr, eval};
+use crate::row::eval::{Expr, cast, eval};
 use crate::row::record::Record;
 use crate::row::types::DataType;
 use crate::sql::bind::{Names, StoredKind, bind_stored, restricted};
@@ -13,7 +13,7 @@ use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::{DomainDefinition, TypeDescriptor, TypeRules, TypeShape};
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::execute::run::{StackChecked, evaluated};
+use crate::sql::execute::run::{StackChecked, evaluated, evaluated_once};
 use crate::sql::parse::ast::{Query, Statement};
 use crate::sql::parse::plpgsql::program::RoutineCode;
 use crate::sql::parse::plpgsql::{parse_plpgsql, parse_sql, sql_code};
@@ -26,15 +26,19 @@ fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParame
 }
 
 /// Parses the code of a routine.
-pub(in crate::sql::execute) fn parsed(
+pub(in crate::sql::execute) async fn parsed(
     routine: &RoutineDescriptor,
+    context: &ExecContext,
 ) -> Result<RoutineCode, SqlError> {
-    let names: Vec<_> = match routine.returns {
-        DataType::Trigger => super::trigger::VARIABLES.into(),
-        _ => variables(routine).map(|own| own.name.as_str()).collect(),
+    let names: Vec<String> = match routine.returns {
+        DataType::Trigger => super::trigger::VARIABLES.map(str::to_owned).into(),
+        _ => variables(routine).map(|own| own.name.clone()).collect(),
     };
     let parse = if routine.options.is_plpgsql { parse_plpgsql } else { parse_sql };
-    parse(&routine.options.body, &routine.name, &names).map_err(SqlError::without_position)
+    let name = routine.name.clone();
+    let parse =
+        move |text: &str| parse(text, &name, &names.iter().map(String::as_str).collect::<Vec<_>>());
+    context.services.parsed(&routine.options.body, parse).await.map_err(SqlError::without_position)
 }
 
 pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>, SqlError> {
@@ -93,7 +97,8 @@ pub(in crate::sql::execute) async fn call(
             )
         })
         .collect();
-    let compiled = CompiledCode::cached(&catalog, (oid, 0), || parsed(routine))?;
+    let compiled =
+        CompiledCode::cached(&catalog, (oid, 0), async || parsed(routine, context).await).await?;
     let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
         .with_options(routine, &catalog);
     for (slot, own) in frame.slots.iter_mut().zip(variables(routine)) {
@@ -104,7 +109,37 @@ pub(in crate::sql::execute) async fn call(
         .filter(|(_, own)| own.mode.is_output())
         .map(|(at, _)| at)
         .collect();
+    let has_domain = |own: &RoutineParameter| own.mode.is_output() && own.domain.is_some();
+    if routine.domain.is_some() || routine.parameters.iter().any(has_domain) {
+        frame.restricted = Some(Rc::clone(routine));
+    }
     frame.run(context).await
+}
+
+/// Applies the domains of a routine's result, or of its output parameters, to its value or to each row of its set.
+pub(super) async fn restrict_result(
+    result: Datum,
+    routine: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let outputs = routine.parameters.iter().filter(|own| own.mode.is_output());
+    let rules = |domain| TypeRules { precision: None, domain };
+    let (fields, ty): (Vec<_>, _) =
+        (outputs.map(|own| rules(own.domain)).collect(), routine.result());
+    let restrict = async |value| match routine.domain {
+        Some(_) => restrict_value(value, &ty, rules(routine.domain), context).await,
+        None => restrict_fields(value, &fields, context).await,
+    };
+    match result {
+        Datum::Array(set) if routine.options.returns_set => {
+            let mut rows = Vec::with_capacity(set.items.len());
+            for row in &set.items {
+                rows.push(Box::pin(restrict(row.clone())).await?);
+            }
+            Ok(Datum::array(set.element.clone(), rows))
+        }
+        value => Box::pin(restrict(value)).await,
+    }
 }
 
 /// Runs the query of a policy's condition for a row.
@@ -115,10 +150,11 @@ async fn policy_holds(
     context: &ExecContext,
 ) -> Result<bool, SqlError> {
     let role = row.pop().and_then(|role| role.as_i64()?.try_into().ok());
-    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), || {
+    let code = async || {
         let query = Statement::Query(Box::new(Query::of_stored(oid)));
         Ok(sql_code([query], "", &vec![""; row.len()]))
-    })?;
+    };
+    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), code).await?;
     let values = row.into_iter().map(|value| (value, DataType::Text)).collect();
     let mut frame = CallFrame::new(compiled, values, DataType::Bool, context)?;
     frame.context.nesting.plan_role = role;
@@ -130,7 +166,8 @@ pub(in crate::sql::execute) async fn anonymous(
     code: &str,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let code = parse_plpgsql(code, "", &[]).map_err(SqlError::without_position)?;
+    let code = context.services.parsed(code, |code| parse_plpgsql(code, "", &[])).await;
+    let code = code.map_err(SqlError::without_position)?;
     context.open.catalog().await?;
     context.allow_nested_writes();
     CallFrame::new(CompiledCode::new(code), Vec::new(), DataType::Void, context)?
@@ -179,7 +216,9 @@ pub(crate) async fn restrict_value(
         return Ok(value);
     }
     let value = restricted(Expr::Const(value, ty.clone()), ty, rules);
-    evaluated(&context.child(Rc::from([])), |context| eval(&value, &[], context)).await
+    let child = context.child(Rc::from([]));
+    let value = evaluated(&child, |context| eval(&value, &[], context)).await;
+    context.absorb(&child).and(value)
 }
 
 /// Applies precisions and domains to the fields of a row.
@@ -205,6 +244,13 @@ async fn restrict(
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
     let TypeShape::Domain(domain) = &ty.shape else { return Ok(value) };
+    // Parameters and results have the base type without its modifier.
+    let value = match domain.base.typmod() {
+        -1 => value,
+        _ => evaluated_once(context, &[], |context| {
+            cast(&value, &domain.base.without_modifier(), &domain.base, false, context)
+        })?,
+    };
     let value = restrict_value(value, &domain.base, domain.rules, context).await?;
     if domain.not_null && value.is_null() {
         let message = format!("domain {} does not allow null values", ty.definition.shown());

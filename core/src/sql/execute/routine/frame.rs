@@ -1,5 +1,6 @@
 //! The state of one call of a routine.
 
+use super::call::{restrict_result, restrict_value};
 use super::step::CodeFlow;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::{Array, Datum, Row};
@@ -82,6 +83,8 @@ pub(super) struct CallFrame {
     pub(super) outputs: Vec<usize>,
     /// The type of the result, or of its rows.
     pub(super) returns: DataType,
+    /// The routine, if its result or an output parameter has a domain.
+    pub(super) restricted: Option<Rc<RoutineDescriptor>>,
     /// The rows so far, if the routine returns a set.
     pub(super) set: Option<Vec<Datum>>,
     pub(super) row_count: u64,
@@ -96,17 +99,17 @@ impl CompiledCode {
     }
 
     /// Returns the code that the catalog keeps under a key. It is parsed at the first use.
-    pub(super) fn cached(
+    pub(super) async fn cached(
         catalog: &Catalog,
         key: (u32, u32),
-        parse: impl FnOnce() -> Result<RoutineCode, SqlError>,
+        parse: impl AsyncFnOnce() -> Result<RoutineCode, SqlError>,
     ) -> Result<Rc<Self>, SqlError> {
         if let Some(known) =
             catalog.compiled.borrow().get(&key).and_then(|known| Rc::clone(known).downcast().ok())
         {
             return Ok(known);
         }
-        let compiled = Self::new(parse()?);
+        let compiled = Self::new(Box::pin(parse()).await?);
         catalog.compiled.borrow_mut().insert(key, compiled.clone());
         Ok(compiled)
     }
@@ -141,6 +144,7 @@ impl CallFrame {
             parameters,
             outputs,
             returns,
+            restricted: None,
             set,
             row_count,
             caught,
@@ -173,12 +177,21 @@ impl CallFrame {
         }
         let (compiled, writes) = (Rc::clone(&self.compiled), caller.open.txn.write_count());
         let flow = self.steps(&compiled.code.steps).await;
+        let result = match (flow.and_then(|flow| self.outcome(flow)), &self.restricted) {
+            // The checks run with the role and the settings of the routine.
+            (Ok(value), Some(own)) => Box::pin(restrict_result(value, own, &self.context)).await,
+            (result, _) => result,
+        };
         if writes != caller.open.txn.write_count() {
             caller.nesting.has_nested_writes.set(true);
         }
         caller.absorb(&self.context)?;
-        match (flow.map_err(SqlError::without_position)?, self.set.take()) {
-            (_, Some(rows)) => Ok(Datum::array(self.returns, rows)),
+        result.map_err(SqlError::without_position)
+    }
+
+    fn outcome(&mut self, flow: CodeFlow) -> Result<Datum, SqlError> {
+        match (flow, self.set.take()) {
+            (_, Some(rows)) => Ok(Datum::array(self.returns.clone(), rows)),
             _ if self.returns == DataType::Void => Ok(Datum::text("")),
             (CodeFlow::Return(Some(value)), _) => Ok(value),
             _ => self.output(),
@@ -285,7 +298,12 @@ impl CallFrame {
                     Datum::Record(record) => record.values.clone(),
                     _ => vec![Datum::Null; ty.fields.len()],
                 };
-                values[at] = self.replaced(&values[at], &ty.fields[at].1, index, value)?;
+                let field = self.replaced(&values[at], &ty.fields[at].1, index, value)?;
+                let table = self.context.catalog()?.table_by_oid(ty.oid).cloned();
+                let rules = table.and_then(|table| Some(table.columns.get(at)?.rules));
+                let rules = rules.unwrap_or_default();
+                values[at] =
+                    Box::pin(restrict_value(field, &ty.fields[at].1, rules, &self.context)).await?;
                 slot.value = Record::datum(ty, values);
             }
         }

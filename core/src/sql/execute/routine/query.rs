@@ -75,8 +75,10 @@ impl CallFrame {
             return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
         };
         let (mut values, mut types, mut result) = (Vec::new(), Vec::new(), ResultRows::default());
+        let mut bytes = text.len();
         for site in using {
-            let (value, ty) = self.value(*site).await?;
+            let (value, ty) = self.context.holding(bytes, self.value(*site)).await?;
+            bytes += value.size_bytes();
             values.push(value);
             types.push(Some(ty));
         }
@@ -84,8 +86,8 @@ impl CallFrame {
             let plan = |facts: &PlanFacts| {
                 planned::plan(&planned_part(&parsed.statement), &types, facts).map(Rc::new)
             };
-            result =
-                self.statement(&parsed.statement, values.as_slice().into(), &plan, keep).await?;
+            let run = self.statement(&parsed.statement, values.as_slice().into(), &plan, keep);
+            result = self.context.holding(bytes, Box::pin(run)).await?;
         }
         Ok(result)
     }

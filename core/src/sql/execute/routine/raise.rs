@@ -62,12 +62,18 @@ impl CallFrame {
             }
             open.release_inner_savepoint(savepoint);
         }
-        let (Err(error), Some((_, steps))) = (&result, handler) else { return result };
+        let (error, steps) = match (result, handler) {
+            (Err(error), Some((_, steps))) => (error, steps),
+            (result, _) => return result,
+        };
         for (at, text) in [(block.state, error.state.as_str()), (block.state + 1, &error.message)] {
             self.store(at, VariableSlot::new((Datum::text(text), DataType::Text))).await?;
         }
-        let outer = self.caught.replace(error.clone());
+        let bytes = error.size_bytes();
+        self.context.charge(bytes)?;
+        let outer = self.caught.replace(error);
         let flow = self.steps(steps).await;
+        self.context.release(bytes);
         self.caught = outer;
         flow
     }
@@ -128,12 +134,13 @@ impl CallFrame {
         for (at, part) in raise.format.iter().enumerate() {
             error.message.push_str(part);
             if let Some(site) = raise.arguments.get(at) {
-                error.message.push_str(self.text(*site).await?.as_deref().unwrap_or("<NULL>"));
+                let text = self.context.holding(error.size_bytes(), self.text(*site)).await?;
+                error.message.push_str(text.as_deref().unwrap_or("<NULL>"));
                 check_size(error.message.len())?;
             }
         }
         for (name, site) in &raise.options {
-            let text = self.text(*site).await?;
+            let text = self.context.holding(error.size_bytes(), self.text(*site)).await?;
             match name.as_str() {
                 "message" => error.message = text.unwrap_or_default(),
                 "errcode" => condition = text,

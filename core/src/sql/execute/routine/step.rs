@@ -300,7 +300,10 @@ impl CallFrame {
                 }
             }
             LoopKind::Elements(target, site) => match self.value(*site).await?.0 {
-                Datum::Array(array) => Iteration::Elements(target, array, 0),
+                Datum::Array(array) => {
+                    self.context.charge(row_bytes(&array.items))?;
+                    Iteration::Elements(target, array, 0)
+                }
                 Datum::Null => {
                     let message = "FOREACH expression must not be null";
                     return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
@@ -342,26 +345,28 @@ impl CallFrame {
     ) -> Result<CodeFlow, SqlError> {
         let (mut iteration, mut found) = (self.begin(kind).await?, false);
         let flow = loop {
-            if !self.advance(&mut iteration).await? {
-                break CodeFlow::Next;
+            match self.advance(&mut iteration).await {
+                Ok(true) => found = true,
+                end => break end.map(|_| CodeFlow::Next),
             }
-            found = true;
-            match self.steps(steps).await? {
-                CodeFlow::Next => {}
-                CodeFlow::Leave { continues, label } if label.is_empty() || label == own => {
+            match self.steps(steps).await {
+                Ok(CodeFlow::Next) => {}
+                Ok(CodeFlow::Leave { continues, label }) if label.is_empty() || label == own => {
                     if !continues {
-                        break CodeFlow::Next;
+                        break Ok(CodeFlow::Next);
                     }
                 }
                 other => break other,
             }
         };
-        if let Iteration::Rows(_, rest) = &iteration {
-            self.discard(rest);
+        match &iteration {
+            Iteration::Rows(_, rest) => self.discard(rest),
+            Iteration::Elements(_, array, _) => self.context.release(row_bytes(&array.items)),
+            Iteration::While(_) | Iteration::Count { .. } => {}
         }
-        if !matches!(kind, LoopKind::While(_)) {
+        if flow.is_ok() && !matches!(kind, LoopKind::While(_)) {
             self.set_found(found);
         }
-        Ok(flow)
+        flow
     }
 }

@@ -212,10 +212,9 @@ async fn run(due: &TriggerEvent, context: &ExecContext) -> Result<Datum, SqlErro
     ]);
     let mut values = rows(due);
     values.extend(others.map(|value| (value.clone(), value.natural_type())));
-    let (compiled, returns) = (
-        CompiledCode::cached(&catalog, (routine.oid, table.oid), || parsed(routine))?,
-        values[0].1.clone(),
-    );
+    let code = async || parsed(routine, context).await;
+    let compiled = CompiledCode::cached(&catalog, (routine.oid, table.oid), code).await?;
+    let returns = values[0].1.clone();
     let mut frame =
         CallFrame::new(compiled, values, returns, context)?.with_options(routine, &catalog);
     frame.context.nesting.triggers += 1;

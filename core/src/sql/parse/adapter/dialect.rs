@@ -62,7 +62,8 @@ impl Dialect for Grammar {
     }
 
     fn is_reserved_for_identifier(&self, word: Keyword) -> bool {
-        STOCK.is_reserved_for_identifier(word)
+        // Otherwise an error before its END makes CASE the name of a column.
+        word == Keyword::CASE || STOCK.is_reserved_for_identifier(word)
     }
 
     fn is_table_alias(&self, word: &Keyword, parser: &mut Parser<'_>) -> bool {
@@ -84,10 +85,12 @@ impl Dialect for Grammar {
             let operand = parser.parse_subexpr(precedence);
             return Some(operand.map(|operand| Expr::UnaryOp { op, expr: Box::new(operand) }));
         }
-        let word = keyword(first)?;
-        if ends_select_list(word) && keyword(parser.get_current_token()) == Some(Keyword::SELECT) {
+        if (first.token == Token::RParen || keyword(first).is_some_and(ends_select_list))
+            && keyword(parser.get_current_token()) == Some(Keyword::SELECT)
+        {
             return Some(Ok(NO_ITEMS));
         }
+        let word = keyword(first)?;
         let is_column = match (word, &second.token) {
             (Keyword::TRIM, Token::LParen) => return Some(trim(parser)),
             (Keyword::INTERVAL, next) if begins_an_interval(next) => return interval(parser),

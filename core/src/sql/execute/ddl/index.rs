@@ -178,7 +178,9 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
 pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
     for (at, key) in index.columns.iter().enumerate() {
         let ty = index.key_type(table, key.column);
-        check_type(ty)?;
+        if index.unique || index.constraint || *ty != DataType::Jsonb {
+            check_type(ty)?;
+        }
         match index.options.operators.get(at).map(String::as_str) {
             None | Some("=" | "<>") => {}
             Some("&&" | "-|-") if range::subtype(ty.oid()).is_some() => {}

@@ -51,7 +51,9 @@ fn a_tree_that_is_deep_without_brackets_is_refused() {
     // Whether this chain fits into the stack depends on the build.
     let replies = world.query(&client, &format!("with c0 as (select 1){chain} table c11999"));
     assert!(replies == "1\nSELECT 1\n" || replies.starts_with("ERROR 54001"), "{replies}");
+    let longest: String = (1..38_000).map(|at| format!(", c{at} as (table c{})", at - 1)).collect();
     for sql in [
+        format!("with c0 as (select 1){longest} table c37999"),
         repeated("select 1,2", " except ", 30_000),
         format!("select ({}) is true", repeated("select 1,2", " union ", 40_000)),
         format!("select {}", repeated("t.when", "+", 100_000)),

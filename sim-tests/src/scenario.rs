@@ -201,6 +201,8 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     // The row cache would hide most planted bugs: they need reads that wait for the store.
     if run.bug.is_some() || Rng::stream(run.seed, "row cache").chance(0.5) {
         cluster.config.row_cache_bytes = 0;
+    } else if Rng::stream(run.seed, "small row cache").chance(0.3) {
+        cluster.config.row_cache_bytes = 64 << 10;
     }
     // With a short log, a node that was down for a while needs a snapshot.
     let mut log = Rng::stream(run.seed, "log");

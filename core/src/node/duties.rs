@@ -7,18 +7,17 @@ use super::collect::Collector;
 use super::effect::{Effect, LogLevel};
 use super::message::PeerMessage;
 use super::shared::Shared;
-use super::{fences, monitor};
+use super::{budgets, fences, monitor};
 use crate::base::id::NodeId;
 use crate::recovery::health::HEALTH_EVERY;
 
 const HELLO_EVERY: Duration = Duration::from_millis(200);
-const FLUSH_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// Starts the tasks. They run until the node halts.
 pub(super) fn start(shared: &Rc<Shared>) {
     shared.step.spawn_detached(send_hellos(Rc::clone(shared)));
     shared.step.spawn_detached(send_heartbeats(Rc::clone(shared)));
-    shared.step.spawn_detached(flush(Rc::clone(shared)));
+    shared.step.spawn_detached(budgets::enforce(Rc::clone(shared)));
 }
 
 /// Sends `Hello` to all addresses and nodes that have not answered with their own in this incarnation.
@@ -68,32 +67,5 @@ fn log_notifications(shared: &Shared) {
     let Some(instance) = shared.instance.borrow().clone() else { return };
     for report in instance.services.notifier.take_reports() {
         shared.log(LogLevel::Warn, report);
-    }
-}
-
-/// Flushes the stores of shards with long logs, so that the logs can be purged.
-async fn flush(shared: Rc<Shared>) {
-    let mut last = shared.step.now().mono;
-    loop {
-        shared.step.sleep(FLUSH_CHECK_EVERY).await;
-        let due = shared.tuning.borrow().flush_every <= shared.step.now().mono.since(last);
-        if due {
-            last = shared.step.now().mono;
-        }
-        let hosts = shared.all_hosts();
-        let sending = hosts.iter().filter(|host| host.group.has_transfers()).count();
-        for host in hosts {
-            host.group.set_transfer_bytes(shared.config.log_transfer_bytes / sending.max(1));
-            let behind = host.unflushed_entries();
-            let grown = shared.config.log_flush_bytes < host.unflushed_bytes()
-                || shared.tuning.borrow().log_flush_entries < behind;
-            if 0 < behind && (grown || due || host.flush_wanted.get()) && !host.flushing.get() {
-                let step = shared.step.clone();
-                step.spawn_detached(async move { host.flush().await });
-            } else {
-                // The entries that are kept for slow followers may exceed their limit now.
-                host.group.purge();
-            }
-        }
     }
 }

@@ -14,7 +14,9 @@ use super::wiring::machine::ShardMachine;
 use super::wiring::store::OutboxStore;
 use crate::base::id::{Incarnation, SYSTEM_SHARD, ShardId};
 use crate::raft::message::StoredMembership;
-use crate::raft::{AppliedState, GroupConfig, Ports, RaftGroup, RecoveredLog, StateMachine};
+use crate::raft::{
+    AppliedState, GroupConfig, LogBudget, Ports, RaftGroup, RecoveredLog, StateMachine,
+};
 use crate::recovery::health::ReplicaHealth;
 use crate::replica::machine::Machine;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
@@ -112,7 +114,7 @@ pub(super) async fn open(
         repairing: Cell::new(false),
         flush_wanted: Cell::new(false),
     });
-    watch_backlog(shared, &host);
+    watch_backlog(&host);
     watch_leader(shared, &host);
     if shard == SYSTEM_SHARD {
         watch_verdicts(shared, &host);
@@ -121,14 +123,13 @@ pub(super) async fn open(
 }
 
 fn replica_config(shared: &Shared) -> ReplicaConfig {
-    let data_shards = shared.config.initial_shard_count.max(1) as usize;
     let nodes = match &shared.membership.borrow().cluster {
         Some(cluster) => cluster.members.keys().copied().collect(),
         None => vec![shared.me],
     };
     ReplicaConfig {
         lease: shared.config.lease_reads,
-        row_cache_bytes: shared.config.row_cache_bytes / data_shards,
+        row_cache_bytes: shared.config.row_cache_bytes,
         nodes,
         versions_ttl: shared.config.versions_ttl,
         faults: shared.config.faults.clone(),
@@ -190,8 +191,11 @@ fn open_group(
         election_timeout_ms: shared.config.election_timeout_ms,
         heartbeat_ms: shared.config.heartbeat_interval_ms,
         log_keep_entries: shared.config.log_keep_entries,
-        log_keep_bytes: shared.config.log_keep_bytes,
-        log_bytes_max: shared.config.log_memory_bytes,
+        log_budget: LogBudget {
+            keep_bytes: shared.config.log_keep_bytes,
+            memory_bytes: shared.config.log_memory_bytes,
+            transfer_bytes: shared.config.log_transfer_bytes,
+        },
         lease_reads: shared.config.lease_reads,
         faults: shared.config.faults.clone(),
         ..GroupConfig::new(machine.shard, shared.me, shared.incarnation.get())
@@ -205,11 +209,12 @@ fn open_group(
 }
 
 /// Slows large writes down while the log in memory is over its limit, because a flush has not ended yet.
-fn watch_backlog(shared: &Shared, host: &Rc<ShardHost>) {
-    let (weak, bytes_max) = (Rc::downgrade(host), shared.config.log_memory_bytes);
-    host.replica.watch_backlog(Box::new(move || {
-        weak.upgrade().is_some_and(|host| host.flushing.get() && bytes_max < host.unflushed_bytes())
-    }));
+fn watch_backlog(host: &Rc<ShardHost>) {
+    let weak = Rc::downgrade(host);
+    let is_over = |host: Rc<ShardHost>| {
+        host.flushing.get() && host.group.budget().memory_bytes < host.unflushed_bytes()
+    };
+    host.replica.watch_backlog(Box::new(move || weak.upgrade().is_some_and(is_over)));
 }
 
 /// Starts a task that reports each change of the leader or the term to the replica and to callers.

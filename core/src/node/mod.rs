@@ -6,7 +6,7 @@
 //! - `boot`: recovery of the data directory, start of the shards
 //! - `found`, `membership`, `identity`: creation of a cluster, its members, their durable records
 //! - `host`: one shard's replica with its store, Raft group and state machine
-//! - `duties`, `fences`, `collect`, `places`: periodic tasks
+//! - `duties`, `budgets`, `fences`, `collect`, `places`: periodic tasks
 //! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
 //! - `peers`, `message`, `frame`, `window`: messages between nodes
 //! - `sessions`: SQL clients
@@ -16,6 +16,7 @@
 
 pub mod admin;
 mod boot;
+mod budgets;
 mod collect;
 pub mod config;
 mod duties;

@@ -105,8 +105,8 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
 /// Whether a replica has no space for further entries: on the disk, or in memory while its store lags behind.
 fn is_full(shared: &Shared, shard: ShardId) -> bool {
     let lags = || {
-        let waiting = shared.host(shard).map_or(0, |host| host.group.unapplied_bytes());
-        shared.config.log_memory_bytes < waiting
+        let host = shared.host(shard);
+        host.is_some_and(|host| host.group.budget().memory_bytes < host.group.unapplied_bytes())
     };
     (shared.recovery.drops_entries.get() && shard != SYSTEM_SHARD)
         || (shared.outbox.is_congested() && lags())

@@ -18,6 +18,7 @@ use super::arrival::Incoming;
 use super::convert;
 use super::error::{ProposeError, RaftError, ReadError};
 use super::gate::{VoteGate, lease_end};
+use super::keep::LogBudget;
 use super::log::LogHandle;
 use super::machine::MachineAdapter;
 use super::message::StoredMembership;
@@ -51,11 +52,8 @@ pub struct GroupConfig {
     pub heartbeat_ms: u64,
     /// Number of flushed entries that are kept in memory for slow followers.
     pub log_keep_entries: u64,
-    /// Size limit of these entries in bytes.
-    pub log_keep_bytes: usize,
-    /// Size of the log in memory, in bytes, above which entries are purged even while they are being sent. The
-    /// follower then gets a snapshot. Proposals wait while more than this is not durable on the leader.
-    pub log_bytes_max: usize,
+    /// The first limits of the log in memory.
+    pub log_budget: LogBudget,
     /// Whether the leader may serve reads under its lease. Otherwise every read waits for a quorum.
     pub lease_reads: bool,
     /// Planted bugs for tests. Empty in production.
@@ -72,8 +70,11 @@ impl GroupConfig {
             election_timeout_ms: 200,
             heartbeat_ms: 50,
             log_keep_entries: 1_000,
-            log_keep_bytes: limit::LOG_KEEP_BYTES_MAX,
-            log_bytes_max: limit::LOG_MEMORY_BYTES_MAX,
+            log_budget: LogBudget {
+                keep_bytes: limit::LOG_KEEP_BYTES_MAX,
+                memory_bytes: limit::LOG_MEMORY_BYTES_MAX,
+                transfer_bytes: limit::LOG_TRANSFER_BYTES_MAX,
+            },
             lease_reads: true,
             faults: Faults::default(),
         }
@@ -137,8 +138,7 @@ pub(super) struct Inner {
     pub(super) incoming: RefCell<Incoming>,
     pub(super) server: watch::Receiver<RaftServerMetrics<TypeConfig>>,
     pub(super) data: watch::Receiver<RaftDataMetrics<TypeConfig>>,
-    /// Size limit, in bytes, of the log kept for followers that receive a snapshot.
-    pub(super) transfer_bytes: Cell<usize>,
+    pub(super) budget: Cell<LogBudget>,
     /// The term whose lease is void because this node started a leadership transfer.
     pub(super) void_term: Cell<Option<u64>>,
     /// When the last reply of a peer arrived. Only planted bugs read it.
@@ -240,6 +240,7 @@ impl RaftGroup {
             server: raft.server_metrics(),
             data: raft.data_metrics(),
             raft: Some(raft),
+            budget: Cell::new(config.log_budget),
             config,
             step: step.clone(),
             log,
@@ -247,7 +248,6 @@ impl RaftGroup {
             peers,
             gate,
             incoming: RefCell::default(),
-            transfer_bytes: Cell::new(limit::LOG_TRANSFER_BYTES_MAX),
             void_term: Cell::new(None),
             last_reply: Cell::new(step.now()),
             leader: watch::channel(LeaderState::default()).0,

@@ -20,6 +20,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait until openraft has recorded a snapshot. It does so at once, unless it has stopped.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How much of its log a group may hold in memory, in bytes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct LogBudget {
+    /// Flushed entries that are kept for slow followers.
+    pub keep_bytes: usize,
+    /// Above this size of the log, entries are purged even while they are being sent. The follower then gets a
+    /// snapshot. Proposals wait while more than this is not durable on the leader.
+    pub memory_bytes: usize,
+    /// Entries that are kept for followers that receive a snapshot.
+    pub transfer_bytes: usize,
+}
+
 impl RaftGroup {
     /// Reports the flushed position of the store to openraft, then purges the log as [`Self::purge`] does.
     pub fn trigger_snapshot(&self) {
@@ -46,14 +58,14 @@ impl RaftGroup {
         let (start, keep_from, bytes) = {
             let log = inner.log.borrow();
             let by_count = (flushed.index + 1).saturating_sub(config.log_keep_entries);
-            let by_bytes = log.start_within(flushed.index, config.log_keep_bytes);
+            let by_bytes = log.start_within(flushed.index, self.budget().keep_bytes);
             (log.start(), by_count.max(by_bytes), log.bytes())
         };
         let keep_from = self.needed_from(flushed).map_or(keep_from, |needed| keep_from.min(needed));
         if keep_from <= start {
             return;
         }
-        if config.log_bytes_max < bytes {
+        if self.budget().memory_bytes < bytes {
             inner.log.give_up(keep_from);
             inner.peers.end_appends(keep_from);
         }
@@ -71,7 +83,7 @@ impl RaftGroup {
         }
     }
 
-    /// Waits while more than `log_bytes_max` bytes of the log are not durable on this node. Does not wait if
+    /// Waits while more than [`LogBudget::memory_bytes`] of the log are not durable on this node. Does not wait if
     /// this node no longer leads `term`.
     ///
     /// If the leader's disk is slow, the followers' disks still commit entries. The leader can neither flush
@@ -79,7 +91,7 @@ impl RaftGroup {
     pub(super) async fn wait_for_room(&self, term: u64) {
         let is_full = || {
             let log = self.inner().log.borrow();
-            self.config().log_bytes_max < log.bytes_after(log.persisted())
+            self.budget().memory_bytes < log.bytes_after(log.persisted())
         };
         while is_full() && self.leads() == Some(term) {
             self.inner().step.sleep(POLL_INTERVAL).await;
@@ -101,15 +113,25 @@ impl RaftGroup {
             }
             transfer.after < Some(flushed) && now.since(*last_progress) < SILENCE_MAX
         });
-        let bytes_max = inner.transfer_bytes.get();
+        let bytes_max = self.budget().transfer_bytes;
         let kept =
             transfers.values().filter(|transfer| log.bytes_after(transfer.after) <= bytes_max);
         kept.map(|transfer| transfer.after.map_or(0, |after| after.index + 1)).min()
     }
 
-    /// Limits the size, in bytes, of the log kept for followers that receive a snapshot.
-    pub fn set_transfer_bytes(&self, bytes_max: usize) {
-        self.inner().transfer_bytes.set(bytes_max);
+    /// Returns the limits of the log in memory.
+    pub fn budget(&self) -> LogBudget {
+        self.inner().budget.get()
+    }
+
+    /// Changes these limits. The next purge applies them.
+    pub fn set_budget(&self, budget: LogBudget) {
+        self.inner().budget.set(budget);
+    }
+
+    /// Size, in bytes, of the log in memory.
+    pub fn log_bytes(&self) -> usize {
+        self.inner().log.borrow().bytes()
     }
 
     /// Whether this node sends a snapshot to a follower, or a follower is catching up after one.

@@ -49,6 +49,7 @@ mod types;
 
 pub use error::{ChangeError, ProposeError, RaftError, ReadError};
 pub use group::{GroupConfig, RaftGroup};
+pub use keep::LogBudget;
 pub use message::{Ballot, MemberInfo, Membership, RaftMessage, SnapshotMeta, StoredMembership};
 pub use ports::{
     AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, Durable, LogError, LogSink, Ports,

@@ -23,8 +23,10 @@ use crate::storage::port::Version;
 
 /// Number of parts. Must be a power of two.
 const PARTS: usize = 64;
-/// Minimum size of the cache, so that commits find the rows that they have locked.
-const BYTES_MIN: usize = 4 << 20;
+/// Size of a cache that is turned off for reads, so that commits find the rows that they have locked.
+const COMMIT_BYTES: usize = 4 << 20;
+/// A smaller limit evicts so many parts at a time, because that frees many small blocks.
+const SHRUNK_PARTS_MAX: usize = 8;
 /// Longer values are not stored. Their entries contain only the timestamp.
 const VALUE_BYTES_MAX: usize = 4 << 10;
 /// Approximate memory of an entry beyond its key and value: its slot in the hash table and the allocator's overhead.
@@ -70,6 +72,7 @@ struct Part {
     young: HashTable<Known>,
     old: HashTable<Known>,
     young_bytes: usize,
+    old_bytes: usize,
 }
 
 impl Newest {
@@ -84,7 +87,35 @@ impl Newest {
 
     /// Returns the size limit of a generation of one part: its share of the memory that the ranges leave.
     fn generation_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.ranges.bytes()).max(BYTES_MIN) / PARTS / 2
+        let bytes_max = if self.bytes_max == 0 { COMMIT_BYTES } else { self.bytes_max };
+        bytes_max.saturating_sub(self.ranges.bytes()) / PARTS / 2
+    }
+
+    /// Returns the memory of the entries and ranges, in bytes.
+    pub fn bytes(&self) -> usize {
+        let parts = self.parts.iter().map(|part| part.young_bytes + part.old_bytes);
+        parts.sum::<usize>() + self.ranges.bytes()
+    }
+
+    /// Returns the limit of [`Self::start`] or [`Self::resize`]. `None` before the first of these calls.
+    pub fn bytes_max(&self) -> Option<usize> {
+        Some(self.bytes_max).filter(|bytes| 0 < *bytes)
+    }
+
+    /// Changes the limit. Repeat the call until the entries are within a smaller one.
+    pub fn resize(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        if !self.on {
+            return;
+        }
+        self.ranges.resize(bytes_max / 2);
+        // A generation may exceed its limit by one entry.
+        let bytes_max = 2 * (self.generation_bytes() + ENTRY_BYTES + VALUE_BYTES_MAX);
+        let large = self.parts.iter_mut().filter(|it| bytes_max < it.young_bytes + it.old_bytes);
+        for part in large.take(SHRUNK_PARTS_MAX) {
+            part.age();
+            self.evictions += 1;
+        }
     }
 
     /// Clears the cache and disables it.
@@ -241,14 +272,19 @@ impl Newest {
         let generation_bytes = self.generation_bytes();
         let Some(part) = self.parts.get_mut(part_of(hash)) else { return };
         if generation_bytes <= part.young_bytes {
-            part.old = std::mem::take(&mut part.young);
-            part.young_bytes = 0;
+            part.age();
             self.evictions += 1;
         }
     }
 }
 
 impl Part {
+    /// Drops the old generation.
+    fn age(&mut self) {
+        self.old = std::mem::take(&mut self.young);
+        self.old_bytes = std::mem::take(&mut self.young_bytes);
+    }
+
     fn known(&self, hash: u64, key: &[u8]) -> Option<&Known> {
         let is_it = |known: &Known| known.key() == key;
         self.young.find(hash, is_it).or_else(|| self.old.find(hash, is_it))
@@ -362,7 +398,7 @@ mod tests {
         cache.found(stamp, &key(1), Some(&version(5)));
         assert_eq!(cache.get(&key(1)), Some(live(9)));
         // These writes evict the entry before the read returns. Its result must not be added.
-        for number in 2..2 + 2 * BYTES_MIN / ENTRY_BYTES {
+        for number in 2..2 + 2 * COMMIT_BYTES / ENTRY_BYTES {
             cache.applied(&key(number), Timestamp(1), &LIVE);
         }
         assert_eq!(cache.get(&key(1)), None);
@@ -408,7 +444,7 @@ mod tests {
         let mut cache = Newest::default();
         cache.start(0);
         cache.applied(&key(0), Timestamp(5), &LIVE);
-        let keys: Vec<Key> = (1..4 * BYTES_MIN / ENTRY_BYTES).map(key).collect();
+        let keys: Vec<Key> = (1..4 * COMMIT_BYTES / ENTRY_BYTES).map(key).collect();
         load(&mut cache, &keys, Timestamp(3), true);
         assert_eq!(cache.get(&key(0)), Some(live(5)), "evicted by a load");
         assert_eq!(cache.get(&key(1)), Some(live(3)), "there was free space");
@@ -426,14 +462,28 @@ mod tests {
     fn the_limit_includes_values_that_grow() {
         let mut cache = Newest::default();
         cache.start(0);
-        let keys = BYTES_MIN / ENTRY_BYTES / 16;
+        let keys = COMMIT_BYTES / ENTRY_BYTES / 16;
         for (at, len) in [(1, 0), (2, VALUE_BYTES_MAX), (3, VALUE_BYTES_MAX)] {
             let value = Bytes::from(vec![0; len]);
             (0..keys).for_each(|number| cache.applied(&key(number), Timestamp(at), &value));
         }
         let held = |table: &HashTable<Known>| table.iter().map(|k| k.bytes.len()).sum::<usize>();
         let bytes: usize = cache.parts.iter().map(|p| held(&p.young) + held(&p.old)).sum();
-        assert!(bytes <= 2 * BYTES_MIN, "{bytes} bytes are kept");
+        assert!(bytes <= 2 * COMMIT_BYTES, "{bytes} bytes are kept");
+    }
+
+    #[test]
+    fn a_smaller_limit_evicts_entries_without_further_writes() {
+        let mut cache = Newest::default();
+        cache.start(64 << 20);
+        let value = Bytes::from(vec![0; 1_000]);
+        (0..16_000).for_each(|number| cache.applied(&key(number), Timestamp(1), &value));
+        assert!(16_000_000 < cache.bytes());
+        let stamp = cache.stamp();
+        (0..2 * PARTS / SHRUNK_PARTS_MAX).for_each(|_| cache.resize(1 << 20));
+        assert!(cache.bytes() < 2 << 20, "{} bytes are kept", cache.bytes());
+        cache.found(stamp, &key(1), None);
+        assert_eq!(cache.get(&key(1)), None, "the read began before the eviction");
     }
 
     #[test]

@@ -113,6 +113,12 @@ impl<'a> Piece<'a> {
 }
 
 impl Ranges {
+    /// Changes the limit of the cache.
+    pub fn resize(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.evict();
+    }
+
     /// Clears the cache and enables it with `bytes_max` bytes.
     pub fn start(&mut self, bytes_max: usize) {
         self.stop();

@@ -157,6 +157,16 @@ impl Replica {
         })
     }
 
+    /// Returns the memory of the row cache, in bytes.
+    pub fn cached_bytes(&self) -> usize {
+        self.ports.machine.newest().borrow().bytes()
+    }
+
+    /// Changes the size limit of the row cache. Call it repeatedly, because each call evicts only a part.
+    pub fn set_cache_bytes(&self, bytes_max: usize) {
+        self.ports.machine.newest().borrow_mut().resize(bytes_max);
+    }
+
     /// Sets the function that returns whether the flushes of the store lag far behind its writes.
     pub fn watch_backlog(&self, is_backlogged: Box<dyn Fn() -> bool>) {
         self.is_backlogged.get_or_init(|| is_backlogged);
@@ -529,7 +539,10 @@ impl Replica {
             }
             leader.becoming_ready.take()
         };
-        self.ports.machine.newest().borrow_mut().start(self.config.row_cache_bytes);
+        let mut newest = self.ports.machine.newest().borrow_mut();
+        let bytes_max = newest.bytes_max().unwrap_or(self.config.row_cache_bytes);
+        newest.start(bytes_max);
+        drop(newest);
         if low_water.is_some() && !self.ports.machine.with_intents(|intents| intents.is_empty()) {
             self.watch_prepared(term);
         }

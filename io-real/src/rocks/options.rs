@@ -63,6 +63,8 @@ const MEMTABLE_BLOCK_BYTES: usize = 16 << 10;
 pub(super) struct Shared {
     config: RocksConfig,
     cache: Cache,
+    /// The options of a database. All databases that are opened with them share one limit for the rate of writes.
+    database: Options,
     pub(super) memtables: Arc<Memtables>,
     pub(super) environment: Option<Env>,
 }
@@ -97,26 +99,31 @@ impl Shared {
         lru.set_num_shard_bits(CACHE_SHARD_BITS);
         let cache = Cache::new_lru_cache_opts(&lru);
         let memtables = Arc::new(Memtables::new(config.write_buffer_bytes, &cache));
-        Self {
-            environment: config.keys.clone().map(super::encrypted::environment),
-            config,
-            cache,
-            memtables,
-        }
+        let environment = config.keys.clone().map(super::encrypted::environment);
+        let database = Self::database_options(&config, environment.as_ref(), &memtables);
+        Self { environment, config, cache, database, memtables }
     }
 
     /// Returns the options of a database.
-    pub(super) fn database(&self) -> Options {
-        let mut options = options_in(self.environment.as_ref());
+    pub(super) fn database(&self) -> &Options {
+        &self.database
+    }
+
+    fn database_options(
+        config: &RocksConfig,
+        environment: Option<&Env>,
+        memtables: &Memtables,
+    ) -> Options {
+        let mut options = options_in(environment);
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
-        options.set_write_buffer_manager(&self.memtables.manager);
+        options.set_write_buffer_manager(&memtables.manager);
         // The end of a read must not free memtables or remove files on the node's thread.
         options.set_avoid_unnecessary_blocking_io(true);
         // Writes to the same store rarely overlap, so concurrent memtable writes would only add synchronisation.
         options.set_allow_concurrent_memtable_write(false);
-        options.set_max_background_jobs(self.config.background_jobs);
+        options.set_max_background_jobs(config.background_jobs);
         options.set_bytes_per_sync(1 << 20);
         // A fixed rate. An auto-tuned one falls to a twentieth in an idle store and needs minutes to rise again. Flushes
         // then lag behind a load, and RocksDB stops the writes.
@@ -125,8 +132,8 @@ impl Shared {
         options.set_max_open_files(512);
         options.set_max_log_file_size(4 << 20);
         options.set_keep_log_file_num(2);
-        options.set_stats_dump_period_sec(self.config.statistics_every_s.unwrap_or(0));
-        if self.config.statistics_every_s.is_some() {
+        options.set_stats_dump_period_sec(config.statistics_every_s.unwrap_or(0));
+        if config.statistics_every_s.is_some() {
             options.enable_statistics();
         }
         options.set_skip_stats_update_on_db_open(true);

@@ -67,7 +67,7 @@ impl RocksStore {
             options.set_disable_auto_compactions(path.join(DAMAGED).exists());
             ColumnFamilyDescriptor::new(family_name(f), options)
         });
-        let db = DB::open_cf_descriptors(&shared.database(), path, families)
+        let db = DB::open_cf_descriptors(shared.database(), path, families)
             .map_err(|e| explain_open(id, &e))?;
         let db = Arc::new(db);
         shared.memtables.add(id, &db);

@@ -41,7 +41,8 @@ impl Allowance {
     ///
     /// 54001 if the call has passed [`limit::CALL_UNITS_MAX`].
     pub fn spend(&self, units: u64) -> Result<(), SqlError> {
-        work::charge(units);
+        // The caller does not do the work that is refused.
+        work::charge(units.min(self.end.saturating_sub(work::total()).saturating_add(1)));
         self.check(0)
     }
 

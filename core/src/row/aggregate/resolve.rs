@@ -141,13 +141,13 @@ fn resolve_pair(name: &str, first: &DataType, second: &DataType) -> Option<Aggre
             _ => return None, // cannot be interpolated
         };
         let (fraction, returns) = match second {
-            DataType::Array(element) if is_number(element) => {
+            DataType::Array(element) if is_number(element) && value.element().is_none() => {
                 (DataType::array_of(DataType::Float8), DataType::array_of(value.clone()))
             }
             _ if is_number(second) || *second == DataType::Unknown => {
                 (DataType::Float8, value.clone())
             }
-            _ => return None, // no fraction
+            _ => return None, // no fraction, or an array of arrays
         };
         let (kind, args) = (Kind::Percentile { interpolate }, vec![value, fraction]);
         return Some(AggregateCall { kind, args, returns });

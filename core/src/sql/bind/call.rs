@@ -166,7 +166,7 @@ impl Binder<'_> {
         let args =
             args.into_iter().zip(&candidate.args).map(named).collect::<Result<Vec<_>, _>>()?;
         let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
-        candidate.settle(&types);
+        candidate.settle(&types)?;
         let mut exprs = Vec::with_capacity(args.len());
         for (arg, ty) in args.into_iter().zip(&candidate.args) {
             let same = arg.ty.oid() == ty.oid();

@@ -4,6 +4,7 @@
 //!
 //! PostgreSQL 15, chapters 10.2 and 10.3, and `func_select_candidate`.
 
+use crate::base::error::{SqlError, sqlstate};
 use crate::row::compound::range;
 use crate::row::functions::{self, FunctionDef};
 use crate::row::type_table::oid;
@@ -240,7 +241,11 @@ fn by_known_type(candidates: &mut Vec<Candidate>, types: &[DataType]) {
 
 impl Candidate {
     /// Replaces pseudo-types in the parameters and in the result by the types of the arguments.
-    pub(super) fn settle(&mut self, types: &[DataType]) {
+    ///
+    /// # Errors
+    ///
+    /// 42704 if a type would be an array of arrays.
+    pub(super) fn settle(&mut self, types: &[DataType]) -> Result<(), SqlError> {
         let own_range = self
             .args
             .iter()
@@ -274,6 +279,12 @@ impl Candidate {
         if 1 < self.args.iter().filter(|arg| is_polymorphic(arg)).count() {
             element = element.without_modifier();
         }
+        let has_array =
+            self.returns == DataType::AnyArray || self.args.contains(&DataType::AnyArray);
+        if has_array && matches!(element, DataType::Array(_)) {
+            let message = format!("could not find array type for data type {}", element.name());
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
         for (arg, ty) in self.args.iter_mut().zip(types) {
             *arg = match arg {
                 DataType::Any if *ty == DataType::Unknown => DataType::Text,
@@ -290,5 +301,6 @@ impl Candidate {
                 _ => element,
             };
         }
+        Ok(())
     }
 }

@@ -131,7 +131,7 @@ impl Binder<'_> {
             self.note_outputs(&routine, &call.args);
         }
         self.record_routine(&call.name, routine.oid);
-        chosen.settle(&types);
+        chosen.settle(&types)?;
         let args = args
             .into_iter()
             .zip(&chosen.args)

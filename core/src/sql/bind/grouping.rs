@@ -198,6 +198,18 @@ fn distinguished(key: Expr, item: usize) -> Expr {
     Expr::Case { operand: None, branches: vec![(always, key)], otherwise: None }
 }
 
+/// Returns an item as it was before [`distinguished`].
+pub(super) fn undistinguished(item: &Expr) -> &Expr {
+    if let Expr::Case { operand: None, branches, otherwise: None } = item
+        && let [(Expr::Compare { op: CompareOp::Eq, left, right }, key)] = branches.as_slice()
+        && matches!(**left, Expr::Const(Datum::Int8(_), _))
+        && left == right
+    {
+        return key;
+    }
+    item
+}
+
 fn add(set: &mut Vec<usize>, at: usize) {
     if !set.contains(&at) {
         set.push(at);

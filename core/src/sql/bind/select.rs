@@ -293,8 +293,8 @@ impl Binder<'_> {
             let mut found =
                 (0..items.fields.len()).filter(|at| items.fields[*at].name == name.text);
             if let Some(first) = found.next() {
-                let value = &items.values[first].expr;
-                if found.any(|other| items.values[other].expr != *value) {
+                let value = |at: usize| super::grouping::undistinguished(&items.values[at].expr);
+                if found.any(|other| value(other) != value(first)) {
                     let message = format!("{clause} \"{name}\" is ambiguous");
                     let state = sqlstate::AMBIGUOUS_COLUMN;
                     return Err(SqlError::new(state, message).at(expr.position));

@@ -4,15 +4,19 @@ use super::dml::{Changed, access_of};
 use super::find::{LOOKS_MAX, WideRow, are_locked, changed_too_often};
 use super::lock::named_row;
 use super::operators::{build, collect};
+use super::paced::one_by_one;
 use super::run::Run;
 use super::write::{OldRow, TableWriter};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::key::Key;
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
+use crate::row::eval::Expr;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::plan::{MergeAction, MergePlan};
+use crate::txn::error::TxnError;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -31,31 +35,73 @@ pub(super) async fn merge(
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("MERGE")?;
     let access = access_of(known, &plan.source.table);
+    let mut conditions = plan.actions.iter().filter_map(|action| action.condition.as_ref());
+    if run.context.nesting.goes_row_by_row.get() && conditions.any(Expr::is_volatile) {
+        return Box::pin(row_by_row(plan, access, run)).await;
+    }
     for _ in 0..LOOKS_MAX {
         let look = run.begin_look();
-        let chosen = choose(plan, run).await?;
-        if are_locked(&chosen.matched, &access, LockMode::Exclusive, run).await? {
-            for (action, (old, _)) in chosen.actions.iter().zip(&chosen.matched) {
-                let command = if action.event == Some(TriggerKind::DELETE) {
-                    privilege::DELETE
-                } else {
-                    privilege::UPDATE
-                };
-                super::rules::check_policies(&access, &run.context, (command, false), &old.values)
-                    .await?;
-            }
-            return perform(plan, chosen, TableWriter::for_changes(&run.context, access), run)
-                .await;
+        let rows = collect(&mut build(&plan.source.plan), run).await?;
+        let chosen = choose(plan, rows, &mut BTreeSet::new(), run).await?;
+        if lock_targets(&chosen, &access, run).await? {
+            let mut writer = TableWriter::for_changes(&run.context, access);
+            let mut changed = Changed::default();
+            perform(plan, chosen, (&mut writer, &mut changed), run).await?;
+            return writer.finish().await.map(|()| changed);
         }
         run.look_again(look).await?;
     }
     Err(changed_too_often())
 }
 
-async fn choose<'a>(plan: &'a MergePlan, run: &Run) -> Result<Chosen<'a>, SqlError> {
-    let (first, mut chosen, mut seen) = (plan.source.first, Chosen::default(), BTreeSet::new());
+/// Performs the action of each row before it chooses that of the next one, because a VOLATILE routine in a condition
+/// sees the earlier actions. A row that has changed cannot be read again, so the session must repeat the statement.
+async fn row_by_row(
+    plan: &MergePlan,
+    access: Rc<TableAccess>,
+    run: &Run,
+) -> Result<Changed, SqlError> {
+    let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
+    let (mut changed, mut seen) = (Changed::default(), BTreeSet::new());
+    let mut join = one_by_one(build(&plan.source.plan));
+    while let Some(rows) = join.pull(run).await? {
+        let chosen = choose(plan, rows, &mut seen, run).await?;
+        if !lock_targets(&chosen, &access, run).await? {
+            return Err(TxnError::Changed.into());
+        }
+        run.context.charge(chosen.matched.iter().map(|(old, _)| old.key.0.len() + 48).sum())?;
+        perform(plan, chosen, (&mut writer, &mut changed), run).await?;
+    }
+    writer.finish().await.map(|()| changed)
+}
+
+/// Locks the matched rows and checks their policies. Returns `false` if one has changed since it was read.
+async fn lock_targets(
+    chosen: &Chosen<'_>,
+    access: &Rc<TableAccess>,
+    run: &Run,
+) -> Result<bool, SqlError> {
+    if !are_locked(&chosen.matched, access, LockMode::Exclusive, run).await? {
+        return Ok(false);
+    }
+    for (action, (old, _)) in chosen.actions.iter().zip(&chosen.matched) {
+        let is_delete = action.event == Some(TriggerKind::DELETE);
+        let command = if is_delete { privilege::DELETE } else { privilege::UPDATE };
+        super::rules::check_policies(access, &run.context, (command, false), &old.values).await?;
+    }
+    Ok(true)
+}
+
+/// Chooses the actions for rows of the join. `seen` has the target rows that have an action already.
+async fn choose<'a>(
+    plan: &'a MergePlan,
+    rows: Vec<Row>,
+    seen: &mut BTreeSet<Key>,
+    run: &Run,
+) -> Result<Chosen<'a>, SqlError> {
+    let (first, mut chosen) = (plan.source.first, Chosen::default());
     let end = first + plan.source.table.columns.len();
-    for wide in collect(&mut build(&plan.source.plan), run).await? {
+    for wide in rows {
         run.context.tick(1).await;
         let (target, mut found) = (wide.get(end).and_then(named_row), None);
         for action in plan.actions.iter().filter(|action| action.matched == target.is_some()) {
@@ -83,13 +129,10 @@ async fn choose<'a>(plan: &'a MergePlan, run: &Run) -> Result<Chosen<'a>, SqlErr
 async fn perform(
     plan: &MergePlan,
     chosen: Chosen<'_>,
-    mut writer: TableWriter<'_>,
+    (writer, changed): (&mut TableWriter<'_>, &mut Changed),
     run: &Run,
-) -> Result<Changed, SqlError> {
-    let (mut changed, target) = (
-        Changed::default(),
-        plan.source.first..plan.source.first + plan.source.table.columns.len(),
-    );
+) -> Result<(), SqlError> {
+    let target = plan.source.first..plan.source.first + plan.source.table.columns.len();
     let matched = chosen
         .actions
         .into_iter()
@@ -119,5 +162,5 @@ async fn perform(
         wide.splice(target.clone(), new);
         changed.add(plan.returning.as_deref(), &wide, run).await?;
     }
-    writer.finish().await.map(|()| changed)
+    Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! These phases are pure computations over trees. Each visit and each copy of a node calls [`step`] or [`build`], which
 //! also check the stack. When the budget is spent, these functions unwind to [`bounded`], which returns the error. So
-//! the limit also covers code that cannot return an error, such as `Clone`. Outside of [`bounded`] they do nothing.
+//! the limit also covers code that cannot return an error, such as `Clone`. Outside of [`bounded`] they never unwind.
 //!
 //! The allowed work is a constant plus an amount for each byte of text. It stops work that grows faster than the text.
 
@@ -91,11 +91,14 @@ pub fn search(entries: usize) {
     steps(entries / ENTRIES_PER_STEP);
 }
 
-/// Counts memory that the phase fills.
+/// Counts memory that the phase fills. Outside of a phase it charges the work to the task, because operators copy their
+/// expressions each time that they start.
 #[inline]
 pub fn build(bytes: usize) {
     if ACCOUNT.with(|account| account.is_open.get()) {
         spend(1 + bytes / BYTES_PER_STEP, bytes);
+    } else {
+        work::charge(1 + bytes as u64 / work::BYTES_PER_UNIT);
     }
 }
 

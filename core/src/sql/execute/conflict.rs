@@ -80,7 +80,7 @@ impl<'a> Upsert<'a> {
         let changes_key =
             update.is_some_and(|update| !key_columns(&access, &update.assignments).is_empty());
         let lock = if changes_key { LockMode::Exclusive } else { LockMode::NoKeyExclusive };
-        let subqueries = Subqueries::new(update.map_or(&[], |update| &update.subqueries));
+        let subqueries = update.map(|own| Subqueries::new(&own.subqueries)).unwrap_or_default();
         Self { plan, access, run, writer, subqueries, lock, own: BTreeMap::new() }
     }
 

@@ -44,7 +44,7 @@ impl Coverage<'_> {
             PlanRoot::Query(query) => (Some(query), none),
             PlanRoot::Insert(insert) => {
                 let update = insert.conflict.as_ref().and_then(|on| on.update.as_ref());
-                (Some(&insert.source), update.map_or(none, |update| &update.subqueries))
+                (Some(&insert.source), update.map_or(none, |update| &*update.subqueries))
             }
             PlanRoot::Update(update) => sources(&update.source),
             PlanRoot::Delete(delete) => sources(&delete.source),

@@ -13,6 +13,7 @@ use super::planned::Planned;
 use super::point;
 use super::reference;
 use super::run::{Run, bytes_of};
+use crate::base::budget;
 use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
@@ -60,6 +61,10 @@ impl Cursor {
         let has_command = context.nesting.command.get() != CommandNumber::NEWEST;
         let command = (!has_command).then(|| RunningCommand::begin(context));
         context.nesting.goes_row_by_row.set(planned.calls_volatile);
+        context.nesting.held.note_plan(planned.bytes);
+        if context.nesting.held.is_nested() {
+            budget::check_memory(context.memory_bytes())?;
+        }
         if planned.may_read_target {
             planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
         }

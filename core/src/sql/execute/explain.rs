@@ -51,7 +51,7 @@ fn add_counters(plan: &mut PhysicalPlan) {
         return;
     }
     plan.inputs_mut().into_iter().for_each(add_counters);
-    let input = Box::new(std::mem::replace(plan, PhysicalPlan::Append { inputs: Vec::new() }));
+    let input = Rc::new(std::mem::replace(plan, PhysicalPlan::Append { inputs: Vec::new() }));
     *plan = PhysicalPlan::Counted { input, actual: ActualRows::default() };
 }
 struct CountedOp {

@@ -141,7 +141,7 @@ impl<'a> RowFinder<'a> {
             let mut scanner =
                 start.clone().locking(if locks_all { self.lock } else { LockMode::None });
             let (rows, has_more) = read_portion(&mut scanner, locks_all, run).await?;
-            let subqueries = &mut Subqueries::new(&[]);
+            let subqueries = &mut Subqueries::default();
             let rows = matching(source, subqueries, rows, run).await?;
             let rows = if locks_all {
                 Some(rows)

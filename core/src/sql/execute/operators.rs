@@ -15,7 +15,9 @@ use super::lock::LockOp;
 use super::one_by_one::build_lazy;
 use super::paced::paced;
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
-use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, StackChecked, bytes_of, row_bytes};
+use super::run::{
+    BATCH_BYTES_MAX, BATCH_ROWS, Pending, Pulled, Run, StackChecked, bytes_of, row_bytes,
+};
 use super::scan::Scanner;
 use super::set::{distinct_rows, set_operation};
 use super::sort::{order, sorting, top_rows};
@@ -47,9 +49,10 @@ pub(crate) trait Operator {
 }
 
 impl dyn Operator {
-    /// Returns the next batch of an input. Operators use this and not [`Operator::next`], because it checks the stack.
-    pub(crate) fn pull<'a>(&'a mut self, run: &'a Run) -> StackChecked<'a, Option<Vec<Row>>> {
-        StackChecked(self.next(run))
+    /// Returns the next batch of an input. Operators use this and not [`Operator::next`], because it checks the stack
+    /// and counts memory.
+    pub(crate) fn pull<'a>(&'a mut self, run: &'a Run) -> Pulled<'a> {
+        Pulled { batch: StackChecked(self.next(run)), held: &run.context.nesting.held }
     }
 }
 

@@ -243,6 +243,7 @@ async fn fetch(
     } else {
         access.decode_needed(&found.row, &scan.needed)?
     };
+    run.context.nesting.held.note_batch(|| found.row.len() + super::run::row_bytes(&values));
     if !run.passes(scan.filter.as_ref(), &values).await? {
         return Ok(Vec::new());
     }

@@ -13,6 +13,7 @@ use crate::row::datum::{Datum, Row};
 use crate::row::eval::{EvalContext, Expr, eval, eval_filter};
 use crate::sql::plan::{PhysicalPlan, Plan, PlanRoot};
 use crate::sql::statement::context::{ExecContext, Need};
+use crate::sql::statement::held::HeldMemory;
 use crate::sql::statement::wire::moment_micros;
 use crate::txn::error::TxnError;
 use crate::txn::types::{CommandNumber, ReadMark};
@@ -36,6 +37,29 @@ impl<T> Future for StackChecked<'_, T> {
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
         stack::check()?;
         self.0.as_mut().poll(task)
+    }
+}
+
+/// The next batch of an operator. It checks the stack, and measures the batch of a nested statement.
+pub(crate) struct Pulled<'a> {
+    pub(super) batch: StackChecked<'a, Option<Vec<Row>>>,
+    pub(super) held: &'a HeldMemory,
+}
+
+impl Future for Pulled<'_> {
+    type Output = Result<Option<Vec<Row>>, SqlError>;
+
+    #[inline]
+    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
+        let (held, batch) = (self.held, Pin::new(&mut self.batch));
+        if !held.is_nested() {
+            return batch.poll(task);
+        }
+        let polled = held.below(|| batch.poll(task));
+        if let Poll::Ready(Ok(Some(rows))) = &polled {
+            held.note_batch(|| bytes_of(rows));
+        }
+        polled
     }
 }
 

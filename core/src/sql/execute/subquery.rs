@@ -2,6 +2,8 @@
 //!
 //! A subquery that does not depend on the row runs only once. Others run for each row.
 
+use std::rc::Rc;
+
 use super::merge_sort::sorted;
 use super::operators::{BoxOperator, Operator, release, rows_of};
 use super::paced::paced;
@@ -24,7 +26,7 @@ pub(super) struct ApplyOp {
 }
 
 impl ApplyOp {
-    pub(super) fn new(input: BoxOperator, subqueries: &[Subquery<PhysicalPlan>]) -> Self {
+    pub(super) fn new(input: BoxOperator, subqueries: &Rc<[Subquery<PhysicalPlan>]>) -> Self {
         let input = paced(input, subqueries.iter().any(|subquery| !subquery.outer.is_empty()));
         Self { input, subqueries: Subqueries::new(subqueries), rest: None }
     }
@@ -51,14 +53,15 @@ impl Operator for ApplyOp {
 }
 
 /// Subqueries, and the results of those that run only once.
+#[derive(Default)]
 pub(super) struct Subqueries {
-    all: Vec<Subquery<PhysicalPlan>>,
+    all: Rc<[Subquery<PhysicalPlan>]>,
     once: Vec<Option<Vec<Row>>>,
 }
 
 impl Subqueries {
-    pub(super) fn new(subqueries: &[Subquery<PhysicalPlan>]) -> Self {
-        Self { all: subqueries.to_vec(), once: vec![None; subqueries.len()] }
+    pub(super) fn new(subqueries: &Rc<[Subquery<PhysicalPlan>]>) -> Self {
+        Self { all: Rc::clone(subqueries), once: vec![None; subqueries.len()] }
     }
 
     /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.

@@ -69,7 +69,7 @@ pub(super) fn join(
 ) -> PhysicalPlan {
     let (left_width, right_width) = (left.plan.width(), right.plan.width());
     if !lateral.is_empty() {
-        let (left, right) = (Box::new(left.plan), Box::new(right.plan));
+        let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
         return PhysicalPlan::NestedLoop { kind, left, right, on: conjuncts::join(on), lateral };
     }
     let (mut left_keys, mut right_keys, mut residual) = (Vec::new(), Vec::new(), Vec::new());
@@ -84,7 +84,7 @@ pub(super) fn join(
     }
     let residual = conjuncts::join(residual);
     if left_keys.is_empty() {
-        let (left, right) = (Box::new(left.plan), Box::new(right.plan));
+        let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
         return PhysicalPlan::NestedLoop { kind, left, right, on: residual, lateral };
     }
     let swaps = kind == JoinType::Inner
@@ -98,8 +98,8 @@ pub(super) fn join(
         };
         let join = PhysicalPlan::HashJoin {
             kind,
-            left: Box::new(right.plan),
-            right: Box::new(left.plan),
+            left: Rc::new(right.plan),
+            right: Rc::new(left.plan),
             left_keys: right_keys,
             right_keys: left_keys,
             residual: residual.map(|residual| conjuncts::renamed(residual, &swapped)),
@@ -107,7 +107,7 @@ pub(super) fn join(
             method: JoinMethod::HashRight,
         };
         let exprs = (0..left_width + right_width).map(|at| Expr::Column(swapped(at))).collect();
-        return PhysicalPlan::Project { input: Box::new(join), exprs };
+        return PhysicalPlan::Project { input: Rc::new(join), exprs };
     }
     // If the right side has few rows, a hash table of all of them is cheaper than look-ups.
     let hashed = is_one_row(&right.plan) || (is_short(&right.plan) && !is_short(&left.plan));
@@ -118,7 +118,7 @@ pub(super) fn join(
         // To find right rows without a match, all of them have to be read.
         _ => None,
     };
-    let (left, right) = (Box::new(left.plan), Box::new(right.plan));
+    let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
     PhysicalPlan::HashJoin {
         kind,
         left,

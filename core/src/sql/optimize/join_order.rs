@@ -100,7 +100,7 @@ pub(super) fn reordered(
     let (joined, layout) = planner.build(&best)?;
     let exprs =
         planner.graph.output.iter().map(|column| placed(&Expr::Column(*column), &layout)).collect();
-    Some(PhysicalPlan::Project { input: Box::new(joined.plan), exprs })
+    Some(PhysicalPlan::Project { input: Rc::new(joined.plan), exprs })
 }
 
 /// Rewrites an expression for a row that has the columns `layout`.
@@ -409,7 +409,7 @@ impl<'a> JoinPlanner<'a> {
             )
             .collect();
         Some((
-            Side { plan: PhysicalPlan::Project { input: Box::new(side.plan), exprs }, ..side },
+            Side { plan: PhysicalPlan::Project { input: Rc::new(side.plan), exprs }, ..side },
             layout,
         ))
     }
@@ -446,8 +446,8 @@ impl<'a> JoinPlanner<'a> {
         {
             PhysicalPlan::NestedLoop {
                 kind,
-                left: Box::new(first.0.plan),
-                right: Box::new(second.0.plan),
+                left: Rc::new(first.0.plan),
+                right: Rc::new(second.0.plan),
                 on: conjuncts::join(on),
                 lateral,
             }
@@ -506,7 +506,7 @@ impl<'a> JoinPlanner<'a> {
                 if !self.lowering.planning.disabled.hash_join {
                     return;
                 }
-                **input = PhysicalPlan::Sort { input: input.clone(), keys };
+                *input = Rc::new(PhysicalPlan::Sort { input: Rc::clone(input), keys });
             }
         }
         *method = JoinMethod::Merge;

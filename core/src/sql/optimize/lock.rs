@@ -29,7 +29,7 @@ pub(super) fn rows(
     if limit.is_none() && offset.is_none() && lock_scan(&mut input, &tables).is_some() {
         return input;
     }
-    PhysicalPlan::Lock { input: Box::new(input), tables, limit, offset }
+    PhysicalPlan::Lock { input: Rc::new(input), tables, limit, offset }
 }
 
 /// Lets the scan of a plan lock its rows. Returns `None` and changes nothing if the scan may read rows that
@@ -37,7 +37,7 @@ pub(super) fn rows(
 fn lock_scan(plan: &mut PhysicalPlan, tables: &[LockedTable]) -> Option<()> {
     let [LockedTable { column, lock, .. }] = tables else { return None };
     let PhysicalPlan::Project { input, exprs } = plan else { return None };
-    let PhysicalPlan::Scan(scan) = &mut **input else { return None };
+    let PhysicalPlan::Scan(scan) = Rc::make_mut(input) else { return None };
     let TableScan { filter: None, limit: None, .. } = **scan else { return None };
     if lock.wait == LockWait::SkipLocked {
         return None;

@@ -114,13 +114,13 @@ impl<'a> Lowering<'a> {
                 if self.is_sorted(&input, &keys) {
                     return input;
                 }
-                PhysicalPlan::Sort { input: Box::new(input), keys }
+                PhysicalPlan::Sort { input: Rc::new(input), keys }
             }
             LogicalPlan::Distinct { input, on } => {
                 let on = on.map(|keys| keys.into_iter().map(fold).collect());
                 // A limit on distinct rows may need many input rows.
                 let order = self.order.map(|order| Wanted { limited: false, ..order });
-                let input = Box::new(self.wanting(order).whole(*input));
+                let input = Rc::new(self.wanting(order).whole(*input));
                 filtered(PhysicalPlan::Distinct { input, on }, conjuncts)
             }
             LogicalPlan::Limit { input, limit, offset, ties: None } => {
@@ -173,23 +173,23 @@ impl<'a> Lowering<'a> {
                     Some(ends) => ends,
                     None => self.lower(*input, Vec::new(), needed),
                 };
-                PhysicalPlan::Aggregate { input: Box::new(input), keys, aggregates, sets }
+                PhysicalPlan::Aggregate { input: Rc::new(input), keys, aggregates, sets }
             }
             LogicalPlan::Limit { input, limit, offset, ties } => {
-                let (input, ties) = (Box::new(self.whole(*input)), ties.map(fold_keys));
+                let (input, ties) = (Rc::new(self.whole(*input)), ties.map(fold_keys));
                 let (limit, offset) = (limit.map(fold), offset.map(fold));
                 PhysicalPlan::Limit { input, limit, offset, ties }
             }
             LogicalPlan::Recursive { number, all, first, step } => {
-                let (first, step) = (Box::new(self.whole(*first)), Box::new(self.whole(*step)));
+                let (first, step) = (Rc::new(self.whole(*first)), Rc::new(self.whole(*step)));
                 PhysicalPlan::Recursive { number, all, first, step }
             }
             LogicalPlan::Renew { input, ctes } => {
-                PhysicalPlan::Renew { input: Box::new(self.whole(*input)), ctes }
+                PhysicalPlan::Renew { input: Rc::new(self.whole(*input)), ctes }
             }
 
             LogicalPlan::SetOperation { intersect, all, left, right } => {
-                let (left, right) = (Box::new(self.whole(*left)), Box::new(self.whole(*right)));
+                let (left, right) = (Rc::new(self.whole(*left)), Rc::new(self.whole(*right)));
                 PhysicalPlan::SetOperation { intersect, all, left, right }
             }
             // The caller keeps the conditions above all other operators.
@@ -267,7 +267,7 @@ impl<'a> Lowering<'a> {
                 if self.is_sorted(&input, &keys) {
                     return first_rows(input, Some(limit), offset);
                 }
-                PhysicalPlan::TopK { input: Box::new(input), keys, limit, offset }
+                PhysicalPlan::TopK { input: Rc::new(input), keys, limit, offset }
             }
             (LogicalPlan::Lock { input, tables }, limit) => {
                 let needed = lock::needed(needed, &tables);
@@ -280,7 +280,7 @@ impl<'a> Lowering<'a> {
                         if self.is_sorted(&input, &keys) {
                             input
                         } else {
-                            PhysicalPlan::Sort { input: Box::new(input), keys }
+                            PhysicalPlan::Sort { input: Rc::new(input), keys }
                         }
                     }
                     other => self.lower(other, Vec::new(), needed), // in any order
@@ -320,8 +320,8 @@ impl<'a> Lowering<'a> {
             conjuncts::mark(operand, &mut inner);
         }
         let order = self.order.filter(|order| order::reads_first(order.keys, width));
-        let input = Box::new(self.wanting(order).lower(input, below, inner));
-        filtered(PhysicalPlan::Apply { input, subqueries }, above)
+        let input = Rc::new(self.wanting(order).lower(input, below, inner));
+        filtered(PhysicalPlan::Apply { input, subqueries: subqueries.into() }, above)
     }
 
     fn window(
@@ -345,7 +345,7 @@ impl<'a> Lowering<'a> {
         let keys = partition.iter().chain(order.iter().map(|key| &key.expr));
         keys.chain(&below).chain(&above).for_each(|expr| conjuncts::mark(expr, &mut needed));
         needed.truncate(input.width());
-        let input = Box::new(self.lower(input, below, needed));
+        let input = Rc::new(self.lower(input, below, needed));
         filtered(PhysicalPlan::Window { input, partition, order, calls }, above)
     }
 
@@ -371,7 +371,7 @@ impl<'a> Lowering<'a> {
             conjuncts::mark(expr, &mut inner);
         }
         let order = self.order.filter(|order| order::reads_first(order.keys, width));
-        let input = Box::new(self.wanting(order).lower(input, below, inner));
+        let input = Rc::new(self.wanting(order).lower(input, below, inner));
         filtered(PhysicalPlan::Expand { input, calls, ordinality }, above)
     }
 
@@ -491,14 +491,14 @@ fn projected(input: PhysicalPlan, exprs: Vec<Expr>) -> PhysicalPlan {
             inner.truncate(exprs.len());
             PhysicalPlan::Project { input, exprs: inner }
         }
-        input => PhysicalPlan::Project { input: Box::new(input), exprs },
+        input => PhysicalPlan::Project { input: Rc::new(input), exprs },
     }
 }
 
 /// Returns the rows for which all conjuncts are true.
 pub(super) fn filtered(input: PhysicalPlan, conjuncts: Vec<Expr>) -> PhysicalPlan {
     match conjuncts::join(conjuncts) {
-        Some(predicate) => PhysicalPlan::Filter { input: Box::new(input), predicate },
+        Some(predicate) => PhysicalPlan::Filter { input: Rc::new(input), predicate },
         None => input,
     }
 }
@@ -511,7 +511,7 @@ fn first_rows(mut input: PhysicalPlan, limit: Option<Expr>, offset: Option<Expr>
     {
         limit_scan(&mut input, limit, offset.as_ref());
     }
-    PhysicalPlan::Limit { input: Box::new(input), limit, offset, ties: None }
+    PhysicalPlan::Limit { input: Rc::new(input), limit, offset, ties: None }
 }
 
 fn limit_scan(plan: &mut PhysicalPlan, limit: &Expr, offset: Option<&Expr>) {
@@ -521,12 +521,12 @@ fn limit_scan(plan: &mut PhysicalPlan, limit: &Expr, offset: Option<&Expr>) {
             (scan.limit, scan.offset) = (Some(limit.clone()), offset.cloned());
         }
         PhysicalPlan::Project { input, .. } | PhysicalPlan::Apply { input, .. } => {
-            limit_scan(input, limit, offset);
+            limit_scan(Rc::make_mut(input), limit, offset);
         }
         // A left join returns at least one row for each left row.
         PhysicalPlan::NestedLoop { kind: JoinType::Left, left, .. }
         | PhysicalPlan::HashJoin { kind: JoinType::Left, left, .. } => {
-            limit_scan(left, limit, offset);
+            limit_scan(Rc::make_mut(left), limit, offset);
         }
         _ => {} // may return fewer rows than it reads
     }

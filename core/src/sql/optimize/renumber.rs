@@ -68,14 +68,20 @@ impl Renumber {
         self.exprs(scan.filter.iter_mut().chain(&mut scan.limit).chain(&mut scan.offset));
     }
 
-    /// Renumbers a subquery.
-    pub(super) fn subquery(&self, subquery: &mut Subquery<PhysicalPlan>) {
-        if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
-            self.expr(left);
+    /// Renumbers subqueries.
+    pub(super) fn subqueries(&self, subqueries: &mut Rc<[Subquery<PhysicalPlan>]>) {
+        for subquery in Rc::make_mut(subqueries) {
+            if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
+                self.expr(left);
+            }
+            self.exprs(&mut subquery.guard);
+            self.captures(&mut subquery.outer);
+            self.plan(&mut subquery.plan);
         }
-        self.exprs(&mut subquery.guard);
-        self.captures(&mut subquery.outer);
-        self.plan(&mut subquery.plan);
+    }
+
+    fn input(&self, input: &mut Rc<PhysicalPlan>) {
+        self.plan(Rc::make_mut(input));
     }
 
     fn aggregate(&self, aggregate: &mut Aggregate) {
@@ -89,8 +95,8 @@ impl Renumber {
         else {
             return; // the caller passes only hash joins
         };
-        self.plan(left);
-        self.plan(right);
+        self.input(left);
+        self.input(right);
         self.exprs(left_keys.iter_mut().chain(right_keys).chain(residual));
         lookup.iter_mut().for_each(|lookup| self.scan(&mut lookup.scan));
     }
@@ -108,45 +114,45 @@ impl Renumber {
             PhysicalPlan::Scan(scan) => self.scan(Rc::make_mut(scan)),
             PhysicalPlan::ViewScan { filter, .. } => self.exprs(filter),
             PhysicalPlan::Expand { input, calls, .. } => {
-                self.plan(input);
+                self.input(input);
                 self.exprs(calls.iter_mut().flat_map(|call| &mut call.args));
             }
             PhysicalPlan::CteScan { .. } | PhysicalPlan::Work { .. } => {}
 
             PhysicalPlan::Window { input, partition, order, calls } => {
-                self.plan(input);
+                self.input(input);
                 self.window(partition, order, calls);
             }
             PhysicalPlan::Filter { input, predicate } => {
-                self.plan(input);
+                self.input(input);
                 self.expr(predicate);
             }
             PhysicalPlan::Project { input, exprs } => {
-                self.plan(input);
+                self.input(input);
                 self.exprs(exprs);
             }
             PhysicalPlan::Apply { input, subqueries } => {
-                self.plan(input);
-                subqueries.iter_mut().for_each(|subquery| self.subquery(subquery));
+                self.input(input);
+                self.subqueries(subqueries);
             }
             PhysicalPlan::NestedLoop { left, right, on, lateral, .. } => {
-                self.plan(left);
-                self.plan(right);
+                self.input(left);
+                self.input(right);
                 self.exprs(on);
                 self.captures(lateral);
             }
             PhysicalPlan::HashJoin { .. } => self.hash_join(plan),
             PhysicalPlan::Aggregate { input, keys, aggregates, .. } => {
-                self.plan(input);
+                self.input(input);
                 self.exprs(keys);
                 aggregates.iter_mut().for_each(|aggregate| self.aggregate(aggregate));
             }
             PhysicalPlan::Sort { input, keys } => {
-                self.plan(input);
+                self.input(input);
                 self.keys(keys);
             }
             PhysicalPlan::TopK { input, keys, limit, offset } => {
-                self.plan(input);
+                self.input(input);
                 self.keys(keys);
                 self.expr(limit);
                 self.exprs(offset);
@@ -154,11 +160,11 @@ impl Renumber {
             // The order for WITH TIES reads only columns.
             PhysicalPlan::Limit { input, limit, offset, .. }
             | PhysicalPlan::Lock { input, limit, offset, .. } => {
-                self.plan(input);
+                self.input(input);
                 self.exprs(limit.iter_mut().chain(offset));
             }
             PhysicalPlan::Distinct { input, on } => {
-                self.plan(input);
+                self.input(input);
                 self.exprs(on.iter_mut().flatten());
             }
             PhysicalPlan::Append { .. }

@@ -140,7 +140,7 @@ fn renumber(plan: &mut Plan) {
         ChangeSource::Scan(source) => {
             renumber.scan(&mut source.scan);
             source.condition.iter_mut().for_each(|condition| renumber.expr(condition));
-            source.subqueries.iter_mut().for_each(|subquery| renumber.subquery(subquery));
+            renumber.subqueries(&mut source.subqueries);
             source.filter.iter_mut().for_each(|filter| renumber.expr(filter));
         }
     };
@@ -151,7 +151,7 @@ fn renumber(plan: &mut Plan) {
             PlanRoot::Insert(insert) => {
                 renumber.plan(&mut insert.source);
                 if let Some(update) = insert.conflict.as_mut().and_then(|on| on.update.as_mut()) {
-                    update.subqueries.iter_mut().for_each(|subquery| renumber.subquery(subquery));
+                    renumber.subqueries(&mut update.subqueries);
                     update.filter.iter_mut().for_each(|filter| renumber.expr(filter));
                     assignments(&mut update.assignments);
                 }

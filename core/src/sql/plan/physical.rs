@@ -115,7 +115,7 @@ pub struct Lookup {
     pub rows_max: usize,
 }
 
-/// A tree of operators that the executor runs.
+/// A tree of operators that the executor runs. A copy of a node shares its inputs and subqueries.
 #[derive(Clone, Debug)]
 pub enum PhysicalPlan {
     /// Constant rows.
@@ -141,7 +141,7 @@ pub enum PhysicalPlan {
     /// Calls set-returning functions for each row; see [`super::LogicalPlan::Expand`].
     Expand {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The functions.
         calls: Vec<SetCall>,
         /// Whether a counter follows as the last column (WITH ORDINALITY).
@@ -157,23 +157,23 @@ pub enum PhysicalPlan {
     /// Returns the rows for which a condition is true.
     Filter {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The condition.
         predicate: Expr,
     },
     /// Computes new columns from each row.
     Project {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The columns.
         exprs: Vec<Expr>,
     },
     /// Appends one column for each subquery.
     Apply {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The subqueries.
-        subqueries: Vec<Subquery<PhysicalPlan>>,
+        subqueries: Rc<[Subquery<PhysicalPlan>]>,
     },
     /// Joins by comparing every pair of rows. Keeps the right side in memory, or runs it again for each left
     /// row if `lateral` is not empty.
@@ -181,9 +181,9 @@ pub enum PhysicalPlan {
         /// Which rows the join returns.
         kind: JoinType,
         /// The left input.
-        left: Box<PhysicalPlan>,
+        left: Rc<PhysicalPlan>,
         /// The right input.
-        right: Box<PhysicalPlan>,
+        right: Rc<PhysicalPlan>,
         /// The condition over both rows.
         on: Option<Expr>,
         /// Parameters that the right side reads: (parameter, value over the left row).
@@ -195,9 +195,9 @@ pub enum PhysicalPlan {
         /// Which rows the join returns.
         kind: JoinType,
         /// The left input.
-        left: Box<PhysicalPlan>,
+        left: Rc<PhysicalPlan>,
         /// The right input.
-        right: Box<PhysicalPlan>,
+        right: Rc<PhysicalPlan>,
         /// Keys, computed from the left row.
         left_keys: Vec<Expr>,
         /// Keys, computed from the right row, of the same types.
@@ -212,7 +212,7 @@ pub enum PhysicalPlan {
     /// Returns one row for each group: the keys, then the aggregates.
     Aggregate {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The values that define a group.
         keys: Vec<Expr>,
         /// The aggregates.
@@ -223,7 +223,7 @@ pub enum PhysicalPlan {
     /// Computes window functions. The input is sorted by the partition and then by the order.
     Window {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The values that define a partition.
         partition: Vec<Expr>,
         /// The order within a partition.
@@ -234,14 +234,14 @@ pub enum PhysicalPlan {
     /// Sorts the rows.
     Sort {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The sort keys, most significant first.
         keys: Vec<SortKey>,
     },
     /// Returns the first rows of a sort order, without sorting all rows.
     TopK {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The sort keys, most significant first.
         keys: Vec<SortKey>,
         /// The number of rows to return. Reads no column. Null means no limit.
@@ -252,7 +252,7 @@ pub enum PhysicalPlan {
     /// Returns a part of the rows.
     Limit {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The number of rows to return. Null means no limit.
         limit: Option<Expr>,
         /// The number of rows to skip first.
@@ -263,7 +263,7 @@ pub enum PhysicalPlan {
     /// Locks rows and returns a part of them. Rows that the offset skips are locked, too.
     Lock {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The tables whose rows are locked.
         tables: Vec<LockedTable>,
         /// The number of rows to return. Null means no limit.
@@ -274,7 +274,7 @@ pub enum PhysicalPlan {
     /// Removes duplicates. With keys, returns the first row of each key.
     Distinct {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The keys of DISTINCT ON.
         on: Option<Vec<Expr>>,
     },
@@ -290,9 +290,9 @@ pub enum PhysicalPlan {
         /// Whether duplicates are kept (ALL).
         all: bool,
         /// The left input.
-        left: Box<PhysicalPlan>,
+        left: Rc<PhysicalPlan>,
         /// The right input.
-        right: Box<PhysicalPlan>,
+        right: Rc<PhysicalPlan>,
     },
     /// A recursive query; see [`super::LogicalPlan::Recursive`].
     Recursive {
@@ -301,9 +301,9 @@ pub enum PhysicalPlan {
         /// Whether duplicates are kept (UNION ALL).
         all: bool,
         /// The first term.
-        first: Box<PhysicalPlan>,
+        first: Rc<PhysicalPlan>,
         /// The second term.
-        step: Box<PhysicalPlan>,
+        step: Rc<PhysicalPlan>,
     },
     /// The rows of the last run of a recursive query.
     Work {
@@ -315,14 +315,14 @@ pub enum PhysicalPlan {
     /// Drops the rows of common table expressions before its input runs, because they depend on values of outer rows.
     Renew {
         /// The input operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// The numbers of the expressions.
         ctes: Range<usize>,
     },
     /// Counts rows for EXPLAIN ANALYZE.
     Counted {
         /// The operator.
-        input: Box<PhysicalPlan>,
+        input: Rc<PhysicalPlan>,
         /// Its counters.
         actual: ActualRows,
     },

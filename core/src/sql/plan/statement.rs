@@ -104,7 +104,7 @@ pub struct ConflictPlan {
 #[derive(Clone, Debug)]
 pub struct ConflictUpdatePlan {
     /// Subqueries whose values follow both rows.
-    pub subqueries: Vec<Subquery<PhysicalPlan>>,
+    pub subqueries: Rc<[Subquery<PhysicalPlan>]>,
     /// (ordinal, new value) for each assignment.
     pub assignments: Vec<(usize, Expr)>,
     /// Only rows for which this is true are updated.
@@ -152,7 +152,7 @@ pub struct ModifySource {
     /// if the row changed before it was locked.
     pub condition: Option<Expr>,
     /// Subqueries whose values follow the row's columns in `filter` and in the new values of an update.
-    pub subqueries: Vec<Subquery<PhysicalPlan>>,
+    pub subqueries: Rc<[Subquery<PhysicalPlan>]>,
     /// Another condition, over the row and the subqueries' values.
     pub filter: Option<Expr>,
 }

@@ -1,5 +1,8 @@
 //! Traversal of plans.
 
+use std::ops::Deref;
+use std::rc::Rc;
+
 use super::{Aggregate, LogicalPlan, PhysicalPlan, ScanMethod, Subquery, SubqueryKind, WindowCall};
 use crate::base::budget;
 use crate::row::eval::Expr;
@@ -33,7 +36,7 @@ macro_rules! logical_inputs {
 }
 
 macro_rules! physical_inputs {
-    ($plan:expr, $iter:ident, $unbox:ident) => {
+    ($plan:expr, $iter:ident, $unshare:path) => {
         match $plan {
             Self::Values { .. }
             | Self::Scan { .. }
@@ -51,15 +54,17 @@ macro_rules! physical_inputs {
             | Self::Distinct { input, .. }
             | Self::Renew { input, .. }
             | Self::TopK { input, .. }
-            | Self::Counted { input, .. } => vec![input],
+            | Self::Counted { input, .. } => vec![$unshare(input)],
             Self::Apply { input, subqueries } => {
-                let plans = subqueries.$iter().map(|Subquery { plan, .. }| plan);
-                [input.$unbox()].into_iter().chain(plans).collect()
+                let plans = $unshare(subqueries).$iter().map(|Subquery { plan, .. }| plan);
+                [$unshare(input)].into_iter().chain(plans).collect()
             }
             Self::NestedLoop { left, right, .. }
             | Self::HashJoin { left, right, .. }
             | Self::SetOperation { left, right, .. }
-            | Self::Recursive { first: left, step: right, .. } => vec![left, right],
+            | Self::Recursive { first: left, step: right, .. } => {
+                vec![$unshare(left), $unshare(right)]
+            }
             Self::Append { inputs } => inputs.$iter().collect(),
         }
     };
@@ -153,13 +158,13 @@ impl PhysicalPlan {
     /// Returns the inputs and subqueries.
     pub fn inputs(&self) -> Vec<&Self> {
         budget::step();
-        physical_inputs!(self, iter, as_ref)
+        physical_inputs!(self, iter, Rc::deref)
     }
 
     /// Like [`Self::inputs`].
     pub fn inputs_mut(&mut self) -> Vec<&mut Self> {
         budget::step();
-        physical_inputs!(self, iter_mut, as_mut)
+        physical_inputs!(self, iter_mut, Rc::make_mut)
     }
 
     /// Whether the plan is expected to read column blocks.

@@ -409,7 +409,7 @@ impl ExecContext {
         let child = Self::new(Rc::clone(&self.services), Rc::clone(&self.open), parameters, facts);
         Self {
             began: self.began,
-            memory_bytes: self.memory_bytes.clone(),
+            memory_bytes: Cell::new(self.memory_bytes.get() + self.nesting.held.bytes()),
             nesting: self.nesting.child(),
             ..child
         }

@@ -10,6 +10,7 @@ pub(crate) mod command;
 pub(crate) mod context;
 pub(crate) mod detail;
 pub(crate) mod file_space;
+pub(crate) mod held;
 pub(crate) mod modes;
 pub(crate) mod nesting;
 pub(crate) mod notify;

@@ -7,6 +7,7 @@
 //! * A row is only replaced if it still has the values that were read. Otherwise its index entries would be wrong.
 
 use super::authority::PlanAccess;
+use super::held::HeldMemory;
 use crate::base::id::TableId;
 use crate::base::key::Key;
 use crate::row::datum::Row;
@@ -40,6 +41,7 @@ pub(crate) struct Nesting {
     pub(crate) command: Cell<CommandNumber>,
     /// The plan calls VOLATILE routines. So it writes each row before it computes the next one.
     pub(crate) goes_row_by_row: Cell<bool>,
+    pub(crate) held: HeldMemory,
     /// A routine that the statement has called has changed rows.
     pub(crate) has_nested_writes: Cell<bool>,
     /// The tables of this statement and those around it. Their definitions must not change.
@@ -71,6 +73,7 @@ impl Nesting {
             is_read_only: self.is_read_only || !self.allows_writes.get(),
             tables: self.tables.clone(),
             command: self.command.clone(),
+            held: HeldMemory::nested(),
             ..Self::default()
         }
     }

@@ -1,0 +1,60 @@
+//! The memory that a statement holds in its plan and its batches while it calls a routine or fires a trigger.
+//!
+//! One batch of each operator is within no budget, because it has a small limit of its own. A recursion holds these
+//! batches at every level, so they count towards the memory of the nested statements. They are measured where they pass
+//! from one operator to the next, so no operator has to do this itself.
+
+use std::cell::{Cell, RefCell};
+
+/// What one statement holds.
+#[derive(Default)]
+pub(crate) struct HeldMemory {
+    /// Whether batches are measured. Those of the outermost statement are not, because they exist only once.
+    is_nested: bool,
+    plan_bytes: Cell<usize>,
+    /// The number of operators above the running one.
+    depth: Cell<usize>,
+    /// The largest batch at each depth, in bytes.
+    batches: RefCell<Vec<usize>>,
+}
+
+impl HeldMemory {
+    /// Returns the value for a statement within another one.
+    pub(super) fn nested() -> Self {
+        Self { is_nested: true, ..Self::default() }
+    }
+
+    pub(crate) fn is_nested(&self) -> bool {
+        self.is_nested
+    }
+
+    /// Counts a plan of this size, and the copies of its expressions in the operators.
+    pub(crate) fn note_plan(&self, bytes: usize) {
+        self.plan_bytes.set(2 * bytes);
+    }
+
+    /// Counts a batch that the running operator has received or read.
+    #[inline]
+    pub(crate) fn note_batch(&self, bytes: impl FnOnce() -> usize) {
+        if self.is_nested {
+            let (mut batches, depth) = (self.batches.borrow_mut(), self.depth.get());
+            if batches.len() <= depth {
+                batches.resize(depth + 1, 0);
+            }
+            batches[depth] = batches[depth].max(bytes());
+        }
+    }
+
+    /// Runs an input of the running operator.
+    pub(crate) fn below<T>(&self, input: impl FnOnce() -> T) -> T {
+        self.depth.update(|depth| depth + 1);
+        let output = input();
+        self.depth.update(|depth| depth - 1);
+        output
+    }
+
+    /// Returns the estimated memory in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.plan_bytes.get() + self.batches.borrow().iter().sum::<usize>()
+    }
+}

@@ -83,6 +83,8 @@ pub const BUGS: &[Bug] = &[
     may(83, "a reader of cached blocks does not protect its span"),
     may(84, "an appended batch replaces existing rows"),
     may(85, "a statement finds its own spilled writes"),
+    may(86, "a row with a new primary key is taken for a deleted one"),
+    may(87, "a scan of several shards loses the rows beyond its batch"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! key ‖ !timestamp (8 bytes, big-endian, inverted: newest first)
-//!   → flags u8 (bit 0: tombstone; others zero) ‖ schema version varint ‖ hash16 u16be ‖ row
+//!   → flags u8 (bit 0: tombstone; bit 1: moved; others zero) ‖ schema version varint ‖ hash16 u16be ‖ row
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -21,6 +21,9 @@ pub const STAMP_BYTES: usize = 8;
 
 /// Maximum length of the header: flags, a varint of 32 bits, the hash.
 pub const HEADER_BYTES_MAX: usize = 8;
+
+/// The flag of a tombstone whose row has got another key.
+const MOVED: u8 = 2;
 
 /// The part of a version that can be read without the catalog.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -49,6 +52,14 @@ pub fn encode(header: VersionHeader, row: &[u8]) -> Bytes {
     if !header.tombstone {
         out.put_slice(row);
     }
+    out.freeze()
+}
+
+/// Encodes the tombstone of a row that has got another key.
+pub fn encode_moved(schema: u32, hash: u16) -> Bytes {
+    let mut out = BytesMut::with_capacity(HEADER_BYTES_MAX);
+    put_header(&mut out, VersionHeader { tombstone: true, schema, hash });
+    out[0] |= MOVED;
     out.freeze()
 }
 
@@ -87,7 +98,7 @@ pub fn decode_owned(mut value: Bytes) -> Result<VersionValue, CodecError> {
 pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let mut reader = Reader::new(value);
     let flags = reader.u8()?;
-    if flags & !TOMBSTONE != 0 {
+    if flags & !TOMBSTONE != 0 && flags != TOMBSTONE | MOVED {
         return Err(CodecError::Malformed("version has unknown flags"));
     }
     let schema = u32::try_from(reader.varint()?)
@@ -103,6 +114,11 @@ pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
 /// Whether an encoded version is a tombstone. Faster than [`decode`].
 pub fn is_tombstone(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & TOMBSTONE != 0)
+}
+
+/// Whether an encoded version is the tombstone of a row that has got another key.
+pub fn is_moved(value: &[u8]) -> bool {
+    value.first() == Some(&(TOMBSTONE | MOVED))
 }
 
 /// Returns the key of a version in the store: `key ‖ !timestamp`.

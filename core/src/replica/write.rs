@@ -38,9 +38,13 @@ use crate::shard::routing::IndexRef;
 use crate::storage::port::Family;
 use crate::storage::provisional::{BatchReader, OWN_VERSION};
 
-fn version_write(place: IndexRef, hash: u16, key: &Key, row: Option<&[u8]>) -> VersionWrite {
+fn version_write(write: &ShardWrite) -> VersionWrite {
+    let ShardWrite { place, hash, ref key, ref row, is_moved, .. } = *write;
     let header = VersionHeader { tombstone: row.is_none(), schema: place.version, hash };
-    let value = version::encode(header, row.unwrap_or_default());
+    let value = match row {
+        None if is_moved => version::encode_moved(place.version, hash),
+        row => version::encode(header, row.as_deref().unwrap_or_default()),
+    };
     VersionWrite { index: place.index != IndexId(0), key: key.clone(), value }
 }
 
@@ -59,8 +63,7 @@ pub(super) fn check_sizes(body: &CommitBody) -> Result<(), ReplicaError> {
 }
 
 pub(super) fn written(writes: &[ShardWrite]) -> Vec<VersionWrite> {
-    let version = |w: &ShardWrite| version_write(w.place, w.hash, &w.key, w.row.as_deref());
-    writes.iter().map(version).collect()
+    writes.iter().map(version_write).collect()
 }
 
 /// Whether a commit's write has no requirement for the state of its key.

@@ -1,5 +1,7 @@
 //! Reads a table in large blocks, and finds out which blocks have changed.
 
+use futures_util::future::try_join_all;
+
 use super::command::ReadPoint;
 use super::error::TxnError;
 use super::transaction::{Transaction, unexpected};
@@ -97,11 +99,8 @@ impl Transaction {
             lock: LockMode::None,
             wait: Wait::No,
         };
-        let mut responses = Vec::new();
-        for shard in shards {
-            responses.push((shard, self.source.ask(shard, request(body.clone())).await?));
-        }
-        Ok(responses)
+        let ask = async |shard| Ok((shard, self.source.ask(shard, request(body.clone())).await?));
+        try_join_all(shards.into_iter().map(&ask)).await
     }
 
     /// Returns when the parts of a span were written. The whole span counts as read.

@@ -39,6 +39,8 @@ pub(super) struct Buffered {
     pub(super) place: IndexRef,
     pub(super) hash: u16,
     pub(super) row: Option<Bytes>,
+    /// Whether a row of this key has got another key.
+    pub(super) is_moved: bool,
     pub(super) expect: Expect,
     pub(super) tag: u32,
     pub(super) shard: ShardId,
@@ -81,7 +83,8 @@ pub(super) struct Share {
 impl Share {
     /// Returns the share that commits a marker.
     pub(super) fn of_marker(shard: ShardId, key: Key) -> Self {
-        let write = ShardWrite { place: MARKERS, hash: 0, key, row: None, expect: Expect::Any };
+        let (place, expect) = (MARKERS, Expect::Any);
+        let write = ShardWrite { place, hash: 0, key, row: None, is_moved: false, expect };
         Self { shard, writes: vec![write], tags: vec![0] }
     }
 }
@@ -123,10 +126,11 @@ impl Buffer {
         checked: Option<Expect>,
     ) -> Result<(), TxnError> {
         let RowWrite { place, hash, key, kind, seen, tag } = write;
+        let is_move = matches!(kind, WriteKind::Move);
         let (row, insert) = match kind {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) => (Some(row), true),
             WriteKind::Put(row) => (Some(row), false),
-            WriteKind::Delete | WriteKind::Free => (None, false),
+            WriteKind::Delete | WriteKind::Move | WriteKind::Free => (None, false),
         };
         if !self.replaced.is_empty() {
             self.drop_unneeded(&key);
@@ -143,7 +147,8 @@ impl Buffer {
             (None, None, None) => Expect::Any,
         };
         let (command, replaced) = (self.commands.current(), known.map(|known| known.command));
-        let new = Buffered { place, hash, row, expect, tag, shard, command };
+        let is_moved = is_move || known.is_some_and(|known| known.is_moved);
+        let new = Buffered { place, hash, row, is_moved, expect, tag, shard, command };
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
         let count = self.writes.len() + usize::from(known.is_none());
         let kept = known.filter(|known| self.commands.boundary_after(known.command) <= command);
@@ -209,7 +214,7 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, share_bytes: usize) -> Vec<Share> {
     let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
     for (key, write) in all {
         let size = cost(key, write);
-        let Buffered { place, hash, row, expect, tag, shard, .. } = write.clone();
+        let Buffered { place, hash, row, is_moved, expect, tag, shard, .. } = write.clone();
         let last = match open.iter().position(|(other, ..)| *other == shard) {
             Some(last) => last,
             None => {
@@ -226,7 +231,7 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, share_bytes: usize) -> Vec<Share> {
         }
         *bytes += size;
         let share = &mut shares[*at];
-        share.writes.push(ShardWrite { place, hash, key: key.clone(), row, expect });
+        share.writes.push(ShardWrite { place, hash, key: key.clone(), row, is_moved, expect });
         share.tags.push(tag);
     }
     for share in &mut shares {

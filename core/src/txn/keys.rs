@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::try_join_all;
+
 use super::error::TxnError;
-use super::statement::live_row;
+use super::statement::{Others, Versions};
 use super::transaction::Transaction;
 use super::types::{CommandNumber, Found, LockWait};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
+use crate::bug;
+use crate::mvcc::version::is_moved;
 use crate::replica::request::LockMode;
 use crate::shard::routing::IndexRef;
 
@@ -44,32 +48,101 @@ impl Transaction {
         how: (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
+        if how.0 == LockMode::None {
+            return self.read_routed(place, keys, how, command).await;
+        }
         let mut found = vec![None; keys.len()];
-        for (shard, places) in self.others_by_shard(place, keys, command, &mut found) {
-            let asked: Vec<Key> = places.iter().map(|at| keys[*at].0.clone()).collect();
-            let versions = match how.0 {
-                LockMode::None => self.read_keys(shard, place, &asked, how, command).await?,
-                _ => self.lock_newest(shard, place, &asked, how, command).await?, // a lock of any strength
-            };
-            for ((at, key), version) in places.into_iter().zip(asked).zip(versions) {
-                let Some(version) = version else { continue };
-                let seen = Some(version.at);
-                found[at] = live_row(version)?.map(|row| Found { key, row, version: seen });
-            }
+        for (shard, others) in self.others_by_shard(place, keys, command, &mut found) {
+            let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
+            others.place_into(&mut found, versions)?;
         }
         Ok(found)
     }
 
-    /// Writes the rows that the transaction has written itself to `found`. Returns the positions of the other keys by
-    /// shard.
+    /// As [`Self::get_as_of`], but each key is requested only from its shard. A read without locks asks all these
+    /// shards at once. Locks are taken in the order of the shards.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get`].
+    pub async fn read_routed(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        self.timestamp().await?;
+        let mut found = vec![None; keys.len()];
+        let shards = self.others_by_shard(place, keys, command, &mut found);
+        if how.0 == LockMode::None && 1 < shards.len() {
+            let read = |(shard, others)| self.read_others(shard, place, others, how, command);
+            for (others, versions) in try_join_all(shards.into_iter().map(read)).await? {
+                others.place_into(&mut found, versions)?;
+            }
+        } else {
+            for (shard, others) in shards {
+                let (others, versions) =
+                    self.read_others(shard, place, others, how, command).await?;
+                others.place_into(&mut found, versions)?;
+            }
+        }
+        if self.state.borrow().hides(place, command) {
+            found.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
+        }
+        Ok(found)
+    }
+
+    async fn read_others(
+        &self,
+        shard: ShardId,
+        place: IndexRef,
+        others: Others,
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<(Others, Versions), TxnError> {
+        let versions = self.read_keys(shard, place, &others.keys, how, command).await?;
+        Ok((others, versions))
+    }
+
+    /// Whether the rows of tables are in several shards.
+    pub fn has_several_shards(&self) -> bool {
+        2 < self.source.router.cache().map().shards().len()
+    }
+
+    /// Whether another transaction has given the row of one of these keys a new key. The keys must be locked in this
+    /// mode already.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard cannot serve the read.
+    pub async fn has_moved(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<bool, TxnError> {
+        let own = &mut vec![None; keys.len()];
+        for (shard, others) in self.others_by_shard(place, keys, command, own) {
+            let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
+            if versions.iter().flatten().any(|version| is_moved(&version.value)) {
+                // B86: a row with a new key is taken for a deleted one.
+                return Ok(bug!(self.source.config.faults, 86, false, true));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes the rows that the transaction has written itself to `found`. Returns the other keys by shard.
     fn others_by_shard(
         &self,
         place: IndexRef,
         keys: &[RoutedKey],
         command: CommandNumber,
         found: &mut [Option<Found>],
-    ) -> BTreeMap<ShardId, Vec<usize>> {
-        let mut others: BTreeMap<ShardId, Vec<usize>> = BTreeMap::new();
+    ) -> BTreeMap<ShardId, Others> {
+        let mut others: BTreeMap<ShardId, Others> = BTreeMap::new();
         let state = self.state.borrow();
         for (at, (key, hash)) in keys.iter().enumerate() {
             match state.buffer.as_of(key, command) {
@@ -79,7 +152,7 @@ impl Transaction {
                 }
                 None => {
                     let shard = self.source.router.cache().map().route_row(place, *hash);
-                    others.entry(shard).or_default().push(at);
+                    others.entry(shard).or_default().push(key.clone(), at);
                 }
             }
         }

@@ -49,6 +49,7 @@ pub mod error;
 pub mod export;
 mod horizon;
 pub mod keys;
+mod merged_scan;
 pub mod notify;
 pub mod oracle;
 pub mod ports;

@@ -7,19 +7,37 @@ use super::statement::{MOVES_MAX, live_row};
 use super::transaction::{Locked, Phase, Transaction, unexpected};
 use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use crate::base::id::ShardId;
-use crate::base::key::Span;
+use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::version;
 use crate::replica::ranges::RowRef;
-use crate::replica::request::{RequestBody, ScanBody, ShardResponse};
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
+
+/// The answer of one shard to a scan.
+pub(super) struct ShardRows {
+    pub(super) rows: Vec<Found>,
+    /// The unread rest of the span.
+    pub(super) resume: Option<Span>,
+    /// The timestamp at which the rows were read.
+    at: Timestamp,
+}
 
 /// Returns the longer of two unread rests of one span.
-fn longer(a: Option<Span>, b: Option<Span>, reverse: bool) -> Option<Span> {
+pub(super) fn longer(a: Option<Span>, b: Option<Span>, reverse: bool) -> Option<Span> {
     match (a, b) {
         (Some(a), Some(b)) if reverse => Some(if a.end < b.end { b } else { a }),
         (Some(a), Some(b)) => Some(if a.start < b.start { a } else { b }),
         (a, b) => a.or(b),
+    }
+}
+
+/// Returns the part of a span that a scan reads after a key.
+pub(super) fn after(span: &Span, last: &Key, reverse: bool) -> Span {
+    if reverse {
+        Span { start: span.start.clone(), end: last.clone() }
+    } else {
+        Span { start: last.successor(), end: span.end.clone() }
     }
 }
 
@@ -58,34 +76,61 @@ impl Transaction {
         }
         let rows_max = request.rows_max.clamp(1, limit::SCAN_ROWS_MAX);
         let shards = self.source.router.cache().map().route(request.place, request.route);
-        let mut pieces = Vec::with_capacity(shards.len());
-        let mut resume = None;
-        for shard in shards {
-            let (rows, rest) = self.scan_shard(shard, &request, rows_max, command).await?;
-            resume = longer(resume, rest, request.reverse);
-            pieces.push(rows);
-        }
+        let ScanBatch { rows, mut resume } = if 1 < shards.len() && request.lock == LockMode::None {
+            Box::pin(self.scan_merged(&request, &shards, rows_max, command)).await?
+        } else {
+            self.scan_in_turn(&request, &shards, rows_max, command).await?
+        };
         let covered = request.span.scanned(resume.as_ref(), request.reverse);
-        let several = 1 < pieces.len();
-        let mut rows = merge(pieces, request.reverse);
-        if several {
-            // Drop rows beyond the end of the shortest piece. The next batch reads them again.
-            rows.retain(|row| covered.contains(row.key.as_ref()));
-        }
         let own = self.state.borrow().buffer.within(&covered, command);
         let mut rows = overlay(rows, own, request.reverse);
         if rows_max < rows.len() {
             rows.truncate(rows_max);
-            if let Some(last) = rows.last() {
-                let Span { start, end } = request.span;
-                resume = Some(if request.reverse {
-                    Span { start, end: last.key.clone() }
-                } else {
-                    Span { start: last.key.successor(), end }
-                });
-            }
+            resume = rows.last().map(|last| after(&request.span, &last.key, request.reverse));
         }
         Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
+    }
+
+    /// Reads the first stored rows of a span from one shard after the other. So transactions take their locks in the
+    /// same order.
+    async fn scan_in_turn(
+        &self,
+        request: &ScanRequest,
+        shards: &[ShardId],
+        rows_max: usize,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
+        let (mut pieces, mut resume) = (Vec::with_capacity(shards.len()), None);
+        for shard in shards {
+            let span = request.span.clone();
+            let batch = self.scan_shard(*shard, request, span, rows_max, command).await?;
+            self.note_scan(*shard, request, batch.resume.as_ref(), batch.at);
+            resume = longer(resume, batch.resume, request.reverse);
+            pieces.push(batch.rows);
+        }
+        let mut rows = merge(pieces, request.reverse);
+        if 1 < shards.len() {
+            // Drop rows beyond the end of the shortest piece. The next batch reads them again.
+            let covered = request.span.scanned(resume.as_ref(), request.reverse);
+            rows.retain(|row| covered.contains(row.key.as_ref()));
+        }
+        Ok(ScanBatch { rows, resume })
+    }
+
+    /// Adds the part of a scan's span before `rest` to the read set.
+    pub(super) fn note_scan(
+        &self,
+        shard: ShardId,
+        request: &ScanRequest,
+        rest: Option<&Span>,
+        at: Timestamp,
+    ) {
+        // Scans of the catalog are not recorded. Other transactions may change the catalog meanwhile; a schema change
+        // locks the objects that it depends on.
+        if !self.options.read_only && !request.place.is_system() {
+            let covered = request.span.scanned(rest, request.reverse);
+            self.state.borrow_mut().reads.note(shard, request.place, covered, at);
+        }
     }
 
     /// Scans a span without locks and without waiting. Passes the rows to `visit` and returns the unread rest of the
@@ -126,20 +171,22 @@ impl Transaction {
         Some(rest.filter(|rest| !rest.is_empty()))
     }
 
-    async fn scan_shard(
+    /// Reads the first rows of `span` in a shard. The caller adds them to the read set.
+    pub(super) async fn scan_shard(
         &self,
         shard: ShardId,
         request: &ScanRequest,
+        span: Span,
         rows_max: usize,
         command: CommandNumber,
-    ) -> Result<(Vec<Found>, Option<Span>), TxnError> {
+    ) -> Result<ShardRows, TxnError> {
         let ScanRequest { place, reverse, lock, wait, .. } = *request;
         for _ in 0..MOVES_MAX {
             let ReadPoint { at, last_batch } = self.read_point(command).await?;
             let txn = self.as_ref();
             let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);
             let body = |wait| {
-                let span = request.span.clone();
+                let span = span.clone();
                 RequestBody::Scan(ScanBody {
                     txn,
                     place,
@@ -161,12 +208,6 @@ impl Transaction {
                 other => return Err(unexpected(&other)),
             };
             let mut state = self.state.borrow_mut();
-            // Scans of the catalog are not recorded. Other transactions may change the catalog meanwhile; a schema
-            // change locks the objects that it depends on.
-            if !self.options.read_only && !place.is_system() {
-                let covered = request.span.scanned(resume.as_ref(), reverse);
-                state.reads.note(shard, place, covered, at);
-            }
             let mut rows = Vec::with_capacity(stored.len());
             for (number, (key, version)) in stored.into_iter().enumerate() {
                 let seen = Some(version.at);
@@ -180,7 +221,7 @@ impl Transaction {
             if state.hides(place, command) {
                 rows.retain(Found::is_own);
             }
-            return Ok((rows, resume));
+            return Ok(ShardRows { rows, resume, at });
         }
         Err(TxnError::Serialization("rows kept changing during a locking scan"))
     }
@@ -199,7 +240,6 @@ fn merge(mut pieces: Vec<Vec<Found>>, reverse: bool) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::key::Key;
 
     fn span(from: u8, to: u8) -> Span {
         Span { start: Key(vec![from].into()), end: Key(vec![to].into()) }

@@ -25,14 +25,23 @@ pub(super) type Versions = Vec<Option<StoredVersion>>;
 
 /// Keys that the transaction has not written itself, and their positions in the request.
 #[derive(Default)]
-struct Others {
-    keys: Vec<Key>,
+pub(super) struct Others {
+    pub(super) keys: Vec<Key>,
     places: Vec<usize>,
 }
 
 impl Others {
+    pub(super) fn push(&mut self, key: Key, place: usize) {
+        self.keys.push(key);
+        self.places.push(place);
+    }
+
     /// Writes the live rows among a shard's versions to their positions in `rows`.
-    fn place_into(&self, rows: &mut [Option<Found>], versions: Versions) -> Result<(), TxnError> {
+    pub(super) fn place_into(
+        &self,
+        rows: &mut [Option<Found>],
+        versions: Versions,
+    ) -> Result<(), TxnError> {
         for ((at, key), version) in self.places.iter().zip(&self.keys).zip(versions) {
             let Some(version) = version else { continue };
             let seen = Some(version.at);
@@ -278,10 +287,7 @@ impl Transaction {
                     let found = |row| Found { key: key.clone(), row, version: None };
                     rows[at] = own.row.clone().map(found);
                 }
-                None => {
-                    others.keys.push(key.clone());
-                    others.places.push(at);
-                }
+                None => others.push(key.clone(), at),
             }
         }
         (rows, others)

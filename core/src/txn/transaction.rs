@@ -12,10 +12,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use futures_util::future::try_join_all;
+
 use super::ahead::ReadAhead;
 use super::buffer::{Buffer, Share};
 use super::edits::RowEdit;
 use super::error::TxnError;
+use super::merged_scan::ScanCursor;
 use super::reads::Reads;
 use super::references::Purpose;
 use super::router::Repeat;
@@ -121,6 +124,8 @@ pub(super) struct State {
     pub(super) edits: Option<Vec<RowEdit>>,
     /// A row that has arrived with the timestamp of the current statement.
     pub(super) ahead: Option<Box<ReadAhead>>,
+    /// Of unfinished scans over several shards, the newest one first.
+    pub(super) cursors: Vec<ScanCursor>,
 }
 
 /// One transaction. Dropping it rolls it back.
@@ -361,8 +366,14 @@ impl Transaction {
                 covered(&state.buffer, span, valid_to) || but(&state, span, valid_to)
             })
         };
-        for (shard, spans) in stale {
-            if !self.refresh_spans(shard, spans, to).await? {
+        if stale.is_empty() {
+            return Ok(true);
+        }
+        let checks = stale.into_iter().map(async |(shard, spans)| {
+            self.refresh_spans(shard, spans, to).await.map(|is_valid| (shard, is_valid))
+        });
+        for (shard, is_valid) in try_join_all(checks).await? {
+            if !is_valid {
                 return Ok(false);
             }
             let mut state = self.state.borrow_mut();

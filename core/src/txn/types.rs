@@ -161,6 +161,8 @@ pub enum WriteKind {
     Put(Bytes),
     /// Deletes the row.
     Delete,
+    /// Deletes a row that gets another key.
+    Move,
     /// Deletes an entry of a unique index. Its key is locked first, so that inserts of it wait for the transaction.
     Free,
 }
@@ -168,7 +170,7 @@ pub enum WriteKind {
 impl WriteKind {
     /// Whether the key has no row afterwards.
     pub(super) fn is_delete(&self) -> bool {
-        matches!(self, Self::Delete | Self::Free)
+        matches!(self, Self::Delete | Self::Move | Self::Free)
     }
 }
 

@@ -212,9 +212,11 @@ impl Transaction {
                     let state = self.state.borrow();
                     state.locked.get(&write.key).map(|locked| Expect::Seen(locked.seen))
                 }
-                WriteKind::Insert(_) | WriteKind::Put(_) | WriteKind::Delete | WriteKind::Free => {
-                    checked.remove(&write.key)
-                }
+                WriteKind::Insert(_)
+                | WriteKind::Put(_)
+                | WriteKind::Delete
+                | WriteKind::Move
+                | WriteKind::Free => checked.remove(&write.key),
             };
             self.state.borrow_mut().buffer.put(write, shard, expect)?;
         }

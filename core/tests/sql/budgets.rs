@@ -352,3 +352,72 @@ fn sizes_beyond_the_range_of_integers_are_printed() {
         "-151115727451828646838272 PB|8881784197001252323389053 PB|-11 kB|10.5 bytes|NaN PB";
     assert_eq!(world.query(&client, sql), format!("{sizes}\nSELECT 1\n"));
 }
+
+#[test]
+fn each_level_of_a_recursion_counts_its_copy_of_the_plan() {
+    let (mut world, client) = start();
+    let branches = repeated("when n = -# then #", " ", 3_000);
+    let body = format!("select case {branches} else r(n + 1) end from (values (1)) v");
+    let create = "create function r(n int) returns int language plpgsql as";
+    let created = world.query(&client, &format!("{create} $$ begin return ({body}); end $$"));
+    assert_eq!(created, "CREATE FUNCTION\n");
+    assert_fails(&mut world, &client, "select r(1)", "53200");
+}
+
+#[test]
+fn a_call_that_is_refused_charges_no_more_than_its_allowance() {
+    let (mut world, client) = start();
+    world.query(&client, "create extension pg_trgm");
+    let before = work::total();
+    assert_fails(&mut world, &client, "select show_trgm(repeat('a', 8000000))", "54001");
+    assert!(work::total() - before < 3 * limit::CALL_UNITS_MAX);
+}
+
+#[test]
+fn a_scan_decodes_few_arrays_of_nulls_at_a_time() {
+    let (mut world, client) = start();
+    world.query(&client, "create table a (k int primary key, v int[])");
+    let fill = "select k, array_fill(null::int, array[50000]) from generate_series(1, 200) k";
+    world.query(&client, &format!("insert into a {fill}"));
+    let count = "select count(*) from (select v || k from a offset 0) s(v) where v is not null";
+    assert_eq!(world.query(&client, count), "200\nSELECT 1\n");
+    let first = allocation_counter::measure(|| drop(world.query(&client, count)));
+    assert!(first.bytes_max < 64 << 20, "{first:?}");
+}
+
+#[test]
+fn each_level_of_a_recursion_counts_its_batches() {
+    let (mut world, client) = start();
+    world.query(&client, "create table t (k int primary key, v text)");
+    world.query(
+        &client,
+        "insert into t select k, repeat('x', 2000000) from generate_series(1, 4) k",
+    );
+    let sorted = "select repeat('x', 1000000 + n) v from generate_series(1, 8) k order by k desc";
+    for rows in [
+        "t where v is not null limit 1".to_owned(),
+        "t where k = 1 and v is not null".to_owned(),
+        format!("({sorted} offset 0) s where v is not null limit 1"),
+    ] {
+        let create = "create or replace function r(n int) returns int language plpgsql as";
+        let body = format!("begin return (select r(n + 1) + length(v) from {rows}); end");
+        let created = world.query(&client, &format!("{create} $$ {body} $$"));
+        assert_eq!(created, "CREATE FUNCTION\n");
+        assert_fails(&mut world, &client, "select r(1)", "53200");
+    }
+}
+
+#[test]
+fn no_call_has_an_array_of_arrays_as_its_type() {
+    let (mut world, client) = start();
+    let wrap = "wrap(anyelement) returns anyarray language sql as 'select array[$1]'";
+    world.query(&client, &format!("create function {wrap}"));
+    for (call, state) in [
+        ("array_fill(array[1], array[2])", "42704"),
+        ("array_remove(null, array[1])", "42704"),
+        ("wrap(array[1])", "42704"),
+        ("percentile_disc(array[0.5]) within group (order by array[1])", "42883"),
+    ] {
+        assert_fails(&mut world, &client, &format!("create view v as select {call}"), state);
+    }
+}

@@ -2,6 +2,8 @@
 //! must be the same.
 
 use shardforge_core::base::rng::Rng;
+use shardforge_core::base::work;
+use shardforge_core::node::CoreConfig;
 
 use crate::harness::{Client, World};
 
@@ -15,8 +17,11 @@ struct Twins {
 
 impl Twins {
     fn new(seed: u64) -> Self {
-        let mut world =
-            if seed.is_multiple_of(2) { World::new() } else { World::without_row_cache() };
+        let mut world = World::with(CoreConfig {
+            row_cache_bytes: [256 << 20, 0][seed as usize % 2],
+            initial_shard_count: [1, 4, 16][seed as usize % 3],
+            ..CoreConfig::default()
+        });
         let client = world.client();
         let columns = "g int, id int, a int, b text, f float8, n numeric(6,2)";
         let mut twins = Self { world, client, rng: Rng::new(seed) };
@@ -263,5 +268,24 @@ fn a_limited_scan_locks_only_what_it_gives() {
             }
         }
         assert_eq!(found.join(" "), locked, "{query}");
+    }
+}
+
+#[test]
+fn a_scan_of_many_shards_reads_each_row_about_once() {
+    let units = |initial_shard_count, tenants: u32| {
+        let mut world = World::with(CoreConfig { initial_shard_count, ..CoreConfig::default() });
+        let client = world.client();
+        world.query(&client, "create table t (tenant int, id int, primary key (tenant, id))");
+        let rows = format!("select i % {tenants}, i from generate_series(1, 8000) i");
+        world.query(&client, &format!("insert into t {rows}"));
+        let before = work::total();
+        let rows = world.query(&client, "select id from t order by tenant desc, id desc");
+        (work::total() - before, rows)
+    };
+    for tenants in [8_000, 8] {
+        let (one, many) = (units(1, tenants), units(16, tenants));
+        assert_eq!(one.1, many.1);
+        assert!(many.0 < 2 * one.0, "{} units with 16 shards, {} with one", many.0, one.0);
     }
 }

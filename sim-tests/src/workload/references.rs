@@ -1,4 +1,6 @@
 //! Reference workload: clients of all nodes insert, change and delete rows that refer to others with foreign keys.
+//!
+//! They also give rows new primary keys, while others update the same rows. No update may miss such a row.
 
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::rng::Rng;
@@ -10,11 +12,19 @@ use crate::history::{Fate, History, Span};
 /// The number of referenced rows, and of codes that each of them takes in turn.
 const PARENTS: u64 = 4;
 const CODES: u64 = 2;
+/// The rows of the table `movers`, which are more than the first batch of a scan, and how many of them get new keys.
+const MOVERS: u64 = 150;
+const MOVING: u64 = 4;
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
 /// Returns the statements that create the tables. `kids` refers to the primary key, `pupils` to a unique column.
 pub fn schema() -> Vec<String> {
+    let movers = format!(
+        "INSERT INTO movers SELECT i, i, 0 FROM generate_series(0, {MOVERS} - 1) i ON CONFLICT DO NOTHING"
+    );
     [
+        "CREATE TABLE IF NOT EXISTS movers (id bigint PRIMARY KEY, tag int, visits int)",
+        &movers,
         "CREATE TABLE IF NOT EXISTS parents (id int PRIMARY KEY, code int NOT NULL UNIQUE)",
         "CREATE TABLE IF NOT EXISTS kids (id bigint PRIMARY KEY, parent int NOT NULL \
          REFERENCES parents ON DELETE CASCADE DEFERRABLE)",
@@ -26,13 +36,17 @@ pub fn schema() -> Vec<String> {
     .to_vec()
 }
 
-/// Returns the query for rows that refer to a missing row. It must return none.
+/// Returns the query for rows that refer to a missing row, and for missed rows of `movers`. It must return none.
 pub fn orphans() -> String {
-    "SELECT 'kid', k.id, k.parent FROM kids k LEFT JOIN parents p ON p.id = k.parent \
-     WHERE p.id IS NULL \
-     UNION ALL SELECT 'pupil', k.id, k.parent FROM pupils k LEFT JOIN parents p ON p.code = k.parent \
-     WHERE p.id IS NULL AND k.parent IS NOT NULL"
-        .to_owned()
+    format!(
+        "SELECT 'kid', k.id, k.parent FROM kids k LEFT JOIN parents p ON p.id = k.parent \
+         WHERE p.id IS NULL \
+         UNION ALL SELECT 'pupil', k.id, k.parent FROM pupils k LEFT JOIN parents p ON p.code = k.parent \
+         WHERE p.id IS NULL AND k.parent IS NOT NULL \
+         UNION ALL SELECT 'movers', count(DISTINCT tag), min(visits) FROM movers \
+         HAVING count(DISTINCT tag) <> {MOVERS} OR count(*) <> {MOVERS} \
+         OR count(DISTINCT visits) FILTER (WHERE tag < {MOVING}) <> 1"
+    )
 }
 
 /// A client that changes rows with references.
@@ -62,7 +76,7 @@ impl Relative {
         let parent = rng.below(PARENTS);
         let code = parent * CODES + rng.below(CODES);
         let old = self.client * 1_000_000 + rng.between(0, self.count);
-        match rng.below(10) {
+        match rng.below(13) {
             0 | 1 => {
                 format!("INSERT INTO parents VALUES ({parent}, {code}) ON CONFLICT DO NOTHING")
             }
@@ -73,6 +87,12 @@ impl Relative {
             6 => format!("DELETE FROM kids WHERE id <= {old} AND parent = {parent}"),
             7 => format!("DELETE FROM pupils WHERE parent = {code}"),
             8 => format!("UPDATE kids SET parent = {parent} WHERE id = {old}"),
+            9 => format!("UPDATE kids SET id = {} WHERE id = {old}", self.new_row()),
+            10 => {
+                let tag = rng.below(MOVING);
+                format!("UPDATE movers SET id = {} WHERE tag = {tag}", self.new_row())
+            }
+            11 => format!("UPDATE movers SET visits = visits + 1 WHERE tag < {MOVING}"),
             _ => format!("UPDATE pupils SET parent = {code} WHERE id = {old}"),
         }
     }

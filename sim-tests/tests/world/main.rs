@@ -19,6 +19,7 @@ mod schema;
 mod scripts;
 mod segments;
 mod sequences;
+mod shards;
 mod smoke;
 mod space;
 mod stopped;

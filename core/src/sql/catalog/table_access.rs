@@ -204,12 +204,22 @@ impl TableAccess {
                 .await
                 .map_err(failed);
         }
-        let mut routed = Vec::with_capacity(keys.len());
-        for key in keys {
-            let hash = hash_of_route(self.route_of(&key)?)?;
-            routed.push((key, hash));
-        }
+        let routed = self.routed(keys)?;
         Box::pin(txn.get_routed_as_of(place, &routed, (lock, wait), command)).await.map_err(failed)
+    }
+
+    /// Whether one of the needed columns can contain an array. Columns beyond `needed` count as needed.
+    pub(crate) fn has_arrays(&self, needed: &[bool]) -> bool {
+        self.descriptor.columns.iter().enumerate().any(|(at, column)| {
+            matches!(column.ty, DataType::Array(_) | DataType::Row(_))
+                && needed.get(at).is_none_or(|needed| *needed)
+        })
+    }
+
+    /// Adds to each key of a row the hash of its sharding columns.
+    pub(crate) fn routed(&self, keys: Vec<Key>) -> Result<Vec<RoutedKey>, SqlError> {
+        let routed = |key: Key| hash_of_route(self.route_of(&key)?).map(|hash| (key, hash));
+        keys.into_iter().map(routed).collect()
     }
 
     /// Returns the key of a unique index for these values, which are in the order of its columns. Returns `None` if one of
@@ -218,15 +228,25 @@ impl TableAccess {
         &self,
         index: &IndexDescriptor,
         values: &[Datum],
-    ) -> Result<Option<RoutedKey>, SqlError> {
-        if !index.options.nulls_equal && values.iter().any(Datum::is_null) {
-            return Ok(None);
+    ) -> Option<RoutedKey> {
+        let is_comparable = index.options.nulls_equal || !values.iter().any(Datum::is_null);
+        is_comparable.then(|| self.complete_key(index, values))
+    }
+
+    /// Returns the key and the hash for the values of all columns of a unique index.
+    ///
+    /// # Panics
+    ///
+    /// If a value of the primary key is missing.
+    pub(crate) fn complete_key(&self, index: &IndexDescriptor, values: &[Datum]) -> RoutedKey {
+        if !index.primary {
+            let first = if index.options.is_one_group() { &[] } else { &values[..1] };
+            return (self.index_prefix(index, values).into(), hash16(first));
         }
-        let (key, route) = match index.primary {
-            true => self.point(values),
-            false => (self.index_prefix(index, values).into(), self.index_route(index, values)),
-        };
-        Ok(Some((key, hash_of_route(route)?)))
+        match self.point(values) {
+            (key, Route::Hash(hash)) => (key, hash),
+            (_, Route::All) => unreachable!("the primary key contains the sharding columns"),
+        }
     }
 
     /// Returns the key of the row to which an entry of a unique index refers.

@@ -237,7 +237,7 @@ impl<'a> Upsert<'a> {
     async fn key(&self, at: usize, row: &Row) -> Result<Option<RoutedKey>, SqlError> {
         let index = &self.access.descriptor.indexes[at];
         let values = super::rules::keys(&self.access, &self.run.context, index, row).await?;
-        values.map_or(Ok(None), |values| self.access.unique_key(index, &values))
+        Ok(values.and_then(|values| self.access.unique_key(index, &values)))
     }
 
     /// Returns the keys that have a row, with the row if it will be updated. Locks the rows to be updated, and the other

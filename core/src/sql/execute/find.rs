@@ -3,8 +3,8 @@
 //! Only rows that satisfy all conditions are locked, so a statement does not wait for rows that it does not change.
 //! If a row has changed before it was locked, it is evaluated again. At READ COMMITTED this uses the newest version,
 //! as in PostgreSQL. At SERIALIZABLE, and if the rows are found with a join, all rows are read again at a later
-//! timestamp. A row that is missing may have got another primary key, so at READ COMMITTED all rows are read again then,
-//! too, if the statement has not written yet.
+//! timestamp. If a row has got another primary key, all rows are read again at READ COMMITTED, too. A statement that has
+//! written already cannot do so. It fails, and the session repeats it if it can.
 //!
 //! A statement without joins and subqueries gets its rows in portions, so its memory does not depend on their number. If its
 //! conditions or subqueries may call VOLATILE routines, it gets them one by one.
@@ -116,8 +116,7 @@ impl<'a> RowFinder<'a> {
         let rows =
             matching(source, &mut rest.subqueries, rest.rows.next().into_iter().collect(), run)
                 .await?;
-        let how = (self.lock, Missing::Skip);
-        let rows = locked(source, &mut rest.subqueries, rows, self.access, how, run).await?;
+        let rows = locked(source, &mut rest.subqueries, rows, self.access, self.lock, run).await?;
         self.progress = Progress::Single(rest);
         rows.ok_or_else(|| TxnError::Serialization("a row changed before it was locked").into())
     }
@@ -136,7 +135,7 @@ impl<'a> RowFinder<'a> {
             Some(scanner) => scanner,
             None => Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
         };
-        for attempt in 0..LOOKS_MAX {
+        for _ in 0..LOOKS_MAX {
             let (mark, look) = (txn.mark_reads(), run.begin_look());
             let mut scanner =
                 start.clone().locking(if locks_all { self.lock } else { LockMode::None });
@@ -146,11 +145,12 @@ impl<'a> RowFinder<'a> {
             let rows = if locks_all {
                 Some(rows)
             } else {
-                let missing = if is_first { Missing::Search(look, attempt) } else { Missing::Skip };
-                locked(source, subqueries, rows, self.access, (self.lock, missing), run).await?
+                locked(source, subqueries, rows, self.access, self.lock, run).await?
             };
             match rows {
+                None if !is_first && is_read_committed(run) => return Err(TxnError::Changed.into()),
                 None if is_first => {
+                    check_repeatable(look, run)?;
                     txn.look_again(mark).await?;
                     txn.move_command(run.command);
                 }
@@ -225,15 +225,15 @@ async fn scanned(
         let rows = point::rows_of(&source.scan, access, run, lock).await?;
         return matching(source, &mut Subqueries::new(&source.subqueries), rows, run).await;
     }
-    for attempt in 0..LOOKS_MAX {
+    for _ in 0..LOOKS_MAX {
         let look = run.begin_look();
         let rows = point::rows_of(&source.scan, access, run, LockMode::None).await?;
         let subqueries = &mut Subqueries::new(&source.subqueries);
         let rows = matching(source, subqueries, rows, run).await?;
-        let how = (lock, Missing::Search(look, attempt));
-        if let Some(rows) = locked(source, subqueries, rows, access, how, run).await? {
+        if let Some(rows) = locked(source, subqueries, rows, access, lock, run).await? {
             return Ok(rows);
         }
+        check_repeatable(look, run)?;
         run.look_again(look).await?;
     }
     Err(changed_too_often())
@@ -262,18 +262,16 @@ async fn matching(
     Ok(out)
 }
 
-/// What READ COMMITTED does if a row is missing when it is locked.
-#[derive(Clone, Copy)]
-enum Missing {
-    Skip,
-    /// Reads all rows again if that is possible. Contains the start and the number of the present attempt.
-    Search(Look, usize),
+fn is_read_committed(run: &Run) -> bool {
+    run.context.open.isolation == Isolation::ReadCommitted
 }
 
-impl Missing {
-    /// The last attempt skips the row, so that deletions cannot make a statement fail.
-    fn is_searched(self, run: &Run) -> bool {
-        matches!(self, Self::Search(look, attempt) if attempt + 1 < LOOKS_MAX && run.can_look_again(look))
+/// Fails if a statement at READ COMMITTED has met a row with a new key, and cannot read its rows again.
+fn check_repeatable(look: Look, run: &Run) -> Result<(), TxnError> {
+    if is_read_committed(run) && !run.can_look_again(look) {
+        Err(TxnError::Changed)
+    } else {
+        Ok(())
     }
 }
 
@@ -283,7 +281,7 @@ async fn locked(
     subqueries: &mut Subqueries,
     rows: Vec<WideRow>,
     access: &TableAccess,
-    (lock, missing): (LockMode, Missing),
+    lock: LockMode,
     run: &Run,
 ) -> Result<Option<Vec<WideRow>>, SqlError> {
     let open = &run.context.open;
@@ -294,18 +292,24 @@ async fn locked(
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
         let how = (lock, run.context.facts.wait);
         let newest = access.lock(&open.txn, keys, how, run.command).await?;
+        let mut missing = Vec::new();
         for ((old, wide), found) in batch.into_iter().zip(newest) {
             match found {
                 Some(found) if found.has_version(old.version) => out.push((old, wide)),
-                _ if open.isolation != Isolation::ReadCommitted => return Ok(None),
+                _ if !is_read_committed(run) => return Ok(None),
                 Some(Found { key, version, row }) => {
                     let values = access.decode(&row)?;
                     if run.passes(source.condition.as_ref(), &values).await? {
                         changed.push(OldRow { key, version, values });
                     }
                 }
-                None if missing.is_searched(run) => return Ok(None),
-                None => {} // deleted
+                None => missing.push(old.key),
+            }
+        }
+        if !missing.is_empty() {
+            let missing = access.routed(missing)?;
+            if Box::pin(open.txn.has_moved(access.rows(), &missing, how, run.command)).await? {
+                return Ok(None);
             }
         }
     }

@@ -37,6 +37,7 @@ mod rules;
 pub(crate) mod run;
 mod sample;
 mod scan;
+mod scan_keys;
 mod set;
 mod sort;
 mod subquery;

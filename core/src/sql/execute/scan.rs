@@ -5,33 +5,31 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::lock::{lock_mode, row_id};
-use super::run::Run;
+use super::run::{BATCH_BYTES_MAX, Run, bytes_of, row_bytes};
+use super::scan_keys::{bound, key_value, range, without_null};
 use super::write::OldRow;
 use crate::base::border::PanicSite;
 use crate::base::error::SqlError;
 use crate::base::id::IndexId;
 use crate::base::key::{Key, Span};
-use crate::base::limit;
+use crate::base::{limit, work};
 use crate::replica::request::LockMode;
-use crate::row::codec::encode_key_column;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
-use crate::row::types::DataType;
 use crate::shard::routing::{IndexRef, Route};
 use crate::sql::catalog::descriptor::IndexDescriptor;
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::catalog::table_access::lock_failure;
-use crate::sql::plan::{Access, RangeBound, ScanMethod, TableScan};
+use crate::sql::plan::{Access, ScanMethod, TableScan};
 use crate::txn::error::TxnError;
+use crate::txn::keys::RoutedKey;
 use crate::txn::types::{Found, GetRequest, LockWait, ScanRequest};
 
 /// Size of the first batch of a scan that may end early.
 const FIRST_BATCH: usize = 128;
 /// Size of the first batch if some of the rows will be locked.
 const FIRST_BATCH_TO_LOCK: usize = 8;
-/// The first byte of a key column with a value, and of one with NULL, in ascending order.
-const TAGS: (u8, u8) = (0x01, 0x02);
 
 /// A running scan.
 #[derive(Clone, Debug)]
@@ -50,8 +48,12 @@ pub(crate) struct Scanner {
     steps: VecDeque<Step>,
     /// The position of the index whose entries contain all needed values.
     covering: Option<usize>,
-    /// Rows that were read and not filtered yet. `None` unless each row must be used before the filter gets the next one.
-    unfiltered: Option<std::vec::IntoIter<Found>>,
+    /// Rows that were read and not decoded yet.
+    undecoded: std::vec::IntoIter<Found>,
+    /// Whether each row must be used before the filter gets the next one.
+    is_one_by_one: bool,
+    /// Whether it decodes arrays. They can take hundreds of times their stored size.
+    has_arrays: bool,
     /// The number of stored rows that it has decoded.
     pub(super) decoded: Cell<usize>,
 }
@@ -60,11 +62,11 @@ pub(crate) struct Scanner {
 #[derive(Clone, Debug)]
 enum Step {
     /// Rows by their keys.
-    Rows(VecDeque<Key>, Route),
+    Rows(VecDeque<RoutedKey>),
     /// Rows in a span.
     Span(Span, Route),
     /// Entries of a unique index by their keys.
-    Entries(IndexId, VecDeque<Key>, Route),
+    Entries(IndexId, VecDeque<RoutedKey>),
     /// Index entries in a span.
     EntrySpan(IndexId, Span, Route),
 }
@@ -113,9 +115,10 @@ impl Scanner {
             batch: if scan.row_ids { FIRST_BATCH_TO_LOCK } else { FIRST_BATCH },
             missed: 0,
             covering: scan.access.index().filter(|_| scan.method == ScanMethod::IndexOnly),
-            unfiltered: (run.context.nesting.goes_row_by_row.get()
-                && scan.filter.as_ref().is_some_and(Expr::is_volatile))
-            .then(Default::default),
+            undecoded: Default::default(),
+            is_one_by_one: run.context.nesting.goes_row_by_row.get()
+                && scan.filter.as_ref().is_some_and(Expr::is_volatile),
+            has_arrays: access.has_arrays(&scan.needed),
             decoded: Cell::new(0),
             steps: VecDeque::new(),
         })
@@ -123,7 +126,7 @@ impl Scanner {
 
     /// Decodes all columns, for rows that will be written again.
     pub(crate) fn whole_rows(mut self) -> Self {
-        self.needed = None;
+        (self.needed, self.has_arrays) = (None, self.access.has_arrays(&[]));
         self
     }
 
@@ -218,26 +221,19 @@ impl Scanner {
     }
 
     fn push_points(&mut self, index: &IndexDescriptor, wanted: Vec<Vec<Datum>>) {
-        let (mut seen, mut keys, mut together) = (BTreeSet::new(), VecDeque::new(), None);
+        let (mut seen, mut keys) = (BTreeSet::new(), VecDeque::new());
         for values in wanted {
-            let (key, route) = if index.primary {
-                self.access.point(&values)
-            } else {
-                let key = self.access.index_prefix(index, &values).into();
-                (key, self.access.index_route(index, &values))
-            };
+            let (key, hash) = self.access.complete_key(index, &values);
             if seen.insert(key.clone()) {
-                keys.push_back(key);
-                // If the keys are in several shards, one request reads them from all shards.
-                let same = together.is_none_or(|known| known == route);
-                together = Some(if same { route } else { Route::All });
+                keys.push_back((key, hash));
             }
         }
-        let Some(route) = together else { return };
-        self.steps.push_back(match index.primary {
-            true => Step::Rows(keys, route),
-            false => Step::Entries(index.id, keys, route),
-        });
+        if !keys.is_empty() {
+            self.steps.push_back(match index.primary {
+                true => Step::Rows(keys),
+                false => Step::Entries(index.id, keys),
+            });
+        }
     }
 
     fn push_prefixes(&mut self, index: &IndexDescriptor, wanted: Vec<Vec<Datum>>) {
@@ -279,29 +275,42 @@ impl Scanner {
         if self.left == Some(0) {
             return Ok(None);
         }
-        let mut batch = self.unfiltered.as_mut().map(std::mem::take).unwrap_or_default();
+        let mut batch = std::mem::take(&mut self.undecoded);
         if batch.len() == 0 {
             let Some(step) = self.steps.pop_front() else { return Ok(None) };
             batch = self.step(step, run).await?.into_iter();
             run.context.tick(batch.len() + 1).await;
+        } else {
+            run.context.pause_if_spent().await;
         }
-        let mut rows = Vec::with_capacity(if self.unfiltered.is_some() { 1 } else { batch.len() });
+        let mut rows = Vec::with_capacity(if self.is_one_by_one { 1 } else { batch.len() });
+        let (held, mut bytes) = (&run.context.nesting.held, 0);
+        // The stored rows, and their decoded copies.
+        held.note_batch(|| batch.as_slice().iter().map(|found| 2 * found.row.len()).sum());
         while self.left != Some(0)
+            && bytes < BATCH_BYTES_MAX
             && let Some(found) = batch.next()
         {
             let values = match self.covering {
                 Some(index) => self.access.decode_entry(index, &found)?,
                 None => self.decode(&found.row)?,
             };
+            if self.has_arrays {
+                bytes += row_bytes(&values);
+                held.note_batch(|| bytes);
+            }
             if run.passes(self.filter.as_ref(), &values).await? {
                 rows.push(OldRow { key: found.key, version: found.version, values });
                 self.left = self.left.map(|left| left - 1);
                 self.missed = self.missed.saturating_sub(1);
-                if let Some(unfiltered) = &mut self.unfiltered {
-                    *unfiltered = batch;
+                if self.is_one_by_one {
                     break;
                 }
             }
+        }
+        work::charge_bytes(bytes);
+        if 0 < batch.len() {
+            self.undecoded = batch;
         }
         Ok(Some(rows))
     }
@@ -312,7 +321,8 @@ impl Scanner {
         if self.lock != LockMode::None
             || self.row_ids
             || self.left == Some(0)
-            || self.unfiltered.is_some()
+            || self.is_one_by_one
+            || self.has_arrays
         {
             return Ok(None);
         }
@@ -340,6 +350,7 @@ impl Scanner {
     /// As [`Scanner::next`], but returns only the values.
     pub(crate) async fn next_values(&mut self, run: &Run) -> Result<Option<Vec<Row>>, SqlError> {
         if let Some(found) = self.values_now(run)? {
+            run.context.nesting.held.note_batch(|| bytes_of(&found));
             run.context.tick(found.len() + 1).await;
             if self.filter.is_none() && self.left.is_none() {
                 return Ok(Some(found));
@@ -369,12 +380,12 @@ impl Scanner {
 
     async fn step(&mut self, step: Step, run: &Run) -> Result<Vec<Found>, SqlError> {
         match step {
-            Step::Rows(mut keys, route) => {
+            Step::Rows(mut keys) => {
                 let now = self.first_keys(&mut keys);
                 if !keys.is_empty() {
-                    self.steps.push_front(Step::Rows(keys, route));
+                    self.steps.push_front(Step::Rows(keys));
                 }
-                let found = self.get(self.access.rows(), now, route, self.lock, run).await?;
+                let found = self.get(self.access.rows(), &now, self.lock, run).await?;
                 Ok(found.into_iter().flatten().collect())
             }
             Step::Span(span, route) => {
@@ -385,13 +396,13 @@ impl Scanner {
                 }
                 Ok(batch.rows)
             }
-            Step::Entries(index, mut keys, route) => {
+            Step::Entries(index, mut keys) => {
                 let now = self.first_keys(&mut keys);
                 if !keys.is_empty() {
-                    self.steps.push_front(Step::Entries(index, keys, route));
+                    self.steps.push_front(Step::Entries(index, keys));
                 }
                 let place = self.access.place(index);
-                let entries = self.get(place, now, route, LockMode::None, run).await?;
+                let entries = self.get(place, &now, LockMode::None, run).await?;
                 self.rows_of(index, entries.into_iter().flatten().collect(), run).await
             }
             Step::EntrySpan(index, span, route) => {
@@ -406,7 +417,7 @@ impl Scanner {
     }
 
     /// Returns the keys for the next request. These are all keys, unless a limit may make some unnecessary.
-    fn first_keys(&mut self, keys: &mut VecDeque<Key>) -> Vec<Key> {
+    fn first_keys(&mut self, keys: &mut VecDeque<RoutedKey>) -> Vec<RoutedKey> {
         let count = match self.left {
             Some(_) => self.rows_max(),
             None => limit::SCAN_ROWS_MAX,
@@ -448,7 +459,14 @@ impl Scanner {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let found = self.get(self.access.rows(), keys, Route::All, self.lock, run).await?;
+        let (txn, place, lock) = (&run.context.open.txn, self.access.rows(), self.lock);
+        let found = if txn.has_several_shards() {
+            self.get(place, &self.access.routed(keys)?, lock, run).await?
+        } else {
+            // This saves decoding the keys for their hashes.
+            let request = GetRequest { place, route: Route::All, keys, lock, wait: self.wait };
+            txn.get_as_of(request, run.command).await.map_err(|failure| self.failed(failure))?
+        };
         // A row may have been deleted while the statement waited for its lock. Its entry is skipped.
         let index = self.access.descriptor.indexes.iter().find(|known| known.id == index);
         let mut rows = Vec::with_capacity(found.len());
@@ -475,14 +493,12 @@ impl Scanner {
     async fn get(
         &self,
         place: IndexRef,
-        keys: Vec<Key>,
-        route: Route,
+        keys: &[RoutedKey],
         lock: LockMode,
         run: &Run,
     ) -> Result<Vec<Option<Found>>, SqlError> {
-        let request = GetRequest { place, route, keys, lock, wait: self.wait };
-        let answer = run.context.open.txn.get_as_of(request, run.command).await;
-        answer.map_err(|failure| self.failed(failure))
+        let read = run.context.open.txn.read_routed(place, keys, (lock, self.wait), run.command);
+        Box::pin(read).await.map_err(|failure| self.failed(failure))
     }
 
     async fn scan(
@@ -507,86 +523,4 @@ impl Scanner {
     fn failed(&self, failure: TxnError) -> SqlError {
         lock_failure(failure, self.wait, &self.access.descriptor.name)
     }
-}
-
-/// Converts a value to a key of a column's type. Only integers need a conversion, because their widths may differ.
-/// Returns `None` for NULL and for values that the column cannot contain.
-pub(super) fn key_value(value: &Datum, ty: &DataType) -> Option<Datum> {
-    match ty {
-        _ if value.is_null() => None,
-        DataType::Int2 => i16::try_from(value.as_i64()?).ok().map(Datum::Int2),
-        DataType::Int4 => i32::try_from(value.as_i64()?).ok().map(Datum::Int4),
-        DataType::Int8 => value.as_i64().map(Datum::Int8),
-        _ => Some(value.clone()),
-    }
-}
-
-/// Evaluates keys. Drops those with a NULL, because NULL equals nothing.
-async fn without_null(keys: &[Vec<Expr>], run: &Run) -> Result<Vec<Vec<Datum>>, SqlError> {
-    let mut wanted = Vec::with_capacity(keys.len());
-    for key in keys {
-        let values = run.values(key, &[]).await?;
-        if values.iter().all(|value| !value.is_null()) {
-            wanted.push(values);
-        }
-    }
-    Ok(wanted)
-}
-
-/// The end of a range, and whether the range includes it.
-type KeyBound = Option<(Datum, bool)>;
-
-async fn bound(bound: Option<&RangeBound>, run: &Run) -> Result<KeyBound, SqlError> {
-    match bound {
-        None => Ok(None),
-        Some(bound) => Ok(Some((run.value(&bound.value).await?, bound.inclusive))),
-    }
-}
-
-/// Returns the span of keys that begin with `start` and whose next column is between the bounds. NULLs are excluded
-/// if there is a bound or if `not_null` is set.
-fn range(
-    index: &IndexDescriptor,
-    at: usize,
-    start: Vec<u8>,
-    (low, high): (KeyBound, KeyBound),
-    not_null: bool,
-) -> Span {
-    let Some(column) = index.columns.get(at) else {
-        return Span::prefix(start.into());
-    };
-    if low.is_none() && high.is_none() && !not_null {
-        return Span::prefix(start.into());
-    }
-    let descending = column.descending;
-    let encoded = |value: &Datum| {
-        let mut key = start.clone();
-        encode_key_column(&mut key, value, descending);
-        Key::from(key)
-    };
-    let tagged = |tag: u8| {
-        let mut key = start.clone();
-        key.push(tag);
-        Key::from(key)
-    };
-    // If the column is descending, the span begins with the highest value.
-    let (first, last) = if descending { (high, low) } else { (low, high) };
-    let begin = match first {
-        Some((value, true)) => encoded(&value),
-        Some((value, false)) => after(encoded(&value)),
-        None if descending => tagged(!TAGS.0),
-        None => tagged(TAGS.0),
-    };
-    let end = match last {
-        Some((value, true)) => after(encoded(&value)),
-        Some((value, false)) => encoded(&value),
-        None if descending => after(tagged(!TAGS.0)),
-        None => tagged(TAGS.1),
-    };
-    Span { start: begin, end }
-}
-
-/// Returns the first key after all keys that begin with this one.
-fn after(key: Key) -> Key {
-    Span::prefix(key).end
 }

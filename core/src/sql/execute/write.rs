@@ -339,7 +339,7 @@ impl<'a> TableWriter<'a> {
         } else {
             let old_hash = self.access.hash_of(&old.values, &old.key)?;
             let (place, tag) = (self.access.rows(), self.tags[0]);
-            self.push(place, old_hash, old.key.clone(), WriteKind::Delete, old.version, tag);
+            self.push(place, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
             self.push(place, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
         self.move_entries(old, new, &key).await?;
@@ -496,7 +496,7 @@ impl<'a> TableWriter<'a> {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) | WriteKind::Put(row) => {
                 row.len()
             }
-            WriteKind::Delete | WriteKind::Free => 0,
+            WriteKind::Delete | WriteKind::Move | WriteKind::Free => 0,
         };
         self.bytes += key.0.len() + body + 32;
         self.unsent += 1;

@@ -146,7 +146,7 @@ impl Client {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) | WriteKind::Put(row) => {
                 Some(row.clone())
             }
-            WriteKind::Delete | WriteKind::Free => None,
+            WriteKind::Delete | WriteKind::Move | WriteKind::Free => None,
         };
         let hash = hash_of(number);
         let write = RowWrite { place: self.place(), hash, key: key.clone(), kind, seen, tag: 1 };

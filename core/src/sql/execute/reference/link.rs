@@ -14,7 +14,8 @@ use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::find::{LOOKS_MAX, changed_too_often};
 use crate::sql::execute::run::{Run, row_bytes};
-use crate::sql::execute::scan::{Scanner, key_value};
+use crate::sql::execute::scan::Scanner;
+use crate::sql::execute::scan_keys::key_value;
 use crate::sql::execute::write::OldRow;
 use crate::sql::plan::{Access, ScanMethod, TableScan};
 use crate::sql::statement::context::ExecContext;
@@ -121,7 +122,7 @@ impl ForeignLink {
                 None => return Ok(None),
             }
         }
-        self.parent.unique_key(self.parent_index(), &key)
+        Ok(self.parent.unique_key(self.parent_index(), &key))
     }
 
     /// Returns the values of the referenced columns in a row.

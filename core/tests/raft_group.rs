@@ -10,6 +10,8 @@ mod machine;
 mod oracle;
 #[path = "raft_group/plan.rs"]
 mod plan;
+#[path = "raft_group/restart.rs"]
+mod restart;
 #[path = "raft_group/world.rs"]
 mod world;
 

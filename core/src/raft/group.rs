@@ -201,6 +201,7 @@ impl RaftGroup {
         let may_have_promised = recovered.vote.is_some();
         let suspect = bug!(faults, 36, false, recovered.suspect);
         let log = LogHandle::new(config.group, faults.clone(), ports.log.clone(), recovered)?;
+        log.follow_store(ports.machine.applied().position);
         let members = log
             .borrow()
             .last_membership()

@@ -228,6 +228,27 @@ impl LogHandle {
         })))
     }
 
+    /// Drops the log up to the last applied entry if it lacks this entry, together with all entries that conflict with it.
+    ///
+    /// A store can become durable before the truncation of the log that has preceded its entries or its snapshot. After
+    /// a crash the log then ends with entries of another leader, which were never committed.
+    pub(super) fn follow_store(&self, applied: Option<LogPosition>) {
+        let Some(applied) = applied else { return };
+        let mut log = self.change();
+        if applied.index < log.start() || log.term_at(applied.index) == Some(applied.term) {
+            return;
+        }
+        let mut records = Vec::new();
+        if applied.index < log.end_index() {
+            log.truncate(applied.index);
+            records.push(LogRecord::Truncate { from: applied.index });
+        }
+        log.purge(applied);
+        records.push(LogRecord::Purge { up_to: applied });
+        drop(log);
+        self.write(records, Durable::nobody());
+    }
+
     pub(super) fn borrow(&self) -> Ref<'_, Log> {
         self.0.log.borrow()
     }

@@ -18,6 +18,8 @@ pub const RESUME_BYTES: u64 = 64 << 20;
 const AMPLE_BYTES: u64 = 8 << 30;
 /// A node is slow if all but two of this many ticks had a long delay.
 const TICKS: usize = 7;
+/// So many ticks without a sync repeat the duration of the last one. A slow node starts few syncs, and would seem fast.
+const REPEATED_TICKS: u32 = 3;
 const SLOW_MIN: Duration = Duration::from_millis(50);
 const SLOW_FACTOR: u32 = 5;
 /// A slow node gets no leadership back for so long. The load itself may be what makes a leader slow.
@@ -115,6 +117,8 @@ pub struct HealthChecker {
     /// The ticket whose sync is being timed, with the time of its append.
     timed: Option<(u64, Mono)>,
     syncs: (u32, Duration),
+    /// The duration of the last sync, and the number of ticks since then.
+    last_sync: (Duration, u32),
     delays: [Duration; TICKS],
     last_tick: Option<Mono>,
     stalled_ticks: u32,
@@ -133,6 +137,7 @@ impl HealthChecker {
         self.stalled_ticks = 0;
         if let Some((_, began)) = self.timed.take_if(|(timed, _)| *timed <= ticket) {
             self.syncs = (self.syncs.0 + 1, self.syncs.1 + now.since(began));
+            self.last_sync = (now.since(began), 0);
         }
     }
 
@@ -149,8 +154,11 @@ impl HealthChecker {
             .map_or(Duration::ZERO, |last| now.since(last + HEALTH_EVERY));
         let waiting = self.timed.map_or(Duration::ZERO, |(_, began)| now.since(began));
         let (count, sum) = std::mem::take(&mut self.syncs);
+        let (last, age) = self.last_sync;
+        let repeated = if age <= REPEATED_TICKS { last } else { Duration::ZERO };
+        self.last_sync.1 = age.saturating_add(1);
         self.delays.rotate_left(1);
-        self.delays[TICKS - 1] = late.max(waiting).max(sum / count.max(1));
+        self.delays[TICKS - 1] = late.max(waiting).max(sum.checked_div(count).unwrap_or(repeated));
         self.stalled_ticks += u32::from(self.timed.is_some() && space < SpaceLevel::Full);
         self.peers.retain(|_, (at, _)| now.since(*at) < REPORT_TTL + late);
         if self.is_slow() {
@@ -213,6 +221,21 @@ mod tests {
         assert_eq!(level(1_000_000, 20_000), SpaceLevel::Normal);
         assert_eq!(level(200, 60), SpaceLevel::Full);
         assert_eq!(level(0, 0), SpaceLevel::Normal, "before the first measurement");
+    }
+
+    #[test]
+    fn rare_slow_syncs_are_slowness_until_they_end() {
+        let (mut checker, peer) = (HealthChecker::default(), HealthReport::default());
+        for tick in 1..=24_u32 {
+            let now = Mono::ZERO + tick * HEALTH_EVERY;
+            checker.tick(now, SpaceLevel::Normal);
+            assert!(tick != 12 || checker.is_slower_than(&peer));
+            if tick < 12 && tick.is_multiple_of(3) {
+                checker.appended(now, tick.into());
+                checker.persisted(now + Duration::from_millis(200), tick.into());
+            }
+        }
+        assert!(!checker.is_slower_than(&peer));
     }
 
     #[test]

@@ -421,3 +421,15 @@ fn no_call_has_an_array_of_arrays_as_its_type() {
         assert_fails(&mut world, &client, &format!("create view v as select {call}"), state);
     }
 }
+
+#[test]
+fn planning_computes_only_a_few_expensive_constants() {
+    let (mut world, client) = start();
+    for constant in ["log(1e9#)", "('a' ~* 'a{255}{255}')::int"] {
+        let sql =
+            format!("select coalesce(n, {}) from (values (1)) v(n)", repeated(constant, ",", 500));
+        let run = || assert_eq!(world.query(&client, &sql), "1\nSELECT 1\n");
+        let used = allocation_counter::measure(run);
+        assert!(used.count_total < 1_000_000, "{constant}: {used:?}");
+    }
+}

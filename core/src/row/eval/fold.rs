@@ -14,6 +14,10 @@ use crate::row::types::DataType;
 
 /// A value that is this much larger than its operands is not kept in a plan.
 const GROWTH_BYTES_MAX: usize = 1 << 10;
+/// The least work that a part counts as: if it fails, and if it is a call with other operands than machine numbers. So
+/// planning stays short also if a function charges less than it costs.
+const FAILED_UNITS: u64 = 500;
+const CALL_UNITS: u64 = 20;
 
 /// Replaces parts of an expression by their value if that is always the same: immutable functions with
 /// constant arguments, and casts that depend only on their operand.
@@ -49,7 +53,12 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
     };
     let (given, began) = (children.iter().map(size).sum::<usize>(), work::total());
     let result = eval(expr, &[], context);
-    budget::folded(if is_literal { 0 } else { work::total() - began });
+    let least = match (&result, &*expr) {
+        (Err(_), _) => FAILED_UNITS,
+        (_, Expr::Call { args, .. }) if !args.iter().all(is_machine_number) => CALL_UNITS,
+        _ => 0, // a cast, a comparison or arithmetic
+    };
+    budget::folded(if is_literal { 0 } else { least.max(work::total() - began) });
     if let (Ok(value), Some(ty)) = (result, result_type(expr))
         && let grown = value.size_bytes().saturating_sub(given)
         && (is_literal || grown <= GROWTH_BYTES_MAX)
@@ -57,6 +66,11 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
         budget::build(grown);
         *expr = Expr::Const(value, ty);
     }
+}
+
+fn is_machine_number(expr: &Expr) -> bool {
+    use Datum::{Float4, Float8, Int2, Int4, Int8};
+    matches!(expr, Expr::Const(Int2(_) | Int4(_) | Int8(_) | Float4(_) | Float8(_), _))
 }
 
 /// Removes parts of `AND` and `OR` that do not affect the result.

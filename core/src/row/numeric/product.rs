@@ -20,6 +20,8 @@ const COLUMN_DIGITS_MAX: usize = 3_600;
 const FEW_PAIRS: usize = 64;
 /// Number of products of two numbers below 10^8 for one unit of work.
 const PRODUCTS_PER_UNIT: usize = 200;
+/// The work of allocating the digits of a result. A logarithm has hundreds of short products and quotients.
+pub(super) const ALLOCATION_UNITS: u64 = 3;
 
 /// Returns the first `keep` digits of a product. The whole product has `left.len() + right.len()` digits, of
 /// which the first may be zero.
@@ -29,6 +31,7 @@ pub(super) fn product(left: &[u16], right: &[u16], keep: usize) -> Vec<u16> {
     let (left, right) = (&left[..left.len().min(used)], &right[..right.len().min(used)]);
     let (short, long) = if left.len() <= right.len() { (left, right) } else { (right, left) };
     let keep = keep.min(short.len() + long.len());
+    work::charge(ALLOCATION_UNITS);
     if short.len() * long.len() <= FEW_PAIRS {
         return by_digits(short, long, keep);
     }

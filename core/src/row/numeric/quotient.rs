@@ -8,6 +8,7 @@
 //!
 //! Knuth, The Art of Computer Programming, 4.3.1 D; Brent and Zimmermann, Modern Computer Arithmetic, 4.2.
 
+use super::product::ALLOCATION_UNITS;
 use super::transform;
 use super::value::{BASE, DIGIT_WIDTH, Numeric, Var, compare_magnitude};
 use crate::base::work;
@@ -36,7 +37,7 @@ pub(super) fn quotient(left: &[u16], right: &[u16], wanted: usize) -> Vec<u16> {
     if LONG_DIGITS < right.len().min(wanted) && transform::cost(wanted * 2) * PRODUCTS < cost {
         return long_quotient(left, right, wanted);
     }
-    work::charge(cost as u64);
+    work::charge(ALLOCATION_UNITS + cost as u64);
     let (dividend, divisor) = (limbs(left, len - left.len()), limbs(right, 0));
     let limbs = match divisor[..] {
         [divisor] => short_division(dividend, u64::from(divisor)),

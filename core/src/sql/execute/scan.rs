@@ -11,7 +11,7 @@ use super::write::OldRow;
 use crate::base::border::PanicSite;
 use crate::base::error::SqlError;
 use crate::base::id::IndexId;
-use crate::base::key::{Key, Span};
+use crate::base::key::Span;
 use crate::base::{limit, work};
 use crate::replica::request::LockMode;
 use crate::row::datum::Datum;

@@ -35,16 +35,38 @@ struct Case {
     prepare: fn(&mut Server) -> Operation,
 }
 
-const CASES: [Case; 8] = [
+const CASES: [Case; 12] = [
     Case { name: "select", nodes: 1, shards: 1, runs: 1_000, prepare: operations::select },
     Case { name: "tpcb", nodes: 1, shards: 1, runs: 1_000, prepare: operations::tpcb },
     Case { name: "tpcb-16-shards", nodes: 1, shards: 16, runs: 500, prepare: operations::tpcb },
+    Case { name: "look-up", nodes: 1, shards: 1, runs: 200, prepare: look_up },
+    Case { name: "look-up-16-shards", nodes: 1, shards: 16, runs: 200, prepare: look_up },
+    Case { name: "range", nodes: 1, shards: 1, runs: 200, prepare: range },
+    Case { name: "range-16-shards", nodes: 1, shards: 16, runs: 200, prepare: range },
     Case { name: "insert-two-indexes", nodes: 1, shards: 1, runs: 1_000, prepare: insert },
     Case { name: "commit-two-shards", nodes: 1, shards: 2, runs: 500, prepare: update_two_shards },
     Case { name: "commit-three-nodes", nodes: 3, shards: 1, runs: 1_000, prepare: update },
     Case { name: "tpch-q1", nodes: 1, shards: 1, runs: 2, prepare: |server| tpch(server, "q1") },
     Case { name: "tpch-q3", nodes: 1, shards: 1, runs: 2, prepare: |server| tpch(server, "q3") },
 ];
+
+/// Prepares a SELECT of one row through a secondary index.
+fn look_up(server: &mut Server) -> Operation {
+    server.query("CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, v int)");
+    server.query(&format!("INSERT INTO t SELECT i, i, 0 FROM generate_series(0, {ROWS} - 1) i"));
+    server.prepare("s", "SELECT v FROM t WHERE code = $1");
+    Box::new(|server, run| _ = server.execute("s", &[run * 7 % ROWS]))
+}
+
+/// Prepares a SELECT of 100 rows with consecutive keys.
+fn range(server: &mut Server) -> Operation {
+    operations::fill(server);
+    server.prepare("s", "SELECT v FROM t WHERE id BETWEEN $1 AND $2");
+    Box::new(|server, run| {
+        let first = run * 7 % (ROWS - 100);
+        server.execute("s", &[first, first + 99]);
+    })
+}
 
 fn insert(server: &mut Server) -> Operation {
     server.query("CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, owner int, note text)");

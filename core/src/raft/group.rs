@@ -237,7 +237,7 @@ impl RaftGroup {
             .now_or_never()
             .ok_or_else(|| RaftError::Recovered("opening the group had to wait".to_owned()))?
             .map_err(|e| RaftError::Recovered(e.to_string()))?;
-        let inner = Rc::new(Inner {
+        let group = Self(Rc::new(Inner {
             server: raft.server_metrics(),
             data: raft.data_metrics(),
             raft: Some(raft),
@@ -255,8 +255,7 @@ impl RaftGroup {
             members: RefCell::default(),
             turns: Mutex::new(()),
             proposals: RefCell::default(),
-        });
-        let group = Self(inner);
+        }));
         group.raft().run();
         group.guard_start();
         group.ask_around();

@@ -356,7 +356,7 @@ fn sizes_beyond_the_range_of_integers_are_printed() {
 #[test]
 fn each_level_of_a_recursion_counts_its_copy_of_the_plan() {
     let (mut world, client) = start();
-    let branches = repeated("when n = -# then #", " ", 3_000);
+    let branches = repeated("when n = -# then #", " ", 20_000);
     let body = format!("select case {branches} else r(n + 1) end from (values (1)) v");
     let create = "create function r(n int) returns int language plpgsql as";
     let created = world.query(&client, &format!("{create} $$ begin return ({body}); end $$"));
@@ -371,6 +371,14 @@ fn a_call_that_is_refused_charges_no_more_than_its_allowance() {
     let before = work::total();
     assert_fails(&mut world, &client, "select show_trgm(repeat('a', 8000000))", "54001");
     assert!(work::total() - before < 3 * limit::CALL_UNITS_MAX);
+}
+
+#[test]
+fn a_regular_expression_that_is_refused_is_charged() {
+    let (mut world, client) = start();
+    let before = work::total();
+    assert_fails(&mut world, &client, "select random()::text ~ '(a{255}){255}{255}'", "54000");
+    assert!(10_000 < work::total() - before);
 }
 
 #[test]

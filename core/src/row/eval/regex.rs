@@ -73,7 +73,8 @@ pub fn with_regex<T>(
         match compiled.iter().position(same) {
             Some(at) => compiled[..=at].rotate_right(1),
             None => {
-                let expression = Expression::compile(pattern, case_insensitive)?;
+                let expression = Expression::compile(pattern, case_insensitive)
+                    .inspect_err(|error| charge_refusal(error, pattern))?;
                 compiled.truncate(COMPILED_MAX - 1);
                 compiled.insert(0, expression);
             }
@@ -82,6 +83,13 @@ pub fn with_regex<T>(
         expression.begin_slice();
         search(&mut Search { expression, allowance: Allowance::begin() })
     })
+}
+
+/// Charges a compilation that has failed. One that has reached a limit has built a program of the largest size.
+fn charge_refusal(error: &SqlError, pattern: &str) {
+    let is_full = error.state == sqlstate::PROGRAM_LIMIT_EXCEEDED;
+    let built = if is_full { 4 * PROGRAM_BYTES_MAX } else { 0 };
+    work::charge((pattern.len().min(PATTERN_BYTES_MAX) + built / PROGRAM_BYTES_PER_UNIT) as u64);
 }
 
 /// Drops the compiled expressions of this thread.

@@ -34,29 +34,57 @@ pub(super) fn parse_tokens<T>(
     })
 }
 
-/// Returns an upper bound for the depth of sqlparser's tree. It relies only on brackets, commas and semicolons,
-/// because sqlparser accepts most keywords as names.
-fn tree_depth(tokens: &[TokenWithSpan]) -> Result<usize, SqlError> {
-    /// Operators of the current item of a list, the most of any item, set operations, and the deepest bracket.
-    #[derive(Clone, Copy, Default)]
-    struct Bracket {
-        item: usize,
-        longest: usize,
-        sets: usize,
-        below: usize,
+/// Operators of the current item of a list, the most of any item, set operations, and the deepest bracket.
+#[derive(Clone, Copy, Default)]
+struct Bracket {
+    item: usize,
+    longest: usize,
+    sets: usize,
+    below: usize,
+    /// Whether the word CASE has opened it.
+    is_case: bool,
+}
+
+impl Bracket {
+    fn depth(self) -> usize {
+        self.longest + self.sets + self.below
     }
-    let depth = |bracket: Bracket| bracket.longest + bracket.sets + bracket.below;
+
+    /// Returns the bracket around this one after this one has ended.
+    fn close(self, outer: &mut Vec<Self>) -> Self {
+        let around = outer.pop().unwrap_or_default();
+        let item = around.item + 1;
+        let (longest, below) = (around.longest.max(item), around.below.max(self.depth()));
+        Self { item, longest, below, ..around }
+    }
+
+    /// Ends the brackets that a CASE has opened and no certain END has closed. Their words may all have been names.
+    fn leave_cases(mut self, outer: &mut Vec<Self>) -> Self {
+        while self.is_case {
+            let around = outer.pop().unwrap_or_default();
+            let (item, sets) = (around.item + self.longest + 1, around.sets + self.sets);
+            let (longest, below) = (around.longest.max(item), around.below.max(self.below));
+            self = Self { item, longest, sets, below, ..around };
+        }
+        self
+    }
+}
+
+/// Returns an upper bound for the depth of sqlparser's tree. sqlparser accepts most keywords as names. So a keyword
+/// ends an expression only if it follows a literal or a name, where no second name can stand.
+fn tree_depth(tokens: &[TokenWithSpan]) -> Result<usize, SqlError> {
     let (mut outer, mut own, mut deepest) = (Vec::new(), Bracket::default(), 0);
+    let mut follows_operand = false;
     for token in tokens {
+        let is_certain = std::mem::take(&mut follows_operand) && own.is_case;
+        if matches!(token.token, Token::Comma | Token::SemiColon) {
+            own = own.leave_cases(&mut outer);
+            deepest = deepest.max(own.depth());
+        }
         match &token.token {
             Token::LParen | Token::LBracket | Token::LBrace => outer.push(std::mem::take(&mut own)),
             Token::RParen | Token::RBracket | Token::RBrace => {
-                let around: Bracket = outer.pop().unwrap_or_default();
-                own = Bracket {
-                    item: around.item + 1,
-                    below: around.below.max(depth(own)),
-                    ..around
-                };
+                own = own.leave_cases(&mut outer).close(&mut outer);
             }
             Token::SemiColon if outer.is_empty() => own = Bracket::default(),
             Token::Comma => own.item = 0,
@@ -64,20 +92,33 @@ fn tree_depth(tokens: &[TokenWithSpan]) -> Result<usize, SqlError> {
                 Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT | Keyword::MINUS => {
                     own.sets += 1
                 }
-                Keyword::NoKeyword => {}
+                Keyword::CASE => {
+                    let case = Bracket { is_case: true, ..Bracket::default() };
+                    outer.push(std::mem::replace(&mut own, case));
+                }
+                Keyword::WHEN | Keyword::THEN | Keyword::ELSE if is_certain => own.item = 0,
+                Keyword::END if is_certain => own = own.close(&mut outer),
+                Keyword::NoKeyword => follows_operand = true,
                 _ => own.item += 1, // it may be an operator
             },
-            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {}
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {
+                follows_operand = true;
+            }
             _ => own.item += 1, // an operator
         }
         own.longest = own.longest.max(own.item);
-        deepest = deepest.max(depth(own));
+        deepest = deepest.max(own.depth());
         if TREE_DEPTH_MAX < deepest {
             return Err(too_complex(u32::try_from(token.span.start.column).unwrap_or(u32::MAX)));
         }
     }
     // Brackets that are not closed.
-    Ok(deepest.max(depth(own) + outer.into_iter().map(depth).sum::<usize>()).min(TREE_DEPTH_MAX))
+    let own = own.leave_cases(&mut outer);
+    if TREE_DEPTH_MAX < own.depth() {
+        return Err(too_complex(1));
+    }
+    let open = own.depth() + outer.into_iter().map(Bracket::depth).sum::<usize>();
+    Ok(deepest.max(open).min(TREE_DEPTH_MAX))
 }
 
 /// Returns an error if a text is too long.

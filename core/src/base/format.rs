@@ -37,7 +37,7 @@ macro_rules! formats {
 formats! {
     /// The data directory as a whole. Programs refuse a directory with a newer version, so raise it whenever an
     /// earlier program could not read what this one writes. `io-real` upgrades the files (`disk/upgrade.rs`).
-    DATA_DIRECTORY: "data-directory", version 8, oldest 2;
+    DATA_DIRECTORY: "data-directory", version 9, oldest 2;
     /// A batch of the log: `storage::log`.
     LOG_BATCH: "log-batch", version 1, oldest 1;
     /// A copy of the vote file: `storage::log`.

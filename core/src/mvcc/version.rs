@@ -22,7 +22,7 @@ pub const STAMP_BYTES: usize = 8;
 /// Maximum length of the header: flags, a varint of 32 bits, the hash.
 pub const HEADER_BYTES_MAX: usize = 8;
 
-/// The flag of a tombstone whose row has got another key.
+/// The flag of a version whose transaction has given the previous row of the key another key.
 const MOVED: u8 = 2;
 
 /// The part of a version that can be read without the catalog.
@@ -55,12 +55,11 @@ pub fn encode(header: VersionHeader, row: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Encodes the tombstone of a row that has got another key.
-pub fn encode_moved(schema: u32, hash: u16) -> Bytes {
-    let mut out = BytesMut::with_capacity(HEADER_BYTES_MAX);
-    put_header(&mut out, VersionHeader { tombstone: true, schema, hash });
-    out[0] |= MOVED;
-    out.freeze()
+/// Returns an encoded version with the flag that [`is_moved`] tests.
+pub fn mark_moved(value: &[u8]) -> Bytes {
+    let mut out = value.to_vec();
+    out.iter_mut().take(1).for_each(|flags| *flags |= MOVED);
+    out.into()
 }
 
 /// Appends an encoded header.
@@ -98,7 +97,7 @@ pub fn decode_owned(mut value: Bytes) -> Result<VersionValue, CodecError> {
 pub fn split(value: &[u8]) -> Result<(VersionHeader, &[u8]), CodecError> {
     let mut reader = Reader::new(value);
     let flags = reader.u8()?;
-    if flags & !TOMBSTONE != 0 && flags != TOMBSTONE | MOVED {
+    if flags & !(TOMBSTONE | MOVED) != 0 {
         return Err(CodecError::Malformed("version has unknown flags"));
     }
     let schema = u32::try_from(reader.varint()?)
@@ -116,9 +115,9 @@ pub fn is_tombstone(value: &[u8]) -> bool {
     value.first().is_some_and(|flags| flags & TOMBSTONE != 0)
 }
 
-/// Whether an encoded version is the tombstone of a row that has got another key.
+/// Whether the previous row of a key has got another key. The version is a tombstone, or a row that has taken the key.
 pub fn is_moved(value: &[u8]) -> bool {
-    value.first() == Some(&(TOMBSTONE | MOVED))
+    value.first().is_some_and(|flags| flags & MOVED != 0)
 }
 
 /// Returns the key of a version in the store: `key ‖ !timestamp`.

@@ -77,6 +77,8 @@ pub struct Machine {
     newest: RefCell<Newest>,
     dead_versions: DeadVersions,
     commits: Cell<u64>,
+    /// The newest applied commit that has given a row another key.
+    pub(super) last_move: Cell<Timestamp>,
     on_verdict: RefCell<Option<OnVerdict>>,
 }
 
@@ -106,6 +108,7 @@ impl Machine {
             newest: RefCell::default(),
             dead_versions: DeadVersions::default(),
             commits: Cell::new(0),
+            last_move: Cell::default(),
             on_verdict: RefCell::default(),
         }))
     }
@@ -431,6 +434,9 @@ impl Machine {
         for write in writes {
             self.dead_versions.written(family_of(write.index), write.key.as_ref(), at);
             newest.applied(&write.key, at, &write.value);
+            if version::is_moved(&write.value) {
+                self.last_move.set(self.last_move.get().max(at));
+            }
         }
     }
 }

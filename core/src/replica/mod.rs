@@ -39,6 +39,7 @@ mod leaf;
 pub mod liveness;
 pub mod lock;
 pub mod machine;
+mod moves;
 pub mod newest;
 pub mod oracle;
 pub mod ports;

@@ -128,6 +128,11 @@ impl Replica {
             return None;
         }
         let version = self.ports.machine.newest().borrow().version(key, at)?;
+        if version.as_ref().is_some_and(|version| body.at < version.timestamp)
+            && self.may_have_moves(&body.keys, body.at)
+        {
+            return None;
+        }
         let mut tokens = Vec::new();
         let mut leader = self.leader.borrow_mut();
         if locking {
@@ -239,7 +244,7 @@ impl Replica {
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
             let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
             // Between two reads of the store a batch may be applied, so only a single read can omit the states.
-            let versions = if self.are_spilled(keys, at) || limit::KEYS_READ_MAX < keys.len() {
+            let mut versions = if self.are_spilled(keys, at) || limit::KEYS_READ_MAX < keys.len() {
                 let reader = BatchReader { txn: txn.id, last_batch };
                 let newest = Box::pin(self.newest_filtered(term, keys, reader, at)).await?;
                 for ((_, owner), before) in newest.iter().zip(&mut before) {
@@ -253,6 +258,9 @@ impl Replica {
             } else {
                 self.newest_of_keys(term, family_of(place.index), keys, Timestamp::MAX).await?
             };
+            if blocker.is_none() && self.may_have_moves(keys, at) {
+                Box::pin(self.mark_moves(term, body, &mut versions)).await?;
+            }
             self.check_age(at)?;
             let Some(owner) = blocker else {
                 return Ok((
@@ -266,12 +274,12 @@ impl Replica {
         }
     }
 
-    fn are_spilled(&self, keys: &[Key], at: Timestamp) -> bool {
+    pub(super) fn are_spilled(&self, keys: &[Key], at: Timestamp) -> bool {
         keys.first().is_some_and(|key| self.is_spilled(key, at))
     }
 
     /// Reads versions of a key's table from the store, as a reader at `at` finds them.
-    async fn read_at(
+    pub(super) async fn read_at(
         &self,
         term: u64,
         request: ReadRequest,

@@ -41,10 +41,8 @@ use crate::storage::provisional::{BatchReader, OWN_VERSION};
 fn version_write(write: &ShardWrite) -> VersionWrite {
     let ShardWrite { place, hash, ref key, ref row, is_moved, .. } = *write;
     let header = VersionHeader { tombstone: row.is_none(), schema: place.version, hash };
-    let value = match row {
-        None if is_moved => version::encode_moved(place.version, hash),
-        row => version::encode(header, row.as_deref().unwrap_or_default()),
-    };
+    let value = version::encode(header, row.as_deref().unwrap_or_default());
+    let value = if is_moved { version::mark_moved(&value) } else { value };
     VersionWrite { index: place.index != IndexId(0), key: key.clone(), value }
 }
 

@@ -11,7 +11,6 @@ use super::types::{CommandNumber, Found, LockWait};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
 use crate::bug;
-use crate::mvcc::version::is_moved;
 use crate::replica::request::LockMode;
 use crate::shard::routing::IndexRef;
 
@@ -110,28 +109,12 @@ impl Transaction {
         2 < self.source.router.cache().map().shards().len()
     }
 
-    /// Whether another transaction has given the row of one of these keys a new key. The keys must be locked in this
-    /// mode already.
-    ///
-    /// # Errors
-    ///
-    /// [`TxnError`] if a shard cannot serve the read.
-    pub async fn has_moved(
-        &self,
-        place: IndexRef,
-        keys: &[RoutedKey],
-        how: (LockMode, LockWait),
-        command: CommandNumber,
-    ) -> Result<bool, TxnError> {
-        let own = &mut vec![None; keys.len()];
-        for (shard, others) in self.others_by_shard(place, keys, command, own) {
-            let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
-            if versions.iter().flatten().any(|version| is_moved(&version.value)) {
-                // B86: a row with a new key is taken for a deleted one.
-                return Ok(bug!(self.source.config.faults, 86, false, true));
-            }
-        }
-        Ok(false)
+    /// Whether another transaction has given the row of a key a new key. The key must have been locked just now, and its
+    /// row must have changed since it was read.
+    pub fn has_moved(&self, key: &Key) -> bool {
+        let is_moved = self.state.borrow().locked.get(key).is_some_and(|lock| lock.is_moved);
+        // B86: a row with a new key is taken for a deleted one.
+        is_moved && bug!(self.source.config.faults, 86, false, true)
     }
 
     /// Writes the rows that the transaction has written itself to `found`. Returns the other keys by shard.

@@ -443,7 +443,9 @@ impl Transaction {
         let mut state = self.state.borrow_mut();
         for ((key, version), token) in keys.iter().zip(&versions).zip(tokens) {
             let seen = version.as_ref().map(|version| version.at);
-            state.note_lock(key.clone(), Locked::new(shard, place, token, seen));
+            let is_moved = version.as_ref().is_some_and(|found| version::is_moved(&found.value));
+            let lock = Locked { is_moved, ..Locked::new(shard, place, token, seen) };
+            state.note_lock(key.clone(), lock);
         }
         Ok(versions)
     }

@@ -64,6 +64,8 @@ pub(super) struct Locked {
     pub(super) purpose: Purpose,
     /// The timestamp up to which `seen` was the newest version when the key was locked.
     pub(super) valid_to: Timestamp,
+    /// Whether the row that the transaction's timestamp shows may have got another key.
+    pub(super) is_moved: bool,
 }
 
 impl Locked {
@@ -73,7 +75,8 @@ impl Locked {
         token: LockToken,
         seen: Option<Timestamp>,
     ) -> Self {
-        Self { shard, place, token, seen, purpose: Purpose::Row, valid_to: Timestamp::ZERO }
+        let (purpose, valid_to) = (Purpose::Row, Timestamp::ZERO);
+        Self { shard, place, token, seen, purpose, valid_to, is_moved: false }
     }
 
     /// Returns the lock in the form in which its shard checks it.

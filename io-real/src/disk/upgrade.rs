@@ -37,8 +37,8 @@ fn upgrade_from(from: u8) -> io::Result<()> {
         3 => Ok(()),
         // Formats 5 to 7 add kinds of log entries and catalog rows.
         4..=6 => Ok(()),
-        // Format 8 adds a flag to tombstones.
-        7 => Ok(()),
+        // Format 8 adds a flag to tombstones, and format 9 to other versions.
+        7 | 8 => Ok(()),
         _ => Err(io::Error::other(format!("there is no upgrade from format {from}"))),
     }
 }

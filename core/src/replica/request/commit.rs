@@ -32,7 +32,7 @@ pub struct ShardWrite {
     pub key: Key,
     /// The new row; `None` deletes it.
     pub row: Option<Bytes>,
-    /// Whether a row that is deleted has got another key.
+    /// Whether the stored row has got another key.
     pub is_moved: bool,
     /// The state that the key must have.
     pub expect: Expect,

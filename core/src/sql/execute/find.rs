@@ -292,24 +292,17 @@ async fn locked(
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
         let how = (lock, run.context.facts.wait);
         let newest = access.lock(&open.txn, keys, how, run.command).await?;
-        let mut missing = Vec::new();
         for ((old, wide), found) in batch.into_iter().zip(newest) {
             match found {
                 Some(found) if found.has_version(old.version) => out.push((old, wide)),
-                _ if !is_read_committed(run) => return Ok(None),
+                _ if !is_read_committed(run) || open.txn.has_moved(&old.key) => return Ok(None),
                 Some(Found { key, version, row }) => {
                     let values = access.decode(&row)?;
                     if run.passes(source.condition.as_ref(), &values).await? {
                         changed.push(OldRow { key, version, values });
                     }
                 }
-                None => missing.push(old.key),
-            }
-        }
-        if !missing.is_empty() {
-            let missing = access.routed(missing)?;
-            if Box::pin(open.txn.has_moved(access.rows(), &missing, how, run.command)).await? {
-                return Ok(None);
+                None => {}
             }
         }
     }

@@ -382,6 +382,15 @@ fn a_regular_expression_that_is_refused_is_charged() {
 }
 
 #[test]
+fn each_action_of_alter_table_is_charged_for_the_size_of_the_table() {
+    let (mut world, client) = start();
+    world.query(&client, "create table t (k int primary key)");
+    let (sql, before) = (repeated("add c# int", ", ", 600), work::total());
+    assert_eq!(world.query(&client, &format!("alter table t {sql}")), "ALTER TABLE\n");
+    assert!(600 * 600 < work::total() - before);
+}
+
+#[test]
 fn a_scan_decodes_few_arrays_of_nulls_at_a_time() {
     let (mut world, client) = start();
     world.query(&client, "create table a (k int primary key, v int[])");

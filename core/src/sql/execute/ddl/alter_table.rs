@@ -53,6 +53,11 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
     let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
     actions.sort_by_key(|action| pass(action));
     for action in actions {
+        // Each action copies and checks the whole descriptor.
+        let new = &change.new;
+        let parts =
+            new.columns.len() + new.indexes.len() + new.checks.len() + new.foreign_keys.len();
+        context.tick(parts).await;
         apply(&mut change, action).await?;
     }
     change.finish().await

@@ -7,6 +7,8 @@
 
 #![allow(unreachable_pub, reason = "the module is this binary's own")]
 
+#[path = "formats/cluster.rs"]
+mod cluster;
 #[path = "formats/objects.rs"]
 mod objects;
 #[path = "formats/spills.rs"]

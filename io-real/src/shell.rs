@@ -134,7 +134,7 @@ where
     // This fails only if no listener is left to stop.
     let _ = ended.send(true);
     match reason {
-        HaltReason::Drained => driver.close(),
+        HaltReason::Drained | HaltReason::Excluded(_) => driver.close(),
         // After a failure the files must not be changed any more. The next start recovers from them.
         HaltReason::Fenced(_) | HaltReason::DataDirectory(_) | HaltReason::Invariant(_) => {
             driver.close_clients();

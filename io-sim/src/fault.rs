@@ -9,6 +9,7 @@ use shardforge_core::base::rng::Rng;
 use crate::ailment::Ailment;
 use crate::aimed::AimedStrike;
 use crate::net::Weather;
+use crate::topology::Change;
 
 /// A fault, or the end of one.
 #[derive(Clone, Debug, PartialEq)]
@@ -82,6 +83,8 @@ pub enum Fault {
     LateReplies(ShardId, Duration),
     /// The machine keeps running in a new state.
     Ail(NodeId, Ailment),
+    /// An operator changes the cluster, or a machine loses its disk.
+    Topology(Change),
 }
 
 /// Stages of [`Fault::LoneHolder`].
@@ -421,6 +424,7 @@ impl fmt::Display for Fault {
             Self::Ail(id, Ailment::Reload(low, full)) => {
                 write!(f, "{id} gets the watermarks {low} % and {full} %")
             }
+            Self::Topology(change) => change.fmt(f),
             other => write!(f, "{other:?}"), // faults with several steps
         }
     }

@@ -18,6 +18,7 @@ use shardforge_core::storage::memory::MemoryStores;
 use crate::ailment::Ailments;
 use crate::clock::SkewedClock;
 use crate::disk::Disk;
+use crate::shadow::Shadow;
 
 const GRANT_BYTES_MAX: usize = 96;
 
@@ -32,8 +33,16 @@ pub struct Turn {
 
 /// A simulated machine.
 pub struct Host {
-    /// The id of its node.
+    /// The id of the first node on this machine. It names the machine.
     pub id: NodeId,
+    /// The id of the node that uses its disk now.
+    pub member: NodeId,
+    /// The logs of earlier nodes, when their disks were destroyed.
+    pub destroyed: Vec<(NodeId, Shadow)>,
+    /// Whether a node has halted because the cluster's version is too new for it.
+    pub was_outdated: bool,
+    /// How often the node has halted because it is no member.
+    pub exclusions: u32,
     /// The node, while its process runs.
     pub node: Option<Node>,
     /// The incarnation: the number of processes started so far. Events of earlier ones are dropped.
@@ -84,6 +93,10 @@ impl Host {
     pub(crate) fn new(id: NodeId, config: CoreConfig, clock: SkewedClock, faults: Faults) -> Self {
         Self {
             id,
+            member: id,
+            destroyed: Vec::new(),
+            was_outdated: false,
+            exclusions: 0,
             node: None,
             life: 0,
             disk: Disk::default(),
@@ -123,6 +136,16 @@ impl Host {
                 self.granted.push((shard, ballot));
             }
         }
+    }
+
+    /// Records why the node has halted.
+    pub(crate) fn note_halt(&mut self, reason: HaltReason) {
+        match &reason {
+            HaltReason::Excluded(_) => self.exclusions += 1,
+            HaltReason::DataDirectory(why) => self.was_outdated |= why.contains("has version"),
+            HaltReason::Drained | HaltReason::Fenced(_) | HaltReason::Invariant(_) => {}
+        }
+        self.halted = Some(reason);
     }
 
     /// Returns whether the process runs. It may be paused.

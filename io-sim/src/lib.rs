@@ -19,6 +19,7 @@ pub mod net;
 mod perform;
 pub mod shadow;
 mod strike;
+pub mod topology;
 pub mod trace;
 mod turn;
 pub mod world;

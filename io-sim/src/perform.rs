@@ -26,7 +26,9 @@ impl World {
                 self.net.refused += 1;
                 ready.push_back(Input::PeerMessageFailed(to));
             }
-            Effect::SendPeerMessage { to, frame } => self.send_frame(id, to, frame),
+            Effect::SendPeerMessage { to, frame } => {
+                self.send_frame(id, NodeId::machine(to.machine_number()), frame);
+            }
             Effect::ProbePeer { address, frame } => {
                 if let Some(to) = self.node_at(&address) {
                     self.send_frame(id, to, frame);
@@ -82,7 +84,7 @@ impl World {
             Effect::Halt(reason) => {
                 self.note(format_args!("{id} halts: {reason:?}"));
                 if let Some(host) = self.hosts.get_mut(&id) {
-                    host.halted = Some(reason);
+                    host.note_halt(reason);
                 }
             }
         }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, ShardId};
+use shardforge_core::node::admin::Compact;
 use shardforge_core::sql::protocol::ClientReply;
 use shardforge_core::storage::log::LogPosition;
 
@@ -92,8 +93,17 @@ impl World {
             }
             Fault::LateReplies(shard, delay) => self.late_replies(shard, delay),
             Fault::Ail(id, ailment) => self.ail(id, ailment),
+            Fault::Topology(change) => self.change(change),
             Fault::LoneHolder(stage) => self.lone_holder(stage),
             other => unreachable!("{other:?} is handled in World::strike"),
+        }
+    }
+
+    pub(crate) fn compact(&mut self, id: NodeId) {
+        let Some(node) = self.hosts.get(&id).and_then(|host| host.node.as_ref()) else { return };
+        let shards: Vec<ShardId> = node.raft_status().into_iter().map(|(shard, _)| shard).collect();
+        for shard in shards {
+            self.operate(id, Compact(shard));
         }
     }
 

@@ -108,6 +108,7 @@ impl World {
             self.panicked(id);
             return false;
         }
+        host.member = node.id();
         let units = work::total().wrapping_sub(before);
         let long = LONG_UNITS < units;
         let given = if long { effects.iter().map(bytes_out).sum() } else { 0 };

@@ -14,7 +14,7 @@ use shardforge_core::base::id::{ClusterId, NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::map::stable_hash;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
-use shardforge_core::node::admin::{CallEvent, Compact, Init, OperatorCall, OperatorRequest};
+use shardforge_core::node::admin::{CallEvent, Init, OperatorCall, OperatorRequest};
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::node::{CoreConfig, Node, Seed};
@@ -350,7 +350,7 @@ impl World {
         self.hosts.values().find_map(|host| {
             let status = host.node.as_ref()?.raft_status();
             let (_, raft) = status.into_iter().find(|(id, _)| *id == shard)?;
-            (raft.leader == Some(host.id)).then_some(host.id)
+            (raft.leader == Some(host.member)).then_some(host.id)
         })
     }
 
@@ -473,7 +473,9 @@ impl World {
     pub fn restart(&mut self, id: NodeId) {
         let seed = Rng::stream(self.seed, "nodes").next_u64() ^ u64::from(id.0);
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if host.is_up() || self.now < host.down_until {
+        // A removed node is started once more, to see that it stops again.
+        let is_retired = 1 < host.exclusions && !host.disk.shadow().journal().is_empty();
+        if host.is_up() || self.now < host.down_until || is_retired {
             return;
         }
         host.life += 1;
@@ -573,14 +575,6 @@ impl World {
             Fault::Heal => self.net.heal(),
             Fault::Compact(id) => self.compact(id),
             other => self.strike_more(other),
-        }
-    }
-
-    fn compact(&mut self, id: NodeId) {
-        let Some(node) = self.hosts.get(&id).and_then(|host| host.node.as_ref()) else { return };
-        let shards: Vec<ShardId> = node.raft_status().into_iter().map(|(shard, _)| shard).collect();
-        for shard in shards {
-            self.operate(id, Compact(shard));
         }
     }
 }

@@ -74,7 +74,11 @@ mod tests {
         };
         let status = ClusterStatus {
             cluster_id: ClusterId(1 << 100),
-            nodes: vec![NodeStatus { id: NodeId::machine(2), live: true, ..NodeStatus::default() }],
+            nodes: vec![NodeStatus {
+                id: NodeId::machine(2).successor().unwrap(),
+                live: true,
+                ..NodeStatus::default()
+            }],
             // A missing leader must not be decoded as node 0.
             shards: vec![shard(Some(NodeId::machine(2))), shard(None)],
             ..ClusterStatus::default()

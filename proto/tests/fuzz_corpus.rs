@@ -6,13 +6,13 @@ mod replay;
 use bytes::Bytes;
 use prost::Message;
 use shardforge_core::base::id::{ClusterId, Incarnation, NodeId, ShardId};
-use shardforge_core::node::identity::Member;
 use shardforge_core::node::input::PeerFrame;
 use shardforge_core::node::message::{Hello, PeerMessage};
 use shardforge_core::raft::message::{
     Ballot, LogEnd, RaftMessage, RaftReply, RaftRequest, RequestId, VoteAsk,
 };
 use shardforge_core::replica::error::ReplicaError;
+use shardforge_core::shard::topology::Member;
 use shardforge_core::storage::log::{EntryKind, LogEntry, LogPosition};
 use shardforge_proto::fuzz::{peer_frame, pgwire_frame};
 use shardforge_proto::peer;
@@ -65,7 +65,14 @@ fn seeds_are_frames_of_this_version() {
     let chunk =
         RaftRequest::SnapshotChunk { transfer, number: 0, bytes: Bytes::from_static(b"chunk") };
     let member = Member { peer_addr: "n1:7432".into(), sql_addr: "n1:5432".into(), insecure: true };
-    let hello = Hello { member, cluster: ClusterId(0), empty: true, answer_wanted: true };
+    let hello = Hello {
+        member,
+        cluster: ClusterId(0),
+        empty: true,
+        answer_wanted: true,
+        has_served: false,
+        version_max: shardforge_core::base::format::ClusterVersion::NEWEST,
+    };
     let reply = RaftMessage::Reply { id: transfer, reply: RaftReply::HigherVote(ballot) };
     let ask = VoteAsk { ballot, last_log: Some(position), transfer: false, longest_since: Some(4) };
     let end = LogEnd { incarnation: 4, term: 3, leads: true, last_log: Some(position) };

@@ -73,6 +73,8 @@ pub enum Extra {
     Roles,
     /// Column blocks, workers, temporary files and appended batches.
     Analytics,
+    /// No clients of its own. Nodes join, leave, are upgraded and lose their disks, and replicas move.
+    Topology,
 }
 
 /// The extra workloads and faults of a run.
@@ -170,7 +172,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -188,6 +190,7 @@ impl Extra {
         Self::Backups,
         Self::Roles,
         Self::Analytics,
+        Self::Topology,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -207,6 +210,7 @@ impl Extra {
             Self::Backups => Some("backups"),
             Self::Roles => Some("roles"),
             Self::Analytics => Some("analytics"),
+            Self::Topology => Some("topology"),
         }
     }
 
@@ -214,6 +218,7 @@ impl Extra {
     fn probability(self) -> f64 {
         match self {
             Self::Schema | Self::Shards => 0.5,
+            Self::Topology => 0.2,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
@@ -236,7 +241,7 @@ impl Extra {
             Self::Large => vec![large::schema()],
             Self::Heavy => heavy::schema(),
             Self::Spills => bulk::schema(),
-            Self::Backups | Self::TwoPhase | Self::Shards => Vec::new(),
+            Self::Backups | Self::TwoPhase | Self::Shards | Self::Topology => Vec::new(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
             Self::Notify => notify::schema(),
@@ -287,7 +292,7 @@ impl Extra {
             Self::Roles => setting.clients::<Tenant>(first, 3),
             Self::Analytics => setting.clients::<Analyst>(first, 4),
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
-            Self::Shards => Vec::new(),
+            Self::Shards | Self::Topology => Vec::new(),
             Self::Savepoints => {
                 let writer = |n| Writer::new(n, savepoints::TABLES);
                 let work = |n| Reverter::new(setting.seed, n, writer(n));
@@ -366,7 +371,7 @@ impl Extra {
             Self::Analytics => check_audits(judge, world, history, analytics::audits()),
             Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
             Self::Routines => check_routines(judge, world, history),
-            Self::Shards | Self::TwoPhase => Ok(()),
+            Self::Shards | Self::TwoPhase | Self::Topology => Ok(()),
         }
     }
 }

@@ -29,7 +29,7 @@ use crate::workload::driver::{Driver, Work};
 use crate::workload::list_append::Appender;
 use crate::workload::slots::Booker;
 use crate::workload::two_phase::Manager;
-use crate::workload::{analytics, backups, bank as bank_work, list_append, slots};
+use crate::workload::{analytics, backups, bank as bank_work, list_append, slots, topology};
 
 /// The number of clients of the standard workloads.
 pub const CLIENTS: usize = 8;
@@ -216,40 +216,52 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
             Duration::from_millis([0, 300, 3_000][versions.below(3) as usize]);
         cluster.config.versions_min = versions.between(1, 50);
     }
-    let ids: Vec<NodeId> = (1..=nodes).map(NodeId::machine).collect();
+    let spare = if changes_topology(run) { topology::SPARE_MACHINES - 1 } else { 0 };
+    let ids: Vec<NodeId> = (1..=nodes + spare).map(NodeId::machine).collect();
     let mut plan = FaultPlan::draw(&mut rng, &ids, SAFETY_PHASE);
     if run.extras != Extras::None {
-        let extras = run.extras.of(run.seed);
-        cluster.real_times = true;
-        if extras.contains(&Extra::Shards) {
-            let count = Rng::stream(run.seed, "shard count").below(10);
-            cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
-        }
-        if extras.contains(&Extra::Analytics) {
-            analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);
-        }
-        if extras.contains(&Extra::Spills) {
-            let size = Rng::stream(run.seed, "spill size").below(3);
-            cluster.config.spill_bytes = [200, 500, 5_000][size as usize];
-        }
-        if [Extra::Shards, Extra::Spills, Extra::TwoPhase]
-            .iter()
-            .any(|extra| extras.contains(extra))
-        {
-            plan.add_commit_strikes(run.seed, SAFETY_PHASE);
-        }
-        plan.add_extra(run.seed, &ids, SAFETY_PHASE, extras.contains(&Extra::Schema));
-        if extras.contains(&Extra::Large) {
-            // Even a follower that was down for a moment needs a snapshot.
-            let config = &mut cluster.config;
-            config.log_keep_entries = config.log_keep_entries.min(50);
-            config.tuning.log_flush_entries = config.tuning.log_flush_entries.min(500);
-            // Snapshots of large rows consist of many chunks.
-            plan.store_times.install /= 40;
-        }
+        add_extras(run, &ids, &mut cluster, &mut plan);
     }
     adapt(run, &ids, &mut cluster, &mut plan);
     (cluster, plan)
+}
+
+/// Whether an operator changes the cluster. A run with a given number of nodes keeps it.
+fn changes_topology(run: &Run) -> bool {
+    let is_free = run.nodes.is_none() && run.named.is_none() && run.application.is_none();
+    is_free && run.extras.of(run.seed).contains(&Extra::Topology)
+}
+
+/// Adds the settings and faults of the extra workloads.
+fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan) {
+    let extras = run.extras.of(run.seed);
+    cluster.real_times = true;
+    if changes_topology(run) {
+        topology::plan(run.seed, cluster, plan, SAFETY_PHASE);
+    }
+    if extras.contains(&Extra::Shards) {
+        let count = Rng::stream(run.seed, "shard count").below(10);
+        cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
+    }
+    if extras.contains(&Extra::Analytics) {
+        analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);
+    }
+    if extras.contains(&Extra::Spills) {
+        let size = Rng::stream(run.seed, "spill size").below(3);
+        cluster.config.spill_bytes = [200, 500, 5_000][size as usize];
+    }
+    if [Extra::Shards, Extra::Spills, Extra::TwoPhase].iter().any(|extra| extras.contains(extra)) {
+        plan.add_commit_strikes(run.seed, SAFETY_PHASE);
+    }
+    plan.add_extra(run.seed, ids, SAFETY_PHASE, extras.contains(&Extra::Schema));
+    if extras.contains(&Extra::Large) {
+        // Even a follower that was down for a moment needs a snapshot.
+        let config = &mut cluster.config;
+        config.log_keep_entries = config.log_keep_entries.min(50);
+        config.tuning.log_flush_entries = config.tuning.log_flush_entries.min(500);
+        // Snapshots of large rows consist of many chunks.
+        plan.store_times.install /= 40;
+    }
 }
 
 /// Applies the parts of a run that are not drawn.
@@ -324,6 +336,9 @@ fn attack(
     world.heal();
     *setting.healed.borrow_mut() = true;
     world.run_for(AFTER_HEAL);
+    if changes_topology(run) {
+        judge.hear(topology::finish(run.seed, world))?;
+    }
     *stop.borrow_mut() = true;
     let answered = wait(world, World::clients_done);
     if run.depth == Depth::Everything && is_standard {

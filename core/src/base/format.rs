@@ -7,6 +7,37 @@
 //! Some records have no version byte of their own, because they are small and numerous. A new version of such a record
 //! needs a new version of [`DATA_DIRECTORY`], and an upgrade of the stored ones.
 
+/// A version of a whole cluster. It decides which records the nodes may write, so that the nodes of the previous
+/// program can read them all. `shardforge cluster finalize` raises it.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    Eq,
+    PartialEq,
+    Ord,
+    PartialOrd,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct ClusterVersion(pub u8);
+
+impl ClusterVersion {
+    /// The nodes and replicas are those of `init`.
+    pub const FIXED: Self = Self(1);
+    /// Nodes join and leave, and replicas move. Adds [`TOPOLOGY`], [`REPLICA`] and version 6 of [`COMMAND`].
+    pub const ELASTIC: Self = Self(2);
+    /// The newest version that this program supports.
+    pub const NEWEST: Self = Self::ELASTIC;
+}
+
+impl std::fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// The versions of one kind of record.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Format {
@@ -48,16 +79,22 @@ formats! {
     /// The number of the node's last start.
     INCARNATION: "incarnation", version 1, oldest 1;
     /// The cluster as `init` has created it: `node::identity::ClusterRecord`.
-    CLUSTER: "cluster", version 1, oldest 1;
+    CLUSTER: "cluster", version 2, oldest 1;
+    /// The newest cluster version that the node has used.
+    CLUSTER_VERSION: "cluster-version", version 1, oldest 1;
     /// The addresses of the other nodes.
     PEERS: "peers", version 1, oldest 1;
 
     /// The vote of a node in a group: `raft::Ballot`.
     VOTE: "vote", version 1, oldest 1;
+    /// Follows the vote of a replica whose group has changed its members: `raft::ReplicaRecord`.
+    REPLICA: "replica", version 1, oldest 1;
+    /// The nodes of the cluster and the replicas of its shards: `shard::topology`.
+    TOPOLOGY: "topology", version 1, oldest 1;
     /// The members of a group in a log entry: `raft::Membership`.
     MEMBERSHIP: "membership", version 1, oldest 1;
     /// A shard's command in a log entry: `replica::command`.
-    COMMAND: "command", version 5, oldest 2;
+    COMMAND: "command", version 6, oldest 2;
 
     /// The position of the last applied log entry, in a shard's store.
     APPLIED_POSITION: "applied-position", version 1, oldest 1;
@@ -124,5 +161,5 @@ formats! {
     /// Rows of a backup.
     BACKUP_BLOCK: "backup-block", version 1, oldest 1;
     /// A message between nodes: `node::message`. Nodes whose versions differ by more than this do not communicate.
-    PEER_MESSAGE: "peer-message", version 7, oldest 7;
+    PEER_MESSAGE: "peer-message", version 8, oldest 8;
 }

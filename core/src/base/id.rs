@@ -1,6 +1,6 @@
 //! Identifiers. Their text forms are short and must not change, because recorded test results contain them.
 //!
-//! In formats for people, such as JSON, a node is its machine number and a cluster the text that `init` prints.
+//! In formats for people, such as JSON, a node is its machine number (`3`, or `"3.1"` for a later generation) and a cluster the text that `init` prints.
 
 use std::fmt;
 
@@ -47,15 +47,16 @@ id!(
 /// The system shard. It runs the timestamp oracle and the failure detector, and stores the catalog.
 pub const SYSTEM_SHARD: ShardId = ShardId(0);
 
-/// A node: `machine << 8 | cell`. A machine has one cell today. The first cell is displayed as the machine number
-/// (`n1`).
+/// A node: `machine << 8 | generation`. The machine number is the node's name in flags and certificates. The
+/// generation counts the nodes that have had this name before, so an id is never used again. The first generation is
+/// displayed as `n3`, the next one as `n3.1`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub struct NodeId(pub u32);
 
 const MACHINES: u32 = 1 << 24;
 
 impl NodeId {
-    /// Returns the first cell of a machine. Operators use the machine number, from 1 to 16,777,215.
+    /// Returns the first node of a machine. Operators use the machine number, from 1 to 16,777,215.
     ///
     /// # Panics
     ///
@@ -70,35 +71,60 @@ impl NodeId {
         self.0 >> 8
     }
 
-    /// Returns the number of the cell within the machine.
-    pub const fn cell(self) -> u32 {
+    /// Returns the number of earlier nodes with the same machine number.
+    pub const fn generation(self) -> u32 {
         self.0 & 0xff
+    }
+
+    /// Returns the node that takes over the name of this one. Returns `None` after 255 replacements.
+    pub fn successor(self) -> Option<Self> {
+        (self.generation() < 0xff).then(|| Self(self.0 + 1))
     }
 }
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.cell() {
+        match self.generation() {
             0 => write!(f, "n{}", self.machine_number()),
-            cell => write!(f, "n{}.{cell}", self.machine_number()),
+            generation => write!(f, "n{}.{generation}", self.machine_number()),
         }
     }
 }
 
 impl Serialize for NodeId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let readable = serializer.is_human_readable();
-        serializer.serialize_u32(if readable { self.machine_number() } else { self.0 })
+        match (serializer.is_human_readable(), self.generation()) {
+            (false, _) => serializer.serialize_u32(self.0),
+            (true, 0) => serializer.serialize_u32(self.machine_number()),
+            (true, later) => {
+                serializer.collect_str(&format_args!("{}.{later}", self.machine_number()))
+            }
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for NodeId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let readable = deserializer.is_human_readable();
-        match u32::deserialize(deserializer)? {
-            number if !readable => Ok(Self(number)),
-            machine if machine < MACHINES => Ok(Self::machine(machine)),
-            _ => Err(D::Error::custom("machine number over 24 bits")),
+        #[derive(Deserialize)]
+        #[serde(untagged)]
+        enum Readable {
+            First(u32),
+            Later(String),
+        }
+        if !deserializer.is_human_readable() {
+            return u32::deserialize(deserializer).map(Self);
+        }
+        let parts = match Readable::deserialize(deserializer)? {
+            Readable::First(machine) => Some((machine, 0)),
+            Readable::Later(text) => text.split_once('.').and_then(|(machine, generation)| {
+                Some((machine.parse().ok()?, generation.parse::<u8>().ok()?))
+            }),
+        };
+        match parts {
+            Some((machine, later)) if machine < MACHINES => {
+                Ok(Self(machine << 8 | u32::from(later)))
+            }
+            _ => Err(D::Error::custom("not a node, or a machine number over 24 bits")),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * A data directory always belongs to the same node id.
+//! * A data directory always belongs to the same machine number. Its generation is set when the node joins.
 //! * No message is sent before the new incarnation is durable.
 
 use std::cell::{Cell, RefCell};
@@ -17,10 +17,13 @@ use super::found;
 use super::host::{self, ShardHost};
 use super::identity::{self, ClusterRecord, Identity};
 use super::input::DiskImage;
+use super::leaders::Leaders;
 use super::membership::Membership;
 use super::monitor::Recovery;
 use super::outbox::Outbox;
+use super::replicas::{self, LocalReplicas};
 use super::shared::Shared;
+use super::topology;
 use super::wiring::calls::{NodeCalls, PendingCalls};
 use crate::base::codec::to_versioned;
 use crate::base::format::Format;
@@ -37,14 +40,17 @@ use crate::txn::oracle::OracleClient;
 use crate::txn::router::Router;
 use crate::txn::source::{TxnConfig, TxnSource};
 
+/// The advice for a node that cannot continue with its data directory.
+const REPLACE: &str = "start this node with an empty directory, so that it joins as a new one";
+
 /// The recovered log of each Raft group.
 pub(super) type RecoveredGroups = BTreeMap<ShardId, RecoveredGroup>;
 
 /// Creates the shared state of a node before its start.
 pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandle) -> Rc<Shared> {
-    let membership = Membership::new(me, &config, &Identity::default());
+    let membership = Membership::new(me, &config, &Identity::default(), step.now().mono);
     Rc::new(Shared {
-        me,
+        id: Cell::new(me),
         incarnation: Cell::default(),
         outbox: Outbox::default(),
         step,
@@ -62,6 +68,9 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         audit_backlog: Cell::new(false),
         tuning: RefCell::new(config.tuning.clone()),
         recovery: Recovery::new(),
+        topology: RefCell::default(),
+        replicas: LocalReplicas::default(),
+        leaders: Leaders::default(),
         config,
     })
 }
@@ -79,33 +88,26 @@ pub(super) fn boot(
     let fresh_log_id = Rng::stream(seed.0, "log").next_u64();
     let Recovered { groups, node_meta, verdict, resume } =
         recover(&image.segments, &image.vote_files, fresh_log_id, &shared.config.faults);
+    let stores = image.stores.clone();
     drop(image);
     log_verdict(shared, &verdict);
     let identity = Identity::from_records(&node_meta).map_err(|error| {
         HaltReason::DataDirectory(format!("cannot read the node record: {error}"))
     })?;
-    if let Some(owner) = identity.node.filter(|owner| *owner != shared.me) {
-        let me = shared.me;
-        let reason = format!("the data directory belongs to {owner}, but this node is {me}");
-        return Err(HaltReason::DataDirectory(reason));
-    }
-    if identity.node.is_none() && !groups.is_empty() {
-        let reason = "the node records are lost: replace this node by one with a new id";
-        return Err(HaltReason::DataDirectory(reason.to_owned()));
-    }
-    let map = identity.cluster.as_ref().map(ClusterRecord::shard_map);
-    for (shard, group) in &groups {
-        let replicas =
-            map.as_ref().and_then(|map| map.shard(*shard)).map_or(0, |d| d.replicas.len());
-        if let Some(reason) = unrecoverable(&group.trust, replicas) {
-            return Err(HaltReason::DataDirectory(format!("{shard}: {reason}")));
-        }
-    }
+    check_identity(shared, &identity, &groups).map_err(HaltReason::DataDirectory)?;
+    shared.id.set(identity.node.unwrap_or(shared.me()));
     shared.incarnation.set(Incarnation(identity.incarnation.0 + 1));
-    *shared.membership.borrow_mut() = Membership::new(shared.me, &shared.config, &identity);
+    let config = LogConfig { segment_bytes: shared.config.segment_bytes, ..LogConfig::default() };
+    let log = LogWriter::resume(resume, config);
+    let mut membership =
+        Membership::new(shared.me(), &shared.config, &identity, shared.step.now().mono);
+    membership.directory = log.id();
+    *shared.membership.borrow_mut() = membership;
+    let groups = replicas::without_removed(shared, groups, &stores);
+
     let mut records = Vec::new();
     if identity.node.is_none() {
-        records.push(meta(identity::KEY_NODE, &shared.me));
+        records.push(meta(identity::KEY_NODE, &shared.me()));
     }
     records.push(meta(identity::KEY_INCARNATION, &shared.incarnation.get()));
     let waking = Rc::clone(shared);
@@ -115,8 +117,46 @@ pub(super) fn boot(
         waking.step.spawn_detached(task);
     });
     shared.outbox.append(NODE, records, Some(wake));
-    let config = LogConfig { segment_bytes: shared.config.segment_bytes, ..LogConfig::default() };
-    Ok(LogWriter::resume(resume, config))
+    Ok(log)
+}
+
+/// Checks that this program can run this node with the data directory. The error is a sentence for the operator.
+fn check_identity(
+    shared: &Shared,
+    identity: &Identity,
+    groups: &RecoveredGroups,
+) -> Result<(), String> {
+    let me = shared.me();
+    match identity.node {
+        Some(owner) if owner.machine_number() != me.machine_number() => {
+            return Err(format!("the data directory belongs to {owner}, but this node is {me}"));
+        }
+        None if !groups.is_empty() => {
+            return Err(format!("the node records are lost: {REPLACE}"));
+        }
+        Some(_) | None => {}
+    }
+    topology::check_version(shared, identity.version)?;
+    for (shard, group) in groups.iter().filter(|(_, group)| group.trust != Trust::Whole) {
+        let log = RecoveredLog::from_group(group).map_err(|error| format!("{shard}: {error}"))?;
+        let is_alone = is_sole_voter(identity.node.unwrap_or(me), identity.cluster.as_ref(), &log);
+        if let Some(reason) = unrecoverable(&group.trust, is_alone) {
+            return Err(format!("{shard}: {reason}"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether no other node votes in the group of a recovered log.
+fn is_sole_voter(me: NodeId, cluster: Option<&ClusterRecord>, log: &RecoveredLog) -> bool {
+    // The first entries of a new replica may be from a time in which an earlier replica of this node was alone.
+    let last = log.entries.last().map(|entry| entry.position).or(log.purged);
+    let is_new = log.record.is_removed || last.map_or(0, |at| at.index) < log.record.since;
+    match log.members() {
+        _ if is_new => false,
+        Some(members) => members.is_sole_voter(me),
+        None => cluster.is_none_or(|cluster| cluster.voters == [me]),
+    }
 }
 
 /// Creates a log record with a node's own data.
@@ -152,7 +192,7 @@ async fn start(shared: Rc<Shared>, groups: RecoveredGroups) {
     let cluster = shared.membership.borrow().cluster.clone();
     if let Some(cluster) = cluster {
         open_shards(&shared, groups).await;
-        if cluster.founder == shared.me {
+        if cluster.founder == shared.me() {
             found::finish(&shared).await;
         }
         found::serve(&shared).await;
@@ -161,27 +201,31 @@ async fn start(shared: Rc<Shared>, groups: RecoveredGroups) {
     }
 }
 
-/// Opens this node's replicas of all shards. Halts the node if one cannot be opened.
+/// Opens this node's replicas: those with a vote in the log, and those that `init` has given it. Halts the node if one
+/// cannot be opened.
 pub(super) async fn open_shards(shared: &Rc<Shared>, mut groups: RecoveredGroups) {
     let Some(cluster) = shared.membership.borrow().cluster.clone() else { return };
-    *shared.txns.borrow_mut() = Some(transactions(shared, cluster.shard_map()));
-    for descriptor in cluster.shard_map().shards() {
-        if !descriptor.replicas.contains(&shared.me) {
+    let map = cluster.shard_map();
+    *shared.txns.borrow_mut() = Some(transactions(shared, map.clone()));
+    topology::adopt(shared, Rc::new(cluster.topology()));
+    for shard in map.shards().iter().map(|descriptor| descriptor.id) {
+        let group = groups.remove(&shard).unwrap_or_default();
+        let is_initial =
+            cluster.voters.contains(&shared.me()) && !shared.replicas.is_removed(shard);
+        if group.vote.is_none() && !is_initial {
             continue;
         }
-        let group = groups.remove(&descriptor.id).unwrap_or_default();
-        let opened = match raft_state(shared, descriptor.id, &group, &descriptor.replicas) {
-            Ok(log) => host::open(shared, descriptor, log).await,
+        let opened = match raft_state(shared, shard, &group, &cluster) {
+            Ok(log) => host::open(shared, shard, log).await,
             Err(reason) => Err(reason),
         };
         match opened {
-            Ok(host) => {
-                log_end_of_recovery(shared, &host);
-                shared.hosts.borrow_mut().insert(descriptor.id, host);
-            }
+            Ok(host) => log_end_of_recovery(shared, &host),
             Err(reason) => return shared.halt(reason),
         }
+        topology::follow_system_shard(shared);
     }
+    shared.replicas.are_open.set(true);
 }
 
 /// Logs when a replica has its lost log entries again. Until then the shard may not survive the loss of another node.
@@ -202,14 +246,14 @@ fn log_end_of_recovery(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 fn transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
     let calls = Rc::new(NodeCalls(Rc::downgrade(shared)));
     let cache = Rc::new(ShardCache::new(map));
-    let router = Rc::new(Router::new(shared.me, calls, shared.step.clone(), cache));
+    let router = Rc::new(Router::new(shared.me(), calls, shared.step.clone(), cache));
     let oracle = OracleClient::new(Rc::clone(&router));
     let config = TxnConfig {
         spill_bytes: shared.config.spill_bytes,
         faults: shared.config.faults.clone(),
         ..TxnConfig::default()
     };
-    TxnSource::new(shared.me, shared.incarnation.get(), router, oracle, config)
+    TxnSource::new(shared.me(), shared.incarnation.get(), router, oracle, config)
 }
 
 /// Converts a recovered log for its Raft group. A group that lost entries does not vote until it has them again.
@@ -219,19 +263,19 @@ fn raft_state(
     shared: &Shared,
     shard: ShardId,
     group: &RecoveredGroup,
-    replicas: &[NodeId],
+    cluster: &ClusterRecord,
 ) -> Result<RecoveredLog, HaltReason> {
     let damaged = |reason: String| HaltReason::DataDirectory(format!("{shard}: {reason}"));
+    let mut log = RecoveredLog::from_group(group).map_err(|error| damaged(error.to_string()))?;
     match &group.trust {
         Trust::Whole => {}
-        Trust::Torn { lost_to, .. } if replicas.len() == 1 => {
+        Trust::Torn { lost_to, .. } if is_sole_voter(shared.me(), Some(cluster), &log) => {
             let lost = lost_to.map_or("unknown".to_owned(), |index| index.to_string());
             let message =
                 format!("{shard}: entries up to index {lost} removed with the torn log tail");
             shared.log(LogLevel::Warn, message);
             shared.outbox.append(shard, [LogRecord::Trusted], None);
-            let trusted = RecoveredGroup { trust: Trust::Whole, ..group.clone() };
-            return RecoveredLog::from_group(&trusted).map_err(|error| damaged(error.to_string()));
+            log.suspect = false;
         }
         Trust::Torn { .. } | Trust::Damaged { .. } => {
             let message = format!(
@@ -240,19 +284,19 @@ fn raft_state(
             shared.log(LogLevel::Warn, message);
         }
     }
-    RecoveredLog::from_group(group).map_err(|error| damaged(error.to_string()))
+    Ok(log)
 }
 
 /// Returns the reason why a replica cannot recover from other replicas. `None` if it can.
-fn unrecoverable(trust: &Trust, replicas: usize) -> Option<&'static str> {
+fn unrecoverable(trust: &Trust, is_alone: bool) -> Option<String> {
     match trust {
-        Trust::Damaged { .. } if replicas <= 1 => {
-            Some("acknowledged entries are lost, and there is no other replica: restore the disk")
-        }
+        Trust::Damaged { .. } if is_alone => Some(
+            "acknowledged entries are lost, and there is no other replica: restore the disk".into(),
+        ),
         Trust::Torn { vote_lost: true, .. } | Trust::Damaged { vote_lost: true, .. }
-            if 1 < replicas =>
+            if !is_alone =>
         {
-            Some("both copies of the vote are lost: replace this node by one with a new id")
+            Some(format!("both copies of the vote are lost: {REPLACE}"))
         }
         Trust::Whole | Trust::Torn { .. } | Trust::Damaged { .. } => None,
     }

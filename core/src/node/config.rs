@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use crate::base::buggify::Faults;
+use crate::base::format::ClusterVersion;
 use crate::base::limit;
 use crate::replica::dead::DEAD_MIN;
 use crate::replica::horizon::VERSIONS_TTL;
+use crate::shard::placement::Policy;
 use crate::sql::protocol::ScramVerifier;
 use crate::sql::statement::server::ServerSettings;
 
@@ -16,7 +18,7 @@ pub struct CoreConfig {
     pub peer_addr: String,
     /// This node's address for SQL clients, which `status` shows.
     pub sql_addr: String,
-    /// Peer addresses of all initial nodes, including this one. Not used after the cluster was created.
+    /// Peer addresses of all initial nodes, including this one, or of some members of a running cluster.
     pub join: Vec<String>,
     /// Whether to create a cluster of one node if the data directory is empty.
     pub single_node: bool,
@@ -28,8 +30,12 @@ pub struct CoreConfig {
     pub election_timeout_ms: u64,
     /// Interval of a leader's heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// Number of voting replicas of a shard.
+    /// Number of voting replicas of a shard in a cluster that this node creates.
     pub replication_factor: usize,
+    /// Nodes of one zone may fail together.
+    pub zone: String,
+    /// The newest cluster version that this node supports. A lower one makes it act as an older program.
+    pub version_max: ClusterVersion,
     /// Number of data shards that `init` creates.
     pub initial_shard_count: u32,
     /// Whether a leader reads under its lease. Without leases it contacts a quorum for each read.
@@ -80,6 +86,8 @@ impl Default for CoreConfig {
             election_timeout_ms: 200,
             heartbeat_interval_ms: 50,
             replication_factor: 3,
+            zone: String::new(),
+            version_max: ClusterVersion::NEWEST,
             initial_shard_count: 1,
             lease_reads: true,
             row_cache_bytes: 256 << 20,
@@ -115,6 +123,8 @@ pub struct Tuning {
     pub scrub_every: Duration,
     /// Used percent of the disk for a warning, and for the refusal of new rows.
     pub watermarks: (u8, u8),
+    /// Where replicas and leaders go. The values of the node that leads the system shard count.
+    pub placement: Policy,
     /// What sessions use and show.
     pub sql: ServerSettings,
 }
@@ -126,6 +136,7 @@ impl Default for Tuning {
             flush_every: Duration::from_secs(60),
             scrub_every: Duration::from_hours(24),
             watermarks: (85, 92),
+            placement: Policy::default(),
             sql: ServerSettings::default(),
         }
     }

@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::collect::Collector;
-use super::effect::{Effect, LogLevel};
+use super::effect::LogLevel;
 use super::message::PeerMessage;
 use super::shared::Shared;
-use super::{budgets, fences, monitor};
+use super::{budgets, fences, join, leaders, monitor, moves, topology};
 use crate::base::id::NodeId;
 use crate::recovery::health::HEALTH_EVERY;
 
@@ -18,25 +18,21 @@ pub(super) fn start(shared: &Rc<Shared>) {
     shared.step.spawn_detached(send_hellos(Rc::clone(shared)));
     shared.step.spawn_detached(send_heartbeats(Rc::clone(shared)));
     shared.step.spawn_detached(budgets::enforce(Rc::clone(shared)));
+    shared.step.spawn_detached(topology::maintain(Rc::clone(shared)));
 }
 
-/// Sends `Hello` to all addresses and nodes that have not answered with their own in this incarnation.
+/// Sends `Hello` to all addresses and nodes that have not answered with their own in this incarnation. A node without a
+/// cluster greets the members of one until it is admitted. A node that receives nothing from the members greets all, because it may have
+/// been removed.
 async fn send_hellos(shared: Rc<Shared>) {
     loop {
-        let hello = PeerMessage::Hello(shared.membership.borrow().hello(true)).encode();
         let addresses = shared.membership.borrow().unknown_addresses();
-        for address in addresses {
-            let frame = shared.frame(NodeId::default(), vec![hello.clone()]);
-            shared.outbox.push(Effect::ProbePeer { address, frame });
-        }
-        let silent: Vec<NodeId> = {
-            let membership = shared.membership.borrow();
-            let silent = membership.peers.iter().filter(|(_, peer)| peer.hello.is_none());
-            silent.map(|(id, _)| *id).collect()
-        };
-        for node in silent {
-            shared.outbox.send(node, hello.clone());
-        }
+        let hello =
+            PeerMessage::Hello(shared.membership.borrow().hello(true, shared.serving.get()));
+        let silent = shared.membership.borrow().to_greet(shared.step.now().mono);
+        addresses.iter().for_each(|address| shared.probe(address, &hello));
+        silent.into_iter().for_each(|node| shared.send(node, &hello));
+        join::apply(&shared);
         shared.step.sleep(HELLO_EVERY).await;
     }
 }
@@ -49,6 +45,7 @@ async fn send_heartbeats(shared: Rc<Shared>) {
         let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
         let formed = shared.membership.borrow().cluster.is_some();
         if formed {
+            topology::follow_system_shard(&shared);
             let heartbeat = PeerMessage::Beat(monitor::tick(&shared));
             for node in peers {
                 shared.send(node, &heartbeat);
@@ -57,6 +54,8 @@ async fn send_heartbeats(shared: Rc<Shared>) {
             publisher.check(&shared);
             log_notifications(&shared);
             collector.check(&shared);
+            moves::check(&shared);
+            leaders::check(&shared);
         }
         shared.step.sleep(HEALTH_EVERY).await;
     }

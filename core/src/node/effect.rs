@@ -18,6 +18,8 @@ pub enum HaltReason {
     Fenced(String),
     /// The node cannot run with this data directory. Exit code 73.
     DataDirectory(String),
+    /// The cluster has removed this node, or refuses to admit it. Exit code 77.
+    Excluded(String),
     /// A bug: an invariant does not hold. Exit code 1.
     Invariant(String),
 }
@@ -33,7 +35,7 @@ pub enum Effect {
         /// The messages.
         frame: PeerFrame,
     },
-    /// Sends a frame to an address of `--join` whose node has not answered yet.
+    /// Sends a frame to an address whose node is not known as a member.
     ProbePeer {
         /// Host and port.
         address: String,

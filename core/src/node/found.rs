@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::boot;
 use super::effect::{Effect, LogLevel};
 use super::identity::{self, ClusterRecord};
 use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::calls::NodeCalls;
+use super::{boot, topology};
 use crate::base::id::{ClusterId, NodeId};
 use crate::sql::catalog::bootstrap::bootstrap;
 use crate::sql::upgrade_definitions;
 
 use crate::sql::session::instance::Instance;
 use crate::sql::statement::services::InstanceConfig;
-use crate::step::channel::oneshot;
 use crate::storage::log::NODE;
 
 const RETRY: Duration = Duration::from_millis(50);
@@ -54,13 +53,7 @@ pub(super) async fn start_cluster(shared: &Rc<Shared>) {
 /// Stores the cluster record durably. After that this node belongs to the cluster.
 pub(super) async fn persist(shared: &Rc<Shared>, record: ClusterRecord) {
     shared.membership.borrow_mut().accepting = Some(record.id);
-    let (sender, durable) = oneshot::channel();
-    let on_durable = Box::new(move || {
-        // This fails only if the node was dropped.
-        let _ = sender.send(());
-    });
-    shared.outbox.append(NODE, [boot::meta(identity::KEY_CLUSTER, &record)], Some(on_durable));
-    let _ = durable.await;
+    shared.persist(NODE, vec![boot::meta(identity::KEY_CLUSTER, &record)]).await;
     shared.membership.borrow_mut().cluster = Some(record);
 }
 
@@ -78,7 +71,7 @@ pub(super) fn handle_found(shared: &Rc<Shared>, from: NodeId, record: ClusterRec
                 format!("{from} invites to cluster {theirs}, but this node belongs to {id}");
             shared.log(LogLevel::Warn, message);
         }
-        None if record.members.contains_key(&shared.me) && record.founder == from => {
+        None if record.members.contains_key(&shared.me()) && record.founder == from => {
             // Set before the record is durable, so that a repeated message does not open the shards again.
             shared.membership.borrow_mut().accepting = Some(record.id);
             let shared = Rc::clone(shared);
@@ -115,7 +108,7 @@ pub(super) async fn finish(shared: &Rc<Shared>) {
     loop {
         let missing: Vec<NodeId> = {
             let membership = shared.membership.borrow();
-            let lacks = |id: &&NodeId| **id != shared.me && !membership.founded.contains(*id);
+            let lacks = |id: &&NodeId| **id != shared.me() && !membership.founded.contains(*id);
             record.members.keys().filter(lacks).copied().collect()
         };
         if missing.is_empty() {
@@ -141,9 +134,10 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     let Some(record) = shared.membership.borrow().cluster.clone() else { return };
     let Some(txns) = shared.txns.borrow().clone() else { return };
     let source = txns;
+    topology::activate(shared).await;
     let seed = shared.rng.borrow_mut().next_u64();
     let config = InstanceConfig {
-        node: shared.me,
+        node: shared.me(),
         incarnation: shared.incarnation.get(),
         insecure: shared.config.insecure,
         secret: shared.config.secret,
@@ -158,7 +152,8 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     *shared.instance.borrow_mut() = Some(Rc::clone(&instance));
     let mut logged = None;
     loop {
-        if shared.halted.get() || shared.draining.get() {
+        let is_replaced = shared.topology().is_replaced(shared.me());
+        if shared.halted.get() || shared.draining.get() || is_replaced {
             return;
         }
         let prepared = match bootstrap(&source, record.superuser.clone()).await {
@@ -190,9 +185,9 @@ mod tests {
     use crate::base::id::Incarnation;
     use crate::base::time::Now;
     use crate::node::config::{CoreConfig, Seed};
-    use crate::node::identity::Member;
     use crate::node::input::{DiskImage, Input, PeerFrame};
     use crate::node::node::Node;
+    use crate::shard::topology::Member;
     use crate::storage::port::StorageEffect;
 
     /// Passes an input to the node. Collects the tickets of log appends and returns the number of opened stores.
@@ -225,6 +220,8 @@ mod tests {
             voters: vec![founder, me],
             data_shards: 1,
             superuser: None,
+            version: crate::base::format::ClusterVersion::NEWEST,
+            factor: 3,
         };
         let found = || {
             Input::PeerMessageReceived(PeerFrame {

@@ -20,7 +20,7 @@ use crate::raft::{
 use crate::recovery::health::ReplicaHealth;
 use crate::replica::machine::Machine;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
-use crate::shard::map::ShardDescriptor;
+use crate::shard::map::FIRST_EPOCH;
 use crate::step::Mutex;
 use crate::storage::log::LogPosition;
 use crate::storage::port::StorageError;
@@ -40,27 +40,31 @@ pub(super) struct ShardHost {
     pub(super) flush_wanted: Cell<bool>,
     /// A copy of the store is being fetched. The log is not purged meanwhile.
     pub(super) repairing: Cell<bool>,
+    /// Whether a task changes the members of the group.
+    pub(super) moving: Cell<bool>,
+    /// The last measured size of the store in bytes.
+    pub(super) bytes: Cell<Option<u64>>,
 }
 
-/// Opens a shard's replica from its store and its recovered log. An incomplete store is cleared and rebuilt from
-/// another replica.
+/// Opens a shard's replica from its store and its recovered log, and adds it to the node. An incomplete store is cleared
+/// and rebuilt from another replica.
 ///
 /// # Errors
 ///
 /// If the store or the log is damaged and no other replica has the data.
 pub(super) async fn open(
     shared: &Rc<Shared>,
-    descriptor: &ShardDescriptor,
+    shard: ShardId,
     recovered: RecoveredLog,
 ) -> Result<Rc<ShardHost>, HaltReason> {
-    let shard = descriptor.id;
     let damaged = |reason: String| HaltReason::DataDirectory(format!("{shard}: {reason}"));
     let store = OutboxStore { outbox: shared.outbox.clone(), shard, condition: Rc::default() };
     store.condition.has_garbage.set(true);
-    store.condition.has_intact_peer.set(1 < descriptor.replicas.len());
+    let has_peers = has_peers(shared, &recovered);
+    store.condition.has_intact_peer.set(has_peers);
     let pairs = match load(shared, &store, &recovered).await {
         Ok(pairs) => pairs,
-        Err(StorageError::Damaged { what, .. }) if 1 < descriptor.replicas.len() => {
+        Err(StorageError::Damaged { what, .. }) if has_peers => {
             store.condition.detach(what);
             Vec::new()
         }
@@ -74,7 +78,7 @@ pub(super) async fn open(
         }
     };
     let faults = shared.config.faults.clone();
-    let machine = Machine::load(shard, descriptor.epoch, &pairs, faults.clone())
+    let machine = Machine::load(shard, FIRST_EPOCH, &pairs, faults.clone())
         .map_err(|error| damaged(error.to_string()))?;
     machine.dead_versions().clean_after(shared.config.versions_min);
     let flushed = Rc::new(RefCell::new(if store.condition.is_detached.get() {
@@ -90,42 +94,57 @@ pub(super) async fn open(
     let Some(txns) = shared.txns.borrow().clone() else {
         return Err(damaged("opened before the node has a cluster".to_owned()));
     };
-    let cluster = Rc::clone(txns.oracle());
-    let replica = Replica::new(
-        ReplicaPorts {
-            machine: machine.machine.clone(),
-            consensus: Rc::new(GuardedGroup(group.clone(), Rc::clone(&store.condition))),
-            store: Rc::new(store.clone()),
-            clock: shared.step.clone(),
-            cluster,
-        },
-        replica_config(shared),
-    );
-    let earlier = Incarnation(shared.incarnation.get().0.saturating_sub(1));
-    replica.coordinator_dead(shared.me, earlier);
+    let ports = ReplicaPorts {
+        machine: machine.machine.clone(),
+        consensus: Rc::new(GuardedGroup(group.clone(), Rc::clone(&store.condition))),
+        store: Rc::new(store.clone()),
+        clock: shared.step.clone(),
+        cluster: txns.oracle().clone(),
+    };
+    let replica = Replica::new(ports, replica_config(shared));
+    let (flushing, collecting, repairing, flush_wanted, moving, bytes) = Default::default();
     let host = Rc::new(ShardHost {
         shard,
         group,
         replica,
         store,
         machine,
-        flushing: Cell::new(false),
-        collecting: Cell::new(false),
-        repairing: Cell::new(false),
-        flush_wanted: Cell::new(false),
+        flushing,
+        collecting,
+        repairing,
+        flush_wanted,
+        moving,
+        bytes,
     });
-    watch_backlog(&host);
-    watch_leader(shared, &host);
-    if shard == SYSTEM_SHARD {
-        watch_verdicts(shared, &host);
-    }
+    add(shared, &host);
     Ok(host)
+}
+
+fn add(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
+    watch_backlog(host);
+    watch_leader(shared, host);
+    shared.hosts.borrow_mut().insert(host.shard, Rc::clone(host));
+    let earlier = Incarnation(shared.incarnation.get().0.saturating_sub(1));
+    host.replica.coordinator_dead(shared.me(), earlier);
+    if host.shard == SYSTEM_SHARD {
+        watch_verdicts(shared, host);
+    }
+    let verdicts = shared.host(SYSTEM_SHARD).map(|system| system.machine.machine.verdicts());
+    for (node, incarnation) in verdicts.unwrap_or_default() {
+        host.replica.coordinator_dead(node, incarnation);
+    }
+}
+
+/// Whether another node has a replica of the shard, as far as the log shows.
+fn has_peers(shared: &Shared, log: &RecoveredLog) -> bool {
+    let first = shared.membership.borrow().cluster.as_ref().map_or(0, |of| of.voters.len());
+    0 < log.record.since || 1 < log.members().map_or(first, |group| group.members.len())
 }
 
 fn replica_config(shared: &Shared) -> ReplicaConfig {
     let nodes = match &shared.membership.borrow().cluster {
         Some(cluster) => cluster.members.keys().copied().collect(),
-        None => vec![shared.me],
+        None => vec![shared.me()],
     };
     ReplicaConfig {
         lease: shared.config.lease_reads,
@@ -161,9 +180,16 @@ async fn load(
     }
 }
 
-/// The state from which the Raft group of a detached store starts. Its voters are those of the first log entry,
-/// because no command changes them.
+/// The state from which the Raft group of a detached store starts. Its members are those that are stored beside the
+/// vote, or else those of `init`.
 fn start_of_log(shared: &Shared, log: &RecoveredLog) -> AppliedState {
+    if log.purged.is_none() {
+        return AppliedState::default();
+    }
+    if let Some(StoredMembership { position, membership }) = log.record.members.clone() {
+        let membership = StoredMembership { position: position.min(log.purged), membership };
+        return AppliedState { position: log.purged, membership };
+    }
     let members = shared
         .membership
         .borrow()
@@ -175,10 +201,7 @@ fn start_of_log(shared: &Shared, log: &RecoveredLog) -> AppliedState {
         crate::raft::Membership { voters: vec![members.keys().copied().collect()], members };
     AppliedState {
         position: log.purged,
-        membership: StoredMembership {
-            position: log.purged.map(|_| LogPosition { term: 0, index: 0 }),
-            membership,
-        },
+        membership: StoredMembership { position: Some(LogPosition::default()), membership },
     }
 }
 
@@ -198,7 +221,7 @@ fn open_group(
         },
         lease_reads: shared.config.lease_reads,
         faults: shared.config.faults.clone(),
-        ..GroupConfig::new(machine.shard, shared.me, shared.incarnation.get())
+        ..GroupConfig::new(machine.shard, shared.me(), shared.incarnation.get())
     };
     let ports = Ports {
         log: Rc::new(shared.outbox.clone()),
@@ -307,14 +330,23 @@ impl ShardHost {
         self.group.applied().map_or(0, |at| at.index)
     }
 
+    /// Returns the number of the group's members. A replica that is not among them yet has at least one peer.
+    pub(super) fn members_len(&self) -> usize {
+        let members = &self.group.members().membership.members;
+        let is_member = members.contains_key(&self.group.config().node);
+        if is_member { members.len() } else { members.len().max(2) }
+    }
+
     /// What the other nodes receive about this replica.
     pub(super) fn health(&self) -> ReplicaHealth {
         let scrubber = &self.machine.scrubber;
         ReplicaHealth {
             is_damaged: self.store.condition.is_damaged(),
-            is_trusted: self.group.is_trusted(),
+            is_trusted: self.group.is_whole(),
             is_scrubbing: scrubber.is_running(),
             checksum: scrubber.result.get(),
+            led_term: self.group.leads().filter(|_| self.replica.is_serving()),
+            bytes: self.bytes.get(),
         }
     }
 }

@@ -11,29 +11,20 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::{CodecError, from_versioned};
-use crate::base::format::{self, Format};
+use crate::base::codec::{CodecError, from_postcard, from_versioned, split_version};
+use crate::base::format::{self, ClusterVersion, Format};
 use crate::base::id::{ClusterId, Incarnation, NodeId};
 use crate::raft::MemberInfo;
 use crate::shard::map::{DATA_SHARDS_MAX, ShardMap};
+use crate::shard::topology::{FACTOR_MAX, Member, NodeRecord, Replicas, ShardRecord, Topology};
 use crate::sql::protocol::ScramVerifier;
 
 /// Keys of the node records in the log, and their formats.
 pub(super) const KEY_NODE: (u8, Format) = (1, format::NODE_ID);
 pub(super) const KEY_INCARNATION: (u8, Format) = (2, format::INCARNATION);
 pub(super) const KEY_CLUSTER: (u8, Format) = (3, format::CLUSTER);
-const KEY_PEERS: (u8, Format) = (4, format::PEERS);
-
-/// The data about a node that other nodes need.
-#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub struct Member {
-    /// Its address for other nodes.
-    pub peer_addr: String,
-    /// Its address for SQL clients.
-    pub sql_addr: String,
-    /// Whether it accepts clients without a password.
-    pub insecure: bool,
-}
+pub(super) const KEY_PEERS: (u8, Format) = (4, format::PEERS);
+pub(super) const KEY_VERSION: (u8, Format) = (5, format::CLUSTER_VERSION);
 
 /// A cluster as `init` has created it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -44,15 +35,57 @@ pub struct ClusterRecord {
     pub founder: NodeId,
     /// The initial members.
     pub members: BTreeMap<NodeId, Member>,
-    /// The nodes that have a voting replica of every shard.
+    /// The nodes that have had the first replicas of every shard.
     pub voters: Vec<NodeId>,
     /// Number of data shards.
     pub data_shards: u32,
     /// The verifier of the superuser's password. It is copied to the catalog.
     pub superuser: Option<ScramVerifier>,
+    /// The first version of the cluster.
+    pub version: ClusterVersion,
+    /// The first replication factor.
+    pub factor: u8,
 }
 
 impl ClusterRecord {
+    /// Decodes a record of any supported version.
+    ///
+    /// # Errors
+    ///
+    /// [`CodecError`] if the bytes are not a record.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let (1, body) = split_version(format::CLUSTER, bytes)? else {
+            return from_versioned(format::CLUSTER, bytes);
+        };
+        let (id, founder, members, voters, data_shards, superuser): (
+            _,
+            _,
+            BTreeMap<_, _>,
+            Vec<_>,
+            _,
+            _,
+        ) = from_postcard(body)?;
+        // The factor was not stored. It has limited the voters only if there were more members.
+        let factor = if voters.len() < members.len() { voters.len() } else { voters.len().max(3) };
+        let (version, factor) = (ClusterVersion::FIXED, factor.try_into().unwrap_or(FACTOR_MAX));
+        Ok(Self { id, founder, members, voters, data_shards, superuser, version, factor })
+    }
+
+    /// Returns revision 0 of the topology.
+    pub(super) fn topology(&self) -> Topology {
+        let node = |member: &Member| NodeRecord { member: member.clone(), ..NodeRecord::default() };
+        let voters = self.voters.iter().copied().collect();
+        let shard =
+            ShardRecord { settled: Replicas { voters, ..Replicas::default() }, moving: None };
+        Topology {
+            version: self.version,
+            factor: self.factor,
+            nodes: self.members.iter().map(|(id, member)| (*id, node(member))).collect(),
+            shards: self.shard_map().shards().iter().map(|of| (of.id, shard.clone())).collect(),
+            ..Topology::default()
+        }
+    }
+
     /// Returns the shards that `init` has created.
     pub fn shard_map(&self) -> ShardMap {
         ShardMap::initial(self.data_shards.clamp(1, DATA_SHARDS_MAX), &self.voters)
@@ -76,6 +109,8 @@ pub(super) struct Identity {
     pub(super) cluster: Option<ClusterRecord>,
     /// The newest stored addresses of the members.
     pub(super) peers: BTreeMap<NodeId, Member>,
+    /// The newest cluster version that the node has used.
+    pub(super) version: ClusterVersion,
 }
 
 impl Identity {
@@ -85,7 +120,10 @@ impl Identity {
         if let Some(incarnation) = read(records, KEY_INCARNATION)? {
             identity.incarnation = incarnation;
         }
-        if let Some(cluster) = read::<ClusterRecord>(records, KEY_CLUSTER)? {
+        identity.version = read(records, KEY_VERSION)?.unwrap_or_default();
+        if let Some(bytes) = records.get(&KEY_CLUSTER.0) {
+            let cluster = ClusterRecord::decode(bytes)?;
+            identity.version = identity.version.max(cluster.version);
             identity.peers.clone_from(&cluster.members);
             identity.cluster = Some(cluster);
         }

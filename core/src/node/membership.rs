@@ -10,23 +10,38 @@
 //! * The members of a record have different ids, and none belonged to a cluster when it was created.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use super::boot::meta;
 use super::config::CoreConfig;
-use super::identity::{ClusterRecord, Identity, Member};
+use super::identity::{ClusterRecord, Identity, KEY_PEERS};
 use super::message::Hello;
 use super::window::ReplayWindow;
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::format::ClusterVersion;
 use crate::base::id::{ClusterId, NodeId};
 use crate::base::time::Mono;
 use crate::recovery::breaker::CircuitBreaker;
+use crate::shard::placement::LIVE_SILENCE_MAX;
+use crate::shard::topology::{FACTOR_MAX, Member, NodeState, Topology};
 use crate::sql::protocol::ScramVerifier;
+use crate::storage::log::LogRecord;
+
+/// Size of the record with the members' addresses. The log stores node records of at most 4 KiB.
+const PEERS_BYTES_MAX: usize = 4_000;
+/// Upper bound for the size of a member in that record, without its addresses.
+const MEMBER_BYTES: usize = 10;
 
 /// The state of another node. Except for `member` it is lost in a restart.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) member: Member,
-    /// The cluster in its last `Hello`, and whether it belonged to none. `None` until a `Hello` arrives.
-    pub(super) hello: Option<(ClusterId, bool)>,
+    /// Its last `Hello`.
+    pub(super) hello: Option<Hello>,
+    /// Since when it is a member for this process.
+    pub(super) known_since: Mono,
+    /// The revision of the topology in its last heartbeat.
+    pub(super) revision: u64,
     /// The time of its last message.
     pub(super) heard: Option<Mono>,
     /// The numbers of its frames, to detect duplicates.
@@ -48,11 +63,27 @@ pub(super) struct Membership {
     duplicate_id: Option<String>,
     /// Members that have stored the cluster record. Used by the founder only.
     pub(super) founded: BTreeSet<NodeId>,
+    /// The newest cluster version that is stored.
+    pub(super) version: ClusterVersion,
+    /// The random id of the data directory.
+    pub(super) directory: u64,
+    /// Since when the cluster refuses to admit this node.
+    pub(super) refused_since: Option<Mono>,
+    /// The addresses that are stored.
+    stored: BTreeMap<NodeId, Member>,
+    version_max: ClusterVersion,
     join: Vec<String>,
 }
 
+impl Peer {
+    /// Returns the time since its last message, or since it has become known.
+    pub(super) fn silence(&self, now: Mono) -> Duration {
+        now.since(self.heard.unwrap_or(self.known_since))
+    }
+}
+
 impl Membership {
-    pub(super) fn new(me: NodeId, config: &CoreConfig, identity: &Identity) -> Self {
+    pub(super) fn new(me: NodeId, config: &CoreConfig, identity: &Identity, now: Mono) -> Self {
         let my_member = Member {
             peer_addr: config.peer_addr.clone(),
             sql_addr: config.sql_addr.clone(),
@@ -61,7 +92,7 @@ impl Membership {
         let mut peers = BTreeMap::new();
         for (id, member) in &identity.peers {
             if *id != me {
-                let peer = Peer { member: member.clone(), ..Peer::default() };
+                let peer = Peer { member: member.clone(), known_since: now, ..Peer::default() };
                 peers.insert(*id, peer);
             }
         }
@@ -73,6 +104,11 @@ impl Membership {
             peers,
             duplicate_id: None,
             founded: BTreeSet::new(),
+            version: identity.version,
+            directory: 0,
+            refused_since: None,
+            stored: identity.peers.clone(),
+            version_max: config.version_max,
             join: config.join.clone(),
         }
     }
@@ -83,18 +119,22 @@ impl Membership {
     }
 
     /// Creates this node's `Hello`.
-    pub(super) fn hello(&self, answer_wanted: bool) -> Hello {
+    pub(super) fn hello(&self, answer_wanted: bool, has_served: bool) -> Hello {
         Hello {
             member: self.my_member.clone(),
             cluster: self.cluster_id(),
             empty: self.cluster.is_none(),
             answer_wanted,
+            has_served,
+            version_max: self.version_max,
         }
     }
 
-    /// Returns the addresses of `--join` from which no `Hello` has arrived. Empty if this node belongs to a cluster.
+    /// Returns the addresses of `--join` from which no `Hello` has arrived. A member of a cluster needs them only
+    /// while no other member has answered.
     pub(super) fn unknown_addresses(&self) -> Vec<String> {
-        if self.cluster.is_some() {
+        let is_lost = self.peers.values().all(|peer| peer.heard.is_none());
+        if self.cluster.is_some() && !is_lost {
             return Vec::new();
         }
         let answered = |address: &String| {
@@ -102,6 +142,14 @@ impl Membership {
                 || self.peers.values().any(|peer| peer.member.peer_addr == *address)
         };
         self.join.iter().filter(|address| !answered(address)).cloned().collect()
+    }
+
+    /// Returns the nodes that should get a `Hello`.
+    pub(super) fn to_greet(&self, now: Mono) -> Vec<NodeId> {
+        let is_alone = self.peers.values().all(|peer| LIVE_SILENCE_MAX <= peer.silence(now));
+        let is_due = |hello: &Hello| if self.cluster.is_some() { is_alone } else { !hello.empty };
+        let due = self.peers.iter().filter(|(_, peer)| peer.hello.as_ref().is_none_or(is_due));
+        due.map(|(id, _)| *id).collect()
     }
 
     /// Processes a `Hello`. Returns whether the sender's addresses have changed.
@@ -115,7 +163,7 @@ impl Membership {
             }
             return false;
         }
-        if self.cluster.as_ref().is_some_and(|cluster| !cluster.members.contains_key(&from)) {
+        if self.cluster.is_some() && (hello.empty || !self.peers.contains_key(&from)) {
             return false;
         }
         let peer = self.peers.entry(from).or_default();
@@ -128,7 +176,7 @@ impl Membership {
         }
         let changed = peer.member != hello.member;
         peer.member = hello.member.clone();
-        peer.hello = Some((hello.cluster, hello.empty));
+        peer.hello = Some(hello.clone());
         peer.heard = Some(now);
         changed
     }
@@ -136,6 +184,36 @@ impl Membership {
     /// Returns the addresses of the other nodes.
     pub(super) fn addresses(&self) -> Vec<(NodeId, String)> {
         self.peers.iter().map(|(id, peer)| (*id, peer.member.peer_addr.clone())).collect()
+    }
+
+    /// Makes the members of a topology the peers, and drops its removed nodes. Returns whether an address has changed.
+    pub(super) fn follow(&mut self, topology: &Topology, now: Mono) -> bool {
+        let before = self.members();
+        self.peers.retain(|id, _| topology.state(*id) != Some(NodeState::Removed));
+        for (id, record) in topology.members().filter(|(id, _)| *id != self.me) {
+            let new =
+                || Peer { member: record.member.clone(), known_since: now, ..Peer::default() };
+            let peer = self.peers.entry(id).or_insert_with(new);
+            // The stored addresses are newer than those of `init`, and a `Hello` is newer than both.
+            if peer.hello.is_none() && 0 < topology.revision {
+                peer.member.clone_from(&record.member);
+            }
+        }
+        before != self.members()
+    }
+
+    /// Returns the log record with the members' addresses if they have changed. Those that do not fit are left out.
+    pub(super) fn changed_peers(&mut self) -> Option<LogRecord> {
+        let (mut members, mut bytes) = (self.members(), 0);
+        members.retain(|_, member| {
+            bytes += member.peer_addr.len() + member.sql_addr.len() + MEMBER_BYTES;
+            bytes <= PEERS_BYTES_MAX
+        });
+        if self.cluster.is_none() || members == self.stored {
+            return None;
+        }
+        self.stored = members;
+        Some(meta(KEY_PEERS, &self.stored))
     }
 
     /// Returns all members, including this node.
@@ -170,7 +248,7 @@ impl Membership {
             return Err(refuse(message.clone()));
         }
         for (id, peer) in &self.peers {
-            if let Some((cluster, false)) = peer.hello {
+            if let Some(Hello { cluster, empty: false, .. }) = peer.hello {
                 let message =
                     format!("{id} at {} belongs to cluster {cluster}", peer.member.peer_addr);
                 return Err(refuse(message));
@@ -180,9 +258,21 @@ impl Membership {
             return Err(None);
         }
         let members = self.members();
-        let voters: Vec<NodeId> =
-            members.keys().copied().take(config.replication_factor.max(1)).collect();
-        let data_shards = config.initial_shard_count;
-        Ok(ClusterRecord { id, founder: self.me, members, voters, data_shards, superuser })
+        // The founder initialises the groups, so it is one of their voters.
+        let others = members.keys().copied().filter(|id| *id != self.me);
+        let mut voters: Vec<NodeId> =
+            [self.me].into_iter().chain(others).take(config.replication_factor.max(1)).collect();
+        voters.sort_unstable();
+        let versions = self.peers.values().flat_map(|peer| &peer.hello);
+        Ok(ClusterRecord {
+            id,
+            founder: self.me,
+            members,
+            voters,
+            data_shards: config.initial_shard_count,
+            superuser,
+            version: versions.map(|hello| hello.version_max).fold(self.version_max, Ord::min),
+            factor: config.replication_factor.try_into().unwrap_or(FACTOR_MAX),
+        })
     }
 }

@@ -4,15 +4,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::admin::ClusterStatus;
-use super::identity::{ClusterRecord, Member};
+use super::identity::ClusterRecord;
 use super::repair::{CopyChunk, CopyPosition};
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
-use crate::base::format;
-use crate::base::id::{ClusterId, ShardId};
+use crate::base::format::{self, ClusterVersion};
+use crate::base::id::{ClusterId, NodeId, ShardId};
 use crate::raft::message::RaftMessage;
 use crate::recovery::health::HealthReport;
 use crate::replica::error::ReplicaError;
+use crate::replica::lock::GrantedLocks;
 use crate::replica::request::{ShardRequest, ShardResponse};
+use crate::shard::topology::{Member, NodeRecord, Topology};
+use crate::storage::log::LogPosition;
 
 /// Introduces the sender. Nodes exchange it before other messages, because at first they have only addresses.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -25,6 +28,41 @@ pub struct Hello {
     pub empty: bool,
     /// Whether the receiver must answer with its own `Hello`.
     pub answer_wanted: bool,
+    /// Whether the sender has begun to accept SQL. All nodes of `init` have stored the cluster record then.
+    pub has_served: bool,
+    /// The newest cluster version that its program supports.
+    pub version_max: ClusterVersion,
+}
+
+/// A node that wants to join a cluster. Its name is the machine number of the frame's sender.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Applicant {
+    /// Its record for the topology.
+    pub record: NodeRecord,
+    /// The newest cluster version that its program supports.
+    pub version_max: ClusterVersion,
+}
+
+/// What a new member needs to start.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Admission {
+    /// Its id.
+    pub id: NodeId,
+    /// The cluster as `init` has created it.
+    pub cluster: ClusterRecord,
+    /// A topology that contains the new member.
+    pub topology: Topology,
+}
+
+/// The reason for the creation or removal of a replica.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ReplicaOrder {
+    /// The shard.
+    pub shard: ShardId,
+    /// The term that the sender leads.
+    pub term: u64,
+    /// The committed membership that contains the receiver, or lacks it.
+    pub membership: LogPosition,
 }
 
 /// One message between nodes.
@@ -75,6 +113,18 @@ pub enum PeerMessage {
     CopyWanted(CopyPosition),
     /// The answer to `CopyWanted`.
     CopyChunk(CopyPosition, Box<CopyChunk>),
+    /// A node with an empty directory asks to become a member.
+    JoinWanted(Box<Applicant>),
+    /// The answer to `JoinWanted`: the id of the applicant's directory, and the admission or the reason against it.
+    JoinAnswered(u64, Result<Box<Admission>, String>),
+    /// A committed topology, for a node that seems to lack it.
+    Topology(Box<Topology>),
+    /// The leader of a shard orders a member to create its replica.
+    CreateReplica(ReplicaOrder),
+    /// The leader of a shard orders a node that is not a member to remove its replica.
+    RemoveReplica(ReplicaOrder),
+    /// The leader of a shard in a term sends its locks to its successor.
+    Locks(ShardId, u64, GrantedLocks),
 }
 
 impl PeerMessage {

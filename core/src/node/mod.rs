@@ -5,6 +5,7 @@
 //!
 //! - `boot`: recovery of the data directory, start of the shards
 //! - `found`, `membership`, `identity`: creation of a cluster, its members, their durable records
+//! - `topology`, `join`, `moves`, `replicas`, `leaders`: changes of the nodes, the replicas and the leaders
 //! - `host`: one shard's replica with its store, Raft group and state machine
 //! - `duties`, `budgets`, `fences`, `collect`, `places`: periodic tasks
 //! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
@@ -27,18 +28,23 @@ pub mod frame;
 mod host;
 pub mod identity;
 pub mod input;
+mod join;
+mod leaders;
 mod membership;
 pub mod message;
 mod monitor;
+mod moves;
 #[expect(clippy::module_inception, reason = "the file contains the type `Node`")]
 pub mod node;
 mod outbox;
 mod peers;
 mod places;
 pub mod repair;
+mod replicas;
 mod scrub;
 mod sessions;
 mod shared;
+mod topology;
 mod window;
 mod wiring;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::config::Tuning;
 use super::effect::{Counted, Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
+use super::leaders::hand_over;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{repair, scrub};
@@ -18,6 +19,7 @@ use crate::bug;
 use crate::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
 use crate::recovery::error::{Problem, RecoveryStrategy};
 use crate::recovery::health::{HEALTH_EVERY, HealthChecker, HealthReport, SpaceLevel};
+use crate::shard::topology::Topology;
 use crate::step::Mutex;
 use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 
@@ -88,12 +90,7 @@ fn space_level(shared: &Shared) -> SpaceLevel {
 pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
     let (now, space, recovery) = (shared.step.now().mono, space_level(shared), &shared.recovery);
     recovery.health.borrow_mut().tick(now, space);
-    let voters = shared
-        .membership
-        .borrow()
-        .cluster
-        .as_ref()
-        .map_or_else(Vec::new, |cluster| cluster.voters.clone());
+    let topology = shared.topology();
     let mut problems = Problems::new();
     problems.extend(
         recovery
@@ -103,10 +100,10 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
             .map(|reason| (Problem::InvalidConfiguration, reason)),
     );
     examine_statements(shared, &mut problems);
-    examine_peers(shared, &voters, &mut problems);
-    examine_disks(shared, &voters, &mut problems);
+    examine_peers(shared, &topology, &mut problems);
+    examine_disks(shared, &topology, &mut problems);
     for host in shared.all_hosts() {
-        examine_replica(shared, &host, voters.len(), &mut problems);
+        examine_replica(shared, &host, host.members_len(), &mut problems);
         scrub::schedule(shared, &host);
     }
     update_service(shared, problems.contains_key(&Problem::NoQuorum));
@@ -138,12 +135,22 @@ pub(super) fn tick(shared: &Rc<Shared>) -> HealthReport {
         .filter(|_| !shared.draining.get())
         .map(|host| (host.shard, host.health()))
         .collect();
-    HealthReport { space, delay: health.delay(), was_slow: health.was_slow(now), replicas }
+    HealthReport {
+        space,
+        delay: health.delay(),
+        was_slow: health.was_slow(now),
+        replicas,
+        revision: topology.revision,
+        version_max: shared.config.version_max,
+        transactions_per_s: shared.leaders.rate.get(),
+    }
 }
 
 /// Refuses new clients while no majority is reachable, so that they try another node at once.
 fn update_service(shared: &Shared, lacks_majority: bool) {
-    let has_begun = shared.serving.get() && !shared.draining.get();
+    let has_begun = shared.serving.get()
+        && !shared.draining.get()
+        && !shared.topology().is_replaced(shared.me());
     let Some(instance) = shared.instance.borrow().clone().filter(|_| has_begun) else { return };
     if shared.recovery.refuses_clients.replace(lacks_majority) == lacks_majority {
         return;
@@ -156,7 +163,7 @@ fn update_service(shared: &Shared, lacks_majority: bool) {
     shared.outbox.push(Effect::ServiceChanged(!lacks_majority));
 }
 
-fn examine_peers(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
+fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) {
     let now = shared.step.now().mono;
     for (id, peer) in &mut shared.membership.borrow_mut().peers {
         if peer.heard.is_none_or(|at| 2 * HEALTH_EVERY < now.since(at)) {
@@ -169,9 +176,8 @@ fn examine_peers(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
             );
         }
     }
-    let lost =
-        voters.iter().filter(|id| problems.contains_key(&Problem::Unreachable(**id))).count();
-    if voters.len() <= 2 * lost {
+    let is_live = |node| !problems.contains_key(&Problem::Unreachable(node));
+    if !topology.shards.values().all(|shard| shard.has_majority(is_live)) {
         problems.insert(Problem::NoQuorum, NO_MAJORITY.to_owned());
     }
     let health = shared.recovery.health.borrow();
@@ -200,13 +206,13 @@ fn examine_statements(shared: &Shared, problems: &mut Problems) {
     }
 }
 
-fn examine_disks(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
+fn examine_disks(shared: &Shared, topology: &Topology, problems: &mut Problems) {
     let (health, own) = (shared.recovery.health.borrow(), space_level(shared));
     let (free, needed) = (
         health.space.available >> 20,
         health.space.needed(shared.tuning.borrow().watermarks.1).div_ceil(1 << 20),
     );
-    let figures = || format!("{} has {free} MiB free, writes need {needed} MiB", shared.me);
+    let figures = || format!("{} has {free} MiB free, writes need {needed} MiB", shared.me());
     match own {
         SpaceLevel::Normal => None,
         SpaceLevel::Low => {
@@ -216,14 +222,15 @@ fn examine_disks(shared: &Shared, voters: &[NodeId], problems: &mut Problems) {
             problems.insert(Problem::DiskFull, format!("disk full: {}", figures()))
         }
     };
-    let levels = health.peers().map(|(id, report)| (id, report.space)).chain([(shared.me, own)]);
+    let levels = health.peers().map(|(id, report)| (id, report.space)).chain([(shared.me(), own)]);
     let (full, others): (Vec<_>, Vec<_>) = levels
-        .filter(|(id, _)| voters.contains(id))
+        .filter(|(id, _)| topology.shards.values().any(|shard| shard.target().voters.contains(id)))
         .partition(|(_, level)| SpaceLevel::Full <= *level);
-    let has_majority = voters.len() < 2 * others.len();
+    let has_space = |node| others.iter().any(|(id, _)| *id == node);
+    let has_majority = topology.shards.values().all(|shard| shard.has_majority(has_space));
     let lack = (!has_majority && !full.is_empty()).then(|| {
         let each = full.iter().map(|(id, _)| {
-            if *id == shared.me { figures() } else { format!("{id} has too little space") }
+            if *id == shared.me() { figures() } else { format!("{id} has too little space") }
         });
         each.collect::<Vec<_>>().join("; ")
     });
@@ -285,7 +292,9 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
         &host.store.condition,
         SpaceLevel::Full <= space_level(shared),
     );
-    let candidates = health.peers().filter_map(|(id, peer)| {
+    let members = host.group.members();
+    let is_voter = |id: &NodeId| members.membership.voters.iter().all(|set| set.contains(id));
+    let candidates = health.peers().filter(|(id, _)| is_voter(id)).filter_map(|(id, peer)| {
         peer.replicas
             .get(&host.shard)
             .filter(|replica| replica.is_trusted && !replica.is_damaged)?;
@@ -309,9 +318,14 @@ fn better_leader(shared: &Shared, host: &ShardHost) -> Option<(NodeId, &'static 
 }
 
 /// Transfers the leadership of a shard if a better leader exists. Returns that node.
-pub(super) fn fail_over(shared: &Shared, host: &ShardHost) -> Option<NodeId> {
+pub(super) fn fail_over(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<NodeId> {
     let (to, _) = better_leader(shared, host)?;
-    host.group.transfer_leader(to);
+    if shared.draining.get() && !host.store.condition.is_damaged() {
+        let (shared, host) = (Rc::clone(shared), Rc::clone(host));
+        shared.step.clone().spawn_detached(async move { hand_over(&shared, &host, to).await });
+    } else {
+        host.group.transfer_leader(to);
+    }
     Some(to)
 }
 
@@ -319,7 +333,7 @@ pub(super) fn fail_over(shared: &Shared, host: &ShardHost) -> Option<NodeId> {
 fn apply(shared: &Rc<Shared>, strategy: RecoveryStrategy) -> Option<(&'static str, String)> {
     match strategy {
         RecoveryStrategy::Failover(shard) => {
-            let to = fail_over(shared, &*shared.host(shard)?)?;
+            let to = fail_over(shared, &shared.host(shard)?)?;
             Some(("failover", format!("transferring the leadership of {shard} to {to}")))
         }
         RecoveryStrategy::Restore(_) if space_level(shared) == SpaceLevel::Exhausted => None,

@@ -24,6 +24,7 @@ use crate::base::limit;
 use crate::base::rng::Rng;
 use crate::base::time::{Deadline, Mono, Now};
 use crate::raft::RaftStatus;
+use crate::shard::topology::Topology;
 use crate::step::Stepper;
 use crate::storage::log::{AppendPlan, LogRecord, LogWriter};
 use crate::storage::port::StorageEvent;
@@ -46,7 +47,7 @@ pub struct Node {
 
 impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Node({}, {})", self.shared.me, self.shared.incarnation.get())
+        write!(f, "Node({}, {})", self.shared.me(), self.shared.incarnation.get())
     }
 }
 
@@ -82,7 +83,7 @@ impl Drop for Effects<'_> {
 }
 
 impl Node {
-    /// Creates a node. Its first input must be [`Input::Booted`].
+    /// Creates a node with the machine number of `id`. Its first input must be [`Input::Booted`].
     pub fn new(id: NodeId, config: CoreConfig, seed: Seed, now: Now) -> Self {
         let mut stepper = Stepper::new(Rng::stream(seed.0, "step"));
         stepper.advance(now);
@@ -143,7 +144,12 @@ impl Node {
 
     /// Returns this node's id.
     pub fn id(&self) -> NodeId {
-        self.shared.me
+        self.shared.me()
+    }
+
+    /// Returns the newest topology that this node has, for the simulator's checks.
+    pub fn topology(&self) -> Rc<Topology> {
+        self.shared.topology()
     }
 
     /// Whether the store of a shard waits for a repair.

@@ -6,9 +6,11 @@ use super::effect::LogLevel;
 use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
-use super::{admin, found, repair};
+use super::{admin, found, join, leaders, repair, replicas, topology};
 use crate::base::format::PEER_MESSAGE;
 use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
+use crate::recovery::health::HealthReport;
+use crate::shard::topology::{NodeState, Topology};
 
 /// Processes a frame. Ignores it if it is a duplicate, for another node or from another cluster.
 pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
@@ -21,7 +23,10 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         let message = format!("{from} uses peer protocol {protocol}, this node {ours}");
         return shared.log(LogLevel::Warn, message);
     }
-    if to != NodeId::default() && to != shared.me {
+    if to != NodeId::default() && to != shared.me() {
+        if to.machine_number() == shared.me().machine_number() {
+            return; // for the node that this one has replaced
+        }
         return shared.log(LogLevel::Warn, format!("{from} sent a frame for {to} to this node"));
     }
     let ours = shared.membership.borrow().cluster_id();
@@ -30,7 +35,9 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         return shared.log(LogLevel::Warn, format!("{from} belongs to another cluster: {cluster}"));
     }
     let now = shared.step.now().mono;
-    if let Some(peer) = shared.membership.borrow_mut().peers.get_mut(&from) {
+    // A node with an empty directory may have the name of a member.
+    let is_applicant = cluster != ours && cluster == ClusterId::default();
+    if !is_applicant && let Some(peer) = shared.membership.borrow_mut().peers.get_mut(&from) {
         // Skip duplicates and delayed frames of an earlier incarnation.
         if number != 0 && !peer.window.is_new(incarnation, number) {
             return;
@@ -42,6 +49,14 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         match PeerMessage::decode(&bytes) {
             Ok(PeerMessage::Hello(hello)) => handle_hello(shared, from, &hello),
             Ok(PeerMessage::Found(record)) => found::handle_found(shared, from, *record),
+            Ok(PeerMessage::JoinWanted(applicant)) => join::handle_wanted(shared, from, *applicant),
+            Ok(PeerMessage::JoinAnswered(directory, answer)) => {
+                join::handle_answer(shared, directory, answer);
+            }
+            // This node may lack the sender, or the sender may have removed it.
+            Ok(PeerMessage::Topology(topology)) if cluster == ours => {
+                topology::adopt(shared, Rc::from(topology));
+            }
             Ok(_) if hello_only => {} // the other messages are valid within one cluster only
             Ok(message) => dispatch(shared, from, incarnation, message),
             Err(error) => {
@@ -58,9 +73,32 @@ fn handle_hello(shared: &Rc<Shared>, from: NodeId, hello: &Hello) {
     if changed {
         shared.publish_addresses();
     }
-    if hello.answer_wanted && from != shared.me {
-        let answer = shared.membership.borrow().hello(false);
-        shared.send(from, &PeerMessage::Hello(answer));
+    if !hello.answer_wanted || hello.member.peer_addr == shared.config.peer_addr {
+        return;
+    }
+    let membership = shared.membership.borrow();
+    let answer = PeerMessage::Hello(membership.hello(false, shared.serving.get()));
+    let is_peer = membership.peers.get(&from).is_some_and(|peer| peer.member == hello.member);
+    let is_peer = is_peer && (membership.cluster.is_none() || !hello.empty);
+    drop(membership);
+    if is_peer {
+        shared.send(from, &answer);
+    } else if !hello.empty && shared.topology().state(from) == Some(NodeState::Removed) {
+        let topology = Box::new(Topology::clone(&shared.topology()));
+        shared.probe(&hello.member.peer_addr, &PeerMessage::Topology(topology));
+    } else {
+        shared.probe(&hello.member.peer_addr, &answer);
+    }
+}
+
+fn handle_beat(shared: &Shared, from: NodeId, incarnation: Incarnation, report: HealthReport) {
+    if let Some(peer) = shared.membership.borrow_mut().peers.get_mut(&from) {
+        peer.revision = report.revision;
+    }
+    leaders::learn(shared, from, &report);
+    shared.recovery.health.borrow_mut().reported(shared.step.now().mono, from, report);
+    for host in shared.all_hosts() {
+        host.replica.life_heard(from, incarnation);
     }
 }
 
@@ -70,16 +108,22 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
         return;
     }
     match message {
-        PeerMessage::Hello(_) | PeerMessage::Found(_) => {}
+        PeerMessage::Hello(_)
+        | PeerMessage::Found(_)
+        | PeerMessage::JoinWanted(_)
+        | PeerMessage::JoinAnswered(..)
+        | PeerMessage::Topology(_) => {}
+        PeerMessage::CreateReplica(order) => replicas::create(shared, from, order),
+        PeerMessage::RemoveReplica(order) => replicas::remove(shared, from, order),
+        PeerMessage::Locks(shard, term, locks) => {
+            if let Some(host) = shared.host(shard) {
+                host.replica.inherit(term, locks);
+            }
+        }
         PeerMessage::CopyWanted(at) => repair::wanted(shared, from, at),
         PeerMessage::CopyChunk(at, chunk) => repair::received(shared, at, *chunk),
         PeerMessage::Raft(shard, message) if message.has_data() && is_full(shared, shard) => {}
-        PeerMessage::Beat(report) => {
-            shared.recovery.health.borrow_mut().reported(shared.step.now().mono, from, report);
-            for host in shared.all_hosts() {
-                host.replica.life_heard(from, incarnation);
-            }
-        }
+        PeerMessage::Beat(report) => handle_beat(shared, from, incarnation, report),
         PeerMessage::Founded(id) => {
             let mut membership = shared.membership.borrow_mut();
             if membership.cluster_id() == id {

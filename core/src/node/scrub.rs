@@ -207,7 +207,7 @@ async fn result_of(
             .replicas(shard)
             .find(|(of, _)| *of == node)
             .map(|(_, replica)| replica);
-        match if node == shared.me {
+        match if node == shared.me() {
             shared.host(shard).map(|host| host.health())
         } else {
             reported

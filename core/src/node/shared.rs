@@ -13,21 +13,27 @@ use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
 use super::input::PeerFrame;
+use super::leaders::Leaders;
 use super::membership::Membership;
 use super::message::PeerMessage;
 use super::monitor::Recovery;
 use super::outbox::Outbox;
+use super::replicas::LocalReplicas;
 use super::wiring::calls::PendingCalls;
 use crate::base::format::PEER_MESSAGE;
 use crate::base::id::{Incarnation, NodeId, ShardId};
 use crate::base::rng::Rng;
+use crate::shard::topology::Topology;
 use crate::sql::session::instance::Instance;
 use crate::step::StepHandle;
+use crate::step::channel::oneshot;
+use crate::storage::log::{LogRecord, NODE};
 use crate::txn::source::TxnSource;
 
 /// A node's shared state.
 pub(super) struct Shared {
-    pub(super) me: NodeId,
+    /// Its generation changes once if the node joins under the name of another one.
+    pub(super) id: Cell<NodeId>,
     pub(super) incarnation: Cell<Incarnation>,
     pub(super) config: CoreConfig,
     pub(super) outbox: Outbox,
@@ -51,9 +57,37 @@ pub(super) struct Shared {
     /// The current value of `config.tuning`.
     pub(super) tuning: RefCell<Tuning>,
     pub(super) recovery: Recovery,
+    /// The newest topology that this node has. Empty until it belongs to a cluster.
+    pub(super) topology: RefCell<Rc<Topology>>,
+    pub(super) replicas: LocalReplicas,
+    pub(super) leaders: Leaders,
 }
 
 impl Shared {
+    /// Returns this node's id.
+    pub(super) fn me(&self) -> NodeId {
+        self.id.get()
+    }
+
+    /// Returns the newest topology that this node has.
+    pub(super) fn topology(&self) -> Rc<Topology> {
+        Rc::clone(&self.topology.borrow())
+    }
+
+    /// Appends records to the log, and waits until they are durable.
+    pub(super) async fn persist(&self, group: ShardId, records: Vec<LogRecord>) {
+        let (sender, durable) = oneshot::channel();
+        // Both ends fail only if the node was dropped.
+        self.outbox.append(group, records, Some(Box::new(move || sender.send(()).unwrap_or(()))));
+        let _ = durable.await;
+    }
+
+    /// Sends a message to an address whose node is not a member.
+    pub(super) fn probe(&self, address: &str, message: &PeerMessage) {
+        let frame = self.frame(NodeId::default(), vec![message.encode()]);
+        self.outbox.push(Effect::ProbePeer { address: address.to_owned(), frame });
+    }
+
     /// Returns this node's replica of a shard, if it has one.
     pub(super) fn host(&self, shard: ShardId) -> Option<Rc<ShardHost>> {
         self.hosts.borrow().get(&shard).cloned()
@@ -82,7 +116,7 @@ impl Shared {
         PeerFrame {
             protocol: PEER_MESSAGE.version.into(),
             cluster,
-            from: self.me,
+            from: self.me(),
             incarnation: self.incarnation.get(),
             to,
             number,
@@ -102,9 +136,12 @@ impl Shared {
         }
     }
 
-    /// Passes the addresses of the other nodes to the shell.
+    /// Passes the addresses of the other nodes to the shell. A member of a cluster also stores them.
     pub(super) fn publish_addresses(&self) {
-        let addresses = self.membership.borrow().addresses();
-        self.outbox.push(Effect::PeersChanged(addresses));
+        let mut membership = self.membership.borrow_mut();
+        self.outbox.push(Effect::PeersChanged(membership.addresses()));
+        if let Some(record) = membership.changed_peers() {
+            self.outbox.append(NODE, [record], None);
+        }
     }
 }

@@ -183,6 +183,7 @@ impl RaftGroup {
             incoming.installation = Some(Installation { transfer, left_bytes, outcome: None });
             (ballot, meta, snapshot)
         };
+        self.inner().log.keep_members(meta.membership.clone());
         debug_assert!(ambient::is_entered(), "a task runs inside its stepper");
         let installed = self.raft().install_full_snapshot(convert::vote(ballot), snapshot).await;
         let reply = match installed {

@@ -276,39 +276,6 @@ impl RaftGroup {
         }
     }
 
-    /// Disables elections on this node until the vote gate opens after a start. A candidate votes for itself,
-    /// so the gate applies to it too.
-    fn guard_start(&self) {
-        let until = self.0.gate.start_until();
-        let open = until <= self.0.step.now().mono || bug!(self.0.config.faults, 42, true, false);
-        if self.is_trusted() && open {
-            return;
-        }
-        self.raft().runtime_config().elect(false);
-        let (weak, sleep) = (Rc::downgrade(&self.0), self.0.step.sleep_until(until));
-        self.0.step.spawn_detached(async move {
-            sleep.await;
-            if let Some(group) = weak.upgrade().map(Self).filter(Self::is_trusted) {
-                group.raft().runtime_config().elect(true);
-            }
-        });
-    }
-
-    /// Allows this node to vote again, after it has recovered all entries that it may have acknowledged (see
-    /// `survey`).
-    pub(super) fn trust(&self) {
-        self.0.gate.trust();
-        self.0.log.trust();
-        if self.0.gate.start_until() <= self.0.step.now().mono {
-            self.raft().runtime_config().elect(true);
-        }
-    }
-
-    /// Whether this node's log holds all entries that the node may have acknowledged.
-    pub fn is_trusted(&self) -> bool {
-        self.0.gate.is_trusted()
-    }
-
     /// Starts a task that notifies the receivers of [`Self::watch_leader`] of changes.
     fn watch_leadership(&self) {
         let weak = Rc::downgrade(&self.0);

@@ -18,8 +18,9 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
 use super::convert;
 use super::error::RaftError;
-use super::message::Ballot;
+use super::message::{Ballot, StoredMembership};
 use super::ports::{Durable, LogSink, RecoveredLog, Waiting};
+use super::record::ReplicaRecord;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote};
 use crate::base::buggify::Faults;
 use crate::base::id::ShardId;
@@ -39,6 +40,9 @@ struct LogShared {
     /// Entries before this index are no longer sent to followers.
     given_up: Cell<u64>,
     changes: Cell<u64>,
+    /// The last vote that was passed to the sink. It may not be durable yet.
+    written: Cell<Option<Ballot>>,
+    record: RefCell<ReplicaRecord>,
 }
 
 /// An entry in memory.
@@ -225,6 +229,8 @@ impl LogHandle {
             log: RefCell::new(log),
             given_up: Cell::new(0),
             changes: Cell::new(0),
+            written: Cell::new(recovered.vote),
+            record: RefCell::new(recovered.record),
         })))
     }
 
@@ -285,7 +291,46 @@ impl LogHandle {
     }
 
     fn write(&self, records: Vec<LogRecord>, durable: Durable) {
-        self.0.sink.append(self.0.group, records, durable);
+        if !self.0.record.borrow().is_removed {
+            self.0.sink.append(self.0.group, records, durable);
+        }
+    }
+
+    fn write_vote(&self, ballot: Ballot, durable: Durable) {
+        self.0.written.set(Some(ballot));
+        let vote = self.0.record.borrow().with_vote(ballot);
+        self.write(vec![LogRecord::Vote(vote)], durable);
+    }
+
+    /// The index of the membership for which the replica was created. 0 if `init` has created it.
+    pub(super) fn since(&self) -> u64 {
+        self.0.record.borrow().since
+    }
+
+    /// Whether the log has not reached the membership for which the replica was created.
+    pub(super) fn is_new(&self) -> bool {
+        // B89: a new replica votes with an empty log.
+        bug!(self.0.faults, 89, false, self.borrow().last().map_or(0, |at| at.index) < self.since())
+    }
+
+    /// Stores committed members beside the vote. Call this before their entry can be purged.
+    pub(super) fn keep_members(&self, mut members: StoredMembership) {
+        let index = |stored: &StoredMembership| stored.position.map_or(0, |at| at.index);
+        if index(&members) <= self.0.record.borrow().members.as_ref().map_or(0, index) {
+            return;
+        }
+        // The size of a vote is limited.
+        members.membership.members.values_mut().for_each(|member| member.address.clear());
+        self.0.record.borrow_mut().members = Some(members);
+        if let Some(ballot) = self.0.written.get() {
+            self.write_vote(ballot, Durable::nobody());
+        }
+    }
+
+    /// Lets no further record reach the sink. Returns the last vote that has.
+    pub(super) fn close(&self) -> Option<Ballot> {
+        self.0.record.borrow_mut().is_removed = true;
+        self.0.written.get()
     }
 
     /// Records that no acknowledged entry is missing, so that the node may vote after its next start.
@@ -362,7 +407,7 @@ impl RaftLogStorage<TypeConfig> for LogHandle {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let ballot = convert::ballot(vote);
         let (durable, done) = Durable::channel();
-        self.write(vec![LogRecord::Vote(ballot.to_bytes())], durable);
+        self.write_vote(ballot, durable);
         // B02: the vote is sent before it is durable.
         let waits = bug!(self.0.faults, 2, false, true);
         if waits {

@@ -87,6 +87,7 @@ impl MachineAdapter {
 
     fn note_snapshot(&self, meta: &RaftSnapshotMeta) {
         *self.0.snapshot.borrow_mut() = Some(meta.clone());
+        self.0.log.keep_members(convert::stored_membership(&meta.last_membership));
         self.0.log.count_change();
     }
 

@@ -42,15 +42,14 @@ impl Ballot {
     ///
     /// [`CodecError`] if the bytes are not valid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        from_versioned(format::VOTE, bytes)
+        super::ReplicaRecord::from_vote(bytes).map(|(ballot, _)| ballot)
     }
 }
 
 /// Properties of a member that are stored with the membership.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Address for connections from peers. A new node gets the addresses of the other members from it. May be
-    /// empty.
+    /// The address that the member had at `init`. Empty for later members.
     pub address: String,
 }
 

@@ -17,6 +17,7 @@
 //! * The read lease ends before any voter of its quorum may vote for another candidate.
 //! * A replica whose disk lost entries does not vote until it has recovered them. The only exception is a
 //!   candidate that has compared its log with those of all voters.
+//! * A replica that was added to a running group takes no part in elections before its log reaches that change.
 //! * openraft's code runs, and its values are dropped, only while a stepper is entered
 //!   ([`crate::step::ambient`]).
 //!
@@ -34,11 +35,13 @@ pub mod group;
 mod keep;
 mod log;
 mod machine;
+mod members;
 pub mod message;
 mod network;
 mod operate;
 pub mod ports;
 mod receive;
+mod record;
 mod rest;
 mod runtime;
 mod runtime_channel;
@@ -50,9 +53,11 @@ mod types;
 pub use error::{ChangeError, ProposeError, RaftError, ReadError};
 pub use group::{GroupConfig, RaftGroup};
 pub use keep::LogBudget;
+pub use members::{GroupChange, Progress};
 pub use message::{Ballot, MemberInfo, Membership, RaftMessage, SnapshotMeta, StoredMembership};
 pub use ports::{
     AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, Durable, LogError, LogSink, Ports,
     RecoveredLog, SnapshotError, SnapshotSink, SnapshotSource, StateMachine, Transport,
 };
+pub use record::ReplicaRecord;
 pub use status::{LeaderState, RaftStatus, Role, TransferStatus};

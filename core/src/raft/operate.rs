@@ -1,22 +1,20 @@
-//! Administration of a group: creation, membership changes, leadership transfer, shutdown, status.
+//! Administration of a group: creation, leadership transfer, shutdown, status.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use openraft::ServerState;
-use openraft::errors::{ClientWriteError, InitializeError, RaftError as OpenraftError};
+use openraft::errors::{InitializeError, RaftError as OpenraftError};
 
 use super::convert;
-use super::error::{ChangeError, RaftError};
+use super::error::RaftError;
 use super::group::RaftGroup;
 use super::message::{MemberInfo, StoredMembership};
 use super::ports::ApplyEntry;
 use super::status::{Changes, RaftStatus, Role};
-use super::types::{RaftStoredMembership, TypeConfig};
+use super::types::RaftStoredMembership;
 use crate::base::id::NodeId;
 use crate::storage::log::{LogEntry, LogPosition};
-
-type WriteResult<T> = Result<T, OpenraftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 impl RaftGroup {
     /// Creates the group with these members, as its first log entry. The group must not have any state. Each of
@@ -36,32 +34,6 @@ impl RaftGroup {
             }
             OpenraftError::Fatal(_) => RaftError::Stopped,
         })
-    }
-
-    fn changed<T>(&self, result: WriteResult<T>) -> Result<(), ChangeError> {
-        match result {
-            Ok(_) => Ok(()),
-            Err(OpenraftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Err(ChangeError::NotLeader { hint: forward.leader_id })
-            }
-            Err(OpenraftError::APIError(
-                e @ (ClientWriteError::ChangeMembershipError(_)
-                | ClientWriteError::PreconditionFailed(_)),
-            )) => Err(ChangeError::Refused(e.to_string())),
-            Err(OpenraftError::APIError(ClientWriteError::LogEntryDiscarded(_)))
-            | Err(OpenraftError::Fatal(_)) => Err(ChangeError::Unknown),
-        }
-    }
-
-    /// Adds a learner: a member that receives entries but does not vote. Returns when the entry that adds it is
-    /// applied. The learner may not have caught up by then, see [`RaftStatus::matching`].
-    ///
-    /// # Errors
-    ///
-    /// [`ChangeError`] if this node does not lead, if the change is refused, or if its outcome is unknown.
-    pub async fn add_learner(&self, node: NodeId, member: MemberInfo) -> Result<(), ChangeError> {
-        let result = self.raft().add_learner(node, member, false).await;
-        self.changed(result)
     }
 
     /// Starts a transfer of leadership to `to`. The lease of this node is void for the rest of the term.
@@ -104,6 +76,7 @@ impl RaftGroup {
             matching: matching.unwrap_or_default(),
             membership: self.known_membership(&server.membership_config),
             trusted: self.is_trusted(),
+            since: inner.log.since(),
             changes: self.changes(),
         }
     }
@@ -111,6 +84,9 @@ impl RaftGroup {
     /// Whether the status differs from `old`. This is cheaper than a call of [`Self::status`], and most steps
     /// change nothing. Memberships are compared by the position of their entry.
     pub fn has_changed(&self, old: &RaftStatus) -> bool {
+        if old.since != self.inner().log.since() {
+            return true;
+        }
         if old.changes.0 == self.changes().0 {
             return false;
         }
@@ -144,7 +120,7 @@ impl RaftGroup {
     }
 
     /// Returns the cached membership. Updates the cache if another entry has set the membership since.
-    fn known_membership(&self, now: &RaftStoredMembership) -> Rc<StoredMembership> {
+    pub(super) fn known_membership(&self, now: &RaftStoredMembership) -> Rc<StoredMembership> {
         let mut known = self.inner().members.borrow_mut();
         let position = convert::positions(now.log_id().as_ref());
         if position.is_none() || known.position != position {

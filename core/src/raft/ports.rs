@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::log::LogHandle;
 use super::message::{Ballot, Membership, RaftMessage, SnapshotMeta, StoredMembership};
+use super::record::ReplicaRecord;
 use super::types::TypeConfig;
 use crate::base::codec::CodecError;
 use crate::base::id::{NodeId, ShardId};
 use crate::step::channel::oneshot;
-use crate::storage::log::{LogEntry, LogPosition, LogRecord, RecoveredGroup, Trust};
+use crate::storage::log::{EntryKind, LogEntry, LogPosition, LogRecord, RecoveredGroup, Trust};
 
 /// The log, transport and state machine of a group.
 #[derive(Clone)]
@@ -106,6 +107,8 @@ pub struct RecoveredLog {
     /// Whether the disk may have lost data that this node acknowledged. The replica then receives entries, but
     /// does not vote until it has recovered all of them.
     pub suspect: bool,
+    /// The history of the replica.
+    pub record: ReplicaRecord,
 }
 
 impl RecoveredLog {
@@ -115,12 +118,25 @@ impl RecoveredLog {
     ///
     /// [`CodecError`] if the vote cannot be decoded.
     pub fn from_group(group: &RecoveredGroup) -> Result<Self, CodecError> {
+        let (vote, record) =
+            group.vote.as_deref().map(ReplicaRecord::from_vote).transpose()?.unzip();
         Ok(Self {
-            vote: group.vote.as_ref().map(|bytes| Ballot::from_bytes(bytes)).transpose()?,
+            vote,
+            record: record.unwrap_or_default(),
             purged: group.purged,
             entries: group.entries.clone(),
             suspect: group.trust != Trust::Whole,
         })
+    }
+
+    /// Returns the newest members that the log contains. Returns `None` if they are those of `init`, or if the replica
+    /// has not received any.
+    pub fn members(&self) -> Option<Membership> {
+        let mut changes = self.entries.iter().filter(|entry| entry.kind == EntryKind::MEMBERSHIP);
+        match changes.next_back() {
+            Some(entry) => Membership::from_bytes(&entry.payload).ok(),
+            None => self.record.members.clone().map(|stored| stored.membership),
+        }
     }
 
     /// Whether the log still holds all entries after `applied`, the last index that the store has applied.

@@ -71,6 +71,8 @@ impl RaftGroup {
                 let response = raft.pre_vote(convert::vote_rpc(ask)).await.ok()?;
                 Some(convert::vote_reply(&response))
             }
+            // The short log of a new replica lacks the entries that the node has acknowledged before.
+            RaftRequest::LogEnd if self.inner().log.is_new() => Some(RaftReply::Refused),
             RaftRequest::LogEnd => Some(RaftReply::LogEnd(self.log_end())),
             RaftRequest::Transfer { ballot, to, last_log } => {
                 if ballot.node != from || !ballot.committed {
@@ -112,6 +114,7 @@ impl RaftGroup {
         ask.ballot.node == from
             && !ask.ballot.committed
             && !self.is_installing()
+            && !self.inner().log.is_new()
             && bug!(self.inner().config.faults, 42, true, open)
     }
 }

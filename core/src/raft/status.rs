@@ -90,6 +90,8 @@ pub struct RaftStatus {
     pub membership: Rc<StoredMembership>,
     /// Whether the node certainly has all entries that it acknowledged.
     pub trusted: bool,
+    /// The index of the membership for which the replica was created. 0 if `init` has created it.
+    pub since: u64,
     /// The change counter when the status was taken.
     pub changes: Changes,
 }

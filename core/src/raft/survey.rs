@@ -32,6 +32,7 @@ use super::convert;
 use super::group::RaftGroup;
 use super::message::LogEnd;
 use crate::base::id::NodeId;
+use crate::bug;
 use crate::storage::log::LogPosition;
 
 impl RaftGroup {
@@ -108,5 +109,49 @@ impl RaftGroup {
         if !self.is_trusted() && (longest || has_all) {
             self.trust();
         }
+    }
+}
+
+impl RaftGroup {
+    /// Disables elections on this node until it may take part in them. A candidate votes for itself, so the vote gate
+    /// applies to it too.
+    pub(super) fn guard_start(&self) {
+        if self.may_stand() {
+            return;
+        }
+        self.raft().runtime_config().elect(false);
+        let (weak, step) = (Rc::downgrade(&self.0), self.0.step.clone());
+        let (until, pause) = (self.0.gate.start_until(), self.config().heartbeat_ms);
+        self.0.step.spawn_detached(async move {
+            step.sleep_until(until).await;
+            while weak.upgrade().is_some_and(|inner| inner.log.is_new()) {
+                step.sleep(Duration::from_millis(pause)).await;
+            }
+            if let Some(group) = weak.upgrade().map(Self) {
+                group.raft().runtime_config().elect(group.may_stand());
+            }
+        });
+    }
+
+    fn may_stand(&self) -> bool {
+        let has_waited = self.0.gate.start_until() <= self.0.step.now().mono;
+        self.is_whole() && bug!(self.0.config.faults, 42, true, has_waited)
+    }
+
+    /// Allows this node to vote again, after it has recovered all entries that it may have acknowledged.
+    fn trust(&self) {
+        self.0.gate.trust();
+        self.0.log.trust();
+        self.raft().runtime_config().elect(self.may_stand());
+    }
+
+    /// Whether this node's log holds all entries that the node may have acknowledged.
+    pub fn is_trusted(&self) -> bool {
+        self.0.gate.is_trusted()
+    }
+
+    /// Whether the log is trusted, and has reached the membership for which the replica was created.
+    pub fn is_whole(&self) -> bool {
+        self.is_trusted() && !self.0.log.is_new()
     }
 }

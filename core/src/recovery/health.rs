@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, ShardId};
 use crate::base::time::Mono;
 
@@ -94,6 +95,10 @@ pub struct ReplicaHealth {
     pub is_scrubbing: bool,
     /// The id of the last scrub, and the checksum of the rows.
     pub checksum: Option<(u64, u64)>,
+    /// The term in which the replica serves as the leader.
+    pub led_term: Option<u64>,
+    /// The size of the store in bytes, once it has been measured.
+    pub bytes: Option<u64>,
 }
 
 /// What a node sends to its peers with each heartbeat.
@@ -107,6 +112,12 @@ pub struct HealthReport {
     pub was_slow: bool,
     /// Its replicas.
     pub replicas: BTreeMap<ShardId, ReplicaHealth>,
+    /// The revision of its topology.
+    pub revision: u64,
+    /// The newest cluster version that its program supports.
+    pub version_max: ClusterVersion,
+    /// The number of transactions that it begins in a second.
+    pub transactions_per_s: u64,
 }
 
 /// Measurements of this node, and the reports of the others.
@@ -196,6 +207,11 @@ impl HealthChecker {
     /// The recent reports of other nodes.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, &HealthReport)> {
         self.peers.iter().map(|(id, (_, report))| (*id, report))
+    }
+
+    /// The report of another node, if it is recent.
+    pub fn peer(&self, node: NodeId) -> Option<&HealthReport> {
+        self.peers.get(&node).map(|(_, report)| report)
     }
 
     /// The other replicas of a shard that have reported recently.

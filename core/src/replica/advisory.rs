@@ -292,7 +292,7 @@ impl Replica {
             incarnation.is_some() && incarnation <= self.over.borrow().get(node).copied()
         };
         let is_open = is_over
-            || self.config.nodes.iter().all(|node| reported.contains(node) || has_stopped(node));
+            || self.gateways().iter().all(|node| reported.contains(node) || has_stopped(node));
         self.leader.borrow_mut().advisory.is_open = is_open;
         is_open
     }

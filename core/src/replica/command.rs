@@ -130,6 +130,8 @@ pub enum Part {
     },
     /// Each replica verifies its store and computes a checksum of its rows after this entry.
     Scrub(ScrubOrder),
+    /// Replaces the topology by this encoded one, if it is the next revision. For the system shard.
+    Topology(Bytes),
 }
 
 /// One version to write.
@@ -156,6 +158,7 @@ impl Part {
             }
             Self::Spill { change, .. } => 64 + change.size(),
             Self::Ingest { rows, .. } => 64 + rows.len(),
+            Self::Topology(record) => 64 + record.len(),
             Self::RemoveCommitted { transactions } => 64 + 10 * transactions.len(),
             Self::OracleLimit(_)
             | Self::PlaceFence { .. }
@@ -170,9 +173,12 @@ impl Part {
 }
 
 impl Command {
-    /// Encodes the command.
+    /// Encodes the command, in the oldest format that a supported cluster version uses for its parts.
     pub fn encode(&self) -> Bytes {
-        to_versioned(format::COMMAND, self)
+        // Only a cluster that has finalized its version changes the topology.
+        let is_new = self.parts.iter().any(|part| matches!(part, Part::Topology(_)));
+        let version = format::COMMAND.version - u8::from(!is_new);
+        to_versioned(format::Format { version, ..format::COMMAND }, self)
     }
 
     /// Decodes a command. Never panics, whatever the bytes are.

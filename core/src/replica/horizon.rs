@@ -102,10 +102,10 @@ impl Replica {
     pub(super) async fn horizon(&self, body: &HorizonBody) -> Result<ShardResponse, ReplicaError> {
         self.only_system()?;
         self.enter().await?;
-        let now = self.ports.clock.now();
+        let (now, nodes) = (self.ports.clock.now(), self.gateways());
         let leader = &mut *self.leader.borrow_mut();
         let Some(oracle) = &mut leader.oracle else { return Err(ReplicaError::NotReady) };
-        if self.config.nodes.contains(&body.node) {
+        if nodes.contains(&body.node) {
             leader.reports.add(body.node, body.read_above, now.mono);
         }
         let (reports, liveness) = (&leader.reports, &leader.liveness);
@@ -120,7 +120,7 @@ impl Replica {
             (_, None) => Reported::Nothing,
         };
         let granted = oracle.last();
-        let unused = lowest(self.config.nodes.iter().map(of)).unwrap_or_default().min(granted);
+        let unused = lowest(nodes.iter().map(of)).unwrap_or_default().min(granted);
         let ttl_ms = u64::try_from(self.config.versions_ttl.as_millis()).unwrap_or(u64::MAX);
         let kept_from = Timestamp::from_unix_ms(oracle.physical_ms(now).saturating_sub(ttl_ms));
         Ok(ShardResponse::Horizon(Horizon { granted, unused, expired: unused.min(kept_from) }))

@@ -1,6 +1,6 @@
 //! Lock table: which transactions hold and await locks on keys, and deadlock detection.
 //!
-//! The table is in the leader's memory and is lost with its leadership. Correctness does not depend on it: a commit
+//! The table is in the leader's memory and is lost with its leadership, unless that is handed over. Correctness does not depend on it: a commit
 //! checks the versions that its transaction has seen. So a lock may also be released early.
 //!
 //! Locks are granted in the order of the requests, unless they are compatible. A holder that requests a stronger mode
@@ -503,6 +503,9 @@ impl LockTable {
 }
 
 mod held;
+mod inherited;
 mod savepoint;
+
+pub use inherited::GrantedLocks;
 #[cfg(test)]
 mod tests;

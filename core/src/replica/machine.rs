@@ -33,7 +33,10 @@ use crate::mvcc::load;
 use crate::mvcc::version;
 use crate::mvcc::write::put_version;
 use crate::raft::{AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, StoredMembership};
+use crate::shard::topology::Topology;
 use crate::storage::port::{Family, WriteBatch, WriteOp};
+
+mod cluster;
 
 const APPLIED: &[u8] = b"applied";
 const MEMBERSHIP: &[u8] = b"membership";
@@ -42,6 +45,7 @@ const FENCE: &[u8] = b"fence/";
 const DEAD: &[u8] = b"dead/";
 const PREPARED: &[u8] = b"prepared/";
 const THRESHOLD: &[u8] = b"threshold";
+const TOPOLOGY: &[u8] = b"topology";
 
 /// The fence of a table: descriptor versions below `version` are refused.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -63,6 +67,7 @@ struct Replicated {
     intents: Intents,
     spills: Spills,
     threshold: Timestamp,
+    topology: Option<Rc<Topology>>,
 }
 
 /// Called with each applied decision that an incarnation of a node is dead.
@@ -126,6 +131,7 @@ impl Machine {
         let mut old = self.state.replace(state);
         old.intents.wake_all();
         self.newest.borrow_mut().stop();
+        self.report_verdicts_since(&old.dead);
         Ok(())
     }
 
@@ -136,11 +142,6 @@ impl Machine {
     /// [`CodecError`] if a pair cannot be decoded.
     pub fn applied_of(pairs: &[(Bytes, Bytes)]) -> Result<AppliedState, CodecError> {
         Ok(Replicated::load(pairs)?.applied)
-    }
-
-    /// Calls `callback` from now on with each applied decision that an incarnation of a node is dead.
-    pub fn on_verdict(&self, callback: OnVerdict) {
-        *self.on_verdict.borrow_mut() = Some(callback);
     }
 
     /// Returns the shard.
@@ -176,11 +177,6 @@ impl Machine {
         let state = self.state.borrow();
         let wanted = state.fences.iter().filter(|(table, fence)| wanted(**table, fence.version));
         wanted.map(|(table, fence)| (*table, fence.version, fence.owner)).collect()
-    }
-
-    /// Returns the last incarnation of a node that was declared dead.
-    pub fn dead(&self, node: NodeId) -> Option<Incarnation> {
-        self.state.borrow().dead.get(&node).copied()
     }
 
     /// Returns the timestamp up to which old versions may be removed. Reads at or below it are refused.
@@ -316,22 +312,12 @@ impl Machine {
                 self.place_fence(table, version, txn, batch)
             }
             Part::LiftFence { table, txn } => self.lift_fence(table, txn, batch),
-            Part::NodeDead { node, incarnation } => {
-                self.state.borrow_mut().dead.insert(node, incarnation);
-                batch.put(
-                    Family::Meta,
-                    keyed(DEAD, node.0),
-                    to_versioned(format::DEAD_NODE, &incarnation),
-                );
-                let callback = self.on_verdict.borrow().clone();
-                if let Some(callback) = callback {
-                    callback(node, incarnation);
-                }
-            }
+            Part::NodeDead { node, incarnation } => self.declare_dead(node, incarnation, batch),
             Part::RaiseThreshold { up_to, all } => self.raise_threshold(up_to, all, batch),
             Part::Scrub(_) => {} // the node reads the store
             Part::RemovePlace { table, index } => self.remove_place(table, index, batch),
             Part::Spill { txn, at, change } => self.spill(txn, at, change, batch),
+            Part::Topology(record) => self.replace_topology(record, batch),
         }
     }
 
@@ -474,6 +460,8 @@ impl Replicated {
                 state.intents.add(Timestamp(at), Rc::new(prepared));
             } else if let Some(id) = key.strip_prefix(DEAD) {
                 state.dead.insert(NodeId(number(id)?), from_versioned(format::DEAD_NODE, value)?);
+            } else if key == TOPOLOGY {
+                state.topology = Some(Rc::new(Topology::decode(value)?));
             } else if key == THRESHOLD {
                 state.threshold = from_versioned(format::THRESHOLD, value)?;
             } else if !Spills::owns(key) {

@@ -32,6 +32,7 @@ pub mod command;
 pub mod dead;
 pub mod error;
 mod fence;
+pub mod handover;
 pub mod horizon;
 pub mod intent;
 pub mod latch;

@@ -1,4 +1,4 @@
-//! Tells a locking read that a row has got another key since the reader's timestamp.
+//! Reports to a locking read that a row has got another key since the reader's timestamp.
 //!
 //! The version that ends the row has a flag (`mvcc::version::is_moved`). Later transactions may have written the key
 //! again, so the newest version inherits the flag in the response.

@@ -76,6 +76,11 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
+    /// Whether the outcome of each proposal is known.
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight == 0 && self.queue.is_empty()
+    }
+
     /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
     /// in flight.
     fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
@@ -160,7 +165,7 @@ impl Replica {
     }
 
     /// Proposes all parts of the queue as soon as the limits allow it.
-    fn propose_queued(&self) {
+    pub(super) fn propose_queued(&self) {
         {
             let mut proposer = self.proposer.borrow_mut();
             proposer.is_due = !proposer.queue.is_empty();

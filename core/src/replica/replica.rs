@@ -20,6 +20,7 @@ use super::advisory::AdvisoryState;
 use super::catalog::CatalogWrites;
 use super::error::ReplicaError;
 use super::fence::Fences;
+use super::handover::Handover;
 use super::horizon::{Reports, VERSIONS_TTL};
 use super::intent::Intents;
 use super::latch::Latches;
@@ -70,7 +71,7 @@ pub struct ReplicaConfig {
     pub lease: bool,
     /// Size of the row cache in bytes. 0 disables it.
     pub row_cache_bytes: usize,
-    /// All nodes that run transactions.
+    /// The nodes of `init`.
     pub nodes: Vec<NodeId>,
     /// How long old row versions remain for readers.
     pub versions_ttl: Duration,
@@ -139,6 +140,7 @@ pub struct Replica {
     pub(super) lives: RefCell<BTreeMap<NodeId, (Incarnation, Mono)>>,
     /// The last incarnation of each node that is known to have ended.
     pub(super) over: RefCell<BTreeMap<NodeId, Incarnation>>,
+    pub(super) handover: Handover,
 }
 
 impl Replica {
@@ -154,6 +156,7 @@ impl Replica {
             proposer: RefCell::default(),
             lives: RefCell::default(),
             over: RefCell::default(),
+            handover: Handover::default(),
         })
     }
 
@@ -266,6 +269,7 @@ impl Replica {
                 self.catalog_writes(*after, *up_to).await
             }
             RequestBody::Horizon(body) => self.horizon(body).await,
+            RequestBody::Topology(next) => Box::pin(self.topology(next.as_deref())).await,
             RequestBody::RaiseThreshold { up_to, all } => {
                 self.raise_threshold(*up_to, *all).await.map(|()| ShardResponse::Done)
             }
@@ -368,8 +372,7 @@ impl Replica {
 
     /// Whether this replica is the leader and ready.
     pub fn is_serving(&self) -> bool {
-        let leader = self.leader.borrow();
-        leader.serving && self.led_term() == Some(leader.term)
+        self.led_term().is_some_and(|term| self.serves(term))
     }
 
     /// Returns the number of keys that are locked or waited for.
@@ -396,7 +399,7 @@ impl Replica {
     }
 
     /// Returns the current term if this replica is its leader.
-    fn led_term(&self) -> Option<u64> {
+    pub(super) fn led_term(&self) -> Option<u64> {
         let consensus = &self.ports.consensus;
         // B16: a new leader serves before its own term's no-op is applied.
         let serving =
@@ -418,6 +421,9 @@ impl Replica {
         if self.serves(term) {
             return Ok(term);
         }
+        if let Some(successor) = self.handover.successor_in(term) {
+            return Err(ReplicaError::NotLeader { hint: Some(successor) });
+        }
         let event = self.start_term(term);
         let until = self.ports.clock.now().mono + READY_WAIT;
         // Both ends of the wait lead to the same check.
@@ -427,7 +433,7 @@ impl Replica {
 
     fn serves(&self, term: u64) -> bool {
         let leader = self.leader.borrow();
-        leader.term == term && leader.serving
+        leader.term == term && leader.serving && self.handover.successor_in(term).is_none()
     }
 
     /// Returns the error for a request that cannot be served here, with the probable leader. If this replica was
@@ -477,7 +483,7 @@ impl Replica {
         }
         let mut old = self.leader.replace(Leader {
             term,
-            locks: LockTable::new(term).with_faults(&self.config.faults),
+            locks: self.inherited_locks(term),
             ..Leader::default()
         });
         let events = [old.becoming_ready.take(), old.extending.take(), old.hold_over.take()];

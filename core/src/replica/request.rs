@@ -16,6 +16,7 @@ use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
 use crate::shard::routing::IndexRef;
+use crate::shard::topology::Topology;
 use crate::storage::packed::PackedPairs;
 
 mod commit;
@@ -299,6 +300,8 @@ pub enum RequestBody {
         /// The higher one.
         up_to: Timestamp,
     },
+    /// Stores a topology if it is the next revision, and returns the newest one. For the system shard.
+    Topology(Option<Box<Topology>>),
 }
 
 impl RequestBody {
@@ -531,6 +534,8 @@ pub enum ShardResponse {
     DeclaredDead,
     /// To `CatalogWrites`. `None` means that any key may have changed.
     Keys(Option<Vec<Key>>),
+    /// To `Topology`. `None` stands for the topology of `init`.
+    Topology(Option<Box<Topology>>),
 }
 
 impl ShardResponse {

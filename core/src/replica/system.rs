@@ -1,4 +1,4 @@
-//! Duties of the system shard's leader: grant timestamps and declare silent nodes dead.
+//! Duties of the system shard's leader: grant timestamps, declare silent nodes dead, and store the topology.
 
 use std::rc::Rc;
 
@@ -10,9 +10,11 @@ use super::proposer::Tail;
 use super::replica::Replica;
 use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
 use super::wait::Event;
-use crate::base::id::SYSTEM_SHARD;
+use crate::base::id::{NodeId, SYSTEM_SHARD};
 use crate::base::time::Wall;
 use crate::base::timestamp::Timestamp;
+use crate::bug;
+use crate::shard::topology::Topology;
 
 /// Timestamps in one request.
 const COUNT_MAX: u32 = 1 << 16;
@@ -53,6 +55,33 @@ impl Replica {
         }
         self.ports.clock.spawn_detached(self.clone().judge_nodes(term));
         Some(limit.next())
+    }
+
+    /// Returns the nodes that may run transactions.
+    pub(super) fn gateways(&self) -> Vec<NodeId> {
+        // B91: old versions are removed although a node that has joined needs them.
+        match bug!(self.config.faults, 91, None::<Rc<Topology>>, self.ports.machine.topology()) {
+            Some(topology) => topology.gateways().collect(),
+            None => self.config.nodes.clone(),
+        }
+    }
+
+    /// Stores a topology if it is the next revision. Returns the newest one.
+    pub(super) async fn topology(
+        &self,
+        next: Option<&Topology>,
+    ) -> Result<ShardResponse, ReplicaError> {
+        self.only_system()?;
+        let term = self.enter().await?;
+        let revision = self.ports.machine.topology().map_or(0, |stored| stored.revision);
+        match next.filter(|next| next.revision == revision + 1) {
+            Some(next) => {
+                self.propose(term, Part::Topology(next.encode()), Tail::default()).await?
+            }
+            None => self.confirm(term).await?,
+        }
+        let stored = self.ports.machine.topology();
+        Ok(ShardResponse::Topology(stored.map(|stored| Box::new(Topology::clone(&stored)))))
     }
 
     /// Declares silent nodes dead until the term ends.

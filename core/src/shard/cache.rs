@@ -27,6 +27,12 @@ impl ShardCache {
         self.map.borrow()
     }
 
+    /// Replaces the replicas of each shard, and removes the cached leaders that are not among them.
+    pub fn set_replicas(&self, replicas: impl Fn(ShardId) -> Vec<NodeId>) {
+        self.leaders.borrow_mut().retain(|shard, leader| replicas(*shard).contains(leader));
+        self.map.borrow_mut().set_replicas(replicas);
+    }
+
     /// Whether there is no map yet. This is so before `init`.
     pub fn is_empty(&self) -> bool {
         self.map.borrow().shards().is_empty()

@@ -15,12 +15,15 @@ use crate::base::key::Key;
 /// Maximum number of data shards that `init` can create.
 pub const DATA_SHARDS_MAX: u32 = 1_024;
 
+/// The epoch of a shard whose interval has never changed.
+pub const FIRST_EPOCH: Epoch = Epoch(1);
+
 /// A shard in the map.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ShardDescriptor {
     /// Its identifier.
     pub id: ShardId,
-    /// Raised with every change of the interval or the replicas.
+    /// Raised with every change of the interval.
     pub epoch: Epoch,
     /// The first routing key of the interval.
     pub start: Key,
@@ -63,7 +66,7 @@ impl ShardMap {
         };
         let describe = |id: u32, start: Key, end: Option<Key>| ShardDescriptor {
             id: ShardId(id),
-            epoch: Epoch(1),
+            epoch: FIRST_EPOCH,
             start,
             end,
             replicas: replicas.to_vec(),
@@ -76,6 +79,11 @@ impl ShardMap {
         let map = Self { shards };
         map.check_invariants();
         map
+    }
+
+    /// Replaces the replicas of each shard.
+    pub fn set_replicas(&mut self, replicas: impl Fn(ShardId) -> Vec<NodeId>) {
+        self.shards.iter_mut().for_each(|shard| shard.replicas = replicas(shard.id));
     }
 
     /// Returns all shards in the order of their intervals.

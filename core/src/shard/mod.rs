@@ -1,8 +1,10 @@
-//! Shard map, routing keys and the cache of shard leaders.
+//! Shard map, routing keys, the cache of shard leaders, the topology and the placement of replicas.
 //!
 //! Layer 2. Every row has a *routing key*, and each shard owns an interval of them. The key under which a row is
 //! stored is different: it contains no hash.
 
 pub mod cache;
 pub mod map;
+pub mod placement;
 pub mod routing;
+pub mod topology;

@@ -328,6 +328,8 @@ pub enum StorageEffect {
     },
     /// Returns the space of deleted rows to the file system. Answered by [`StorageEvent::Done`].
     Compact(Token, ShardId),
+    /// Estimates the size of a store. Reply: `Measured`.
+    Measure(Token, ShardId),
     /// Computes or uses a temporary file, on another thread. Reply: `Worked`.
     Work(Token, WorkerRequest),
 }
@@ -355,6 +357,8 @@ pub enum StorageEvent {
     Installed(Token, Result<u64, StorageError>),
     /// Old versions were removed.
     Collected(Token, Result<Collected, StorageError>),
+    /// The size of a store in bytes.
+    Measured(Token, Result<u64, StorageError>),
     /// A batch could not be written. The node stops.
     WriteFailed(ShardId, StorageError),
     /// The end of a removal, a verification or a compaction.
@@ -372,7 +376,9 @@ impl StorageEvent {
             Self::Opened(token, result) => (Some(*token), result.as_ref().err()),
             Self::Read(token, result) => (Some(*token), result.as_ref().err()),
             Self::SnapshotChunk(token, result) => (Some(*token), result.as_ref().err()),
-            Self::Installed(token, result) => (Some(*token), result.as_ref().err()),
+            Self::Installed(token, result) | Self::Measured(token, result) => {
+                (Some(*token), result.as_ref().err())
+            }
             Self::Collected(token, result) => (Some(*token), result.as_ref().err()),
             Self::Flushed(token, result)
             | Self::SnapshotOpened(token, result)

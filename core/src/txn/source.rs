@@ -122,6 +122,11 @@ impl TxnSource {
         self.router.clock().spawn_detached(clean_up(Rc::clone(self), holder, shards));
     }
 
+    /// Returns the number of transactions that have begun.
+    pub fn begun(&self) -> u64 {
+        self.next.get() - 1
+    }
+
     /// Whether the timestamp oracle is known to be on another node.
     pub fn is_oracle_remote(&self) -> bool {
         self.router.cache().leader(SYSTEM_SHARD).is_some_and(|leader| leader != self.node)

@@ -14,14 +14,11 @@ use shardforge_core::auth::scram::Verifier;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_core::base::format::{self, Format};
-use shardforge_core::base::id::{
-    ClusterId, Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId,
-};
+use shardforge_core::base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
 use shardforge_core::base::key::Key;
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::load::LoadPacker;
 use shardforge_core::mvcc::version::{self, VersionHeader};
-use shardforge_core::node::identity::{ClusterRecord, Member};
 use shardforge_core::node::message::PeerMessage;
 use shardforge_core::raft::{Ballot, Membership, StoredMembership};
 use shardforge_core::replica::command::{Command, Part, VersionWrite};
@@ -51,7 +48,6 @@ use shardforge_core::sql::catalog::objects::{
 };
 use shardforge_core::sql::catalog::store::{Described, relation_key};
 use shardforge_core::sql::catalog::upgrade::present_key;
-use shardforge_core::sql::protocol::ScramVerifier;
 use shardforge_core::storage::chunk::{ChunkReader, chunks_of};
 use shardforge_core::storage::log::{
     EntryKind, LogConfig, LogEntry, LogFile, LogPosition, LogRecord, LogWriter, NODE, recover,
@@ -59,7 +55,7 @@ use shardforge_core::storage::log::{
 use shardforge_core::storage::port::Family;
 
 use crate::Case;
-use crate::objects;
+use crate::{cluster, objects};
 
 type Decoded<T> = Result<T, CodecError>;
 
@@ -94,7 +90,7 @@ pub fn described<D: Described + Debug + PartialEq + 'static>(value: D) -> Case {
 
 pub fn cases() -> Vec<Case> {
     let mut cases = vec![log_batch(), vote_file()];
-    cases.extend(node_records());
+    cases.extend(cluster::cases());
     cases.extend(group_records());
     cases.extend(rows());
     cases.extend(catalog());
@@ -158,38 +154,7 @@ fn vote_file() -> Case {
     case(format::VOTE_FILE, Bytes::from_static(b"vote"), encode, decode)
 }
 
-fn members() -> BTreeMap<NodeId, Member> {
-    let member = |machine: u32| Member {
-        peer_addr: format!("10.0.0.{machine}:7432"),
-        sql_addr: format!("10.0.0.{machine}:5432"),
-        insecure: machine == 2,
-    };
-    (1..=3).map(|machine| (NodeId::machine(machine), member(machine))).collect()
-}
-
-fn node_records() -> [Case; 4] {
-    let cluster = ClusterRecord {
-        id: ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef),
-        founder: NodeId::machine(1),
-        members: members(),
-        voters: (1..=3).map(NodeId::machine).collect(),
-        data_shards: 4,
-        superuser: Some(ScramVerifier {
-            salt: Bytes::from_static(b"salt"),
-            iterations: 4_096,
-            stored_key: Bytes::from_static(&[1; 32]),
-            server_key: Bytes::from_static(&[2; 32]),
-        }),
-    };
-    [
-        versioned(format::NODE_ID, NodeId::machine(2)),
-        versioned(format::INCARNATION, Incarnation(300)),
-        versioned(format::CLUSTER, cluster),
-        versioned(format::PEERS, members()),
-    ]
-}
-
-fn membership() -> Membership {
+pub fn membership() -> Membership {
     let member =
         |machine: u32| shardforge_core::raft::MemberInfo { address: format!("n{machine}:1") };
     Membership {
@@ -256,6 +221,9 @@ fn command_case() -> Case {
             let spill = |change| Part::Spill { txn: txn(), at, change };
             command.parts.extend(crate::spills::changes().map(spill));
             command.parts.extend((5 <= version).then(crate::spills::appended).map(spill));
+            command
+                .parts
+                .extend((6 <= version).then(|| Part::Topology(cluster::topology().encode())));
         }
         command
     };

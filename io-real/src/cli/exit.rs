@@ -17,6 +17,8 @@ pub enum Exit {
     DataDirectory = 73,
     /// An I/O error stopped the node, or the disk is full.
     Io = 74,
+    /// The cluster has removed this node, or refuses to admit it.
+    Excluded = 77,
     /// Invalid configuration.
     Configuration = 78,
 }

@@ -2,10 +2,12 @@
 
 mod data;
 mod exit;
+mod number;
 mod operator;
 mod secure;
 mod sim;
 mod start;
+mod topology;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,6 +32,12 @@ enum Command {
     Init(Init),
     /// Show the state of the cluster as one node sees it
     Status(Status),
+    /// Remove a node, or cancel its removal
+    #[command(subcommand)]
+    Node(topology::NodeCommand),
+    /// Change the version or the replication factor of the cluster
+    #[command(subcommand)]
+    Cluster(topology::ClusterCommand),
     /// Copies all databases to a folder or an S3 bucket, while clients work.
     Backup(data::Backup),
     /// Loads a backup into a new cluster.
@@ -53,7 +61,7 @@ pub struct Start {
     /// Run a cluster of one node, which is created at the first start
     #[arg(long, conflicts_with_all = ["join"])]
     pub single_node: bool,
-    /// This node's number, 1 to 16777215
+    /// This node's number, 1 to 16777215 [default: that of the data directory or certificate, or one from the cluster]
     #[arg(long, value_name = "N")]
     pub node_id: Option<String>,
     /// The data directory [default: ./shardforge-data]
@@ -68,9 +76,12 @@ pub struct Start {
     /// Address for metrics and health checks, or `off` [default: 127.0.0.1:9090]
     #[arg(long, value_name = "ADDR")]
     pub http_addr: Option<String>,
-    /// Peer addresses of all initial nodes, including this one
+    /// Peer addresses of some members, or of all first nodes of a new cluster, including this one
     #[arg(long, value_name = "P1,P2,P3", value_delimiter = ',')]
     pub join: Vec<String>,
+    /// Nodes of one zone may fail together, so the replicas of a shard go to different zones
+    #[arg(long, value_name = "NAME")]
+    pub zone: Option<String>,
     /// Use neither passwords nor TLS
     #[arg(long)]
     pub insecure: bool,
@@ -132,6 +143,8 @@ pub fn run() -> Exit {
     // clap prints usage errors and exits with code 2.
     match Cli::parse().command {
         Command::Start(flags) => start::run(flags),
+        Command::Node(command) => command.run(),
+        Command::Cluster(command) => command.run(),
         Command::Backup(flags) => flags.run(),
         Command::Restore(flags) => flags.run(),
         Command::Verify(flags) => flags.run(),

@@ -12,7 +12,7 @@ use crate::security::psql_line;
 use crate::tcp::Tcp;
 
 /// Pause between attempts to reach a node that is still starting.
-const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// Timeout of `status`.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the node's answer after its own timeout for `init`.
@@ -77,9 +77,15 @@ pub(super) fn json(status: &ClusterStatus) -> String {
 
 /// Formats the status as tables.
 pub(super) fn table(status: &ClusterStatus) -> String {
-    let mut out = format!("cluster {}  version {}\n\n", status.cluster_id, status.version);
-    let mut nodes =
-        vec![["node", "live", "seen ms ago", "sql", "peer", "access"].map(String::from)];
+    let mut out = format!(
+        "cluster {}  version {}  cluster version {}  factor {}\n\n",
+        status.cluster_id, status.version, status.cluster_version, status.replication_factor
+    );
+    let mut nodes = vec![
+        ["node", "live", "seen ms ago", "sql", "peer", "access", "state", "replicas", "zone"]
+            .map(String::from),
+    ];
+    let replicas = || status.shards.iter().flat_map(|shard| &shard.replicas);
     for node in &status.nodes {
         nodes.push([
             node.id.to_string(),
@@ -88,10 +94,20 @@ pub(super) fn table(status: &ClusterStatus) -> String {
             node.sql_addr.clone(),
             node.peer_addr.clone(),
             if node.insecure { "INSECURE: no passwords" } else { "passwords" }.into(),
+            node.state.to_string(),
+            replicas().filter(|replica| replica.node == node.id).count().to_string(),
+            node.zone.clone(),
         ]);
     }
     rows(&mut out, &nodes);
     out.push('\n');
+    shard_table(&mut out, status);
+    moves(&mut out, status);
+    settings_and_alarms(&mut out, status);
+    out
+}
+
+fn shard_table(out: &mut String, status: &ClusterStatus) {
     let mut shards = vec![
         [
             "shard", "epoch", "leader", "term", "replica", "role", "match", "applied", "lag",
@@ -121,9 +137,28 @@ pub(super) fn table(status: &ClusterStatus) -> String {
             ]);
         }
     }
-    rows(&mut out, &shards);
-    settings_and_alarms(&mut out, status);
-    out
+    rows(out, &shards);
+}
+
+/// Appends a line for each running move, and one if the cluster can be finalized.
+fn moves(out: &mut String, status: &ClusterStatus) {
+    let mut lines = Vec::new();
+    for shard in &status.shards {
+        let Some(to) = &shard.moving_to else { continue };
+        let nodes: Vec<String> = to.all().iter().map(ToString::to_string).collect();
+        let mib = shard.bytes.unwrap_or(0).div_ceil(1 << 20);
+        lines.push(format!("{} ({mib} MiB) is moving to {}", shard.id, nodes.join(", ")));
+    }
+    if let Some(Some(supported)) = status.nodes.iter().map(|node| node.version_max).min()
+        && status.cluster_version < supported
+    {
+        lines.push(format!(
+            "all nodes support version {supported}: run `shardforge cluster finalize`"
+        ));
+    }
+    if !lines.is_empty() {
+        let _ = writeln!(out, "\n{}", lines.join("\n"));
+    }
 }
 
 /// Formats the progress of a snapshot.
@@ -175,7 +210,7 @@ fn settings_and_alarms(out: &mut String, status: &ClusterStatus) {
     }
 }
 
-fn failed(network: &Tcp, error: &AdminError) -> Exit {
+pub(super) fn failed(network: &Tcp, error: &AdminError) -> Exit {
     let may_need_tls = network.0.is_none()
         && (matches!(error, AdminError::Unreachable(_))
             || error.to_string().contains("h2 protocol"));
@@ -194,8 +229,6 @@ mod tests {
 
     fn example() -> ClusterStatus {
         ClusterStatus {
-            alarms: Vec::new(),
-            settings: Vec::new(),
             cluster_id: ClusterId(0xabc),
             version: "1.2.3".into(),
             nodes: vec![NodeStatus {
@@ -205,6 +238,7 @@ mod tests {
                 live: true,
                 last_seen_ms: 0,
                 insecure: true,
+                ..NodeStatus::default()
             }],
             shards: vec![ShardStatus {
                 id: ShardId(0),
@@ -219,7 +253,9 @@ mod tests {
                     lag_entries: 1,
                     snapshot: Some(TransferStatus { sent_bytes: 9 << 20, left_bytes: Some(1) }),
                 }],
+                ..ShardStatus::default()
             }],
+            ..ClusterStatus::default()
         }
     }
 

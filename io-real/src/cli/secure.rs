@@ -134,7 +134,8 @@ pub(super) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
         return Ok(None);
     }
     let identity = format!("node/{}", settings.node.unwrap_or(1));
-    let may_differ = wanted.certificate_directory.is_none() && 1 < settings.join.len();
+    let has_peers = settings.join.iter().any(|other| Some(other) != settings.peer_addr.as_ref());
+    let may_differ = wanted.certificate_directory.is_none() && has_peers;
     let folder = wanted
         .certificate_directory
         .unwrap_or_else(|| security_directory(&settings.data).join("certificates"));
@@ -146,7 +147,7 @@ pub(super) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
             );
         }
         let marker = security_directory(&settings.data).join(USED_TLS);
-        if 1 < settings.join.len() && marker.exists() && !usual.authority.exists() {
+        if has_peers && marker.exists() && !usual.authority.exists() {
             return Err(
                 format!("{} of this node's cluster is missing", usual.authority.display()).into()
             );

@@ -16,8 +16,8 @@ use shardforge_core::sql::protocol::ScramVerifier;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::Start;
 use super::exit::{Exit, fail};
+use super::{Start, number};
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Complaint, Layer, Places, Settings};
 use crate::disk::{DataDirectory, DirectoryError, LogFiles, LogSync, watch_space};
@@ -45,7 +45,7 @@ const DESCRIPTORS_RESERVED: usize = 8_192;
 
 /// Runs `start`.
 pub(super) fn run(flags: Start) -> Exit {
-    let settings = match configure(&flags) {
+    let mut settings = match configure(&flags) {
         Ok(settings) => settings,
         Err(Refused::Usage(sentence)) => return fail(Exit::Usage, sentence),
         Err(Refused::Configuration(complaint)) => return fail(Exit::Configuration, complaint),
@@ -54,6 +54,12 @@ pub(super) fn run(flags: Start) -> Exit {
 
     if flags.insecure {
         tracing::warn!("INSECURE: clients connect without a password and without TLS (--insecure)");
+    }
+    if settings.node.is_none() {
+        match number::reserve(&settings) {
+            Ok(number) => settings.node = Some(number),
+            Err(exit) => return exit,
+        }
     }
     let cell = std::thread::Builder::new()
         .name("cell-0".into())
@@ -84,6 +90,7 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
     let mut layer = Layer::default();
     for (flag, key, value) in [
         ("--node-id", "cluster.node_id", &flags.node_id),
+        ("--zone", "cluster.zone", &flags.zone),
         ("--certs", "security.certificate_directory", &flags.certs),
         ("--data", "cluster.data_directory", &flags.data),
         ("--sql-addr", "cluster.bind_address", &flags.sql_addr),
@@ -103,15 +110,17 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
     let mut settings = config::load(&Places::of_process(flags.config.clone()), layer)?;
     if flags.single_node {
         settings.join.clear();
-        settings.node.get_or_insert(1);
+        settings.node = settings.node.or_else(|| DataDirectory::owner(&settings.data)).or(Some(1));
     } else if settings.join.is_empty() {
-        return Err(Refused::Usage("start requires --single-node, or --node-id and --join"));
+        return Err(Refused::Usage("start requires --single-node or --join"));
     } else {
-        if settings.node.is_none() {
-            return Err(Refused::Usage("--join requires --node-id"));
-        }
         if !settings.peer_addr_explicit {
             settings.peer_addr = Some("127.0.0.1:7432".into());
+        }
+        settings.node = settings.node.or_else(|| number::known(&settings));
+        let is_initial = settings.peer_addr.as_ref().is_some_and(|own| settings.join.contains(own));
+        if settings.node.is_none() && is_initial {
+            return Err(Refused::Usage("the first nodes of a cluster require --node-id"));
         }
     }
     check_addresses(&settings, flags.insecure)?;
@@ -172,6 +181,7 @@ fn run_cell(flags: &Start, settings: &Settings) -> Exit {
             fail(Exit::Io, format!("stopped by an I/O error: {reason}"))
         }
         Ok(HaltReason::DataDirectory(reason)) => fail(Exit::DataDirectory, reason),
+        Ok(HaltReason::Excluded(reason)) => fail(Exit::Excluded, reason),
         Ok(HaltReason::Invariant(reason)) => fail(Exit::Error, format!("stopped: {reason}")),
     }
 }
@@ -191,7 +201,7 @@ fn io_failure(what: &str, error: &std::io::Error) -> Failure {
 }
 
 async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure> {
-    // `configure` has made sure that a number is set, and the schema that it is in range.
+    // `run` has made sure that a number is set, and the schema that it is in range.
     let node = NodeId::machine(settings.node.unwrap_or(1));
     let directory = DataDirectory::open(&settings.data, node)?;
     let (files, image, keys) = read_disk(&directory, settings)?;
@@ -346,6 +356,8 @@ fn core_config(
         election_timeout_ms: settings.election_timeout_ms,
         heartbeat_interval_ms: settings.heartbeat_interval_ms,
         replication_factor: settings.replication_factor,
+        zone: settings.zone.clone(),
+        version_max: settings.version_max,
         initial_shard_count: settings.shard_count,
         row_cache_bytes: settings.row_cache_bytes,
 

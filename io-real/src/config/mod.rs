@@ -15,7 +15,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ::config::{Config, ConfigError};
+use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::node::config::Tuning;
+use shardforge_core::shard::placement::Policy;
 use shardforge_core::sql::statement::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
 pub use layer::{Complaint, Layer, expand_home};
@@ -57,6 +59,10 @@ pub struct Settings {
     pub compression: bool,
     /// Number of voters of a shard.
     pub replication_factor: usize,
+    /// The zone of the node. Empty if it has none.
+    pub zone: String,
+    /// The newest cluster version that the node supports.
+    pub version_max: ClusterVersion,
     /// Number of data shards that `init` creates.
     pub shard_count: u32,
     /// A log level or a filter.
@@ -253,6 +259,10 @@ impl Reading<'_> {
             gc_ttl_sec: self.value("storage.gc_ttl_sec")?,
             compression: self.text("storage.compression")?.as_deref() != Some("none"),
             replication_factor: self.value("replication.factor")?,
+            zone: self.text("cluster.zone")?.unwrap_or_default(),
+            version_max: self
+                .optional(self.config.get("cluster.max_version"))?
+                .map_or(ClusterVersion::NEWEST, ClusterVersion),
             shard_count,
 
             log_level: self.log_level()?,
@@ -305,6 +315,15 @@ impl Reading<'_> {
             .map_err(|problem| Complaint::new(self.origin(key, key), problem))
     }
 
+    fn placement(&self) -> Result<Policy, Complaint> {
+        let threshold: f64 = self.value("sharding.rebalance_threshold")?;
+        Ok(Policy {
+            dead_after: self.seconds("cluster.dead_after_sec")?,
+            threshold_per_mille: (threshold * 1_000.0).round() as u64,
+            leaders_follow_clients: self.value("sharding.leaders_follow_clients")?,
+        })
+    }
+
     fn tuning(&self) -> Result<Tuning, Complaint> {
         let connections = if self.places.contains_key("sql.max_connections") {
             "sql.max_connections"
@@ -339,6 +358,7 @@ impl Reading<'_> {
             flush_every: self.seconds("raft.max_snapshot_interval_sec")?,
             scrub_every: self.seconds("storage.scrub_interval_sec")?,
             watermarks: (self.value(low)?, self.value(full)?),
+            placement: self.placement()?,
             sql: ServerSettings {
                 analytic: AnalyticSettings {
                     workers: match self.value("sql.workers")? {

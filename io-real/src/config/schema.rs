@@ -3,6 +3,8 @@
 //! Environment variables, the check for unknown keys and suggestions for misspelled keys are derived from this table.
 //! Change the list in `docs/OPERATIONS.md` with it.
 
+use shardforge_core::base::format::ClusterVersion;
+
 /// The type of a key's value.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
@@ -58,7 +60,7 @@ const NO_STALE_READS: Change =
     Change::Refused("followers serve no reads; use AS OF SYSTEM TIME for earlier states");
 const DURABILITY: Change =
     Change::Refused("asynchronous replication could lose acknowledged writes");
-const NO_SPLITS: Change = Change::Refused("shards are not split or moved in this version");
+const NO_SPLITS: Change = Change::Refused("shards are not split in this version");
 const NO_TRACES: Change = Change::Refused("this version exports metrics and logs, but no traces");
 
 const ANY: Kind = Kind::Text(&[]);
@@ -76,6 +78,9 @@ pub const KEYS: &[Key] = &[
     key("cluster.bind_address", ANY, "127.0.0.1:5432", Change::AtRestart),
     key("cluster.advertise_address", ANY, "", Change::AtRestart),
     key("cluster.cluster_members", Kind::List, "", Change::AtRestart),
+    key("cluster.zone", ANY, "", Change::AtRestart),
+    key("cluster.dead_after_sec", Kind::Integer(2, 31_536_000), "300", Change::AtOnce),
+    key("cluster.max_version", Kind::Integer(1, ClusterVersion::NEWEST.0 as i64), "", Change::AtRestart),
     key("network.peer_address", ANY, "", Change::AtRestart),
     key("network.max_connections", Kind::Integer(1, 20_000), "1000", Change::AtOnce),
     key("network.connection_timeout_sec", Kind::Integer(1, 600), "10", Change::AtRestart),
@@ -110,7 +115,8 @@ pub const KEYS: &[Key] = &[
     key("sharding.strategy", Kind::Text(&["hash"]), "hash", Change::AtRestart),
     key("sharding.initial_shard_count", Kind::IntegerOrAuto(1, 1_024), "auto", Change::AtRestart),
     key("sharding.max_shard_size", Kind::Bytes(MIB, TIB), "", NO_SPLITS),
-    key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "", NO_SPLITS),
+    key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "0.1", Change::AtOnce),
+    key("sharding.leaders_follow_clients", Kind::Flag, "true", Change::AtOnce),
     key("sql.query_timeout_sec", Kind::Integer(0, 86_400), "0", Change::AtOnce),
     key("sql.workers", Kind::Integer(0, 1_024), "0", Change::AtRestart),
     key("sql.query_memory_size", Kind::Bytes(MIB, 16 << 30), "128MB", Change::AtOnce),

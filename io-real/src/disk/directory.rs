@@ -150,9 +150,7 @@ impl DataDirectory {
             }
             Err(TryLockError::Error(error)) => return Err(io(error)),
         }
-        let found = content.strip_prefix("node ").and_then(|rest| {
-            rest.split(' ').next().and_then(|number| number.trim().parse::<u32>().ok())
-        });
+        let found = owner_in(&content);
         let asked = node.machine_number();
         match found {
             Some(found) if found != asked => {
@@ -184,6 +182,13 @@ impl DataDirectory {
             Ok(version) if DATA_DIRECTORY.supports(version) => Ok(Some(version)),
             _ => Err(DirectoryError::OtherFormat { path: path.to_owned(), found }),
         }
+    }
+
+    /// Returns the number of the node that has last used a data directory.
+    pub fn owner(path: &Path) -> Option<u32> {
+        let mut content = String::new();
+        File::open(path.join("LOCK")).ok()?.take(256).read_to_string(&mut content).ok()?;
+        owner_in(&content)
     }
 
     /// Path of the data directory.
@@ -226,6 +231,11 @@ impl DataDirectory {
         found.sort_unstable();
         Ok(found)
     }
+}
+
+/// Returns the node's number in the content of a lock file.
+fn owner_in(content: &str) -> Option<u32> {
+    content.strip_prefix("node ")?.split(' ').next()?.trim().parse().ok()
 }
 
 /// Creates a directory and its parents, accessible by the owner only.

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use shardforge_core::base::format::PEER_MESSAGE;
 use shardforge_core::base::id::{ClusterId, NodeId};
 use shardforge_core::node::input::PeerFrame;
 use shardforge_proto::peer::PROTOCOL;
@@ -69,10 +70,10 @@ impl Identity {
     /// The reason for the rejection. The caller must close the stream and log it.
     pub fn admit(&self, frame: &PeerFrame) -> Result<(), Stranger> {
         let from = frame.from;
-        if frame.protocol != PROTOCOL {
+        if !PEER_MESSAGE.supports(frame.protocol) {
             return Err(Stranger::Protocol { from, theirs: frame.protocol });
         }
-        if frame.to != NodeId(0) && frame.to != self.node {
+        if frame.to != NodeId(0) && frame.to.machine_number() != self.node.machine_number() {
             return Err(Stranger::Receiver { from, wanted: frame.to, ours: self.node });
         }
         let ours = *self.cluster.lock().unwrap_or_else(PoisonError::into_inner);

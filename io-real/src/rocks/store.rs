@@ -177,6 +177,17 @@ impl RocksStore {
         self.db.flush_cfs_opt(&families, &options).map_err(|e| explain(self.id, &e))
     }
 
+    /// Returns the size of the files in bytes. Memtables do not count, because they are much larger than the
+    /// files that they become.
+    pub(super) fn bytes(&self) -> Result<u64, StorageError> {
+        let size = |family| {
+            let size =
+                self.db.property_int_value_cf(self.family(family)?, "rocksdb.live-sst-files-size");
+            size.map(Option::unwrap_or_default).map_err(|error| explain(self.id, &error))
+        };
+        Family::ALL.into_iter().map(size).sum()
+    }
+
     /// Whether the store contains no pair.
     pub(super) fn is_empty(&self) -> Result<bool, StorageError> {
         for family in Family::ALL {

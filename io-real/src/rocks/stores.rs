@@ -82,6 +82,12 @@ impl RocksStores {
                 self.in_thread(token, store, move |store| upkeep::verify(store, is_urgent))
             }
             StorageEffect::Compact(token, store) => self.in_thread(token, store, upkeep::compact),
+            StorageEffect::Measure(token, id) => {
+                ready.push_back(StorageEvent::Measured(
+                    token,
+                    self.store(id).and_then(RocksStore::bytes),
+                ));
+            }
             StorageEffect::Write(id, batch) => match self.stores.get(&id) {
                 Some(store) => self.behind.write(store, batch),
                 None => ready.push_back(StorageEvent::WriteFailed(id, StorageError::Missing)),

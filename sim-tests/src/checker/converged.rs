@@ -13,6 +13,7 @@ use shardforge_core::storage::port::{Collection, Family, ReadReply, ReadRequest}
 use shardforge_core::storage::versioned::answer;
 use shardforge_io_sim::World;
 
+use super::placed;
 use crate::finding::{Oracle, Violation};
 
 /// Compares the replicas of all shards.
@@ -24,7 +25,8 @@ use crate::finding::{Oracle, Violation};
 pub fn check(world: &World) -> Result<(), Violation> {
     let mut seen: BTreeMap<ShardId, Vec<(NodeId, u64, u64)>> = BTreeMap::new();
     let slow = |what: String| Err(Violation::new(Oracle::Convergence, what));
-    for host in world.hosts().values() {
+    placed::check(world)?;
+    for host in world.members() {
         let Some(node) = &host.node else {
             return slow(format!("{} is down", host.id));
         };

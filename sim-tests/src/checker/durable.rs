@@ -30,6 +30,8 @@ pub struct DurableOracle {
     grants: BTreeMap<NodeId, (u64, usize)>,
     /// The vote with which a replica started. It is durable, perhaps only in the separate vote file.
     began: BTreeMap<(NodeId, ShardId), Option<Ballot>>,
+    /// The candidate of each node in each term, also with a replica that it has removed since.
+    granted: BTreeMap<(NodeId, ShardId, u64), NodeId>,
 }
 
 impl DurableOracle {
@@ -61,6 +63,17 @@ impl DurableOracle {
         let news = host.granted.get(*looked..).unwrap_or_default();
         *looked = host.granted.len();
         for (shard, ballot) in news {
+            // A node that has voted for a loser follows the winner of the same term.
+            if !ballot.committed {
+                let first =
+                    *self.granted.entry((host.member, *shard, ballot.term)).or_insert(ballot.node);
+                judge.expect(first == ballot.node, Oracle::Monotony, || {
+                    format!(
+                        "{} voted for {first} and then granted {ballot} in {shard}",
+                        host.member
+                    )
+                });
+            }
             let began = self.began.get(&(host.id, *shard)).copied().flatten();
             let right = vote_is_durable(host.disk.shadow().vote(*shard), began, *ballot);
             judge.expect(right, Oracle::DurableVote, || {
@@ -125,12 +138,17 @@ impl DurableOracle {
         &self,
         judge: &Judge,
         hosts: &BTreeMap<NodeId, Host>,
-        (shard, members): (ShardId, &Membership),
+        (shard, members): (ShardId, [&Membership; 2]),
         (index, term): (u64, u64),
     ) {
-        let holders = hosts.values().filter(|host| host.disk.shadow().holds(shard, index, term));
-        let holders: BTreeSet<NodeId> = holders.map(|host| host.id).collect();
-        judge.expect(members.is_quorum(&holders), Oracle::DurableCommit, || {
+        let logs = hosts.values().flat_map(|host| {
+            let destroyed = host.destroyed.iter().map(|(node, shadow)| (*node, shadow));
+            destroyed.chain([(host.member, host.disk.shadow())])
+        });
+        let holders = logs.filter(|(_, shadow)| shadow.holds(shard, index, term));
+        let holders: BTreeSet<NodeId> = holders.map(|(node, _)| node).collect();
+        let is_durable = members.iter().any(|members| members.is_quorum(&holders));
+        judge.expect(is_durable, Oracle::DurableCommit, || {
             format!("{shard} {term}.{index} is called committed, only {holders:?} hold it")
         });
     }

@@ -8,6 +8,7 @@ pub mod lease;
 pub mod locks;
 pub mod notify;
 pub mod numbers;
+pub mod placed;
 pub mod predicate;
 pub mod purged;
 pub mod raft;

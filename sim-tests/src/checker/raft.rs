@@ -60,7 +60,7 @@ impl RaftOracle {
         status: &RaftStatus,
     ) -> Vec<(u64, u64)> {
         let group = self.groups.entry(shard).or_default();
-        let look = Look { judge, shard, node: host.id, life: host.life, old, status };
+        let look = Look { judge, shard, node: host.member, life: host.life, old, status };
         look.order();
         look.monotony();
         group.election_safety(&look);

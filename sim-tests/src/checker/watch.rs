@@ -11,7 +11,7 @@ use super::durable::DurableOracle;
 use super::lease::LeaseOracle;
 use super::purged::PurgeOracle;
 use super::raft::RaftOracle;
-use crate::finding::Judge;
+use crate::finding::{Judge, Oracle};
 
 /// The checkers that run after each input.
 #[derive(Debug)]
@@ -50,11 +50,20 @@ impl Watch {
         self.durable.journals(&self.judge, host);
         self.durable.votes(&self.judge, host);
         let seen = |shard| {
-            let (life, status) = self.seen.get(&(shard, id))?;
+            let (life, status) = self.seen.get(&(shard, host.member))?;
             (*life == host.life).then_some(status)
         };
         for (shard, status) in node.raft_changes(seen) {
-            let old = self.seen.get(&(shard, id));
+            let mut old = self.seen.get(&(shard, host.member));
+            // The node has removed its replica and created another one.
+            if let Some((_, old)) = old.take_if(|(_, old)| old.since != status.since) {
+                self.judge.expect(old.term <= status.term, Oracle::Monotony, || {
+                    format!(
+                        "{id} had term {} in {shard}, its new replica {}",
+                        old.term, status.term
+                    )
+                });
+            }
             let committed = self.raft.committed(shard);
             match old.filter(|(life, _)| *life == host.life) {
                 None => self.durable.restarted(&self.judge, host, shard, &status, committed),
@@ -64,12 +73,14 @@ impl Watch {
                 Some(_) => {}
             }
             let news = self.raft.check(&self.judge, host, shard, old, &status);
-            let members = &status.membership.membership;
+            // The leader may have begun the next change of the members in the same step.
+            let members = [&status, old.map_or(&status, |(_, old)| old)];
+            let members = members.map(|status| &status.membership.membership);
             for entry in news {
                 self.durable.committed(&self.judge, hosts, (shard, members), entry);
             }
             self.lease.check(&self.judge, hosts, id, shard, &status);
-            self.seen.insert((shard, id), (host.life, status));
+            self.seen.insert((shard, host.member), (host.life, status));
         }
     }
 }

@@ -17,5 +17,6 @@ pub mod routines;
 pub mod savepoints;
 pub mod schema;
 pub mod slots;
+pub mod topology;
 pub mod two_phase;
 pub mod upserts;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_io_sim::ailment::Ailment;
 use shardforge_io_sim::trace::Trace;
@@ -17,6 +18,8 @@ const PARENTS: u32 = 12_000;
 fn one_replica(nodes: u32, shards: u32) -> (World, Remote) {
     let mut cluster = Cluster::of(nodes);
     cluster.config.replication_factor = 1;
+    // In later versions each node gets a replica of the system shard.
+    cluster.config.version_max = ClusterVersion::FIXED;
     cluster.config.initial_shard_count = shards;
     cluster.config.row_cache_bytes = 0;
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());

@@ -2,6 +2,7 @@
 
 mod aimed;
 mod commits;
+mod elastic;
 mod filler;
 mod gateways;
 mod idle;

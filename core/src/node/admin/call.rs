@@ -12,8 +12,10 @@ use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
 use super::init::{Init, InitProgress, Initialised};
 use super::status::{ClusterStatus, GetStatus};
+use super::{CancelRemoval, Finalize, RemovalProgress, RemoveNode, ReserveNumber, SetFactor};
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::Token;
+use crate::base::format::ClusterVersion;
+use crate::base::id::{NodeId, Token};
 
 /// What a call returns: any number of progress reports, then one answer.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -120,6 +122,16 @@ operator_calls! {
     Init => InitProgress, Initialised;
     /// `shardforge status`: returns the state of the cluster.
     GetStatus => NoProgress, ClusterStatus;
+    /// `shardforge node remove`: moves all replicas off a node and stops it.
+    RemoveNode => RemovalProgress, NodeId;
+    /// `shardforge node keep`: cancels a removal.
+    CancelRemoval => NoProgress, NodeId;
+    /// `shardforge cluster finalize`: raises the version of the cluster.
+    Finalize => NoProgress, ClusterVersion;
+    /// `shardforge cluster set-factor`: changes the replication factor.
+    SetFactor => NoProgress, ();
+    /// `shardforge start --join` without a number: returns an unused one.
+    ReserveNumber => NoProgress, u32;
     /// Stops the node after SIGTERM. Not available over the network.
     #[serde(skip)]
     Drain => DrainProgress, ();
@@ -144,12 +156,27 @@ impl<C: OperatorCall> Reply<C> {
         self.send(CallEvent::Answer(answer));
     }
 
+    /// Answers with the result of a task.
+    pub(super) fn answer_later(
+        self,
+        shared: &Rc<Shared>,
+        task: impl AsyncFnOnce(&Rc<Shared>, &Self) -> Result<C::Answer, SqlError> + 'static,
+    ) where
+        C: 'static,
+    {
+        let shared = Rc::clone(shared);
+        shared.step.clone().spawn_detached(async move {
+            let answer = task(&shared, &self).await;
+            self.answer(answer);
+        });
+    }
+
     fn send(&self, event: CallEvent<C::Progress, C::Answer>) {
         self.outbox.push(Effect::AnswerOperator { token: self.token, event: C::pack(event) });
     }
 }
 
 /// Creates the error of a call that the state of the node or cluster does not allow.
-pub(super) fn refused(message: impl Into<String>) -> SqlError {
+pub(in super::super) fn refused(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

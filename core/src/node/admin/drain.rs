@@ -9,12 +9,15 @@ use super::super::shared::Shared;
 use super::call::{Reply, refused};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::time::Mono;
-use crate::node::monitor;
+use crate::node::{monitor, topology};
+use crate::shard::topology::{NodeState, Topology};
 
 /// How long to wait for the end of running statements.
 const SESSIONS_WAIT: Duration = Duration::from_secs(10);
 /// Interval of the progress reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// Time in which a removed node answers a call for its own removal.
+const LAST_ANSWERS: Duration = Duration::from_millis(500);
 /// Time for other nodes to take over the leaderships.
 const TRANSFER_WAIT: Duration = Duration::from_millis(500);
 
@@ -42,26 +45,57 @@ impl fmt::Display for DrainProgress {
 
 impl Drain {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
-        if shared.draining.replace(true) {
+        if !begin(shared) {
             return reply.answer(Err(refused("the node is already draining")));
         }
-        if let Some(instance) = &*shared.instance.borrow() {
-            let message = "the database system is shutting down";
-            instance.refuse(SqlError::new(sqlstate::ADMIN_SHUTDOWN, message));
-            instance.stop_sessions();
-        }
-        shared.outbox.push(Effect::ServiceChanged(false));
-        shared.step.spawn_detached(drain(Rc::clone(shared), reply));
+        let shared = Rc::clone(shared);
+        shared.step.clone().spawn_detached(async move {
+            drain(&shared, |progress| reply.progress(progress)).await;
+            reply.answer(Ok(()));
+            shared.halt(HaltReason::Drained);
+        });
     }
 }
 
-async fn drain(shared: Rc<Shared>, reply: Reply<Drain>) {
+/// Drains a node that has no replica left, records that it is removed, and halts it. Does nothing if it is draining already.
+pub(in super::super) fn stop(shared: &Rc<Shared>, reason: HaltReason) {
+    if begin(shared) {
+        let shared = Rc::clone(shared);
+        shared.step.clone().spawn_detached(async move {
+            drain(&shared, |_| ()).await;
+            shared.step.sleep(LAST_ANSWERS).await;
+            let remove = |topology: &mut Topology| {
+                topology.set_state(shared.me(), NodeState::Removed);
+                Ok(())
+            };
+            // After a failure the other nodes do this, because this one becomes silent.
+            let _ = topology::edit(&shared, remove).await;
+            shared.halt(reason);
+        });
+    }
+}
+
+/// Refuses new clients and ends idle sessions. Returns `false` if that was done before.
+fn begin(shared: &Shared) -> bool {
+    if shared.draining.replace(true) {
+        return false;
+    }
+    if let Some(instance) = &*shared.instance.borrow() {
+        let message = "the database system is shutting down";
+        instance.refuse(SqlError::new(sqlstate::ADMIN_SHUTDOWN, message));
+        instance.stop_sessions();
+    }
+    shared.outbox.push(Effect::ServiceChanged(false));
+    true
+}
+
+async fn drain(shared: &Rc<Shared>, on_progress: impl Fn(DrainProgress)) {
     let began = shared.step.now().mono;
     let mut reported = began;
     let mut report = |now: Mono, progress| {
         if REPORT_EVERY <= now.since(reported) {
             reported = now;
-            reply.progress(progress);
+            on_progress(progress);
         }
     };
     loop {
@@ -75,17 +109,15 @@ async fn drain(shared: Rc<Shared>, reply: Reply<Drain>) {
     }
     let hosts = shared.all_hosts();
     let mut leaving: Vec<_> =
-        hosts.iter().filter(|host| monitor::fail_over(&shared, host).is_some()).collect();
+        hosts.iter().filter(|host| monitor::fail_over(shared, host).is_some()).collect();
     let until = shared.step.now().mono + TRANSFER_WAIT;
     while !leaving.is_empty() && shared.step.now().mono < until {
         shared.step.sleep(Duration::from_millis(10)).await;
-        leaving.retain(|host| host.group.leader().is_none_or(|leader| leader == shared.me));
+        leaving.retain(|host| host.group.leader().is_none_or(|leader| leader == shared.me()));
     }
     for (flushed, host) in hosts.iter().enumerate() {
         report(shared.step.now().mono, DrainProgress::Stores(hosts.len() - flushed));
         host.flush().await;
     }
     shared.log(LogLevel::Info, "drained".to_owned());
-    reply.answer(Ok(()));
-    shared.halt(HaltReason::Drained);
 }

@@ -60,11 +60,7 @@ pub struct Initialised {
 
 impl Init {
     pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
-        let creating = Rc::clone(shared);
-        shared.step.spawn_detached(async move {
-            let answer = create(&creating, self, &reply).await;
-            reply.answer(answer);
-        });
+        reply.answer_later(shared, async |shared, reply| create(shared, self, reply).await);
     }
 }
 

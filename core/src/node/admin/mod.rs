@@ -5,15 +5,20 @@
 //! and the gRPC service transport all calls in the same way and need no change.
 
 mod call;
+mod cluster;
 mod compact;
 mod drain;
 mod init;
+mod remove;
 mod status;
 
-pub(super) use call::handle;
 pub use call::{CallEvent, NoProgress, OperatorCall, OperatorEvent, OperatorRequest};
+pub(super) use call::{handle, refused};
+pub use cluster::{Finalize, ReserveNumber, SetFactor};
 pub use compact::Compact;
+pub(super) use drain::stop;
 pub use drain::{Drain, DrainProgress};
 pub use init::{Init, InitProgress, Initialised};
+pub use remove::{CancelRemoval, RemovalProgress, RemoveNode};
 pub use status::{ClusterStatus, GetStatus, NodeStatus, ReplicaStatus, ShardStatus};
 pub(super) use status::{StatusRequests, known_status};

@@ -11,12 +11,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::super::host::ShardHost;
-use super::super::identity::ClusterRecord;
 use super::super::message::PeerMessage;
+use super::super::moves;
 use super::super::shared::Shared;
 use super::call::Reply;
+use crate::base::format::ClusterVersion;
 use crate::base::id::{ClusterId, NodeId, ShardId};
 use crate::raft::{Role, TransferStatus};
+use crate::shard::map::FIRST_EPOCH;
+use crate::shard::topology::{NodeState, Replicas, Topology};
 use crate::sql::statement::server::ConfiguredKey;
 use crate::step::channel::oneshot;
 use crate::storage::log::LogPosition;
@@ -38,7 +41,11 @@ pub struct ClusterStatus {
     pub cluster_id: ClusterId,
     /// The program's version on the called node.
     pub version: String,
-    /// All nodes.
+    /// The version of the cluster. `shardforge cluster finalize` raises it.
+    pub cluster_version: ClusterVersion,
+    /// The number of voters that a data shard should have.
+    pub replication_factor: u8,
+    /// All nodes that are not removed.
     pub nodes: Vec<NodeStatus>,
     /// All shards.
     pub shards: Vec<ShardStatus>,
@@ -64,6 +71,12 @@ pub struct NodeStatus {
     pub last_seen_ms: u64,
     /// Whether it accepts clients without a password.
     pub insecure: bool,
+    /// The stage of its membership.
+    pub state: NodeState,
+    /// Its zone. Empty if it has none.
+    pub zone: String,
+    /// The newest cluster version that its program supports. `None` if it does not answer.
+    pub version_max: Option<ClusterVersion>,
 }
 
 /// The state of one shard.
@@ -80,6 +93,10 @@ pub struct ShardStatus {
     pub term: u64,
     /// Its replicas.
     pub replicas: Vec<ReplicaStatus>,
+    /// The size of its largest replica in bytes. `None` until one has been measured.
+    pub bytes: Option<u64>,
+    /// The replicas that it is moving to.
+    pub moving_to: Option<Replicas>,
 }
 
 /// The state of one replica of a shard.
@@ -115,8 +132,13 @@ impl GetStatus {
             for answer in answers {
                 merge(&mut status, answer);
             }
-            if let Some(cluster) = &shared.membership.borrow().cluster {
-                show_losses(&mut status, cluster);
+            show_losses(&mut status, &shared.topology());
+            for (shard, bytes) in moves::reports(&shared).bytes {
+                status
+                    .shards
+                    .iter_mut()
+                    .filter(|of| of.id == shard)
+                    .for_each(|of| of.bytes = Some(bytes));
             }
             reply.answer(Ok(status));
         });
@@ -167,40 +189,46 @@ pub(in super::super) fn known_status(shared: &Shared) -> ClusterStatus {
     let membership = shared.membership.borrow();
     let now = shared.step.now().mono;
     let timeout = shared.config.liveness_timeout;
+    let (topology, health) = (shared.topology(), shared.recovery.health.borrow());
     let nodes = membership.members().into_iter().map(|(id, member)| {
         let heard = membership.peers.get(&id).and_then(|peer| peer.heard);
         let silence = heard.map(|at| now.since(at));
         NodeStatus {
             id,
-            live: id == shared.me || silence.is_some_and(|silence| silence <= timeout),
+            live: id == shared.me() || silence.is_some_and(|silence| silence <= timeout),
             last_seen_ms: silence.map_or(0, |s| u64::try_from(s.as_millis()).unwrap_or(u64::MAX)),
             peer_addr: member.peer_addr,
             sql_addr: member.sql_addr,
             insecure: member.insecure,
+            state: topology.state(id).unwrap_or_default(),
+            zone: topology.nodes.get(&id).map(|record| record.zone.clone()).unwrap_or_default(),
+            version_max: match id == shared.me() {
+                true => Some(shared.config.version_max),
+                false => health.peer(id).map(|report| report.version_max),
+            },
         }
     });
     let hosts = shared.hosts.borrow();
-    let shards = match &membership.cluster {
-        Some(cluster) => hosts.values().map(|host| shard_status(host, cluster)).collect(),
-        None => Vec::new(),
-    };
+    let shards = hosts.values().map(|host| shard_status(host)).collect();
     ClusterStatus {
         cluster_id: membership.cluster_id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster_version: topology.version,
+        replication_factor: topology.factor,
         nodes: nodes.collect(),
         alarms: shared
             .recovery
             .coordinator
             .borrow()
             .alarms()
-            .map(|error| (shared.me, error.to_string()))
+            .map(|error| (shared.me(), error.to_string()))
             .collect(),
         settings: shared.tuning.borrow().sql.keys.clone(),
         shards,
     }
 }
 
-fn shard_status(host: &ShardHost, cluster: &ClusterRecord) -> ShardStatus {
+fn shard_status(host: &ShardHost) -> ShardStatus {
     let raft = host.group.status();
     let index = |at: Option<LogPosition>| at.map_or(0, |at| at.index);
     let last = index(raft.last_log);
@@ -211,7 +239,12 @@ fn shard_status(host: &ShardHost, cluster: &ClusterRecord) -> ShardStatus {
             (role_name(raft.role), last)
         } else {
             let acknowledged = raft.matching.get(node).copied().flatten();
-            let role = if raft.leader == Some(*node) { "leader" } else { "follower" };
+            let role = match raft.leader {
+                Some(leader) if leader == *node => Role::Leader,
+                _ if raft.membership.membership.voter_ids().contains(node) => Role::Follower,
+                _ => Role::Learner,
+            };
+            let role = role_name(role);
             (role, index(acknowledged))
         };
         ReplicaStatus {
@@ -223,13 +256,13 @@ fn shard_status(host: &ShardHost, cluster: &ClusterRecord) -> ShardStatus {
             snapshot: snapshots.get(node).copied(),
         }
     });
-    let shards = cluster.shard_map();
     ShardStatus {
         id: host.shard,
-        epoch: shards.shard(host.shard).map_or(0, |shard| shard.epoch.0),
+        epoch: FIRST_EPOCH.0,
         leader: raft.leader,
         term: raft.term,
         replicas: replicas.collect(),
+        ..ShardStatus::default()
     }
 }
 
@@ -271,19 +304,19 @@ fn merge(status: &mut ClusterStatus, other: ClusterStatus) {
 
 /// Adds the shards that no node has returned, and removes the leaders that cannot serve. A replica keeps its last
 /// leader until another one is elected, which needs a majority.
-fn show_losses(status: &mut ClusterStatus, cluster: &ClusterRecord) {
+fn show_losses(status: &mut ClusterStatus, topology: &Topology) {
     let ClusterStatus { nodes, shards, .. } = status;
     let is_live = |id: &NodeId| nodes.iter().any(|node| node.id == *id && node.live);
     let mut known: BTreeMap<_, _> = shards.drain(..).map(|shard| (shard.id, shard)).collect();
-    for descriptor in cluster.shard_map().shards() {
-        let (id, voters) = (descriptor.id, &descriptor.replicas);
+    for (&id, record) in &topology.shards {
         let unknown =
             |node| ReplicaStatus { node, role: UNKNOWN.to_owned(), ..ReplicaStatus::default() };
         let mut shard = known.remove(&id).unwrap_or_else(|| {
-            let replicas = voters.iter().copied().map(unknown).collect();
-            ShardStatus { id, epoch: descriptor.epoch.0, replicas, ..ShardStatus::default() }
+            let replicas = record.holders().into_iter().map(unknown).collect();
+            ShardStatus { id, epoch: FIRST_EPOCH.0, replicas, ..ShardStatus::default() }
         });
-        let has_majority = voters.len() < 2 * voters.iter().filter(|node| is_live(node)).count();
+        shard.moving_to = record.moving.as_ref().map(|moving| moving.to.clone());
+        let has_majority = record.has_majority(|node| is_live(&node));
         shard.leader = shard.leader.filter(|leader| has_majority && is_live(leader));
         for replica in shard.replicas.iter_mut().filter(|replica| !is_live(&replica.node)) {
             UNKNOWN.clone_into(&mut replica.role);
@@ -307,7 +340,14 @@ mod tests {
         });
         let leader = Some(NodeId::machine(1));
         let replicas = replicas.collect();
-        let shard = ShardStatus { id: ShardId(1), epoch: 1, leader, term: 2, replicas };
+        let shard = ShardStatus {
+            id: ShardId(1),
+            epoch: 1,
+            leader,
+            term: 2,
+            replicas,
+            ..ShardStatus::default()
+        };
         ClusterStatus { shards: vec![shard], ..ClusterStatus::default() }
     }
 

@@ -23,6 +23,7 @@ use crate::base::key::Span;
 use crate::base::time::Mono;
 use crate::node::effect::Effect;
 use crate::node::membership::Peer;
+use crate::node::moves;
 use crate::node::{boot, scrub};
 use crate::replica::error::ReplicaError;
 use crate::replica::liveness::SILENCE_MAX;
@@ -30,6 +31,8 @@ use crate::replica::ranges::RowRef;
 use crate::replica::request::{
     BeatBody, KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
 };
+use crate::shard::placement::NodeReports;
+use crate::shard::topology::Topology;
 use crate::sql::statement::server::NodeServices;
 use crate::step::TaskHandle;
 use crate::step::channel::oneshot;
@@ -132,7 +135,7 @@ impl PendingCalls {
     /// declared dead, starts a new one.
     pub(in super::super) fn beat(&self, shared: &Rc<Shared>) {
         let Some(source) = shared.txns.borrow().clone() else { return };
-        let (node, incarnation) = (shared.me, shared.incarnation.get());
+        let (node, incarnation) = (shared.me(), shared.incarnation.get());
         let body = BeatBody { node, incarnation, wall_ms: shared.step.now().wall.unix_ms() };
         let now = shared.step.now().mono;
         let deadline = now + HEARTBEAT_TIMEOUT;
@@ -202,7 +205,7 @@ impl ShardCalls for NodeCalls {
         let Some(shared) = self.0.upgrade() else {
             return Box::pin(async { Err(CallError::NotSent) });
         };
-        if to == shared.me {
+        if to == shared.me() {
             let serving = critical(|| begin(&shared, request)).map(Critical::new);
             return Box::pin(async move { serving?.await.map_err(CallError::Refused) });
         }
@@ -234,7 +237,7 @@ impl ShardCalls for NodeCalls {
         let membership = shared.membership.borrow();
         let lives = |heard: Option<Mono>| heard.is_some_and(|at| now.since(at) < SILENCE_MAX);
         let peers = membership.peers.iter().filter(|(_, peer)| lives(peer.heard));
-        peers.map(|(id, _)| *id).chain([shared.me]).collect()
+        peers.map(|(id, _)| *id).chain([shared.me()]).collect()
     }
 
     fn is_single_node(&self) -> bool {
@@ -269,6 +272,11 @@ impl NodeServices for NodeCalls {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>> {
         let shared = self.0.upgrade();
         Box::pin(Critical::new(async move { scrub::check(&*shared.ok_or(TxnError::Ended)?).await }))
+    }
+
+    fn topology(&self) -> (Rc<Topology>, NodeReports) {
+        let of = |shared: Rc<Shared>| (shared.topology(), moves::reports(&shared));
+        self.0.upgrade().map(of).unwrap_or_default()
     }
 
     fn audit(&self, record: AuditRecord) {

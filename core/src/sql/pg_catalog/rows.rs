@@ -94,6 +94,7 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_settings") => cluster::settings(source),
         (_, "pg_stat_activity") => activity::activity(source),
         (_, "pg_locks") => activity::locks(source),
+        (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
         (_, "pg_language") => cluster::languages(source),
         (_, "pg_cast") => fixed::casts(source),
         (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),

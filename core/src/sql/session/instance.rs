@@ -21,7 +21,7 @@ use crate::step::channel::watch;
 use crate::txn::source::TxnSource;
 
 /// Bits of a process number for the machine and for the session's counter. Clients expect a positive `int4`.
-const MACHINE_BITS: u32 = 11;
+pub(crate) const MACHINE_BITS: u32 = 11;
 const COUNTER_BITS: u32 = 20;
 
 /// The SQL server of a node.

@@ -1,5 +1,6 @@
 //! The part of a node's configuration that sessions use or show.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,8 @@ use futures_util::future::LocalBoxFuture;
 use crate::auth::audit::AuditRecord;
 use crate::base::error::SqlError;
 use crate::row::vector::batch::VECTOR_ROWS;
+use crate::shard::placement::NodeReports;
+use crate::shard::topology::Topology;
 use crate::storage::compute::WorkerRequest;
 use crate::storage::port::StorageError;
 
@@ -69,6 +72,8 @@ impl ServerSettings {
 pub trait NodeServices {
     /// Verifies and compares all replicas. Returns a sentence for each problem.
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>>;
+    /// Returns the newest topology of this node, and what the nodes have reported.
+    fn topology(&self) -> (Rc<Topology>, NodeReports);
     /// Appends a record to the audit log.
     fn audit(&self, record: AuditRecord);
     /// Whether changes of the catalog must wait, because too many of their records are not written yet.

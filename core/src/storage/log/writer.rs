@@ -256,6 +256,11 @@ impl LogWriter {
         self.sealed &= self.usage.first_needed(self.segment) <= self.start;
     }
 
+    /// The random id that the log has got at its creation.
+    pub fn id(&self) -> u64 {
+        self.log_id
+    }
+
     /// The newest ticket known durable.
     pub fn durable(&self) -> u64 {
         self.durable

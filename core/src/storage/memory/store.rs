@@ -145,6 +145,12 @@ impl MemoryStore {
         pairs.into_iter().collect()
     }
 
+    /// Returns the size of all keys and values in bytes.
+    pub fn bytes(&self) -> u64 {
+        let pairs = self.families.iter().flat_map(|map| map.iter());
+        pairs.map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    }
+
     /// Whether the store is empty.
     pub fn is_empty(&self) -> bool {
         self.families.iter().all(|map| map.is_empty())

@@ -59,6 +59,9 @@ impl MemoryStores {
             StorageEffect::Verify { token, .. } | StorageEffect::Compact(token, _) => {
                 Some(StorageEvent::Done(token, Ok(())))
             }
+            StorageEffect::Measure(token, id) => {
+                Some(StorageEvent::Measured(token, self.store(id).map(MemoryStore::bytes)))
+            }
             StorageEffect::Write(id, batch) => match self.stores.get_mut(&id) {
                 Some(store) => {
                     store.write(&batch, &self.faults);

@@ -1,0 +1,103 @@
+//! Changes of the cluster as a whole: its version, its replication factor, and the numbers of its nodes.
+
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+
+use super::super::shared::Shared;
+use super::super::{moves, topology};
+use super::call::{Reply, refused};
+use crate::base::error::SqlError;
+use crate::base::format::ClusterVersion;
+use crate::bug;
+use crate::shard::topology::{FACTOR_MAX, NodeState, Topology};
+
+/// Raises the version of the cluster to the newest one of the called node. Older programs cannot return afterwards.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Finalize {
+    /// The machine numbers of nodes that are lost. They begin to leave the cluster, unless they answer.
+    pub without: Vec<u32>,
+}
+
+impl Finalize {
+    pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
+        reply.answer_later(shared, async move |shared, _| {
+            topology::edit(shared, |topology| self.apply(shared, topology)).await
+        });
+    }
+
+    fn apply(&self, shared: &Shared, topology: &mut Topology) -> Result<ClusterVersion, SqlError> {
+        let (newest, health) = (shared.config.version_max, shared.recovery.health.borrow());
+        if newest <= topology.version {
+            return Ok(topology.version);
+        }
+        let others = topology.members().filter(|(node, _)| *node != shared.me());
+        let mut obstacles = Vec::new();
+        for (node, state) in others.map(|(node, record)| (node, record.state)).collect::<Vec<_>>() {
+            match health.peer(node).map(|report| report.version_max) {
+                Some(version) if newest <= version => {}
+                Some(version) => obstacles.push(format!("{node} supports only version {version}")),
+                None if self.without.contains(&node.machine_number()) => {
+                    topology.set_state(node, state.max(NodeState::Leaving));
+                }
+                // B92: a silent node is taken to support the version.
+                None if bug!(shared.config.faults, 92, true, false) => {}
+                None => {
+                    obstacles.push(format!("{node} does not answer (use --without if it is lost)"))
+                }
+            }
+        }
+        if !obstacles.is_empty() {
+            let obstacles = obstacles.join("; ");
+            return Err(refused(format!("cannot finalize version {newest}: {obstacles}")));
+        }
+        topology.version = newest;
+        Ok(newest)
+    }
+}
+
+/// Sets the number of voters of each shard. The answer does not wait for the moves.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SetFactor(pub u8);
+
+impl SetFactor {
+    pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
+        reply.answer_later(shared, async move |shared, _| {
+            topology::edit(shared, |topology| self.apply(shared, topology)).await
+        });
+    }
+
+    fn apply(self, shared: &Shared, topology: &mut Topology) -> Result<(), SqlError> {
+        let (Self(factor), reports) = (self, moves::reports(shared));
+        if !(1..=FACTOR_MAX).contains(&factor) {
+            return Err(refused(format!("the replication factor must be from 1 to {FACTOR_MAX}")));
+        }
+        let live =
+            topology.in_state(NodeState::Active).filter(|node| reports.is_live(*node)).count();
+        if topology.factor < factor && live < usize::from(factor) {
+            return Err(refused(format!(
+                "a factor of {factor} needs as many running nodes, and there are {live}"
+            )));
+        }
+        topology.factor = factor;
+        Ok(())
+    }
+}
+
+/// Returns a machine number that no node has had, and that no other call gets.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ReserveNumber;
+
+impl ReserveNumber {
+    pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
+        let call = shared.step.random_u64();
+        let reserve = move |topology: &mut Topology| {
+            if topology.reserved.0 != call {
+                let used = topology.nodes.keys().next_back().map_or(0, |id| id.machine_number());
+                topology.reserved = (call, used.max(topology.reserved.1) + 1);
+            }
+            Ok(topology.reserved.1)
+        };
+        reply.answer_later(shared, async move |shared, _| topology::edit(shared, reserve).await);
+    }
+}

@@ -1,0 +1,116 @@
+//! Finds the leaders of shards without a replica on this node, and moves leaders to the clients.
+//!
+//! A transaction is fastest if its node leads the system shard and the shards of its rows. So the system shard follows
+//! the node that begins most transactions, and the other shards follow the system shard.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::effect::LogLevel;
+use super::host::ShardHost;
+use super::message::PeerMessage;
+use super::moves::is_fit;
+use super::shared::Shared;
+use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use crate::base::time::Mono;
+use crate::recovery::health::{HealthReport, SpaceLevel};
+
+/// Leaders move to a node that has been the right one for so long.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Another node must begin so many times the transactions of the leader's node.
+const RATE_FACTOR: u64 = 2;
+/// It must also begin so many more in a second. Background tasks begin some, too.
+const RATE_MARGIN: u64 = 20;
+const RATE_WINDOW: Duration = Duration::from_secs(1);
+
+/// What this node has found out about leaders and load.
+#[derive(Default)]
+pub(super) struct Leaders {
+    /// The newest reported term of each shard.
+    terms: RefCell<BTreeMap<ShardId, u64>>,
+    /// The start of the present window, and the number of transactions before it.
+    window: Cell<(Mono, u64)>,
+    /// Transactions in a second, in the last window.
+    pub(super) rate: Cell<u64>,
+    /// The node that should lead, and since when.
+    home: Cell<Option<(NodeId, Mono)>>,
+}
+
+/// Records the leaders in the report of a node, for shards without a replica here.
+pub(super) fn learn(shared: &Shared, from: NodeId, report: &HealthReport) {
+    let Some(source) = shared.txns.borrow().clone() else { return };
+    for (shard, replica) in &report.replicas {
+        let Some(term) = replica.led_term else { continue };
+        let mut terms = shared.leaders.terms.borrow_mut();
+        let known = terms.entry(*shard).or_default();
+        let own = shared.host(*shard).map_or(0, |host| host.group.term());
+        if own < term && *known <= term {
+            *known = term;
+            shared.calls.leader_changed(*shard, from);
+            source.router().cache().set_leader(*shard, from);
+        }
+    }
+}
+
+/// Transfers the leadership of a shard together with its locks.
+pub(super) async fn hand_over(shared: &Shared, host: &ShardHost, to: NodeId) {
+    let Some((term, locks)) = host.replica.resign(to).await else { return };
+    if host.group.leads() == Some(term) {
+        if !locks.is_empty() {
+            shared.send(to, &PeerMessage::Locks(host.shard, term, locks));
+        }
+        shared.log(LogLevel::Info, format!("{}: handing the leadership to {to}", host.shard));
+        host.group.transfer_leader(to);
+    }
+}
+
+/// Measures the load, and gives shards to the node that should lead them.
+pub(super) fn check(shared: &Rc<Shared>) {
+    let Some(source) = shared.txns.borrow().clone() else { return };
+    let (now, leaders) = (shared.step.now().mono, &shared.leaders);
+    let (began, before) = leaders.window.get();
+    if RATE_WINDOW <= now.since(began) {
+        let ms = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
+        leaders.rate.set((source.begun() - before).saturating_mul(1_000) / ms);
+        leaders.window.set((now, source.begun()));
+    }
+    let is_on = shared.tuning.borrow().placement.leaders_follow_clients && !shared.draining.get();
+    let home = shared.host(SYSTEM_SHARD).filter(|_| is_on).and_then(|system| home(shared, &system));
+    let since = leaders.home.get().filter(|(known, _)| Some(*known) == home).map(|(_, at)| at);
+    leaders.home.set(home.map(|home| (home, since.unwrap_or(now))));
+    let Some(home) = home.filter(|_| since.is_some_and(|at| PATIENCE <= now.since(at))) else {
+        return;
+    };
+    for host in shared.all_hosts() {
+        if host.replica.is_serving() && can_lead(shared, &host, home) {
+            let shared = Rc::clone(shared);
+            shared
+                .step
+                .clone()
+                .spawn_detached(async move { hand_over(&shared, &host, home).await });
+        }
+    }
+}
+
+/// Returns the other node that should lead the shards of this one, if there is any.
+fn home(shared: &Shared, system: &ShardHost) -> Option<NodeId> {
+    if system.group.leads().is_none() {
+        return system.group.leader().filter(|leader| *leader != shared.me());
+    }
+    let health = shared.recovery.health.borrow();
+    let rates = health.peers().map(|(node, report)| (report.transactions_per_s, node));
+    let (rate, node) = rates.filter(|(_, node)| can_lead(shared, system, *node)).max()?;
+    (RATE_FACTOR * shared.leaders.rate.get() + RATE_MARGIN < rate).then_some(node)
+}
+
+/// Whether a node is a healthy voter of a settled shard.
+fn can_lead(shared: &Shared, host: &ShardHost, node: NodeId) -> bool {
+    let (topology, health) = (shared.topology(), shared.recovery.health.borrow());
+    let record = topology.shards.get(&host.shard).filter(|record| record.moving.is_none());
+    record.is_some_and(|record| record.settled.voters.contains(&node))
+        && host.group.members().membership.voter_ids().contains(&node)
+        && health.peer(node).is_some_and(|peer| !peer.was_slow && peer.space < SpaceLevel::Full)
+        && is_fit(shared, host, node)
+}

@@ -1,0 +1,152 @@
+//! Moves replicas. The leader of the system shard chooses their nodes, and the leader of each shard changes its group.
+//!
+//! Neither keeps any state of a move. So a move continues after any failure, with the next leader.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::effect::LogLevel;
+use super::host::ShardHost;
+use super::message::{PeerMessage, ReplicaOrder};
+use super::shared::Shared;
+use super::{leaders, topology};
+use crate::base::id::{NodeId, SYSTEM_SHARD};
+use crate::raft::Progress;
+use crate::recovery::health::SpaceLevel;
+use crate::shard::placement::{LIVE_SILENCE_MAX, NodeReports, decide};
+use crate::shard::topology::{ShardRecord, Topology};
+
+/// Time limit of one change of the members. The leader may have lost its majority.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Steps without a wait. A move has at most seven.
+const STEPS_MAX: usize = 16;
+
+/// Returns what this node and the others have reported.
+pub(super) fn reports(shared: &Shared) -> NodeReports {
+    let (now, health) = (shared.step.now().mono, shared.recovery.health.borrow());
+    let mut reports = NodeReports::default();
+    for (id, peer) in &shared.membership.borrow().peers {
+        let silence = peer.silence(now);
+        if peer.heard.is_some() || LIVE_SILENCE_MAX <= silence {
+            reports.silence.insert(*id, silence);
+        }
+    }
+    reports.silence.insert(shared.me(), Duration::ZERO);
+    let own_space = health.space.level(shared.tuning.borrow().watermarks);
+    let spaces = health.peers().map(|(id, report)| (id, report.space));
+    let full =
+        spaces.chain([(shared.me(), own_space)]).filter(|(_, space)| SpaceLevel::Full <= *space);
+    reports.full = full.map(|(id, _)| id).collect();
+    let replicas = health.peers().flat_map(|(_, report)| &report.replicas);
+    let own = shared.all_hosts().into_iter().map(|host| (host.shard, host.bytes.get()));
+    for (shard, bytes) in replicas.map(|(shard, replica)| (*shard, replica.bytes)).chain(own) {
+        if let Some(bytes) = bytes {
+            let largest = reports.bytes.entry(shard).or_default();
+            *largest = bytes.max(*largest);
+        }
+    }
+    reports
+}
+
+/// Begins the moves that are due, if this node leads the system shard.
+pub(super) fn place(shared: &Shared, topology: &mut Topology) {
+    if shared.host(SYSTEM_SHARD).is_some_and(|host| host.replica.is_serving()) {
+        let policy = shared.tuning.borrow().placement;
+        decide(topology, &reports(shared), &policy);
+    }
+}
+
+/// Continues the moves of the shards that this node leads.
+pub(super) fn check(shared: &Rc<Shared>) {
+    let topology = shared.topology();
+    if topology.revision == 0 || shared.draining.get() {
+        return;
+    }
+    for host in shared.all_hosts().into_iter().filter(|host| host.replica.is_serving()) {
+        let Some(record) = topology.shards.get(&host.shard) else { continue };
+        send_orders(shared, &host);
+        let is_due = match next_step(shared, &host, record) {
+            Progress::Wait => false,
+            Progress::Done => record.moving.is_some(),
+            Progress::Transfer(_) | Progress::Change(_) => true,
+        };
+        if is_due && !host.moving.replace(true) {
+            let shared = Rc::clone(shared);
+            shared.step.clone().spawn_detached(async move {
+                for _ in 0..STEPS_MAX {
+                    // The next check tries again.
+                    let Some(()) = step(&shared, &host).await else { break };
+                }
+                host.moving.set(false);
+            });
+        }
+    }
+}
+
+/// Orders members without a replica to create one, and other nodes to remove theirs.
+fn send_orders(shared: &Shared, host: &ShardHost) {
+    let (Some(term), Some(members)) = (host.group.leads(), host.group.settled_members()) else {
+        return;
+    };
+    let Some(membership) = members.position else { return };
+    let order = ReplicaOrder { shard: host.shard, term, membership };
+    for (node, report) in shared.recovery.health.borrow().peers() {
+        let is_member = members.membership.members.contains_key(&node);
+        match (is_member, report.replicas.contains_key(&host.shard)) {
+            (true, false) => shared.send(node, &PeerMessage::CreateReplica(order)),
+            (false, true) => shared.send(node, &PeerMessage::RemoveReplica(order)),
+            (true, true) | (false, false) => {}
+        }
+    }
+}
+
+/// Whether another member of a group that this node leads could vote and lead now.
+pub(super) fn is_fit(shared: &Shared, host: &ShardHost, node: NodeId) -> bool {
+    let health = shared.recovery.health.borrow();
+    let replica = health.peer(node).and_then(|report| report.replicas.get(&host.shard));
+    replica.is_some_and(|replica| replica.is_trusted && !replica.is_damaged)
+        && host.group.is_up_to_date(node)
+}
+
+fn next_step(shared: &Shared, host: &ShardHost, record: &ShardRecord) -> Progress {
+    let Some(members) = host.group.settled_members() else { return Progress::Wait };
+    let mut current: BTreeSet<NodeId> = members.membership.members.keys().copied().collect();
+    current.retain(|node| *node == shared.me() || is_fit(shared, host, *node));
+    let target = record.target();
+    members.membership.next_step((&target.voters, &target.all()), shared.me(), &current)
+}
+
+/// Takes one step. Returns `None` if no further one is possible now.
+async fn step(shared: &Rc<Shared>, host: &Rc<ShardHost>) -> Option<()> {
+    let (shard, term) = (host.shard, host.group.leads()?);
+    // An earlier leader may have followed a newer topology than this node has.
+    let topology = topology::read(shared).await.ok()?;
+    host.group.read_index().await.ok().filter(|()| host.group.leads() == Some(term))?;
+    let record = topology.shards.get(&shard)?;
+    match next_step(shared, host, record) {
+        Progress::Wait => None,
+        Progress::Transfer(to) => {
+            leaders::hand_over(shared, host, to).await;
+            None
+        }
+        Progress::Change(change) => {
+            let changed = host.group.change_members((term, host.group.members().position), change);
+            shared.step.timeout(CHANGE_TIMEOUT, changed).await.ok()?.ok()?;
+            send_orders(shared, host);
+            Some(())
+        }
+        Progress::Done => {
+            let revision = record.moving.as_ref()?.revision;
+            let settle = |topology: &mut Topology| {
+                topology.settle(shard, revision);
+                Ok(())
+            };
+            topology::edit(shared, settle).await.ok()?;
+            let voters: Vec<String> =
+                record.target().voters.iter().map(NodeId::to_string).collect();
+            shared.log(LogLevel::Info, format!("{shard} has the voters {}", voters.join(", ")));
+            None
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Creates and removes this node's replicas on the orders of their shards' leaders.
+//!
+//! # Invariants
+//!
+//! * A replica exists from the moment its vote is durable until its tombstone is durable. Its store may outlive it.
+//! * The vote of a node in a group never falls, also across a removal and a creation.
+//! * An order is only obeyed if its membership is newer than the one for which the replica was last created or removed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::boot::RecoveredGroups;
+use super::effect::LogLevel;
+use super::host::{self, ShardHost};
+use super::message::ReplicaOrder;
+use super::shared::Shared;
+use super::wiring::store::OutboxStore;
+use crate::base::id::{NodeId, ShardId};
+use crate::bug;
+use crate::raft::{Ballot, RecoveredLog, ReplicaRecord};
+use crate::storage::log::LogRecord;
+use crate::storage::port::{StorageEffect, StorageEvent};
+
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// The replicas that this node has removed, and the changes in progress.
+#[derive(Default)]
+pub(super) struct LocalReplicas {
+    /// Whether the replicas of the last start are open. Before that, orders are ignored.
+    pub(super) are_open: Cell<bool>,
+    /// Whether this node is adding another one to the topology.
+    pub(super) is_admitting: Cell<bool>,
+    /// The last vote of each removed replica, and the index of the membership that has excluded it.
+    tombstones: RefCell<BTreeMap<ShardId, (Ballot, u64)>>,
+    /// The shards whose replica is being created or removed.
+    changing: RefCell<BTreeSet<ShardId>>,
+}
+
+impl LocalReplicas {
+    /// Whether this node has removed its replica of a shard.
+    pub(super) fn is_removed(&self, shard: ShardId) -> bool {
+        self.tombstones.borrow().contains_key(&shard)
+    }
+
+    /// Whether an order may be obeyed now. If so, others for the shard are ignored until it is done.
+    fn begin(&self, shard: ShardId) -> bool {
+        self.are_open.get() && self.changing.borrow_mut().insert(shard)
+    }
+}
+
+fn tombstone(ballot: Ballot, since: u64) -> Vec<LogRecord> {
+    let record = ReplicaRecord { since, is_removed: true, members: None };
+    vec![LogRecord::GroupRemoved, LogRecord::Vote(record.with_vote(ballot))]
+}
+
+/// Returns the recovered groups that have a replica. Completes the removal of the others.
+pub(super) fn without_removed(
+    shared: &Shared,
+    mut groups: RecoveredGroups,
+    stores: &[ShardId],
+) -> RecoveredGroups {
+    groups.retain(|shard, group| {
+        let vote = group.vote.as_deref().and_then(|vote| ReplicaRecord::from_vote(vote).ok());
+        let Some((ballot, record)) = vote.filter(|(_, record)| record.is_removed) else {
+            return true;
+        };
+        shared.replicas.tombstones.borrow_mut().insert(*shard, (ballot, record.since));
+        // A crash may have kept the tombstone in the vote file only.
+        if !group.entries.is_empty() || group.purged.is_some() {
+            shared.outbox.append(*shard, tombstone(ballot, record.since), None);
+        }
+        if stores.contains(shard) {
+            let (outbox, shard) = (shared.outbox.clone(), *shard);
+            let remove = move || drop(outbox.ask(|token| StorageEffect::Drop(token, shard)));
+            shared.outbox.append(shard, [], Some(Box::new(remove)));
+        }
+        false
+    });
+    groups
+}
+
+/// Creates an empty replica, unless this node has one. It votes only after it has caught up with a leader.
+pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
+    let ReplicaOrder { shard, term, membership } = order;
+    let last = shared.replicas.tombstones.borrow().get(&shard).copied();
+    // B88: a tombstone does not keep the vote.
+    let last = bug!(shared.config.faults, 88, None::<(Ballot, u64)>, last);
+    let is_late = last.is_some_and(|(vote, since)| term < vote.term || membership.index <= since);
+    let is_possible = shared.topology().shards.contains_key(&shard) && 0 < membership.index;
+    if is_late || !is_possible || shared.host(shard).is_some() || !shared.replicas.begin(shard) {
+        return;
+    }
+    let shared = Rc::clone(shared);
+    shared.step.clone().spawn_detached(async move {
+        let ballot = Ballot { term, node: leader, committed: true };
+        let record = ReplicaRecord { since: membership.index, ..ReplicaRecord::default() };
+        let suspect = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };
+        let vote = LogRecord::Vote(record.with_vote(ballot));
+        drop_store(&shared, shard).await;
+        shared.persist(shard, vec![LogRecord::GroupRemoved, vote, suspect]).await;
+        shared.replicas.tombstones.borrow_mut().remove(&shard);
+        let log = RecoveredLog { vote: Some(ballot), suspect: true, record, ..Default::default() };
+        match host::open(&shared, shard, log).await {
+            Ok(_) => shared.log(LogLevel::Info, format!("{shard}: replica created")),
+            Err(reason) => shared.halt(reason),
+        }
+        shared.replicas.changing.borrow_mut().remove(&shard);
+    });
+}
+
+/// Removes a replica whose group has excluded it.
+pub(super) fn remove(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
+    let ReplicaOrder { shard, term, membership } = order;
+    let host = shared.host(shard).filter(|host| host.group.is_excluded_at(membership));
+    let Some(host) = host.filter(|_| shared.replicas.begin(shard)) else { return };
+    shared.hosts.borrow_mut().remove(&shard);
+    let shared = Rc::clone(shared);
+    shared.step.clone().spawn_detached(async move {
+        quiesce(&shared, &host).await;
+        let own = host.group.retire().await.filter(|own| term < own.term);
+        let ballot = own.unwrap_or(Ballot { term, node: leader, committed: true });
+        drop(host);
+        shared.persist(shard, tombstone(ballot, membership.index)).await;
+        shared.replicas.tombstones.borrow_mut().insert(shard, (ballot, membership.index));
+        drop_store(&shared, shard).await;
+        shared.log(LogLevel::Info, format!("{shard}: replica removed"));
+        shared.replicas.changing.borrow_mut().remove(&shard);
+    });
+}
+
+/// Returns when no task uses the store of a replica any more. Each of them ends by itself, and none starts again.
+async fn quiesce(shared: &Shared, host: &ShardHost) {
+    loop {
+        // A repair or a snapshot that ends attaches the store again.
+        host.store.condition.detach("the replica is being removed");
+        host.replica.leadership_changed();
+        host.machine.scrubber.reset();
+        let is_used = host.flushing.get() || host.collecting.get() || host.repairing.get();
+        if !is_used && !host.group.is_installing() {
+            return;
+        }
+        shared.step.sleep(POLL_EVERY).await;
+    }
+}
+
+async fn drop_store(shared: &Shared, shard: ShardId) {
+    let store = OutboxStore { outbox: shared.outbox.clone(), shard, condition: Rc::default() };
+    if let Err(error) = store.perform(StorageEffect::Drop).await {
+        shared.log(LogLevel::Warn, format!("{shard}: cannot remove the store: {error}"));
+    }
+}
+
+/// Measures the stores of all replicas, one after the other.
+pub(super) async fn measure(shared: &Shared) {
+    for host in shared.all_hosts() {
+        let measured = shared.outbox.ask(|token| StorageEffect::Measure(token, host.shard));
+        if let Ok(StorageEvent::Measured(_, Ok(bytes))) = measured.await {
+            host.bytes.set(Some(bytes));
+        }
+    }
+}

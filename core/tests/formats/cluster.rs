@@ -1,0 +1,92 @@
+//! The values in the samples of the records about a node and its cluster.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use shardforge_core::base::codec::to_versioned;
+use shardforge_core::base::format::{self, ClusterVersion};
+use shardforge_core::base::id::{ClusterId, Incarnation, NodeId, ShardId};
+use shardforge_core::node::identity::ClusterRecord;
+use shardforge_core::raft::{Ballot, ReplicaRecord, StoredMembership};
+use shardforge_core::shard::topology::{
+    Member, NodeRecord, NodeState, Replicas, ShardRecord, Topology,
+};
+use shardforge_core::sql::protocol::ScramVerifier;
+use shardforge_core::storage::log::LogPosition;
+
+use crate::Case;
+use crate::values::{case, membership, versioned};
+
+fn members() -> BTreeMap<NodeId, Member> {
+    let member = |machine: u32| Member {
+        peer_addr: format!("10.0.0.{machine}:7432"),
+        sql_addr: format!("10.0.0.{machine}:5432"),
+        insecure: machine == 2,
+    };
+    (1..=3).map(|machine| (NodeId::machine(machine), member(machine))).collect()
+}
+
+fn cluster(version: u8) -> ClusterRecord {
+    ClusterRecord {
+        id: ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef),
+        founder: NodeId::machine(1),
+        members: members(),
+        voters: (1..=3).map(NodeId::machine).collect(),
+        data_shards: 4,
+        superuser: Some(ScramVerifier {
+            salt: Bytes::from_static(b"salt"),
+            iterations: 4_096,
+            stored_key: Bytes::from_static(&[1; 32]),
+            server_key: Bytes::from_static(&[2; 32]),
+        }),
+        version: if version == 1 { ClusterVersion::FIXED } else { ClusterVersion::ELASTIC },
+        factor: if version == 1 { 3 } else { 5 },
+    }
+}
+
+pub fn topology() -> Topology {
+    let states = [NodeState::Active, NodeState::Removed, NodeState::Joining];
+    let nodes = members().into_iter().zip(states).map(|((id, member), state)| {
+        (id, NodeRecord { member, zone: "a".to_owned(), state, directory: 77 })
+    });
+    let [voters, learners] = [1, 3].map(|machine| [NodeId::machine(machine)].into());
+    let settled = Replicas { voters, learners };
+    let mut topology = Topology {
+        revision: 9,
+        version: ClusterVersion::ELASTIC,
+        factor: 3,
+        nodes: nodes.collect(),
+        shards: [(ShardId(1), ShardRecord { settled: settled.clone(), moving: None })].into(),
+        reserved: (5, 4),
+    };
+    topology.begin_move(ShardId(1), Replicas { voters: settled.all(), ..Replicas::default() });
+    topology
+}
+
+pub fn cases() -> [Case; 7] {
+    let position = Some(LogPosition { term: 3, index: 1_000 });
+    let stored = Some(StoredMembership { position, membership: membership() });
+    let replica = ReplicaRecord { since: 900, is_removed: true, members: stored };
+    let vote = Ballot { term: 3, node: NodeId::machine(2), committed: true };
+    [
+        versioned(format::NODE_ID, NodeId::machine(2)),
+        versioned(format::INCARNATION, Incarnation(300)),
+        Case {
+            format: format::CLUSTER,
+            encode: Box::new(|| to_versioned(format::CLUSTER, &cluster(2)).to_vec()),
+            check: Box::new(|version, bytes| match ClusterRecord::decode(bytes) {
+                Ok(found) if found == cluster(version) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }),
+        },
+        versioned(format::CLUSTER_VERSION, ClusterVersion::ELASTIC),
+        versioned(format::PEERS, members()),
+        case(format::TOPOLOGY, topology(), |value| value.encode().to_vec(), Topology::decode),
+        case(
+            format::REPLICA,
+            (vote, replica),
+            |(vote, replica)| replica.with_vote(*vote).to_vec(),
+            ReplicaRecord::from_vote,
+        ),
+    ]
+}

@@ -1,0 +1,129 @@
+//! Changes of a simulated cluster: machines come and go, lose their disks, and get newer programs.
+
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use shardforge_core::base::format::ClusterVersion;
+use shardforge_core::base::id::NodeId;
+use shardforge_core::node::admin::{
+    CancelRemoval, Finalize, OperatorRequest, RemoveNode, SetFactor,
+};
+use shardforge_core::shard::topology::{NodeState, Topology};
+use shardforge_core::storage::memory::MemoryStores;
+
+use crate::ailment::Ailments;
+use crate::fault::Fault;
+use crate::host::Host;
+use crate::world::World;
+
+/// A change of the cluster. A node is named by its machine.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Change {
+    /// A new machine in a zone starts with the addresses of all others.
+    Join(NodeId, String),
+    /// An operator removes a node.
+    Remove(NodeId),
+    /// An operator cancels the removal of a node.
+    Keep(NodeId),
+    /// An operator sets the replication factor.
+    Factor(u8),
+    /// A machine loses its disk, and starts with an empty one after the given time.
+    Destroy(NodeId, Duration),
+    /// A machine restarts with a program that supports this cluster version.
+    Install(NodeId, ClusterVersion),
+    /// An operator finalizes the cluster's version.
+    Finalize,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Join(id, _) => write!(f, "{id} joins"),
+            Self::Remove(id) => write!(f, "an operator removes {id}"),
+            Self::Keep(id) => write!(f, "an operator keeps {id}"),
+            Self::Factor(factor) => write!(f, "an operator sets the factor to {factor}"),
+            Self::Destroy(id, _) => write!(f, "{id} loses its disk"),
+            Self::Install(id, version) => write!(f, "{id} gets the program for version {version}"),
+            Self::Finalize => write!(f, "an operator finalizes the version"),
+        }
+    }
+}
+
+impl World {
+    /// Returns the newest topology that a running node has.
+    pub fn topology(&self) -> Rc<Topology> {
+        let known = self.hosts.values().filter_map(|host| Some(host.node.as_ref()?.topology()));
+        known.max_by_key(|topology| (topology.revision, topology.nodes.len())).unwrap_or_default()
+    }
+
+    /// Returns the machines whose nodes are members.
+    pub fn members(&self) -> Vec<&Host> {
+        let topology = self.topology();
+        let is_member = |host: &&Host| topology.state(host.member) != Some(NodeState::Removed);
+        self.hosts.values().filter(is_member).collect()
+    }
+
+    /// Makes a change.
+    pub fn change(&mut self, change: Change) {
+        let timeout = Duration::from_secs(60);
+        match change {
+            Change::Join(id, zone) => self.add_machine(id, zone),
+            Change::Remove(id) => {
+                self.ask_any(RemoveNode { machine: id.machine_number(), timeout })
+            }
+            Change::Keep(id) => self.ask_any(CancelRemoval(id.machine_number())),
+            Change::Factor(factor) => self.ask_any(SetFactor(factor)),
+            Change::Finalize => self.ask_any(Finalize::default()),
+            Change::Destroy(id, down) => self.destroy(id, down),
+            Change::Install(id, version) => {
+                if let Some(host) = self.hosts.get_mut(&id) {
+                    host.config.version_max = version;
+                    self.strike(Fault::Kill(id, Duration::from_millis(200)));
+                }
+            }
+        }
+    }
+
+    /// Sends a request to a random node that serves. Its answer does not matter.
+    fn ask_any(&mut self, request: impl Into<OperatorRequest>) {
+        let serving = self.hosts.values().filter(|host| host.serving);
+        let serving: Vec<NodeId> = serving.map(|host| host.id).collect();
+        if let Some(id) = self.net_rng.pick(&serving).copied() {
+            self.operate(id, request);
+        }
+    }
+
+    fn add_machine(&mut self, id: NodeId, zone: String) {
+        let Some(model) = self.hosts.values().next().filter(|_| !self.hosts.contains_key(&id))
+        else {
+            return;
+        };
+        let mut config = model.config.clone();
+        let machine = id.machine_number();
+        (config.peer_addr, config.sql_addr) =
+            (format!("n{machine}:7432"), format!("n{machine}:5432"));
+        (config.zone, config.single_node, config.version_max) =
+            (zone, false, ClusterVersion::NEWEST);
+        config.join = self.hosts.values().map(|host| host.config.peer_addr.clone()).collect();
+        let faults = config.faults.clone();
+        let mut host = Host::new(id, config, model.clock.clone(), faults);
+        (host.slowness, host.install_time) = (model.slowness, model.install_time);
+        self.hosts.insert(id, host);
+        self.clients.iter_mut().for_each(|client| client.targets.push_front(id));
+        self.restart(id);
+    }
+
+    fn destroy(&mut self, id: NodeId, down: Duration) {
+        self.crash(id);
+        let join = self.hosts.values().map(|host| host.config.peer_addr.clone()).collect();
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        let disk = std::mem::take(&mut host.disk);
+        host.destroyed.push((host.member, disk.shadow().clone()));
+        host.stores = MemoryStores::new(host.config.faults.clone());
+        (host.ailments, host.exclusions) = (Ailments::default(), 0);
+        (host.config.join, host.config.single_node) = (join, false);
+        host.down_until = self.now + down;
+        self.restart_after(id, down);
+    }
+}

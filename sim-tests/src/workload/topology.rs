@@ -1,0 +1,115 @@
+//! Changes of the cluster during the faults, and a disk that is destroyed after them.
+//!
+//! The disk is destroyed without other faults. Together with a second damaged log, acknowledged entries could be lost.
+
+use std::time::Duration;
+
+use shardforge_core::base::format::ClusterVersion;
+use shardforge_core::base::id::NodeId;
+use shardforge_core::base::rng::Rng;
+use shardforge_core::shard::placement::Policy;
+use shardforge_io_sim::topology::Change;
+use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
+
+use crate::checker::placed;
+use crate::finding::Violation;
+use crate::insist::wait;
+
+/// Machines that may join. The faults of a plan hit them too.
+pub const SPARE_MACHINES: u32 = 3;
+/// The moves may take so many times the usual time to converge.
+const WAITS_MAX: usize = 2;
+
+/// Draws the settings of placement, and adds the operator's changes to a plan.
+pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
+    let mut rng = Rng::stream(seed, "changes of the topology");
+    cluster.config.tuning.placement = Policy {
+        dead_after: Duration::from_millis([2_000, 2_000, 5_000, 300_000][rng.below(4) as usize]),
+        threshold_per_mille: rng.below(300),
+        leaders_follow_clients: rng.chance(0.5),
+    };
+    let mut at = Duration::ZERO;
+    let mut add = |rng: &mut Rng, pause_ms: u64, change| {
+        at += Duration::from_millis(rng.below(pause_ms));
+        plan.events.push((at, Fault::Topology(change)));
+        at < length
+    };
+    if rng.chance(0.25) {
+        cluster.config.version_max = ClusterVersion::FIXED;
+        for machine in (1..=cluster.nodes).map(NodeId::machine) {
+            add(&mut rng, 1_000, Change::Install(machine, ClusterVersion::NEWEST));
+            add(&mut rng, 1_000, Change::Finalize);
+        }
+        add(&mut rng, 1_000, Change::Finalize);
+    }
+    let (mut count, zones) = (cluster.nodes, rng.below(3));
+    loop {
+        let any = NodeId::machine(rng.between(1, count.into()) as u32);
+        let change = match rng.below(8) {
+            0..=2 if count < cluster.nodes + SPARE_MACHINES => {
+                count += 1;
+                let zone = ["", "b", "c"][rng.below(zones + 1) as usize].to_owned();
+                Change::Join(NodeId::machine(count), zone)
+            }
+            0..=3 => Change::Factor([3, 3, 4, 5][rng.below(4) as usize]),
+            4 | 5 => Change::Remove(any),
+            // The node loses some replicas and gets them back.
+            _ => {
+                add(&mut rng, 1_000, Change::Remove(any));
+                Change::Keep(any)
+            }
+        };
+        if !add(&mut rng, 3_000, change) {
+            break;
+        }
+    }
+}
+
+/// Completes the upgrade, and waits for the end of all moves. In some runs a node then loses its disk.
+///
+/// # Errors
+///
+/// If the moves do not end.
+pub fn finish(seed: u64, world: &mut World) -> Result<(), Violation> {
+    if world.topology().version < ClusterVersion::NEWEST {
+        for id in world.ids() {
+            world.change(Change::Install(id, ClusterVersion::NEWEST));
+            world.run_for(Duration::from_secs(1));
+        }
+    }
+    for _ in 0..40 {
+        if world.topology().version < ClusterVersion::NEWEST {
+            world.change(Change::Finalize);
+            world.run_for(Duration::from_millis(500));
+        }
+    }
+    settle(world)?;
+    let mut rng = Rng::stream(seed, "destroyed disk");
+    let members: Vec<NodeId> = world.members().iter().map(|host| host.id).collect();
+    let is_whole = |world: &World| {
+        let mut nodes = world.hosts().values().flat_map(|host| &host.node);
+        nodes.all(|node| node.raft_status().iter().all(|(_, status)| status.trusted))
+    };
+    if let Some(victim) = rng.pick(&members).copied().filter(|_| rng.chance(0.4))
+        && wait(world, is_whole)
+    {
+        let down = Duration::from_millis(rng.below(4_000));
+        world.change(Change::Destroy(victim, down));
+        world.run_for(down + Duration::from_secs(3));
+        settle(world)?;
+    }
+    Ok(())
+}
+
+/// Waits until the topology is complete and stays as it is.
+fn settle(world: &mut World) -> Result<(), Violation> {
+    for _ in 0..WAITS_MAX * 4 {
+        let is_placed = (0..WAITS_MAX).any(|_| wait(world, |world| placed::check(world).is_ok()));
+        let revision = world.topology().revision;
+        world.run_for(Duration::from_millis(2_500));
+        if !is_placed || revision == world.topology().revision {
+            break;
+        }
+    }
+    placed::check(world)
+}

@@ -78,8 +78,8 @@ class Node:
     def ready(self):
         until(lambda: self.ask("select 1") == "1")
 
-    def status(self):
-        return json.loads(command("status", "--peer-addr", self.peer, "--format", "json", code=None))
+    def status(self, *flags):
+        return json.loads(command("status", "--peer-addr", self.peer, "--format", "json", *flags, code=None))
 
 
 @contextlib.contextmanager

@@ -1,0 +1,6 @@
+#!/usr/bin/env bash
+# Short runs of scripts/elastic.py.
+set -euo pipefail
+
+scripts/elastic.py grow 1
+scripts/elastic.py upgrade 1

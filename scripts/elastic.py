@@ -1,0 +1,204 @@
+#!/usr/bin/env python3
+"""Changes a cluster of real nodes with TLS, under a load that checks every acknowledged write.
+
+    SHARDFORGE_BIN=… scripts/elastic.py NAME [SCALE]
+
+grow       1, 3 and 5 nodes; one loses its disk and returns, one dies; two are removed
+upgrade    three nodes get the next cluster version one at a time; one goes back in between
+
+SCALE is that of pgbench: 100,000 accounts each.
+"""
+
+import contextlib
+import itertools
+import os
+import shutil
+import subprocess
+import sys
+import threading
+import time
+
+sys.dont_write_bytecode = True
+from nodes import command, prepared, until
+
+SETTINGS = "sharding.initial_shard_count = 8\ncluster.dead_after_sec = 5\n"
+PSQL = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1"]
+
+
+def address(node):
+    return f"host=127.0.0.1 port={node.port} user=postgres sslmode=verify-full sslrootcert={certs(node)}/ca.crt"
+
+
+def certs(node):
+    return node.data.parent / "certs"
+
+
+def operate(node, *arguments, code=0):
+    return command(*arguments, "--peer-addr", node.peer, "--certs", certs(node), code=code)
+
+
+def sql(node, text, code=0):
+    return command(*PSQL[1:], address(node), "-c", text, program="psql", code=code).strip()
+
+
+def start(node, *flags):
+    node.flags = ["--certs", certs(node), *flags]
+    node.start()
+
+
+def wait_ready(node, founder):
+    password = founder.data / "cluster/security/postgres.password"
+    until(password.exists)
+    os.environ["PGPASSWORD"] = password.read_text().strip()
+    until(lambda: sql(node, "select 1", code=None) == "1")
+
+
+def settled(asked, count, absent=()):
+    """Waits until `count` nodes are members, nothing moves, and the data shards are level on the running nodes."""
+
+    def holds():
+        status = asked.status("--certs", certs(asked))
+        held = [replica["node"] for shard in status["shards"][1:] for replica in shard["replicas"]]
+        counts = [held.count(node["id"]) for node in status["nodes"] if node["id"] not in absent]
+        return (len(status["nodes"]) == count and all(node["state"] == "active" for node in status["nodes"])
+                and all(shard["leader"] and not shard["moving_to"] for shard in status["shards"])
+                and sum(counts) == len(held) == 3 * len(status["shards"][1:]) and max(counts) - min(counts) <= 2)
+
+    return until(lambda: holds() or time.sleep(0.2), limit=600)
+
+
+class Load:
+    """pgbench's TPC-B on one node, and inserts of numbers on all. It reports the errors and pauses of each phase."""
+
+    def __init__(self, nodes, scale):
+        self.first, self.acknowledged, self.errors = nodes[0], {}, []
+        self.numbers, self.is_stopped = itertools.count(), threading.Event()
+        command("-iq", "-s", scale, address(self.first), program="pgbench")
+        sql(self.first, "create table written (id bigint primary key)")
+        self.threads = [threading.Thread(target=self.insert, args=[node], daemon=True) for node in nodes]
+        for thread in self.threads:
+            thread.start()
+
+    def insert(self, node):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        while not self.is_stopped.wait(0.3):
+            with contextlib.suppress(OSError), subprocess.Popen([*PSQL, address(node)], text=True, **pipes) as client:
+                while not self.is_stopped.wait(0.01):
+                    number = next(self.numbers)
+                    print(f"insert into written values ({number}) returning id;", file=client.stdin, flush=True)
+                    answer = client.stdout.readline().strip()
+                    if answer != str(number):
+                        self.errors += [answer] if node is self.first else []
+                        break
+                    self.acknowledged[number] = time.monotonic()
+
+    @contextlib.contextmanager
+    def phase(self, name, is_planned=True):
+        """The clients of the first node get no error in a planned change."""
+        options = {**os.environ, "PGOPTIONS": r"-c default_transaction_isolation=read\ committed"}
+        arguments = ["pgbench", "-n", "-c", "4", "-R", "200", "-T", "3600", "--verbose-errors", address(self.first)]
+        began, self.errors = time.monotonic(), []
+        bench = subprocess.Popen(arguments, env=options, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        try:
+            yield
+        finally:
+            bench.terminate()
+        errors = self.errors + [line for line in bench.communicate()[0].splitlines() if "error" in line.lower()]
+        times = [began, *sorted(at for at in list(self.acknowledged.values()) if began < at), time.monotonic()]
+        pause = max(later - earlier for earlier, later in zip(times, times[1:]))
+        print(f"{name}: {times[-1] - began:.1f} s, {len(errors)} client errors, longest pause {pause:.2f} s", flush=True)
+        assert not (is_planned and errors), errors[:5]
+
+    def check(self):
+        self.is_stopped.set()
+        for thread in self.threads:
+            thread.join()
+        assert set(self.acknowledged) <= set(map(int, sql(self.first, "select id from written").split()))
+        sums = [("abalance", "accounts"), ("bbalance", "branches"), ("tbalance", "tellers"), ("delta", "history")]
+        query = " union ".join(f"select sum({column}) from pgbench_{table}" for column, table in sums)
+        assert len(sql(self.first, query).split()) == 1
+        assert sql(self.first, "select shardforge_check_replicas()") == "{}"
+        print(f"{len(self.acknowledged)} acknowledged writes, none lost")
+
+
+def destroy(node):
+    node.stop(9)
+    shutil.rmtree(node.data)
+
+
+def grow(scale):
+    with prepared(5, SETTINGS) as nodes:
+        one, two, three, four, five = nodes
+        start(one, "--single-node")
+        wait_ready(one, one)
+        load = Load(nodes, scale)
+        with load.phase("1 to 3 nodes"):
+            for node in two, three:
+                start(node, "--join", one.peer)
+                wait_ready(node, one)
+            settled(one, 3)
+        assert "only 2 others" in operate(two, "node", "remove", 3, code=1)
+        with load.phase("3 to 5 nodes"):
+            for node in four, five:
+                start(node, "--join", two.peer, "--node-id", str(node.number))
+            settled(one, 5)
+        with load.phase("a node loses its disk and returns", is_planned=False):
+            destroy(three)
+            start(three, "--join", one.peer, "--node-id", "3")
+            until(lambda: "as n3.1" in three.log())
+            settled(one, 5)
+        with load.phase("a node dies", is_planned=False):
+            destroy(four)
+            settled(one, 5, absent=[4])
+        with load.phase("5 to 3 nodes"):
+            assert "removed node=n4" in operate(one, "node", "remove", 4)
+            assert "removed node=n5" in operate(five, "node", "remove", 5)
+            assert five.process.wait(60) == 77
+            settled(one, 3)
+        five.start()
+        assert five.process.wait(60) == 77 and five.log().count("was removed from its cluster") == 2
+        load.check()
+
+
+def upgrade(scale):
+    with prepared(4, SETTINGS) as (*nodes, four):
+        joined = ["--join", ",".join(node.peer for node in nodes)]
+
+        def install(node, version):
+            node.stop()
+            node.file.write_text(f"monitoring.metrics_enabled = false\n{SETTINGS}cluster.max_version = {version}\n")
+            start(node, "--node-id", str(node.number), *joined)
+
+        one, two, three = nodes
+        for node in nodes:
+            install(node, 1)
+        until((certs(one) / "client-postgres.crt").exists)
+        operate(one, "init")
+        wait_ready(one, one)
+        load = Load(nodes, scale)
+        with load.phase("two nodes are upgraded, and one goes back"):
+            for node, version in (two, 2), (three, 2), (two, 1), (two, 2):
+                install(node, version)
+                wait_ready(node, one)
+                settled(one, 3)
+        assert "n1 supports only version 1" in operate(two, "cluster", "finalize", code=1)
+        assert "cluster finalize" in operate(two, "cluster", "set-factor", 1, code=1)
+        install(one, 2)
+        until(lambda: "run `shardforge cluster finalize`" in operate(two, "status", code=None))
+        wait_ready(one, one)
+        assert "version=2" in operate(two, "cluster", "finalize")
+        start(four, *joined)
+        settled(one, 4)
+        load.check()
+        install(three, 1)
+        assert three.process.wait(60) == 73 and "supports only up to 1" in three.log()
+
+
+def main():
+    experiments = {it.__name__: it for it in (grow, upgrade)}
+    if len(sys.argv) < 2 or sys.argv[1] not in experiments:
+        sys.exit(__doc__)
+    experiments[sys.argv[1]](int(sys.argv[2]) if sys.argv[2:] else 20)
+
+
+main()

@@ -7,6 +7,7 @@
 //! in [`EvalContext`].
 
 mod cast;
+mod classes;
 mod composite;
 mod context;
 mod copy;

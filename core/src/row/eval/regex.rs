@@ -20,10 +20,10 @@ use regex_automata::dfa::onepass;
 use regex_automata::hybrid::dfa;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
-use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, MatchKind};
 use regex_syntax::hir::{Hir, HirKind};
 
+use super::classes::{self, Refusal};
 use super::pattern::translate;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::work;
@@ -73,8 +73,9 @@ pub fn with_regex<T>(
         match compiled.iter().position(same) {
             Some(at) => compiled[..=at].rotate_right(1),
             None => {
-                let expression = Expression::compile(pattern, case_insensitive)
-                    .inspect_err(|error| charge_refusal(error, pattern))?;
+                let mut units = 0;
+                let expression = Expression::compile(pattern, case_insensitive, &mut units)
+                    .inspect_err(|error| charge_refusal(error, pattern, units))?;
                 compiled.truncate(COMPILED_MAX - 1);
                 compiled.insert(0, expression);
             }
@@ -86,7 +87,8 @@ pub fn with_regex<T>(
 }
 
 /// Charges a compilation that has failed. One that has reached a limit has built a program of the largest size.
-fn charge_refusal(error: &SqlError, pattern: &str) {
+fn charge_refusal(error: &SqlError, pattern: &str, class_units: u64) {
+    work::charge(class_units);
     let is_full = error.state == sqlstate::PROGRAM_LIMIT_EXCEEDED;
     let built = if is_full { 4 * PROGRAM_BYTES_MAX } else { 0 };
     work::charge((pattern.len().min(PATTERN_BYTES_MAX) + built / PROGRAM_BYTES_PER_UNIT) as u64);
@@ -102,6 +104,8 @@ struct Expression {
     case_insensitive: bool,
     /// The slice of work in which the expression was last used.
     slice: Option<u64>,
+    /// The work of building its character classes.
+    class_units: u64,
     program: NFA,
     /// The maximum number of simultaneous threads in a simulation.
     threads: usize,
@@ -150,17 +154,17 @@ fn too_complex() -> SqlError {
 }
 
 impl Expression {
-    fn compile(pattern: &str, case_insensitive: bool) -> Result<Self, SqlError> {
+    /// Adds the work for character classes to `units`.
+    fn compile(pattern: &str, case_insensitive: bool, units: &mut u64) -> Result<Self, SqlError> {
         if PATTERN_BYTES_MAX < pattern.len() {
             let message = "regular expression is too long";
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let config = syntax::Config::new()
-            .case_insensitive(case_insensitive)
-            .dot_matches_new_line(true)
-            .nest_limit(64);
-        let tree = syntax::parse_with(&translate(pattern), &config)
-            .map_err(|error| malformed(&error.to_string()))?;
+        let tree = match classes::parse(&translate(pattern), case_insensitive, units) {
+            Ok(tree) => tree,
+            Err(Refusal::Malformed(text)) => return Err(malformed(&text)),
+            Err(Refusal::TooComplex) => return Err(too_complex()),
+        };
         let config = thompson::Config::new().nfa_size_limit(Some(PROGRAM_BYTES_MAX));
         let compile = |config| {
             thompson::Compiler::new()
@@ -193,6 +197,7 @@ impl Expression {
             pattern: pattern.to_owned(),
             case_insensitive,
             slice: None,
+            class_units: *units,
             threads,
             forward: Automaton::new(program.clone(), config.clone())?,
             backward: Automaton::new(
@@ -207,7 +212,8 @@ impl Expression {
     fn begin_slice(&mut self) {
         let slice = work::slice();
         if self.slice.replace(slice) != Some(slice) {
-            work::charge(1 + (self.program.memory_usage() / PROGRAM_BYTES_PER_UNIT) as u64);
+            let program_units = (self.program.memory_usage() / PROGRAM_BYTES_PER_UNIT) as u64;
+            work::charge(1 + self.class_units + program_units);
             // The states are created anew, because a cache that was reset keeps its capacity.
             for automaton in [&mut self.forward, &mut self.backward] {
                 automaton.states = automaton.dfa.create_cache();

@@ -107,7 +107,7 @@ mod tests {
         plan.events.push((Duration::from_secs(4), Fault::Partition(vec![ids[2]])));
         // After a damaged disk only the `trusted` field of a status may change.
         plan.events.push((Duration::from_millis(4_500), Fault::Heal));
-        for flip in 0..4 {
+        for flip in 0..16 {
             let at = Duration::from_millis(5_000 + 800 * flip);
             plan.events.push((at, Fault::Flip(ids[1], Duration::from_millis(100))));
         }
@@ -127,7 +127,7 @@ mod tests {
         }));
         world.init();
         world.schedule(&plan);
-        world.run_for(Duration::from_secs(10));
+        world.run_for(Duration::from_secs(20));
         assert!(distrusted.get(), "no flip hit an entry");
         assert!(100 < changes.get(), "too few changes for a meaningful test");
     }

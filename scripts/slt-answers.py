@@ -120,7 +120,7 @@ def main():
     for name in names:
         path = pathlib.Path(name)
         database = f"slt_{os.getpid()}"
-        control.answer(f"create database {database} template template0 encoding 'UTF8' lc_collate 'C' lc_ctype 'C'")
+        control.answer(f"create database {database} template template0 encoding 'UTF8' lc_collate 'C' lc_ctype 'C.UTF-8'")
         connection = Connection(database)
         old = path.read_text()
         new = rewritten(old, connection)

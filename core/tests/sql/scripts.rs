@@ -67,6 +67,11 @@ fn no_text_and_no_name_contains_the_zero_character() {
 }
 
 #[test]
+fn named_classes_contain_the_characters_of_all_scripts() {
+    run(include_str!("../slt/character_classes.slt"));
+}
+
+#[test]
 fn definitions_keep_their_meaning_in_every_session_and_after_renames() {
     run(include_str!("../slt/resolved_definitions.slt"));
 }

@@ -2,9 +2,11 @@
 //!
 //! The parser's crate expands and folds classes without a limit, and its time for folding grows with the number of all
 //! characters in a class. So this module counts the work of each class first, and folds only the characters that have a case.
+//!
+//! Named classes have the characters that PostgreSQL gives them in the locale `C.UTF-8`.
 
 use regex_syntax::ast::{
-    self, Ast, ClassBracketed, ClassPerl, ClassPerlKind, ClassSet, ClassSetItem, Flag,
+    self, Ast, ClassAsciiKind, ClassBracketed, ClassPerlKind, ClassSet, ClassSetItem, Flag,
     FlagsItemKind,
 };
 use regex_syntax::hir::translate::{Translator, TranslatorBuilder};
@@ -14,7 +16,7 @@ use crate::base::limit;
 
 /// Maximum depth of groups, repetitions and classes. It bounds the recursion of this module.
 const DEPTH_MAX: u32 = 64;
-/// The ranges of `\w`, and those of `\d` or `\s`.
+/// The ranges of one Unicode property in a named class, and those of the rest of it.
 const RANGES_LARGE: u64 = 800;
 const RANGES_SMALL: u64 = 80;
 /// Number of ranges that are built and sorted for one unit of work.
@@ -61,7 +63,7 @@ struct Classes<'a> {
 
 impl Classes<'_> {
     fn visit(&mut self, tree: &mut Ast) -> Result<(), Refusal> {
-        let class = match tree {
+        let mut class = match tree {
             Ast::Flags(set) => {
                 self.follow(&set.flags);
                 return Ok(());
@@ -77,15 +79,50 @@ impl Classes<'_> {
             Ast::Alternation(all) => return all.asts.iter_mut().try_for_each(|it| self.visit(it)),
             Ast::Concat(all) => return all.asts.iter_mut().try_for_each(|it| self.visit(it)),
             Ast::Empty(_) | Ast::Literal(_) | Ast::Dot(_) | Ast::Assertion(_) => return Ok(()),
-            Ast::ClassPerl(class) => return self.spend(perl_ranges(class) / BUILT_PER_UNIT),
+            Ast::ClassPerl(class) => {
+                let kind = ClassSet::Item(ClassSetItem::Perl((**class).clone()));
+                ClassBracketed { span: class.span, negated: false, kind }
+            }
             Ast::ClassUnicode(_) => return Err(unknown_escape()),
             Ast::ClassBracketed(class) => (**class).clone(),
         };
         // Each item is added to the sorted ranges of the earlier ones.
         let (items, ranges) = size(&class.kind)?;
         self.spend(ranges / BUILT_PER_UNIT + items * ranges / RANGES_PER_UNIT)?;
-        if self.is_folded {
-            *tree = self.folded(class)?;
+        self.define_names(&mut class.kind)?;
+        *tree = if self.is_folded { self.folded(class)? } else { Ast::class_bracketed(class) };
+        Ok(())
+    }
+
+    /// Replaces each named class in a set by its definition.
+    fn define_names(&self, set: &mut ClassSet) -> Result<(), Refusal> {
+        match set {
+            ClassSet::Item(item) => self.define_item(item),
+            ClassSet::BinaryOp(operation) => {
+                self.define_names(&mut operation.lhs)?;
+                self.define_names(&mut operation.rhs)
+            }
+        }
+    }
+
+    fn define_item(&self, item: &mut ClassSetItem) -> Result<(), Refusal> {
+        match item {
+            ClassSetItem::Bracketed(class) => return self.define_names(&mut class.kind),
+            ClassSetItem::Union(union) => {
+                return union.items.iter_mut().try_for_each(|item| self.define_item(item));
+            }
+            _ => {} // it contains no other item
+        }
+        if let Some((text, negated)) = definition(item, self.is_folded)
+            && let Ast::ClassBracketed(class) =
+                &ast::parse::Parser::new().parse(text).map_err(malformed)?
+        {
+            let kind = ClassSet::Item(ClassSetItem::Bracketed(class.clone()));
+            *item = ClassSetItem::Bracketed(Box::new(ClassBracketed {
+                span: *item.span(),
+                negated,
+                kind,
+            }));
         }
         Ok(())
     }
@@ -160,8 +197,33 @@ fn characters(class: Hir) -> ClassUnicode {
     }
 }
 
-fn perl_ranges(class: &ClassPerl) -> u64 {
-    if class.kind == ClassPerlKind::Word { RANGES_LARGE } else { RANGES_SMALL }
+/// Returns the characters of a named class in the syntax of the regex crates, and whether the item negates it.
+fn definition(item: &ClassSetItem, is_folded: bool) -> Option<(&'static str, bool)> {
+    use ClassAsciiKind as Name;
+    let (name, is_negated) = match item {
+        ClassSetItem::Ascii(class) => (class.kind.clone(), class.negated),
+        ClassSetItem::Perl(class) => match class.kind {
+            ClassPerlKind::Digit => (Name::Digit, class.negated),
+            ClassPerlKind::Space => (Name::Space, class.negated),
+            ClassPerlKind::Word => (Name::Word, class.negated),
+        },
+        _ => return None, // it has no name
+    };
+    let text = match name {
+        Name::Upper if !is_folded => r"[\p{Upper}\p{Lt}]",
+        Name::Lower if !is_folded => r"[\p{Lower}ǅǈǋǲ]",
+        Name::Alpha | Name::Upper | Name::Lower => r"[\p{Alpha}[\d--0-9]]",
+        Name::Alnum => r"[\p{Alpha}\d]",
+        Name::Word => r"[\p{Alpha}\d_]",
+        Name::Digit => "[0-9]",
+        Name::Space => r"[\s--[\x85\xa0\u2007\u202f]]",
+        Name::Cntrl => r"[\x00-\x1f\x7f-\x9f]",
+        Name::Print => r"[^\p{Cn}\p{Cc}\u2028\u2029]",
+        Name::Graph => r"[[^\p{Cn}\p{Cc}\s]\xa0\u2007\u202f]",
+        Name::Punct => r"[[^\p{Cn}\p{Cc}\s\p{Alpha}\d]\xa0\u2007\u202f]",
+        Name::Ascii | Name::Blank | Name::Xdigit => return None,
+    };
+    Some((text, is_negated))
 }
 
 /// Returns the number of items in a class, and an upper bound of its ranges.
@@ -175,8 +237,10 @@ fn size(set: &ClassSet) -> Result<(u64, u64), Refusal> {
 fn item_size(item: &ClassSetItem) -> Result<(u64, u64), Refusal> {
     match item {
         ClassSetItem::Empty(_) | ClassSetItem::Literal(_) | ClassSetItem::Range(_) => Ok((1, 1)),
-        ClassSetItem::Ascii(_) => Ok((1, 5)),
-        ClassSetItem::Perl(class) => Ok((1, perl_ranges(class))),
+        ClassSetItem::Ascii(_) | ClassSetItem::Perl(_) => {
+            let tables = definition(item, true).map_or(0, |(text, _)| text.matches(r"\p").count());
+            Ok((1, RANGES_SMALL + RANGES_LARGE * tables as u64))
+        }
         ClassSetItem::Unicode(_) => Err(unknown_escape()),
         ClassSetItem::Bracketed(class) => Ok(add(size(&class.kind)?, (1, 1))),
         ClassSetItem::Union(union) => {
@@ -195,7 +259,7 @@ mod tests {
 
     #[test]
     fn classes_are_folded_as_by_the_library() {
-        let classes = r"[a] [^a] [k-s] [^K-S0-9] [ß] [\w.] [^\w] [\W] [\s\S] [a-] [[:upper:]] [Ā-ſ] [α-ω] [^\d\D]";
+        let classes = r"[a] [^a] [k-s] [^K-S0-9] [ß] [[:xdigit:].] [^[:ascii:]] [\s\S] [a-] [Ā-ſ] [α-ω] [^\d\D]";
         for class in classes.split(' ') {
             for shape in ["#", "(?i)#+", "((?-i)#)#", "(?i:#)|#", "(a(?i)#|#)#"] {
                 for is_folded in [false, true] {

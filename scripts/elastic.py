@@ -3,7 +3,9 @@
 
     SHARDFORGE_BIN=… scripts/elastic.py NAME [SCALE]
 
-grow       1, 3 and 5 nodes; one loses its disk and returns, one dies; two are removed
+grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses its disk and returns, one dies; two are removed
+split      one shard on three nodes is split by command
+minority   two of three nodes stop, and the third one is read-only
 upgrade    three nodes get the next cluster version one at a time; one goes back in between
 
 SCALE is that of pgbench: 100,000 accounts each.
@@ -21,7 +23,8 @@ import time
 sys.dont_write_bytecode = True
 from nodes import command, prepared, until
 
-SETTINGS = "sharding.initial_shard_count = 8\ncluster.dead_after_sec = 5\n"
+SETTINGS = "cluster.dead_after_sec = 5\n"
+VERSION = 3
 PSQL = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1"]
 
 
@@ -61,7 +64,7 @@ def settled(asked, count, absent=()):
         held = [replica["node"] for shard in status["shards"][1:] for replica in shard["replicas"]]
         counts = [held.count(node["id"]) for node in status["nodes"] if node["id"] not in absent]
         return (len(status["nodes"]) == count and all(node["state"] == "active" for node in status["nodes"])
-                and all(shard["leader"] and not shard["moving_to"] for shard in status["shards"])
+                and all(shard["leader"] and not shard["moving_to"] and not shard["is_splitting"] for shard in status["shards"])
                 and sum(counts) == len(held) == 3 * len(status["shards"][1:]) and max(counts) - min(counts) <= 2)
 
     return until(lambda: holds() or time.sleep(0.2), limit=600)
@@ -142,6 +145,12 @@ def grow(scale):
             for node in four, five:
                 start(node, "--join", two.peer, "--node-id", str(node.number))
             settled(one, 5)
+        with load.phase("the shard splits by size"):
+            for node in nodes:
+                node.file.write_text(f'{node.file.read_text()}sharding.max_shard_size = "{2 * scale}MB"\n')
+            sql(one, f"create table bulk as select g, md5(g::text) || md5((-g)::text) from generate_series(1, {150_000 * scale}) g")
+            until(lambda: int(sql(one, "select count(*) from shardforge_shards")) > 6, limit=600)
+            settled(one, 5)
         with load.phase("a node loses its disk and returns", is_planned=False):
             destroy(three)
             start(three, "--join", one.peer, "--node-id", "3")
@@ -160,42 +169,85 @@ def grow(scale):
         load.check()
 
 
+@contextlib.contextmanager
+def three_nodes():
+    with prepared(3, "") as nodes:
+        start(nodes[0], "--single-node")
+        wait_ready(nodes[0], nodes[0])
+        for node in nodes[1:]:
+            start(node, "--join", nodes[0].peer, "--node-id", str(node.number))
+        settled(nodes[0], 3)
+        yield nodes
+
+
+def split(scale):
+    with three_nodes() as nodes:
+        load = Load(nodes, scale)
+        for shard in 1, 2:
+            with load.phase(f"s{shard} splits"):
+                assert f"split shard=s{shard}" in operate(nodes[1], "shard", "split", shard)
+                time.sleep(2)
+        assert "no such shard" in operate(nodes[1], "shard", "split", 9, code=1)
+        assert sql(nodes[2], "select count(*) from pgbench_accounts") == str(100_000 * scale)
+        load.check()
+
+
+def minority(_scale):
+    def run(level, text, code=0):
+        login = f"{address(nodes[2])} options='-c consistency_level={level}'"
+        return command(*PSQL[1:], "-v", "VERBOSITY=verbose", login, "-c", text, program="psql", code=code).strip()
+
+    with three_nodes() as nodes:
+        sql(nodes[0], "create table t as select 7 as a")
+        until(lambda: run("bounded_staleness", "begin read only; select a from t; end", code=None) == "7")
+        time.sleep(7)
+        for node in nodes[:2]:
+            node.stop(9)
+        until(lambda: "no majority" in run("strong", "select 1", code=None))
+        assert run("bounded_staleness", "select a from t") == "7"
+        assert "25006" in run("bounded_staleness", "insert into t values (8)", code=1)
+        nodes[0].start()
+        until(lambda: run("strong", "insert into t values (9) returning a", code=None) == "9")
+        assert sql(nodes[2], "select count(*) from t where a = 8") == "0"
+
+
 def upgrade(scale):
     with prepared(4, SETTINGS) as (*nodes, four):
         joined = ["--join", ",".join(node.peer for node in nodes)]
 
         def install(node, version):
             node.stop()
-            node.file.write_text(f"monitoring.metrics_enabled = false\n{SETTINGS}cluster.max_version = {version}\n")
+            node.file.write_text(f"monitoring.metrics_enabled = false\n{SETTINGS}sharding.initial_shard_count = 8\n"
+                                 f"cluster.max_version = {version}\n")
             start(node, "--node-id", str(node.number), *joined)
 
         one, two, three = nodes
         for node in nodes:
-            install(node, 1)
+            install(node, VERSION - 1)
         until((certs(one) / "client-postgres.crt").exists)
         operate(one, "init")
         wait_ready(one, one)
         load = Load(nodes, scale)
         with load.phase("two nodes are upgraded, and one goes back"):
-            for node, version in (two, 2), (three, 2), (two, 1), (two, 2):
+            for node, version in (two, VERSION), (three, VERSION), (two, VERSION - 1), (two, VERSION):
                 install(node, version)
                 wait_ready(node, one)
                 settled(one, 3)
-        assert "n1 supports only version 1" in operate(two, "cluster", "finalize", code=1)
-        assert "cluster finalize" in operate(two, "cluster", "set-factor", 1, code=1)
-        install(one, 2)
+        assert f"n1 supports only version {VERSION - 1}" in operate(two, "cluster", "finalize", code=1)
+        assert "cluster finalize" in operate(two, "shard", "split", 1, code=1)
+        install(one, VERSION)
         until(lambda: "run `shardforge cluster finalize`" in operate(two, "status", code=None))
         wait_ready(one, one)
-        assert "version=2" in operate(two, "cluster", "finalize")
+        assert f"version={VERSION}" in operate(two, "cluster", "finalize")
         start(four, *joined)
         settled(one, 4)
         load.check()
-        install(three, 1)
-        assert three.process.wait(60) == 73 and "supports only up to 1" in three.log()
+        install(three, VERSION - 1)
+        assert three.process.wait(60) == 73 and f"supports only up to {VERSION - 1}" in three.log()
 
 
 def main():
-    experiments = {it.__name__: it for it in (grow, upgrade)}
+    experiments = {it.__name__: it for it in (grow, split, minority, upgrade)}
     if len(sys.argv) < 2 or sys.argv[1] not in experiments:
         sys.exit(__doc__)
     experiments[sys.argv[1]](int(sys.argv[2]) if sys.argv[2:] else 20)

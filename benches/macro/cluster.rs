@@ -29,6 +29,8 @@ pub struct Node {
     pub data: PathBuf,
     /// The network namespace in which it runs.
     pub namespace: Option<String>,
+    /// Whether it is being removed, so that it ends by itself.
+    pub is_leaving: bool,
     log: PathBuf,
     child: Option<Child>,
     /// Environment variables of this node, for example for the preload shim.
@@ -42,6 +44,8 @@ pub struct Cluster {
     directory: PathBuf,
     /// The nodes, in the order of their ids.
     pub nodes: Vec<Node>,
+    /// The number of the first nodes that `init` gets. The others join.
+    pub founders: usize,
     /// Environment variables of all nodes.
     pub environment: Vec<(String, String)>,
 }
@@ -68,6 +72,7 @@ impl Cluster {
             peer: addresses[2 * number + 1].clone(),
             data: directory.join(format!("n{}", number + 1)),
             log: directory.join(format!("n{}.log", number + 1)),
+            is_leaving: false,
             child: None,
             namespace: None,
             environment: Vec::new(),
@@ -76,6 +81,7 @@ impl Cluster {
             program: fs::canonicalize(program)?,
             directory: directory.to_owned(),
             nodes: (0..count).map(node).collect(),
+            founders: count,
             environment: Vec::new(),
         })
     }
@@ -107,7 +113,8 @@ impl Cluster {
     ///
     /// The process could not be started.
     pub fn start(&mut self, number: usize) -> io::Result<()> {
-        let join: Vec<_> = self.nodes.iter().map(|node| node.peer.as_str()).collect();
+        let join: Vec<_> =
+            self.nodes[..self.founders].iter().map(|node| node.peer.as_str()).collect();
         let join = join.join(",");
         let mut command = self.command_in(self.nodes[number].namespace.as_deref());
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
@@ -123,13 +130,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts all nodes and initializes the cluster.
+    /// Starts the founders and initializes the cluster.
     ///
     /// # Errors
     ///
     /// The output of `init`.
     pub fn found(&mut self) -> io::Result<()> {
-        for number in 0..self.nodes.len() {
+        for number in 0..self.founders {
             self.start(number)?;
         }
         let mut command = self.command();
@@ -139,6 +146,14 @@ impl Cluster {
             return Ok(());
         }
         Err(io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
+    }
+
+    /// Returns an operator's command for one node, without input and output.
+    pub fn operator(&self, number: usize, arguments: &[&str]) -> Command {
+        let mut command = self.command();
+        command.args(arguments).args(["--peer-addr", &self.nodes[number].peer]);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
     }
 
     /// Kills a node with SIGKILL and waits for its end.
@@ -185,7 +200,7 @@ impl Cluster {
     ///
     /// The id and exit status of a node that has ended, and the end of its log.
     pub fn check_alive(&mut self) -> io::Result<()> {
-        for node in &mut self.nodes {
+        for node in self.nodes.iter_mut().filter(|node| !node.is_leaving) {
             if let Some(child) = &mut node.child
                 && let Some(status) = child.try_wait()?
             {

@@ -106,6 +106,8 @@
 //! assert!(row.ends_with(b"hello"));
 //! ```
 
+// The compiler follows the nested futures of a statement down to its requests, to compute their layout.
+#![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 
 pub mod auth;

@@ -209,6 +209,16 @@ impl Host {
                 ailments.damage.insert(store, Damage::Block);
                 return None;
             }
+            StorageEffect::Copy { token, .. } if is_full => {
+                StorageEvent::Done(token, Err(StorageError::DiskFull))
+            }
+            StorageEffect::Copy { token, from, .. } if kind(from)? == Damage::Compaction => {
+                StorageEvent::Done(token, Err(damaged(from)))
+            }
+            StorageEffect::Copy { from, to, .. } if kind(from)? == Damage::Block => {
+                ailments.damage.insert(to, Damage::Block);
+                return None;
+            }
             StorageEffect::Drop(_, store) => {
                 ailments.damage.remove(&store);
                 return None;

@@ -86,6 +86,8 @@ pub(crate) struct Client {
     pub(crate) script: Box<dyn ClientScript>,
     pub(crate) link: Link,
     pub(crate) targets: VecDeque<NodeId>,
+    /// The parameters of its start-up message.
+    pub(crate) parameters: Vec<(String, String)>,
     /// Counts queries and connections. Timeouts of earlier ones are ignored.
     pub(crate) turn: u64,
     /// Whether the connection was lost during a query, so that its outcome is unknown.
@@ -107,6 +109,7 @@ impl Client {
             script,
             link: Link::Down,
             targets,
+            parameters: Vec::new(),
             turn: 0,
             lost: false,
             broken_turn: None,

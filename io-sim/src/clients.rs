@@ -7,7 +7,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 
-use crate::client::{Link, Next, Outcome};
+use crate::client::{ClientScript, Link, Next, Outcome};
 use crate::world::{Event, QUERY_PATIENCE, RECONNECT_AFTER, World};
 
 /// The share of single statements that are sent with the extended protocol; see [`World::divide_messages`].
@@ -18,6 +18,23 @@ impl World {
     /// No result may depend on these pauses.
     pub fn divide_messages(&mut self) {
         self.packet_rng = Some(Rng::stream(self.seed, "packets"));
+    }
+
+    /// Adds a client that connects only to one node, with these parameters in its start-up message.
+    pub fn add_client_at(
+        &mut self,
+        node: NodeId,
+        parameters: &[(&str, &str)],
+        script: Box<dyn ClientScript>,
+    ) {
+        self.add_client(script);
+        if let Some(client) = self.clients.last_mut() {
+            client.targets = [node].into();
+            client.parameters = parameters
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect();
+        }
     }
 
     fn send_query(&mut self, id: NodeId, session: SessionId, sql: String) {
@@ -62,7 +79,7 @@ impl World {
         let request = ClientRequest::Startup {
             user: "postgres".to_owned(),
             database: "postgres".to_owned(),
-            parameters: Vec::new(),
+            parameters: self.clients[number].parameters.clone(),
         };
         self.request(id, session, request);
     }

@@ -115,7 +115,9 @@ impl World {
         }
         let installs = matches!(effect, StorageEffect::Install { .. });
         let slow = match &effect {
-            StorageEffect::Flush(..) => Duration::from_millis(self.disk_rng.between(1, 50)),
+            StorageEffect::Flush(..) | StorageEffect::Copy { .. } => {
+                Duration::from_millis(self.disk_rng.between(1, 50))
+            }
             StorageEffect::Read(..) if self.disk_rng.chance(READ_LATER) => {
                 Duration::from_micros(self.disk_rng.between(50, 5_000))
             }

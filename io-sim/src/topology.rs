@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::NodeId;
+use shardforge_core::node::admin::SplitShard;
 use shardforge_core::node::admin::{
     CancelRemoval, Finalize, OperatorRequest, RemoveNode, SetFactor,
 };
@@ -34,6 +35,8 @@ pub enum Change {
     Install(NodeId, ClusterVersion),
     /// An operator finalizes the cluster's version.
     Finalize,
+    /// An operator splits the data shard that has the first hash. The second one is the border, if it lies inside.
+    Split(u16, u16),
 }
 
 impl fmt::Display for Change {
@@ -45,6 +48,7 @@ impl fmt::Display for Change {
             Self::Factor(factor) => write!(f, "an operator sets the factor to {factor}"),
             Self::Destroy(id, _) => write!(f, "{id} loses its disk"),
             Self::Install(id, version) => write!(f, "{id} gets the program for version {version}"),
+            Self::Split(hash, _) => write!(f, "an operator splits the shard of hash {hash}"),
             Self::Finalize => write!(f, "an operator finalizes the version"),
         }
     }
@@ -74,6 +78,7 @@ impl World {
             }
             Change::Keep(id) => self.ask_any(CancelRemoval(id.machine_number())),
             Change::Factor(factor) => self.ask_any(SetFactor(factor)),
+            Change::Split(hash, border) => self.split(hash, border),
             Change::Finalize => self.ask_any(Finalize::default()),
             Change::Destroy(id, down) => self.destroy(id, down),
             Change::Install(id, version) => {
@@ -91,6 +96,20 @@ impl World {
         let serving: Vec<NodeId> = serving.map(|host| host.id).collect();
         if let Some(id) = self.net_rng.pick(&serving).copied() {
             self.operate(id, request);
+        }
+    }
+
+    fn split(&mut self, hash: u16, border: u16) {
+        let topology = self.topology();
+        let found = topology.data_shards().find_map(|(shard, _)| {
+            let mut nodes = self.hosts.values().flat_map(|host| &host.node);
+            Some((
+                shard,
+                nodes.find_map(|node| node.hashes(shard)).filter(|hashes| hashes.contains(hash))?,
+            ))
+        });
+        if let Some((shard, hashes)) = found {
+            self.ask_any(SplitShard { shard, border: hashes.divided(border).map(|_| border) });
         }
     }
 

@@ -3,4 +3,6 @@
 set -euo pipefail
 
 scripts/elastic.py grow 1
+scripts/elastic.py split 1
+scripts/elastic.py minority
 scripts/elastic.py upgrade 1

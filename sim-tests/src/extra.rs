@@ -32,6 +32,7 @@ use crate::workload::roles::Tenant;
 use crate::workload::routines::{self, Treasurer};
 use crate::workload::savepoints::{self, Reverter, SchemaReverter};
 use crate::workload::schema::{self, Builder, Writer};
+use crate::workload::stale::Historian;
 use crate::workload::two_phase::Janitor;
 use crate::workload::upserts::{self, Upserter};
 use crate::workload::{analytics, roles};
@@ -75,6 +76,10 @@ pub enum Extra {
     Analytics,
     /// No clients of its own. Nodes join, leave, are upgraded and lose their disks, and replicas move.
     Topology,
+    /// No clients of its own. Shards split.
+    Splits,
+    /// Stale reads of the standard tables.
+    Stale,
 }
 
 /// The extra workloads and faults of a run.
@@ -172,7 +177,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -191,6 +196,8 @@ impl Extra {
         Self::Roles,
         Self::Analytics,
         Self::Topology,
+        Self::Splits,
+        Self::Stale,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -211,6 +218,8 @@ impl Extra {
             Self::Roles => Some("roles"),
             Self::Analytics => Some("analytics"),
             Self::Topology => Some("topology"),
+            Self::Splits => Some("splits of shards"),
+            Self::Stale => Some("stale reads"),
         }
     }
 
@@ -219,6 +228,7 @@ impl Extra {
         match self {
             Self::Schema | Self::Shards => 0.5,
             Self::Topology => 0.2,
+            Self::Splits | Self::Stale => 0.3,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
@@ -241,7 +251,12 @@ impl Extra {
             Self::Large => vec![large::schema()],
             Self::Heavy => heavy::schema(),
             Self::Spills => bulk::schema(),
-            Self::Backups | Self::TwoPhase | Self::Shards | Self::Topology => Vec::new(),
+            Self::Backups
+            | Self::TwoPhase
+            | Self::Shards
+            | Self::Topology
+            | Self::Splits
+            | Self::Stale => Vec::new(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
             Self::Notify => notify::schema(),
@@ -292,7 +307,8 @@ impl Extra {
             Self::Roles => setting.clients::<Tenant>(first, 3),
             Self::Analytics => setting.clients::<Analyst>(first, 4),
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
-            Self::Shards | Self::Topology => Vec::new(),
+            Self::Stale => setting.clients::<Historian>(first, 3),
+            Self::Shards | Self::Topology | Self::Splits => Vec::new(),
             Self::Savepoints => {
                 let writer = |n| Writer::new(n, savepoints::TABLES);
                 let work = |n| Reverter::new(setting.seed, n, writer(n));
@@ -362,7 +378,7 @@ impl Extra {
                     || format!("{}; at the end {last:?}", history.orphans.join("; ")),
                 )
             }
-            Self::Roles | Self::Heavy => {
+            Self::Roles | Self::Heavy | Self::Stale => {
                 judge.admit(history.wrong_answers.is_empty(), Oracle::Answers, || {
                     history.wrong_answers.join("; ")
                 })
@@ -371,7 +387,7 @@ impl Extra {
             Self::Analytics => check_audits(judge, world, history, analytics::audits()),
             Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
             Self::Routines => check_routines(judge, world, history),
-            Self::Shards | Self::TwoPhase | Self::Topology => Ok(()),
+            Self::Shards | Self::TwoPhase | Self::Topology | Self::Splits => Ok(()),
         }
     }
 }

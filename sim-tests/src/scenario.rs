@@ -28,6 +28,7 @@ use crate::workload::bank::Teller;
 use crate::workload::driver::{Driver, Work};
 use crate::workload::list_append::Appender;
 use crate::workload::slots::Booker;
+use crate::workload::splits;
 use crate::workload::two_phase::Manager;
 use crate::workload::{analytics, backups, bank as bank_work, list_append, slots, topology};
 
@@ -242,6 +243,9 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
     if extras.contains(&Extra::Shards) {
         let count = Rng::stream(run.seed, "shard count").below(10);
         cluster.config.initial_shard_count = [2, 4, 4, 4, 4, 4, 4, 7, 7, 16][count as usize];
+    }
+    if extras.contains(&Extra::Splits) {
+        splits::plan(run.seed, cluster, plan, SAFETY_PHASE);
     }
     if extras.contains(&Extra::Analytics) {
         analytics::configure(run.seed, extras.contains(&Extra::Heavy), &mut cluster.config);

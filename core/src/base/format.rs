@@ -28,8 +28,11 @@ impl ClusterVersion {
     pub const FIXED: Self = Self(1);
     /// Nodes join and leave, and replicas move. Adds [`TOPOLOGY`], [`REPLICA`] and version 6 of [`COMMAND`].
     pub const ELASTIC: Self = Self(2);
+    /// Shards split, and followers serve stale reads. Adds [`RETIREMENT`], [`HASHES`], version 2 of [`TOPOLOGY`] and
+    /// version 7 of [`COMMAND`].
+    pub const SPLITS: Self = Self(3);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::ELASTIC;
+    pub const NEWEST: Self = Self::SPLITS;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -90,11 +93,11 @@ formats! {
     /// Follows the vote of a replica whose group has changed its members: `raft::ReplicaRecord`.
     REPLICA: "replica", version 1, oldest 1;
     /// The nodes of the cluster and the replicas of its shards: `shard::topology`.
-    TOPOLOGY: "topology", version 1, oldest 1;
+    TOPOLOGY: "topology", version 2, oldest 1;
     /// The members of a group in a log entry: `raft::Membership`.
     MEMBERSHIP: "membership", version 1, oldest 1;
     /// A shard's command in a log entry: `replica::command`.
-    COMMAND: "command", version 6, oldest 2;
+    COMMAND: "command", version 7, oldest 2;
 
     /// The position of the last applied log entry, in a shard's store.
     APPLIED_POSITION: "applied-position", version 1, oldest 1;
@@ -110,6 +113,10 @@ formats! {
     PREPARED: "prepared", version 1, oldest 1;
     /// The timestamp up to which a shard's old row versions may be removed.
     THRESHOLD: "threshold", version 1, oldest 1;
+    /// The split of a shard, in its store: `replica::machine::Retirement`.
+    RETIREMENT: "retirement", version 1, oldest 1;
+    /// The hashes of a shard that a split has created, and whether its store still contains rows of other hashes.
+    HASHES: "hashes", version 1, oldest 1;
     /// A transaction that has written to a shard before its commit: `replica::spill::SpillRecord`.
     SPILL: "spill", version 1, oldest 1;
     /// The transaction of a batch of provisional versions, and whether the batch is aborted.

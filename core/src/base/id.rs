@@ -25,7 +25,7 @@ id!(
     /// A shard and its Raft group. `s0` is the system shard.
     ShardId(u32), "s");
 id!(
-    /// The version of a shard's interval and members. Every request contains the epoch that its sender has cached.
+    /// A field of requests and commands that is always 1, because the interval of a shard never changes.
     Epoch(u64), "e");
 id!(
     /// Counts the starts of a node. It is raised and stored durably at every start, and every message to another node

@@ -116,3 +116,39 @@ impl Span {
             && self.end.0.starts_with(&self.start.0)
     }
 }
+
+/// An interval of the hashes of sharding columns. It contains both ends.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+pub struct HashRange {
+    /// The lowest hash.
+    pub first: u16,
+    /// The highest hash.
+    pub last: u16,
+}
+
+impl HashRange {
+    /// All hashes.
+    pub const ALL: Self = Self { first: 0, last: u16::MAX };
+
+    /// Whether the interval contains a hash.
+    pub fn contains(self, hash: u16) -> bool {
+        (self.first..=self.last).contains(&hash)
+    }
+
+    /// Whether the intervals have a hash in common.
+    pub fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
+
+    /// Returns the part below `border` and the rest, or `None` if one of them is empty.
+    pub fn divided(self, border: u16) -> Option<[Self; 2]> {
+        let is_inside = self.first < border && border <= self.last;
+        is_inside.then(|| [Self { last: border - 1, ..self }, Self { first: border, ..self }])
+    }
+}
+
+impl fmt::Display for HashRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} to {}", self.first, self.last)
+    }
+}

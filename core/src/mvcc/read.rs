@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::base::id::IndexId;
+use crate::base::key::HashRange;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
+use crate::storage::garbage::belongs_to;
+use crate::storage::packed::{PackedPairs, Packer};
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
 
 /// Returns the family that stores the versions of an index. Index 0 is the table's own rows.
@@ -82,4 +85,31 @@ pub fn expect_filtered(reply: ReadReply) -> (ReadReply, BTreeSet<Timestamp>) {
         panic!("the store returned the reply of another request")
     };
     (*reply, skipped)
+}
+
+/// Returns the packed versions that belong to a shard with these hashes.
+pub fn packed_within(hashes: HashRange, rows: &PackedPairs) -> PackedPairs {
+    let mut packer = Packer::default();
+    let own = rows.iter().filter(|(key, value)| belongs_to(hashes, key, value));
+    own.for_each(|(key, value)| packer.put([key, &[]], [value, &[]]));
+    packer.take()
+}
+
+/// Removes the versions with other hashes from the reply to a read. `keys` are those of `VersionsAt`.
+///
+/// Other replies may still show such versions. They were written before the split, and can only cause a needless conflict.
+pub fn hide_others(hashes: HashRange, keys: &[Bytes], reply: &mut ReadReply) {
+    match reply {
+        ReadReply::Versions(versions) => {
+            for (key, version) in keys.iter().zip(versions) {
+                version.take_if(|version| !belongs_to(hashes, key, &version.value));
+            }
+        }
+        ReadReply::VersionRows { rows, .. } => {
+            rows.retain(|(key, version)| belongs_to(hashes, key, &version.value))
+        }
+        ReadReply::Block(rows, _) => *rows = packed_within(hashes, rows),
+        ReadReply::Filtered { reply, .. } => hide_others(hashes, keys, reply),
+        ReadReply::Value(_) | ReadReply::Pairs { .. } | ReadReply::Changed { .. } => {}
+    }
 }

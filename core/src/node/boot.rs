@@ -7,9 +7,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::admin::StatusRequests;
 use super::config::{CoreConfig, Seed};
 use super::duties;
 use super::effect::{HaltReason, LogLevel};
@@ -21,6 +21,7 @@ use super::leaders::Leaders;
 use super::membership::Membership;
 use super::monitor::Recovery;
 use super::outbox::Outbox;
+use super::questions::Questions;
 use super::replicas::{self, LocalReplicas};
 use super::shared::Shared;
 use super::topology;
@@ -58,7 +59,8 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         membership: RefCell::new(membership),
         hosts: RefCell::default(),
         calls: PendingCalls::default(),
-        status_requests: StatusRequests::default(),
+        status_requests: Questions::default(),
+        session_requests: Questions::default(),
         txns: RefCell::default(),
         instance: RefCell::default(),
         awake: Cell::new(false),
@@ -104,6 +106,7 @@ pub(super) fn boot(
     membership.directory = log.id();
     *shared.membership.borrow_mut() = membership;
     let groups = replicas::without_removed(shared, groups, &stores);
+    replicas::drop_unfinished(shared, &identity, &groups, &stores);
 
     let mut records = Vec::new();
     if identity.node.is_none() {
@@ -195,8 +198,12 @@ async fn start(shared: Rc<Shared>, groups: RecoveredGroups) {
         if cluster.founder == shared.me() {
             found::finish(&shared).await;
         }
+        found::check_join(&shared).await;
         found::serve(&shared).await;
     } else if shared.config.single_node {
+        if !shared.config.founding_wait.is_zero() {
+            shared.step.sleep(shared.config.founding_wait).await;
+        }
         found::create_single_node(&shared).await;
     }
 }
@@ -208,15 +215,17 @@ pub(super) async fn open_shards(shared: &Rc<Shared>, mut groups: RecoveredGroups
     let map = cluster.shard_map();
     *shared.txns.borrow_mut() = Some(transactions(shared, map.clone()));
     topology::adopt(shared, Rc::new(cluster.topology()));
-    for shard in map.shards().iter().map(|descriptor| descriptor.id) {
+    let shards: BTreeSet<ShardId> = map.first_shards().chain(groups.keys().copied()).collect();
+    for shard in shards {
         let group = groups.remove(&shard).unwrap_or_default();
-        let is_initial =
-            cluster.voters.contains(&shared.me()) && !shared.replicas.is_removed(shard);
+        let is_initial = map.shard(shard).is_some()
+            && cluster.voters.contains(&shared.me())
+            && !shared.replicas.is_removed(shard);
         if group.vote.is_none() && !is_initial {
             continue;
         }
         let opened = match raft_state(shared, shard, &group, &cluster) {
-            Ok(log) => host::open(shared, shard, log).await,
+            Ok(log) => host::open(shared, shard, log, None).await,
             Err(reason) => Err(reason),
         };
         match opened {
@@ -246,7 +255,10 @@ fn log_end_of_recovery(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 fn transactions(shared: &Rc<Shared>, map: ShardMap) -> Rc<TxnSource> {
     let calls = Rc::new(NodeCalls(Rc::downgrade(shared)));
     let cache = Rc::new(ShardCache::new(map));
-    let router = Rc::new(Router::new(shared.me(), calls, shared.step.clone(), cache));
+    let router = Rc::new(
+        Router::new(shared.me(), calls, shared.step.clone(), cache)
+            .with_faults(shared.config.faults.clone()),
+    );
     let oracle = OracleClient::new(Rc::clone(&router));
     let config = TxnConfig {
         spill_bytes: shared.config.spill_bytes,

@@ -3,13 +3,17 @@
 //! Each replica cleans its own store. What it removes is not replicated, only the threshold up to which it may.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::host::ShardHost;
 use super::places::MissingPlaces;
 use super::shared::Shared;
+use crate::base::key::{HashRange, Key, Span};
+use crate::replica::ports::StoreHandle;
 use crate::replica::request::Horizon;
+use crate::storage::port::{Collected, Family};
 use crate::storage::port::{Collection, StorageEffect, StorageEvent};
 use crate::txn::error::TxnError;
 
@@ -20,6 +24,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(super) struct Collector {
     reporting: Rc<Cell<bool>>,
+    trimming: Rc<Cell<bool>>,
     missing: Rc<MissingPlaces>,
 }
 
@@ -40,7 +45,18 @@ impl Collector {
             if host.collecting.get() || host.store.condition.is_damaged() {
                 continue;
             }
-            if let Some(task) = next_task(&host) {
+            if let Some(hashes) = host.machine.machine.untrimmed_hashes() {
+                // One at a time, because each reads and writes a whole store.
+                if !self.trimming.replace(true) {
+                    host.collecting.set(true);
+                    let (trimming, trimmer) = (Rc::clone(&self.trimming), Rc::clone(shared));
+                    shared.step.spawn_detached(async move {
+                        trim(&trimmer, &host, hashes).await;
+                        host.collecting.set(false);
+                        trimming.set(false);
+                    });
+                }
+            } else if let Some(task) = next_task(&host) {
                 host.collecting.set(true);
                 shared.step.spawn_detached(clean(Rc::clone(shared), host, task));
             }
@@ -68,7 +84,7 @@ async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
     host.flush().await;
     let mut next = Some(first);
     while let Some(task) = next {
-        if let Some(kept) = remove(&shared, &host, task.clone()).await {
+        if let Some(Collected { kept, .. }) = remove(&shared, &host, task.clone()).await {
             host.machine.machine.dead_versions().cleaned(&task, kept);
         }
         next = next_task(&host);
@@ -77,9 +93,43 @@ async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
     host.collecting.set(false);
 }
 
-/// Removes old versions. Returns the number of those that remain, or `None` if the store could not be cleaned.
-async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Option<u64> {
-    let (store, mut kept) = (host.shard, 0);
+/// Removes the rows that a child has inherited for its sibling, and returns their space. After a failure the next check tries again.
+async fn trim(shared: &Shared, host: &ShardHost, hashes: HashRange) {
+    let generation = host.store.condition.generation();
+    if clean_all(shared, host, hashes).await.is_some()
+        && host.store.perform(StorageEffect::Compact).await.is_ok()
+        && generation.is_some()
+        && generation == host.store.condition.generation()
+    {
+        host.store.write(host.machine.machine.trimmed());
+        host.flush_wanted.set(true);
+    }
+}
+
+/// Removes the old versions of all tables, and all versions with other hashes. Returns the bytes that remain for each hash.
+pub(super) async fn clean_all(
+    shared: &Shared,
+    host: &ShardHost,
+    hashes: HashRange,
+) -> Option<BTreeMap<u16, u64>> {
+    let (threshold, mut sizes) = (host.machine.machine.threshold(), BTreeMap::new());
+    for family in [Family::Data, Family::Index] {
+        let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
+        let collected =
+            remove(shared, host, Collection { family, span, threshold, hashes: Some(hashes) })
+                .await?;
+        add(&mut sizes, collected.bytes);
+    }
+    Some(sizes)
+}
+
+fn add(sizes: &mut BTreeMap<u16, u64>, more: BTreeMap<u16, u64>) {
+    more.into_iter().for_each(|(hash, bytes)| *sizes.entry(hash).or_default() += bytes);
+}
+
+/// Removes old versions. Returns what remains, or `None` if the store could not be cleaned.
+async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Option<Collected> {
+    let (store, mut all) = (host.shard, Collected::default());
     loop {
         // A snapshot that is being installed may contain a tombstone and not yet the versions that it hides.
         if host.group.is_installing()
@@ -91,10 +141,11 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
         let step = task.clone();
         let asked = shared.outbox.ask(|token| StorageEffect::Collect { token, store, task: step });
         let Ok(StorageEvent::Collected(_, Ok(collected))) = asked.await else { return None };
-        kept += collected.kept;
+        all.kept += collected.kept;
+        add(&mut all.bytes, collected.bytes);
         match collected.resume {
             Some(rest) => task.span = rest,
-            None => return Some(kept),
+            None => return Some(all),
         }
         shared.step.sleep(PAUSE).await;
     }

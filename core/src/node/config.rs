@@ -22,6 +22,8 @@ pub struct CoreConfig {
     pub join: Vec<String>,
     /// Whether to create a cluster of one node if the data directory is empty.
     pub single_node: bool,
+    /// How long it listens before that. The members of a cluster may still have its address, if it has lost its disk.
+    pub founding_wait: Duration,
     /// Whether clients need no password.
     pub insecure: bool,
     /// The verifier of the superuser's password, for `single_node`.
@@ -80,6 +82,7 @@ impl Default for CoreConfig {
             sql_addr: String::new(),
             join: Vec::new(),
             single_node: false,
+            founding_wait: Duration::ZERO,
             insecure: true,
             secret: [0; 32],
             superuser: None,

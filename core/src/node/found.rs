@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::effect::HaltReason;
 use super::effect::{Effect, LogLevel};
 use super::identity::{self, ClusterRecord};
+use super::input::PeerFrame;
 use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::calls::NodeCalls;
@@ -22,6 +24,8 @@ use crate::sql::statement::services::InstanceConfig;
 use crate::storage::log::NODE;
 
 const RETRY: Duration = Duration::from_millis(50);
+/// How long the only node of a cluster waits for an answer from the addresses of `--join`.
+const JOIN_WAIT: Duration = Duration::from_secs(2);
 
 /// Creates a cluster of only this node and starts it.
 pub(super) async fn create_single_node(shared: &Rc<Shared>) {
@@ -40,6 +44,42 @@ pub(super) async fn create_single_node(shared: &Rc<Shared>) {
             let reason = error.map_or_else(String::new, |error| error.into_fields().message);
             shared.log(LogLevel::Error, format!("cannot create a cluster: {reason}"));
         }
+    }
+}
+
+/// Gives the nodes of `--join` the time to answer, if this node is alone in its cluster. They may belong to another one.
+pub(super) async fn check_join(shared: &Shared) {
+    let is_alone = shared.membership.borrow().peers.is_empty();
+    if is_alone && !shared.membership.borrow().unknown_addresses().is_empty() {
+        shared.step.sleep(JOIN_WAIT).await;
+    }
+}
+
+/// Handles a frame of another cluster than this node's. Halts a node that was started with the wrong data directory,
+/// or that is about to create a second cluster at the address of a member.
+pub(super) fn handle_stranger(shared: &Shared, frame: &PeerFrame) {
+    let (PeerFrame { from, to, cluster, .. }, membership) = (frame, shared.membership.borrow());
+    if membership.cluster.is_none() {
+        if *to != NodeId::default() && shared.config.single_node && membership.accepting.is_none() {
+            shared.halt(HaltReason::Excluded(format!("this address belongs to {to} of cluster {cluster}: use --join instead of --single-node")));
+        }
+        return;
+    }
+    shared.log(LogLevel::Warn, format!("{from} belongs to another cluster: {cluster}"));
+    let hello = frame
+        .messages
+        .first()
+        .filter(|_| *to == NodeId::default())
+        .map(|bytes| PeerMessage::decode(bytes));
+    let Some(Ok(PeerMessage::Hello(hello))) = hello else { return };
+    let (ours, has_asked) = (membership.cluster_id(), !membership.unknown_addresses().is_empty());
+    let answer = PeerMessage::Hello(membership.hello(false, false));
+    drop(membership);
+    if hello.answer_wanted {
+        shared.probe(&hello.member.peer_addr, &answer);
+    } else if has_asked && !shared.serving.get() {
+        let address = hello.member.peer_addr;
+        shared.halt(HaltReason::Excluded(format!("the data directory belongs to cluster {ours}, but {address} of --join to cluster {cluster}: join with an empty directory")));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -20,7 +21,7 @@ use crate::raft::{
 use crate::recovery::health::ReplicaHealth;
 use crate::replica::machine::Machine;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
-use crate::shard::map::FIRST_EPOCH;
+
 use crate::step::Mutex;
 use crate::storage::log::LogPosition;
 use crate::storage::port::StorageError;
@@ -40,14 +41,18 @@ pub(super) struct ShardHost {
     pub(super) flush_wanted: Cell<bool>,
     /// A copy of the store is being fetched. The log is not purged meanwhile.
     pub(super) repairing: Cell<bool>,
-    /// Whether a task changes the members of the group.
+    /// Whether a task changes the members of the group, or splits the shard.
     pub(super) moving: Cell<bool>,
-    /// The last measured size of the store in bytes.
+    /// The last measured size of the store in bytes. `None` while it contains the rows of another shard.
     pub(super) bytes: Cell<Option<u64>>,
+    /// The applied index at that time.
+    pub(super) measured_at: Cell<u64>,
+    /// The size at which no border for a split was found.
+    pub(super) indivisible: Cell<Option<u64>>,
 }
 
 /// Opens a shard's replica from its store and its recovered log, and adds it to the node. An incomplete store is cleared
-/// and rebuilt from another replica.
+/// and rebuilt from another replica. For `newborn` see [`GroupConfig::newborn`].
 ///
 /// # Errors
 ///
@@ -56,6 +61,7 @@ pub(super) async fn open(
     shared: &Rc<Shared>,
     shard: ShardId,
     recovered: RecoveredLog,
+    newborn: Option<Duration>,
 ) -> Result<Rc<ShardHost>, HaltReason> {
     let damaged = |reason: String| HaltReason::DataDirectory(format!("{shard}: {reason}"));
     let store = OutboxStore { outbox: shared.outbox.clone(), shard, condition: Rc::default() };
@@ -78,8 +84,8 @@ pub(super) async fn open(
         }
     };
     let faults = shared.config.faults.clone();
-    let machine = Machine::load(shard, FIRST_EPOCH, &pairs, faults.clone())
-        .map_err(|error| damaged(error.to_string()))?;
+    let machine =
+        Machine::load(shard, &pairs, faults.clone()).map_err(|error| damaged(error.to_string()))?;
     machine.dead_versions().clean_after(shared.config.versions_min);
     let flushed = Rc::new(RefCell::new(if store.condition.is_detached.get() {
         start_of_log(shared, &recovered)
@@ -90,7 +96,7 @@ pub(super) async fn open(
     let machine =
         ShardMachine { shard, machine, store: store.clone(), scrubber, replacing, flushed, faults };
     let machine = Rc::new(machine);
-    let group = open_group(shared, &machine, recovered).map_err(damaged)?;
+    let group = open_group(shared, &machine, recovered, newborn).map_err(damaged)?;
     let Some(txns) = shared.txns.borrow().clone() else {
         return Err(damaged("opened before the node has a cluster".to_owned()));
     };
@@ -102,26 +108,14 @@ pub(super) async fn open(
         cluster: txns.oracle().clone(),
     };
     let replica = Replica::new(ports, replica_config(shared));
-    let (flushing, collecting, repairing, flush_wanted, moving, bytes) = Default::default();
-    let host = Rc::new(ShardHost {
-        shard,
-        group,
-        replica,
-        store,
-        machine,
-        flushing,
-        collecting,
-        repairing,
-        flush_wanted,
-        moving,
-        bytes,
-    });
+    let host = ShardHost::new(group, replica, machine);
     add(shared, &host);
     Ok(host)
 }
 
 fn add(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     watch_backlog(host);
+    super::split::watch(shared, host);
     watch_leader(shared, host);
     shared.hosts.borrow_mut().insert(host.shard, Rc::clone(host));
     let earlier = Incarnation(shared.incarnation.get().0.saturating_sub(1));
@@ -209,6 +203,7 @@ fn open_group(
     shared: &Rc<Shared>,
     machine: &Rc<ShardMachine>,
     recovered: RecoveredLog,
+    newborn: Option<Duration>,
 ) -> Result<RaftGroup, String> {
     let config = GroupConfig {
         election_timeout_ms: shared.config.election_timeout_ms,
@@ -220,6 +215,7 @@ fn open_group(
             transfer_bytes: shared.config.log_transfer_bytes,
         },
         lease_reads: shared.config.lease_reads,
+        newborn,
         faults: shared.config.faults.clone(),
         ..GroupConfig::new(machine.shard, shared.me(), shared.incarnation.get())
     };
@@ -283,6 +279,35 @@ fn watch_verdicts(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 }
 
 impl ShardHost {
+    fn new(group: RaftGroup, replica: Rc<Replica>, machine: Rc<ShardMachine>) -> Rc<Self> {
+        let (
+            flushing,
+            collecting,
+            repairing,
+            flush_wanted,
+            moving,
+            bytes,
+            measured_at,
+            indivisible,
+        ) = Default::default();
+        let (shard, store) = (machine.shard, machine.store.clone());
+        Rc::new(Self {
+            shard,
+            group,
+            replica,
+            store,
+            machine,
+            flushing,
+            collecting,
+            repairing,
+            flush_wanted,
+            moving,
+            bytes,
+            measured_at,
+            indivisible,
+        })
+    }
+
     /// Makes all entries that are applied now durable in the store, then lets the log purge them. Does nothing while
     /// an earlier flush is running.
     ///

@@ -3,7 +3,7 @@
 //! The node asks any member. That member adds it to the topology and returns its id. The request may be repeated,
 //! because it contains the random id of the directory.
 //!
-//! The node may have the name or the address of a member that is silent. It then replaces that member, but with a new
+//! The node may have the name of a member that is silent. It then replaces that member, but with a new
 //! id: it has none of the votes and entries that the member has promised to keep.
 
 use std::collections::BTreeMap;
@@ -140,6 +140,12 @@ fn replaced_by(
                 let why =
                     format!("the running node {id} at {address} has the same number or address");
                 return Err(refused(why));
+            }
+            if id.machine_number() != machine && member.state < NodeState::Leaving {
+                let number = id.machine_number();
+                return Err(refused(format!(
+                    "{address} is the address of {id}: replace it with --node-id {number}, or remove it first"
+                )));
             }
             replaced.push(id);
         } else if id.machine_number().abs_diff(machine).is_multiple_of(1 << MACHINE_BITS) {

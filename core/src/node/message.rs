@@ -9,13 +9,16 @@ use super::repair::{CopyChunk, CopyPosition};
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format::{self, ClusterVersion};
 use crate::base::id::{ClusterId, NodeId, ShardId};
+use crate::base::timestamp::Timestamp;
 use crate::raft::message::RaftMessage;
 use crate::recovery::health::HealthReport;
 use crate::replica::error::ReplicaError;
 use crate::replica::lock::GrantedLocks;
 use crate::replica::request::{ShardRequest, ShardResponse};
 use crate::shard::topology::{Member, NodeRecord, Topology};
+use crate::sql::statement::activity::{InterruptOrder, SessionView};
 use crate::storage::log::LogPosition;
+use crate::txn::stale::ReadableShards;
 
 /// Introduces the sender. Nodes exchange it before other messages, because at first they have only addresses.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -63,6 +66,17 @@ pub struct ReplicaOrder {
     pub term: u64,
     /// The committed membership that contains the receiver, or lacks it.
     pub membership: LogPosition,
+}
+
+/// What a node sends to all others once a second, for stale reads.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ClosedReport {
+    /// The timestamp that the sender has closed.
+    pub at: Timestamp,
+    /// The shards in which it has closed it, each with the index that a replica must have applied.
+    pub indexes: Vec<(ShardId, u64)>,
+    /// The timestamps at which the sender's replicas can read.
+    pub readable: ReadableShards,
 }
 
 /// One message between nodes.
@@ -125,6 +139,22 @@ pub enum PeerMessage {
     RemoveReplica(ReplicaOrder),
     /// The leader of a shard in a term sends its locks to its successor.
     Locks(ShardId, u64, GrantedLocks),
+    /// The sender's closed timestamp. This and the following messages need [`ClusterVersion::SPLITS`].
+    Closed(Box<ClosedReport>),
+    /// Requests the sessions of the receiver.
+    SessionsWanted {
+        /// Number of the request, unique for the sender.
+        id: u64,
+    },
+    /// The answer to `SessionsWanted`.
+    SessionsKnown {
+        /// Number of the request.
+        id: u64,
+        /// The sessions.
+        sessions: Vec<SessionView>,
+    },
+    /// Interrupts a session of the receiver.
+    Interrupt(InterruptOrder),
 }
 
 impl PeerMessage {

@@ -6,10 +6,12 @@
 //! - `boot`: recovery of the data directory, start of the shards
 //! - `found`, `membership`, `identity`: creation of a cluster, its members, their durable records
 //! - `topology`, `join`, `moves`, `replicas`, `leaders`: changes of the nodes, the replicas and the leaders
+//! - `split`, `oversize`: splits of shards, and their causes
+//! - `closing`: closed timestamps for stale reads
 //! - `host`: one shard's replica with its store, Raft group and state machine
 //! - `duties`, `budgets`, `fences`, `collect`, `places`: periodic tasks
 //! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
-//! - `peers`, `message`, `frame`, `window`: messages between nodes
+//! - `peers`, `message`, `frame`, `window`, `questions`: messages between nodes
 //! - `sessions`: SQL clients
 //! - [`admin`]: calls from operators
 //! - `outbox`: collects the effects of one input
@@ -18,6 +20,7 @@
 pub mod admin;
 mod boot;
 mod budgets;
+mod closing;
 mod collect;
 pub mod config;
 mod duties;
@@ -37,13 +40,16 @@ mod moves;
 #[expect(clippy::module_inception, reason = "the file contains the type `Node`")]
 pub mod node;
 mod outbox;
+mod oversize;
 mod peers;
 mod places;
+mod questions;
 pub mod repair;
 mod replicas;
 mod scrub;
 mod sessions;
 mod shared;
+mod split;
 mod topology;
 mod window;
 mod wiring;

@@ -12,14 +12,15 @@ use super::leaders::hand_over;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{repair, scrub};
-use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::NodeId;
+use crate::base::id::SYSTEM_SHARD;
 use crate::base::time::Mono;
 use crate::bug;
 use crate::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
 use crate::recovery::error::{Problem, RecoveryStrategy};
 use crate::recovery::health::{HEALTH_EVERY, HealthChecker, HealthReport, SpaceLevel};
 use crate::shard::topology::Topology;
+use crate::sql::session::majority::no_majority;
 use crate::step::Mutex;
 use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 
@@ -27,7 +28,6 @@ use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
 const LAG_MAX: u64 = 64;
 /// For so long after a disk was full, space is freed at once until all disks are below the first watermark.
 const SPACE_RECOVERY: Duration = Duration::from_secs(60);
-const NO_MAJORITY: &str = "no majority of the replicas is reachable";
 
 /// The alarm lasts so long after the last panic of a statement.
 const PANIC_ALARM: std::time::Duration = std::time::Duration::from_secs(600);
@@ -156,7 +156,7 @@ fn update_service(shared: &Shared, lacks_majority: bool) {
         return;
     }
     if lacks_majority {
-        instance.refuse(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, NO_MAJORITY));
+        instance.refuse(no_majority());
     } else {
         instance.accept();
     }
@@ -177,8 +177,13 @@ fn examine_peers(shared: &Shared, topology: &Topology, problems: &mut Problems) 
         }
     }
     let is_live = |node| !problems.contains_key(&Problem::Unreachable(node));
+    if let (Some(source), Some(system)) =
+        (&*shared.txns.borrow(), topology.shards.get(&SYSTEM_SHARD))
+    {
+        source.set_lacks_majority(!system.has_majority(is_live));
+    }
     if !topology.shards.values().all(|shard| shard.has_majority(is_live)) {
-        problems.insert(Problem::NoQuorum, NO_MAJORITY.to_owned());
+        problems.insert(Problem::NoQuorum, no_majority().into_fields().message);
     }
     let health = shared.recovery.health.borrow();
     if health.is_slow() {
@@ -277,6 +282,9 @@ fn examine_replica(shared: &Shared, host: &ShardHost, voters: usize, problems: &
             shared.halt(HaltReason::DataDirectory(context.clone()));
         }
         problems.insert(Problem::Damaged(shard), context);
+    }
+    if host.indivisible.get().is_some() {
+        problems.insert(Problem::Indivisible(shard), format!("{shard} is too large, and cannot be split: nearly all its rows have the same sharding key"));
     }
     if let Some((_, reason)) = better_leader(shared, host) {
         problems.insert(Problem::UnfitLeader(shard), format!("the leader of {shard} {reason}"));

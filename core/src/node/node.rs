@@ -19,7 +19,9 @@ use super::sessions::Sessions;
 use super::shared::Shared;
 use super::{boot, monitor};
 use super::{frame, peers};
+use crate::base::id::SYSTEM_SHARD;
 use crate::base::id::{NodeId, SessionId, ShardId};
+use crate::base::key::HashRange;
 use crate::base::limit;
 use crate::base::rng::Rng;
 use crate::base::time::{Deadline, Mono, Now};
@@ -150,6 +152,19 @@ impl Node {
     /// Returns the newest topology that this node has, for the simulator's checks.
     pub fn topology(&self) -> Rc<Topology> {
         self.shared.topology()
+    }
+
+    /// Returns the hashes of a data shard, for the simulator's checks.
+    pub fn hashes(&self, shard: ShardId) -> Option<HashRange> {
+        let inherited =
+            self.shared.host(shard).and_then(|host| host.machine.machine.inherited_hashes());
+        let mapped = || self.shared.txns.borrow().as_ref()?.router().cache().map().hashes(shard);
+        inherited.or_else(mapped).filter(|_| shard != SYSTEM_SHARD)
+    }
+
+    /// Whether a replica leads its shard and serves requests, for the simulator's checks.
+    pub fn is_serving(&self, shard: ShardId) -> bool {
+        self.shared.host(shard).is_some_and(|host| host.replica.is_serving())
     }
 
     /// Whether the store of a shard waits for a repair.

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::closing;
 use super::effect::LogLevel;
 use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
@@ -17,11 +18,18 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
     if !shared.awake.get() {
         return;
     }
-    let PeerFrame { protocol, cluster, from, incarnation, to, number, messages } = frame;
+    let PeerFrame { protocol, cluster, from, incarnation, to, number, .. } = frame;
     if !PEER_MESSAGE.supports(protocol) {
         let ours = PEER_MESSAGE.version;
         let message = format!("{from} uses peer protocol {protocol}, this node {ours}");
         return shared.log(LogLevel::Warn, message);
+    }
+    let ours = shared.membership.borrow().cluster_id();
+    if cluster != ours
+        && cluster != ClusterId::default()
+        && (ours != ClusterId::default() || shared.config.single_node)
+    {
+        return found::handle_stranger(shared, &frame);
     }
     if to != NodeId::default() && to != shared.me() {
         if to.machine_number() == shared.me().machine_number() {
@@ -29,11 +37,8 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         }
         return shared.log(LogLevel::Warn, format!("{from} sent a frame for {to} to this node"));
     }
-    let ours = shared.membership.borrow().cluster_id();
     let hello_only = cluster != ours || ours == ClusterId::default() || number == 0;
-    if cluster != ours && cluster != ClusterId::default() && ours != ClusterId::default() {
-        return shared.log(LogLevel::Warn, format!("{from} belongs to another cluster: {cluster}"));
-    }
+
     let now = shared.step.now().mono;
     // A node with an empty directory may have the name of a member.
     let is_applicant = cluster != ours && cluster == ClusterId::default();
@@ -45,7 +50,7 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         peer.heard = Some(now);
         peer.breaker.succeeded();
     }
-    for bytes in messages {
+    for bytes in frame.messages {
         match PeerMessage::decode(&bytes) {
             Ok(PeerMessage::Hello(hello)) => handle_hello(shared, from, &hello),
             Ok(PeerMessage::Found(record)) => found::handle_found(shared, from, *record),
@@ -143,6 +148,24 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
             shared.send(from, &PeerMessage::StatusKnown { id, status });
         }
         PeerMessage::StatusKnown { id, status } => shared.status_requests.answered(id, status),
+        PeerMessage::Closed(report) => closing::receive(shared, from, *report),
+        PeerMessage::SessionsWanted { id } => {
+            let sessions = shared
+                .instance
+                .borrow()
+                .as_ref()
+                .map(|instance| instance.sessions())
+                .unwrap_or_default();
+            shared.send(from, &PeerMessage::SessionsKnown { id, sessions });
+        }
+        PeerMessage::SessionsKnown { id, sessions } => {
+            shared.session_requests.answered(id, sessions)
+        }
+        PeerMessage::Interrupt(interruption) => {
+            if let Some(instance) = &*shared.instance.borrow() {
+                shared.step.urgently(|| instance.interrupt(interruption));
+            }
+        }
     }
 }
 

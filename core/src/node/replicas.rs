@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::boot::RecoveredGroups;
 use super::effect::LogLevel;
 use super::host::{self, ShardHost};
+use super::identity::Identity;
 use super::message::ReplicaOrder;
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
@@ -45,8 +46,13 @@ impl LocalReplicas {
     }
 
     /// Whether an order may be obeyed now. If so, others for the shard are ignored until it is done.
-    fn begin(&self, shard: ShardId) -> bool {
+    pub(super) fn begin(&self, shard: ShardId) -> bool {
         self.are_open.get() && self.changing.borrow_mut().insert(shard)
+    }
+
+    /// Ends what [`Self::begin`] has allowed.
+    pub(super) fn end(&self, shard: ShardId) {
+        self.changing.borrow_mut().remove(&shard);
     }
 }
 
@@ -81,6 +87,25 @@ pub(super) fn without_removed(
     groups
 }
 
+/// Removes the stores of children whose creation was not completed before the last stop.
+pub(super) fn drop_unfinished(
+    shared: &Shared,
+    identity: &Identity,
+    groups: &RecoveredGroups,
+    stores: &[ShardId],
+) {
+    let Some(cluster) = &identity.cluster else { return };
+    for shard in stores
+        .iter()
+        .copied()
+        .filter(|shard| cluster.data_shards < shard.0 && !shared.replicas.is_removed(*shard))
+    {
+        if groups.get(&shard).is_none_or(|group| group.vote.is_none()) {
+            drop(shared.outbox.ask(|token| StorageEffect::Drop(token, shard)));
+        }
+    }
+}
+
 /// Creates an empty replica, unless this node has one. It votes only after it has caught up with a leader.
 pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     let ReplicaOrder { shard, term, membership } = order;
@@ -88,7 +113,13 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     // B88: a tombstone does not keep the vote.
     let last = bug!(shared.config.faults, 88, None::<(Ballot, u64)>, last);
     let is_late = last.is_some_and(|(vote, since)| term < vote.term || membership.index <= since);
-    let is_possible = shared.topology().shards.contains_key(&shard) && 0 < membership.index;
+    let topology = shared.topology();
+    // The replica of the parent is about to create this one, without a transfer of its rows.
+    let is_expected = topology
+        .splits
+        .iter()
+        .any(|split| split.ids().contains(&shard) && shared.host(split.parent).is_some());
+    let is_possible = topology.shards.contains_key(&shard) && !is_expected && 0 < membership.index;
     if is_late || !is_possible || shared.host(shard).is_some() || !shared.replicas.begin(shard) {
         return;
     }
@@ -102,11 +133,11 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
         shared.persist(shard, vec![LogRecord::GroupRemoved, vote, suspect]).await;
         shared.replicas.tombstones.borrow_mut().remove(&shard);
         let log = RecoveredLog { vote: Some(ballot), suspect: true, record, ..Default::default() };
-        match host::open(&shared, shard, log).await {
+        match host::open(&shared, shard, log, None).await {
             Ok(_) => shared.log(LogLevel::Info, format!("{shard}: replica created")),
             Err(reason) => shared.halt(reason),
         }
-        shared.replicas.changing.borrow_mut().remove(&shard);
+        shared.replicas.end(shard);
     });
 }
 
@@ -114,19 +145,28 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
 pub(super) fn remove(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     let ReplicaOrder { shard, term, membership } = order;
     let host = shared.host(shard).filter(|host| host.group.is_excluded_at(membership));
-    let Some(host) = host.filter(|_| shared.replicas.begin(shard)) else { return };
+    if let Some(host) = host {
+        discard(shared, host, Ballot { term, node: leader, committed: true }, membership.index);
+    }
+}
+
+/// Removes a replica. Its tombstone keeps at least this vote, and refuses the orders up to the index `since`.
+pub(super) fn discard(shared: &Rc<Shared>, host: Rc<ShardHost>, least: Ballot, since: u64) {
+    let shard = host.shard;
+    if !shared.replicas.begin(shard) {
+        return;
+    }
     shared.hosts.borrow_mut().remove(&shard);
     let shared = Rc::clone(shared);
     shared.step.clone().spawn_detached(async move {
         quiesce(&shared, &host).await;
-        let own = host.group.retire().await.filter(|own| term < own.term);
-        let ballot = own.unwrap_or(Ballot { term, node: leader, committed: true });
+        let ballot = host.group.retire().await.filter(|own| least.term < own.term).unwrap_or(least);
         drop(host);
-        shared.persist(shard, tombstone(ballot, membership.index)).await;
-        shared.replicas.tombstones.borrow_mut().insert(shard, (ballot, membership.index));
+        shared.persist(shard, tombstone(ballot, since)).await;
+        shared.replicas.tombstones.borrow_mut().insert(shard, (ballot, since));
         drop_store(&shared, shard).await;
         shared.log(LogLevel::Info, format!("{shard}: replica removed"));
-        shared.replicas.changing.borrow_mut().remove(&shard);
+        shared.replicas.end(shard);
     });
 }
 
@@ -145,19 +185,27 @@ async fn quiesce(shared: &Shared, host: &ShardHost) {
     }
 }
 
-async fn drop_store(shared: &Shared, shard: ShardId) {
+/// Removes the files of a store.
+pub(super) async fn drop_store(shared: &Shared, shard: ShardId) {
     let store = OutboxStore { outbox: shared.outbox.clone(), shard, condition: Rc::default() };
     if let Err(error) = store.perform(StorageEffect::Drop).await {
         shared.log(LogLevel::Warn, format!("{shard}: cannot remove the store: {error}"));
     }
 }
 
-/// Measures the stores of all replicas, one after the other.
-pub(super) async fn measure(shared: &Shared) {
+/// Measures the stores of the replicas that have changed, or of all, one after the other.
+pub(super) async fn measure(shared: &Shared, all: bool) {
     for host in shared.all_hosts() {
-        let measured = shared.outbox.ask(|token| StorageEffect::Measure(token, host.shard));
-        if let Ok(StorageEvent::Measured(_, Ok(bytes))) = measured.await {
-            host.bytes.set(Some(bytes));
+        let is_due =
+            all || host.bytes.get().is_none() || host.measured_at.get() != host.applied_index();
+        if host.machine.machine.untrimmed_hashes().is_some() {
+            host.bytes.set(None);
+        } else if is_due {
+            host.measured_at.set(host.applied_index());
+            let measured = shared.outbox.ask(|token| StorageEffect::Measure(token, host.shard));
+            if let Ok(StorageEvent::Measured(_, Ok(bytes))) = measured.await {
+                host.bytes.set(Some(bytes));
+            }
         }
     }
 }

@@ -19,6 +19,7 @@ use super::shared::Shared;
 use super::wiring::store::OutboxStore;
 use crate::base::error::SqlError;
 use crate::base::id::{NodeId, ShardId, Token};
+use crate::base::key::HashRange;
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
 use crate::recovery::health::{HealthChecker, ReplicaHealth};
@@ -81,12 +82,12 @@ impl Scrubber {
         self.result.set(None);
     }
 
-    /// Pins the store and starts to read it.
+    /// Pins the store and starts to read it. The checksum covers the versions of these hashes that the threshold keeps.
     pub(super) fn begin(
         self: &Rc<Self>,
         store: &OutboxStore,
         order: ScrubOrder,
-        threshold: Timestamp,
+        counted: (Timestamp, HashRange),
     ) {
         self.reset();
         self.last.set(Some(self.step.now().mono));
@@ -97,14 +98,19 @@ impl Scrubber {
             StorageEffect::OpenSnapshot(token, store.shard)
         }));
         let task = self.step.spawn(async move {
-            let sum = me.read(pin, order.is_urgent, threshold).await;
+            let sum = me.read(pin, order.is_urgent, counted).await;
             me.result.set(sum.map(|sum| (order.id, sum)));
         });
         *self.task.borrow_mut() = Some(task);
     }
 
     /// The node examines all errors of stores for damage, so they only end the scrub here.
-    async fn read(&self, pin: Pin, is_urgent: bool, threshold: Timestamp) -> Option<u64> {
+    async fn read(
+        &self,
+        pin: Pin,
+        is_urgent: bool,
+        (threshold, hashes): (Timestamp, HashRange),
+    ) -> Option<u64> {
         let (store, mut checksum) = (pin.0.clone(), RowChecksum::default());
         loop {
             if !is_urgent {
@@ -120,7 +126,7 @@ impl Scrubber {
             if pairs.is_empty() {
                 break;
             }
-            checksum.add(&pairs, threshold);
+            checksum.add(&pairs, threshold, hashes);
         }
         drop(pin);
         store

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::admin::StatusRequests;
+use super::admin::ClusterStatus;
 use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
@@ -18,6 +18,7 @@ use super::membership::Membership;
 use super::message::PeerMessage;
 use super::monitor::Recovery;
 use super::outbox::Outbox;
+use super::questions::Questions;
 use super::replicas::LocalReplicas;
 use super::wiring::calls::PendingCalls;
 use crate::base::format::PEER_MESSAGE;
@@ -25,6 +26,7 @@ use crate::base::id::{Incarnation, NodeId, ShardId};
 use crate::base::rng::Rng;
 use crate::shard::topology::Topology;
 use crate::sql::session::instance::Instance;
+use crate::sql::statement::activity::SessionView;
 use crate::step::StepHandle;
 use crate::step::channel::oneshot;
 use crate::storage::log::{LogRecord, NODE};
@@ -42,7 +44,8 @@ pub(super) struct Shared {
     pub(super) membership: RefCell<Membership>,
     pub(super) hosts: RefCell<BTreeMap<ShardId, Rc<ShardHost>>>,
     pub(super) calls: PendingCalls,
-    pub(super) status_requests: StatusRequests,
+    pub(super) status_requests: Questions<ClusterStatus>,
+    pub(super) session_requests: Questions<Vec<SessionView>>,
     /// Creates transactions. `None` until this node belongs to a cluster.
     pub(super) txns: RefCell<Option<Rc<TxnSource>>>,
     pub(super) instance: RefCell<Option<Rc<Instance>>>,

@@ -26,7 +26,7 @@ use crate::txn::error::TxnError;
 /// Attempts of one change. Each one fails only if another change succeeds.
 const TRIES_MAX: usize = 256;
 const MAINTAIN_EVERY: Duration = Duration::from_millis(500);
-/// The stores are measured once in so many rounds.
+/// The stores that have changed are measured once in so many rounds.
 const MEASURE_ROUNDS: u64 = 4;
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -62,9 +62,7 @@ pub(super) fn adopt(shared: &Rc<Shared>, topology: Rc<Topology>) {
         shared.outbox.append(NODE, [meta(KEY_VERSION, &topology.version)], None);
     }
     shared.topology.replace(Rc::clone(&topology));
-    source.router().cache().set_replicas(|shard| {
-        topology.shards.get(&shard).into_iter().flat_map(|record| record.holders()).collect()
-    });
+    source.router().cache().follow(&topology);
     if shared.membership.borrow_mut().follow(&topology, shared.step.now().mono) {
         shared.publish_addresses();
     }
@@ -182,11 +180,8 @@ pub(super) async fn maintain(shared: Rc<Shared>) {
     for round in 0_u64.. {
         let earlier = shared.topology().revision;
         shared.step.sleep(MAINTAIN_EVERY).await;
-        // Sizes decide only if there is a choice of nodes.
-        let has_choice =
-            usize::from(shared.topology().factor) < shared.topology().members().count();
-        if round % (if has_choice { MEASURE_ROUNDS } else { 16 * MEASURE_ROUNDS }) == 0 {
-            replicas::measure(&shared).await;
+        if round % MEASURE_ROUNDS == 0 {
+            replicas::measure(&shared, round % (16 * MEASURE_ROUNDS) == 0).await;
         }
         let topology = shared.topology();
         for (node, _) in

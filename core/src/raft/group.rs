@@ -56,6 +56,8 @@ pub struct GroupConfig {
     pub log_budget: LogBudget,
     /// Whether the leader may serve reads under its lease. Otherwise every read waits for a quorum.
     pub lease_reads: bool,
+    /// Set if the group has just been created with a vote for no node. It starts no election by itself for this time.
+    pub newborn: Option<Duration>,
     /// Planted bugs for tests. Empty in production.
     pub faults: Faults,
 }
@@ -76,6 +78,7 @@ impl GroupConfig {
                 transfer_bytes: limit::LOG_TRANSFER_BYTES_MAX,
             },
             lease_reads: true,
+            newborn: None,
             faults: Faults::default(),
         }
     }
@@ -135,6 +138,8 @@ pub(super) struct Inner {
     pub(super) machine: MachineAdapter,
     pub(super) peers: Rc<Peers>,
     pub(super) gate: VoteGate,
+    /// No election starts by itself before this time.
+    pub(super) stands_from: Mono,
     pub(super) incoming: RefCell<Incoming>,
     pub(super) server: watch::Receiver<RaftServerMetrics<TypeConfig>>,
     pub(super) data: watch::Receiver<RaftDataMetrics<TypeConfig>>,
@@ -198,14 +203,12 @@ impl RaftGroup {
         let raft_config = Arc::new(config.raft_config()?);
         let faults = config.faults.clone();
         // Without a recovered vote, this node has neither voted nor acknowledged a leader before.
-        let may_have_promised = recovered.vote.is_some();
+        let may_have_promised = recovered.vote.is_some() && config.newborn.is_none();
         let suspect = bug!(faults, 36, false, recovered.suspect);
         let log = LogHandle::new(config.group, faults.clone(), ports.log.clone(), recovered)?;
         log.follow_store(ports.machine.applied().position);
-        let members = log
-            .borrow()
-            .last_membership()
-            .unwrap_or_else(|| ports.machine.applied().membership.membership);
+        let stored = || ports.machine.applied().membership.membership;
+        let members = log.borrow().last_membership().unwrap_or_else(stored);
         let sole_voter = members.is_sole_voter(config.node);
         let gate = VoteGate::new(step.now().mono, config.lease(), may_have_promised && !sole_voter);
         if suspect && !sole_voter {
@@ -242,6 +245,7 @@ impl RaftGroup {
             data: raft.data_metrics(),
             raft: Some(raft),
             budget: Cell::new(config.log_budget),
+            stands_from: step.now().mono + config.newborn.unwrap_or_default(),
             config,
             step: step.clone(),
             log,

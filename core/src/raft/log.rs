@@ -302,6 +302,11 @@ impl LogHandle {
         self.write(vec![LogRecord::Vote(vote)], durable);
     }
 
+    /// The term of the last vote that was passed to the sink.
+    pub(super) fn written_term(&self) -> u64 {
+        self.0.written.get().map_or(0, |vote| vote.term)
+    }
+
     /// The index of the membership for which the replica was created. 0 if `init` has created it.
     pub(super) fn since(&self) -> u64 {
         self.0.record.borrow().since

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::errors::{InitializeError, RaftError as OpenraftError};
@@ -15,6 +16,9 @@ use super::status::{Changes, RaftStatus, Role};
 use super::types::RaftStoredMembership;
 use crate::base::id::NodeId;
 use crate::storage::log::{LogEntry, LogPosition};
+
+/// Pause between two pre-votes of [`RaftGroup::campaign`].
+const CAMPAIGN_EVERY: Duration = Duration::from_millis(15);
 
 impl RaftGroup {
     /// Creates the group with these members, as its first log entry. The group must not have any state. Each of
@@ -44,6 +48,22 @@ impl RaftGroup {
         self.start(async move {
             // It fails only if the group has stopped.
             let _ = raft.trigger().transfer_leader(to).await;
+        });
+    }
+
+    /// Tries to become the first leader of a newborn group. The term rises only after a majority has granted a pre-vote, so
+    /// the other replicas may be created later.
+    pub fn campaign(&self) {
+        let (weak, step, term) = (Rc::downgrade(&self.0), self.0.step.clone(), self.term());
+        self.start(async move {
+            while let Some(group) = weak.upgrade().map(Self)
+                && step.now().mono < group.0.stands_from
+                && group.0.log.written_term() == term
+                && group.raft().trigger().elect(true).await.is_ok()
+            {
+                drop(group);
+                step.sleep(CAMPAIGN_EVERY).await;
+            }
         });
     }
 

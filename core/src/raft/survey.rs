@@ -121,7 +121,8 @@ impl RaftGroup {
         }
         self.raft().runtime_config().elect(false);
         let (weak, step) = (Rc::downgrade(&self.0), self.0.step.clone());
-        let (until, pause) = (self.0.gate.start_until(), self.config().heartbeat_ms);
+        let (until, pause) =
+            (self.0.gate.start_until().max(self.0.stands_from), self.config().heartbeat_ms);
         self.0.step.spawn_detached(async move {
             step.sleep_until(until).await;
             while weak.upgrade().is_some_and(|inner| inner.log.is_new()) {
@@ -135,7 +136,9 @@ impl RaftGroup {
 
     fn may_stand(&self) -> bool {
         let has_waited = self.0.gate.start_until() <= self.0.step.now().mono;
-        self.is_whole() && bug!(self.0.config.faults, 42, true, has_waited)
+        self.is_whole()
+            && self.0.stands_from <= self.0.step.now().mono
+            && bug!(self.0.config.faults, 42, true, has_waited)
     }
 
     /// Allows this node to vote again, after it has recovered all entries that it may have acknowledged.

@@ -77,6 +77,8 @@ pub enum Problem {
     InvalidConfiguration,
     /// A statement has panicked recently.
     StatementPanic,
+    /// The shard is too large, and one hash has nearly all its bytes.
+    Indivisible(ShardId),
 }
 
 /// What a node does about a problem.
@@ -113,6 +115,7 @@ impl DatabaseError {
             | Problem::WritesRefused
             | Problem::DiskStalled
             | Problem::Damaged(_)
+            | Problem::Indivisible(_)
             | Problem::Diverged(_) => ErrorFamily::Storage,
             Problem::Slow | Problem::UnfitLeader(_) | Problem::NoQuorum => ErrorFamily::Consensus,
             Problem::Unreachable(_) => ErrorFamily::Network,
@@ -133,6 +136,7 @@ impl DatabaseError {
             | Problem::Diverged(_)
             | Problem::Unreachable(_)
             | Problem::NoQuorum
+            | Problem::Indivisible(_)
             | Problem::StatementPanic
             | Problem::InvalidConfiguration => RecoveryStrategy::Wait,
         }

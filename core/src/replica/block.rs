@@ -58,14 +58,14 @@ impl Replica {
                 return Ok(ShardResponse::Block(rows, resume));
             }
         }
-        Ok(match self.scan(body).await? {
-            ShardResponse::Rows { rows, resume, .. } => {
-                let mut packer = Packer::default();
-                rows.iter()
-                    .for_each(|(key, version)| packer.put([&key.0, &[]], [&version.value, &[]]));
-                ShardResponse::Block(packer.take(), resume.map(|rest| rest.start))
-            }
-            other => other,
-        })
+        self.scan(body).await.map(as_block)
     }
+}
+
+/// Converts the response to a scan into that to `Block`.
+pub(super) fn as_block(response: ShardResponse) -> ShardResponse {
+    let ShardResponse::Rows { rows, resume, .. } = response else { return response };
+    let mut packer = Packer::default();
+    rows.iter().for_each(|(key, version)| packer.put([&key.0, &[]], [&version.value, &[]]));
+    ShardResponse::Block(packer.take(), resume.map(|rest| rest.start))
 }

@@ -1,8 +1,8 @@
 //! Commands: the contents of a shard's log entries.
 //!
 //! One log entry holds one [`Command`]. Its parts come from requests that were proposed together. The leader
-//! evaluates them before it proposes the command. Applying a command checks only that term and epoch are still those
-//! of the evaluation.
+//! evaluates them before it proposes the command. Applying a command checks only that the term is still that
+//! of the evaluation, and that the shard is not retired.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, TableId, TxnId};
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
 use crate::raft::{ApplyEntry, ApplyPayload};
+use crate::shard::split::Split;
 use crate::storage::packed::PackedPairs;
 
 /// One log entry of a shard.
@@ -22,7 +23,7 @@ use crate::storage::packed::PackedPairs;
 pub struct Command {
     /// The term in which the leader evaluated the command.
     pub term: u64,
-    /// The shard's epoch at the evaluation.
+    /// Not used.
     pub epoch: Epoch,
     /// The parts in the order of their application. All are applied or none.
     pub parts: Vec<Part>,
@@ -132,6 +133,8 @@ pub enum Part {
     Scrub(ScrubOrder),
     /// Replaces the topology by this encoded one, if it is the next revision. For the system shard.
     Topology(Bytes),
+    /// Retires the shard. Later commands have no effect, and each replica creates replicas of the children.
+    Retire(Split),
 }
 
 /// One version to write.
@@ -166,6 +169,7 @@ impl Part {
             | Self::NodeDead { .. }
             | Self::Settle { .. }
             | Self::Scrub(_)
+            | Self::Retire(_)
             | Self::RaiseThreshold { .. }
             | Self::RemovePlace { .. } => 64,
         }
@@ -175,9 +179,13 @@ impl Part {
 impl Command {
     /// Encodes the command, in the oldest format that a supported cluster version uses for its parts.
     pub fn encode(&self) -> Bytes {
-        // Only a cluster that has finalized its version changes the topology.
-        let is_new = self.parts.iter().any(|part| matches!(part, Part::Topology(_)));
-        let version = format::COMMAND.version - u8::from(!is_new);
+        // Only a cluster that has finalized its version proposes the newer parts.
+        let needed = |part: &Part| match part {
+            Part::Retire(_) => 7,
+            Part::Topology(_) => 6,
+            _ => 5, // every cluster version has it
+        };
+        let version = self.parts.iter().map(needed).fold(5, u8::max);
         to_versioned(format::Format { version, ..format::COMMAND }, self)
     }
 

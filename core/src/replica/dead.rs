@@ -166,14 +166,14 @@ impl DeadVersions {
             let cleaned = places.iter_mut().filter(|((of, _), _)| *of == family);
             cleaned.for_each(|(_, place)| place.cleaned(threshold, dead_min));
             let span = Span { start: Key::MIN, end: Key(Bytes::from_static(&[0xff; PLACE_BYTES])) };
-            return Some(Collection { family, span, threshold });
+            return Some(Collection { family, span, threshold, hashes: None });
         }
         let is_due = |place: &Place| place.due.is_some_and(|due| due <= threshold);
         let ((family, place), found) = places.iter_mut().find(|(_, place)| is_due(place))?;
         found.cleaned(threshold, dead_min);
         let border = |place: u64| Key(Bytes::copy_from_slice(&place.to_be_bytes()));
         let span = Span { start: border(*place), end: border(place.saturating_add(1)) };
-        Some(Collection { family: *family, span, threshold })
+        Some(Collection { family: *family, span, threshold, hashes: None })
     }
 
     /// Records how many versions remain in the span of a task.

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::id::{Epoch, NodeId};
+use crate::base::id::NodeId;
 use crate::raft::{ProposeError, ReadError};
+use crate::shard::split::Split;
 use crate::storage::port::StorageError;
 
 /// Why a replica did not serve a request. After any error but `Unknown`, the request has written nothing and never
@@ -19,12 +20,9 @@ pub enum ReplicaError {
     /// The leader is new and not ready yet, or the store is temporarily unavailable. Retry soon.
     #[error("leader is not ready")]
     NotReady,
-    /// The caller's shard map is out of date.
-    #[error("shard has epoch {current}")]
-    WrongEpoch {
-        /// The shard's epoch.
-        current: Epoch,
-    },
+    /// The shard was split. Its children have its rows.
+    #[error("{} was split", .0.parent)]
+    Retired(Split),
     /// The caller's table descriptor is older than the shard's fence allows.
     #[error("schema changed")]
     WrongSchema,
@@ -66,7 +64,7 @@ pub enum ReplicaError {
 pub enum Disposition {
     /// Try another node, or the same one a little later.
     RetryElsewhere,
-    /// Reload the shard map and route the request again.
+    /// Update the shard map and route the request again.
     RefreshMap,
     /// Repeat the request at the same node at once.
     AskAgain,
@@ -81,7 +79,7 @@ impl ReplicaError {
     pub const fn disposition(&self) -> Disposition {
         match self {
             Self::NotLeader { .. } | Self::NotReady => Disposition::RetryElsewhere,
-            Self::WrongEpoch { .. } => Disposition::RefreshMap,
+            Self::Retired(_) => Disposition::RefreshMap,
             Self::StillWaiting => Disposition::AskAgain,
             Self::WrongSchema
             | Self::LockTimeout

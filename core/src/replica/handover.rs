@@ -27,6 +27,8 @@ pub(super) struct Handover {
     given: Cell<(u64, NodeId)>,
     /// The term of the last leader that has sent its locks, and these locks.
     received: RefCell<(u64, GrantedLocks)>,
+    /// The term that this replica has given up for a split, and its locks for the children.
+    pub(super) bequeathed: RefCell<(u64, GrantedLocks)>,
 }
 
 impl Handover {

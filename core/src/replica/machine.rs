@@ -9,6 +9,7 @@
 //! * The state in memory is the state that a restart would load once all returned batches are written.
 //! * The applied position never moves back.
 
+use std::cell::OnceCell;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +26,7 @@ use super::spill::{SpillChange, Spills};
 use crate::base::buggify::Faults;
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format;
-use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
+use crate::base::id::{Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::bug;
@@ -34,9 +35,13 @@ use crate::mvcc::version;
 use crate::mvcc::write::put_version;
 use crate::raft::{AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, StoredMembership};
 use crate::shard::topology::Topology;
+use crate::storage::log::LogPosition;
 use crate::storage::port::{Family, WriteBatch, WriteOp};
 
 mod cluster;
+mod split;
+
+pub use split::Retirement;
 
 const APPLIED: &[u8] = b"applied";
 const MEMBERSHIP: &[u8] = b"membership";
@@ -68,6 +73,9 @@ struct Replicated {
     spills: Spills,
     threshold: Timestamp,
     topology: Option<Rc<Topology>>,
+    retirement: Option<Rc<Retirement>>,
+    /// Set if a split has created the shard.
+    inherited: Option<split::Inherited>,
 }
 
 /// Called with each applied decision that an incarnation of a node is dead.
@@ -76,7 +84,7 @@ pub type OnVerdict = Rc<dyn Fn(NodeId, Incarnation)>;
 /// The state machine of one replica.
 pub struct Machine {
     shard: ShardId,
-    epoch: Cell<Epoch>,
+
     faults: Faults,
     state: RefCell<Replicated>,
     newest: RefCell<Newest>,
@@ -85,6 +93,7 @@ pub struct Machine {
     /// The newest applied commit that has given a row another key.
     pub(super) last_move: Cell<Timestamp>,
     on_verdict: RefCell<Option<OnVerdict>>,
+    on_retirement: OnceCell<Box<dyn Fn()>>,
 }
 
 impl fmt::Debug for Machine {
@@ -101,13 +110,12 @@ impl Machine {
     /// [`CodecError`] if a pair cannot be decoded. The replica must then be rebuilt.
     pub fn load(
         shard: ShardId,
-        epoch: Epoch,
         pairs: &[(Bytes, Bytes)],
         faults: Faults,
     ) -> Result<Rc<Self>, CodecError> {
         Ok(Rc::new(Self {
             shard,
-            epoch: Cell::new(epoch),
+
             faults,
             state: RefCell::new(Replicated::load(pairs)?),
             newest: RefCell::default(),
@@ -115,6 +123,7 @@ impl Machine {
             commits: Cell::new(0),
             last_move: Cell::default(),
             on_verdict: RefCell::default(),
+            on_retirement: OnceCell::new(),
         }))
     }
 
@@ -149,14 +158,14 @@ impl Machine {
         self.shard
     }
 
-    /// Returns the shard's epoch.
-    pub fn epoch(&self) -> Epoch {
-        self.epoch.get()
-    }
-
     /// Returns the position of the last applied entry, and the membership at that position.
     pub fn applied(&self) -> AppliedState {
         self.state.borrow().applied.clone()
+    }
+
+    /// Returns the position of the last applied entry.
+    pub fn applied_position(&self) -> Option<LogPosition> {
+        self.state.borrow().applied.position
     }
 
     /// Returns the limit up to which the oracle may grant timestamps.
@@ -258,7 +267,7 @@ impl Machine {
             Ok(command) => command,
             Err(error) => panic!("{} cannot apply {:?}: {error}", self.shard, entry.position),
         };
-        if command.term != entry.position.term || command.epoch != self.epoch.get() {
+        if command.term != entry.position.term || self.state.borrow().retirement.is_some() {
             return ApplyAnswer::NotApplied;
         }
         for part in command.parts {
@@ -318,6 +327,7 @@ impl Machine {
             Part::RemovePlace { table, index } => self.remove_place(table, index, batch),
             Part::Spill { txn, at, change } => self.spill(txn, at, change, batch),
             Part::Topology(record) => self.replace_topology(record, batch),
+            Part::Retire(split) => self.retire(split, batch),
         }
     }
 
@@ -462,6 +472,10 @@ impl Replicated {
                 state.dead.insert(NodeId(number(id)?), from_versioned(format::DEAD_NODE, value)?);
             } else if key == TOPOLOGY {
                 state.topology = Some(Rc::new(Topology::decode(value)?));
+            } else if key == split::RETIREMENT {
+                state.retirement = Some(Rc::new(from_versioned(format::RETIREMENT, value)?));
+            } else if key == split::HASHES {
+                state.inherited = Some(from_versioned(format::HASHES, value)?);
             } else if key == THRESHOLD {
                 state.threshold = from_versioned(format::THRESHOLD, value)?;
             } else if !Spills::owns(key) {
@@ -489,14 +503,13 @@ fn number(bytes: &[u8]) -> Result<u32, CodecError> {
 mod tests {
     use super::*;
     use crate::mvcc::load::LoadPacker;
-    use crate::storage::log::LogPosition;
 
     fn machine() -> Rc<Machine> {
-        Machine::load(ShardId(1), Epoch(1), &[], Faults::default()).unwrap()
+        Machine::load(ShardId(1), &[], Faults::default()).unwrap()
     }
 
     fn apply(machine: &Machine, index: u64, term: u64, parts: Vec<Part>) -> ApplyAnswer {
-        let command = Command { term: 2, epoch: Epoch(1), parts }.encode();
+        let command = Command { term: 2, epoch: crate::base::id::Epoch(1), parts }.encode();
         let position = LogPosition { term, index };
         let entry = ApplyEntry { position, payload: ApplyPayload::Command(command) };
         let (batches, answers) = machine.apply(&[entry]);
@@ -536,7 +549,7 @@ mod tests {
         apply(&first, 4, 2, vec![raise(8), raise(6)]);
         assert_eq!((first.fence(table), first.commits()), (5, 1));
         let pairs: Vec<_> = META.take().into_iter().collect();
-        let second = Machine::load(ShardId(1), Epoch(1), &pairs, Faults::default()).unwrap();
+        let second = Machine::load(ShardId(1), &pairs, Faults::default()).unwrap();
         assert_eq!(second.applied().position, Some(LogPosition { term: 2, index: 4 }));
         assert_eq!(second.threshold(), Timestamp(8));
         assert_eq!((second.fence(table), second.oracle_limit()), (5, Timestamp(9)));
@@ -559,7 +572,7 @@ mod tests {
     fn unknown_meta_pairs_are_refused() {
         let load = |key: &'static str, value: &'static str| {
             let pairs = [(Bytes::from(key), Bytes::from(value))];
-            Machine::load(ShardId(1), Epoch(1), &pairs, Faults::default()).is_err()
+            Machine::load(ShardId(1), &pairs, Faults::default()).is_err()
         };
         assert!(load("nonsense", ""));
         assert!(load("applied", "nonsense"));

@@ -28,6 +28,7 @@
 pub mod advisory;
 mod block;
 mod catalog;
+mod closed;
 pub mod command;
 pub mod dead;
 pub mod error;
@@ -53,6 +54,7 @@ pub mod replica;
 pub mod request;
 pub mod sequencer;
 pub mod spill;
+mod split;
 mod system;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -15,6 +15,7 @@ use super::wait::{Answer, Resolver, promise};
 use crate::base::id::TxnId;
 use crate::base::limit;
 use crate::raft::{ApplyAnswer, ProposeError};
+use crate::shard::map::FIRST_EPOCH;
 
 /// Entries in flight.
 const IN_FLIGHT_MAX: usize = 2;
@@ -149,6 +150,10 @@ impl Replica {
         part: Part,
         mut tail: Tail,
     ) -> Result<Answer<Result<(), ReplicaError>>, ReplicaError> {
+        // The locks that the leader has exported would not cover the part, and no part may follow `Retire` in its entry.
+        if self.handover.successor_in(term).is_some() && !matches!(part, Part::Retire(_)) {
+            return Err(ReplicaError::NotReady);
+        }
         let size = part.size();
         if PART_BYTES_MAX < size {
             return Err(ReplicaError::Limit("bytes of one log entry".to_owned()));
@@ -183,7 +188,7 @@ impl Replica {
     }
 
     async fn run_batch(self: Rc<Self>, term: u64, parts: Vec<Part>, tails: Vec<Tail>) {
-        let command = Command { term, epoch: self.ports.machine.epoch(), parts }.encode();
+        let command = Command { term, epoch: FIRST_EPOCH, parts }.encode();
         let result = match self.ports.consensus.propose(term, command).await {
             Ok(ApplyAnswer::Applied) => Ok(()),
             Ok(ApplyAnswer::NotApplied) => Err(ProposeError::TermChanged),
@@ -210,8 +215,7 @@ impl Replica {
     /// Proposes a scrub, in a log entry of its own.
     pub async fn order_scrub(&self, order: ScrubOrder) -> Result<(), ReplicaError> {
         let term = self.enter().await?;
-        let command =
-            Command { term, epoch: self.ports.machine.epoch(), parts: vec![Part::Scrub(order)] };
+        let command = Command { term, epoch: FIRST_EPOCH, parts: vec![Part::Scrub(order)] };
         self.ports.consensus.propose(term, command.encode()).await?;
         Ok(())
     }

@@ -51,7 +51,7 @@ struct Piece {
 /// The versions that a scan has found, possibly with tombstones, and the rest of the span.
 type Scanned = (Vec<(Bytes, Version)>, Option<Span>);
 
-fn stored(version: Version) -> StoredVersion {
+pub(super) fn stored(version: Version) -> StoredVersion {
     StoredVersion { at: version.timestamp, value: version.value }
 }
 
@@ -73,7 +73,7 @@ impl Replica {
     /// then.
     pub fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
         PanicSite::Replica.pass();
-        self.certain_term(read.shard, read.epoch)?;
+        self.certain_term(read.shard)?;
         self.check_age(read.at).ok()?;
         if self.config.row_cache_bytes == 0
             || self.latched([read.key], read.at).is_some()
@@ -94,7 +94,7 @@ impl Replica {
         read: &SpanRead<'_>,
         visit: &mut dyn FnMut(RowRef<'_>),
     ) -> Option<Option<Span>> {
-        self.certain_term(read.shard, read.epoch)?;
+        self.certain_term(read.shard)?;
         self.check_age(read.at).ok()?;
         if self.latched_in(read.span, read.at).is_some()
             || self.is_spilled(&read.span.start, read.at)
@@ -347,7 +347,7 @@ impl Replica {
         term: u64,
         request: ReadRequest,
     ) -> Result<ReadReply, ReplicaError> {
-        let reply = self.ports.store.read(request).await?;
+        let reply = self.read_store(request).await?;
         self.confirm(term).await?;
         Ok(reply)
     }

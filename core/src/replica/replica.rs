@@ -9,6 +9,7 @@
 //! * No request is served before `low_water` is set.
 //! * A read returns a result only if this replica was certainly the leader when it raised the timestamp cache.
 
+use std::cell::Cell;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -18,6 +19,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::advisory::AdvisoryState;
 use super::catalog::CatalogWrites;
+use super::closed::ClosedTimestamps;
 use super::error::ReplicaError;
 use super::fence::Fences;
 use super::handover::Handover;
@@ -36,10 +38,11 @@ use super::spill::SpillWatch;
 use super::tscache::TsCache;
 use super::wait::Event;
 use crate::base::buggify::Faults;
-use crate::base::id::{Epoch, Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
+use crate::base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
+use crate::shard::split::CommitSample;
 use crate::step::StepHandle;
 
 /// How long a request waits for a new leader to become ready.
@@ -123,6 +126,9 @@ pub(super) struct Leader {
     pub(super) spills: SpillWatch,
     /// All commits of earlier leaders are below this timestamp.
     pub(super) began: Timestamp,
+    /// Followers may read up to this timestamp, so commits must be above it.
+    pub(super) promised: Timestamp,
+    pub(super) commits: CommitSample,
 }
 
 /// A replica of one shard.
@@ -141,6 +147,7 @@ pub struct Replica {
     /// The last incarnation of each node that is known to have ended.
     pub(super) over: RefCell<BTreeMap<NodeId, Incarnation>>,
     pub(super) handover: Handover,
+    pub(super) closed: Cell<ClosedTimestamps>,
 }
 
 impl Replica {
@@ -157,6 +164,7 @@ impl Replica {
             lives: RefCell::default(),
             over: RefCell::default(),
             handover: Handover::default(),
+            closed: Cell::default(),
         })
     }
 
@@ -210,7 +218,7 @@ impl Replica {
     /// Serves a request that needs no wait: a read of a cached row, or a timestamp. Returns `None` if it would have
     /// to wait; use [`Self::serve`] then.
     pub fn try_serve(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
-        let term = self.certain_term(request.shard, request.epoch)?;
+        let term = self.certain_term(request.shard)?;
         match &request.body {
             RequestBody::Get(body) => self.try_get(term, body),
             RequestBody::Timestamp(body) => self.try_timestamps(term, body).map(Ok),
@@ -219,9 +227,9 @@ impl Replica {
         }
     }
 
-    /// Returns the current term if this replica has a valid lease and is ready, and shard and epoch are its own.
-    pub(super) fn certain_term(&self, shard: ShardId, epoch: Epoch) -> Option<u64> {
-        if shard != self.shard() || epoch != self.ports.machine.epoch() {
+    /// Returns the current term if this replica has a valid lease and is ready, and the shard is its own.
+    pub(super) fn certain_term(&self, shard: ShardId) -> Option<u64> {
+        if shard != self.shard() {
             return None;
         }
         let term = self.led_term().filter(|term| self.serves(*term))?;
@@ -232,16 +240,14 @@ impl Replica {
         if request.shard != self.shard() {
             return Err(ReplicaError::Refused(format!("{} is not here", request.shard)));
         }
-        let current = self.ports.machine.epoch();
-        if request.epoch != current {
-            return Err(ReplicaError::WrongEpoch { current });
-        }
+
         match &request.body {
             RequestBody::Get(body) => self.get(body).await,
             RequestBody::BeginAndGet { read, catalog_version } => {
                 self.begin_and_get(read, *catalog_version).await
             }
             RequestBody::Scan(body) => self.scan(body).await,
+            RequestBody::Stale(read) => Box::pin(self.read_stale(read)).await,
             RequestBody::Block(body) => Box::pin(self.read_block(body)).await,
             RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,
             RequestBody::Commit(body) => self.commit(body).await,
@@ -404,7 +410,7 @@ impl Replica {
         // B16: a new leader serves before its own term's no-op is applied.
         let serving =
             bug!(self.config.faults, 16, consensus.leads(), consensus.is_serving_leader());
-        serving.then(|| consensus.term())
+        (serving && self.retired().is_none()).then(|| consensus.term())
     }
 
     /// Returns the term in which this replica leads. Waits for a short time if the leader is not ready yet.
@@ -439,6 +445,9 @@ impl Replica {
     /// Returns the error for a request that cannot be served here, with the probable leader. If this replica was
     /// elected and has not applied its no-op entry yet, the request should be repeated here.
     pub(super) fn not_leader(&self) -> ReplicaError {
+        if let Some(split) = self.retired() {
+            return ReplicaError::Retired(split);
+        }
         let consensus = &self.ports.consensus;
         match consensus.leader() {
             Some(_) if consensus.leads() => ReplicaError::NotReady,

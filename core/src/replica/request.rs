@@ -3,8 +3,6 @@
 //! Reads, locks, refreshes and bulk loads may be repeated. A commit may be repeated if it lists every timestamp that
 //! its transaction has tried.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -20,18 +18,20 @@ use crate::shard::topology::Topology;
 use crate::storage::packed::PackedPairs;
 
 mod commit;
+mod lock;
 
 pub use commit::{
     ClientSequence, CommitBody, CommitOutcome, Expect, LockedKey, Participant, ResolveBody,
     SettleBody, ShardWrite, SpillBody,
 };
+pub use lock::{LockMode, LockToken, TableUse, Wait};
 
 /// A request to a shard.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ShardRequest {
     /// The requested shard.
     pub shard: ShardId,
-    /// The shard's epoch in the caller's shard map.
+    /// Not used.
     pub epoch: Epoch,
     /// The operation.
     pub body: RequestBody,
@@ -48,105 +48,11 @@ pub struct TxnRef {
     pub replays: u8,
 }
 
-/// The lock that a read takes on the rows it finds.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-pub enum LockMode {
-    /// No lock, for plain reads.
-    #[default]
-    None,
-    /// For SELECT FOR SHARE and foreign key checks.
-    Shared,
-    /// For DELETE, INSERT, SELECT FOR UPDATE, and UPDATE of a column of a unique index.
-    Exclusive,
-    /// For SELECT FOR KEY SHARE. Allows changes of columns without a unique index.
-    KeyShared,
-    /// For SELECT FOR NO KEY UPDATE, and UPDATE of other columns.
-    NoKeyExclusive,
-}
-
-impl LockMode {
-    /// Whether a lock with this mode excludes all that `other` would exclude.
-    pub fn covers(self, other: Self) -> bool {
-        other.strength() <= self.strength()
-    }
-
-    /// Whether two transactions can hold locks with these modes on one key.
-    pub fn is_compatible(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::None, _) | (_, Self::None) => true,
-            (Self::Exclusive, _) | (_, Self::Exclusive) => false,
-            (Self::KeyShared, _) | (_, Self::KeyShared) => true,
-            (one, other) => one == Self::Shared && other == Self::Shared,
-        }
-    }
-
-    fn strength(self) -> u8 {
-        match self {
-            Self::None => 0,
-            Self::KeyShared => 1,
-            Self::Shared => 2,
-            Self::NoKeyExclusive => 3,
-            Self::Exclusive => 4,
-        }
-    }
-}
-
-/// How a transaction uses a table. A writer may also read.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
-pub enum TableUse {
-    /// Reads only.
-    Read,
-    /// Writes.
-    Write,
-}
-
-/// How long to wait for locks of other transactions.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub enum Wait {
-    /// Do not wait. The request fails with `LockTimeout` at once.
-    No,
-    /// Wait for `slice_ms`, then return `StillWaiting`. The transaction keeps its place in the queue for the next
-    /// request.
-    Slice {
-        /// Milliseconds.
-        slice_ms: u32,
-    },
-    /// Wait for `slice_ms`, then leave the queue and return `LockTimeout`.
-    Last {
-        /// Milliseconds.
-        slice_ms: u32,
-    },
-}
-
-impl Wait {
-    /// Returns how long one request waits.
-    pub fn duration(self) -> Duration {
-        match self {
-            Self::No => Duration::ZERO,
-            Self::Slice { slice_ms } | Self::Last { slice_ms } => {
-                Duration::from_millis(slice_ms.into())
-            }
-        }
-    }
-}
-
-/// Identifies a granted lock. It is invalid after the term of the leader that granted it. Locks that were granted later
-/// have greater tokens.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
-pub struct LockToken {
-    /// The leader's term.
-    pub term: u64,
-    /// A counter within the term.
-    pub number: u64,
-}
-
 /// A read of one key without a lock, for a leader on the same node. It is never sent to another node.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRead<'a> {
     /// The requested shard.
     pub shard: ShardId,
-    /// The shard's epoch in the caller's shard map.
-    pub epoch: Epoch,
     /// The reading transaction.
     pub reader: TxnId,
     /// The key.
@@ -160,8 +66,6 @@ pub struct KeyRead<'a> {
 pub struct SpanRead<'a> {
     /// The requested shard.
     pub shard: ShardId,
-    /// The shard's epoch in the caller's shard map.
-    pub epoch: Epoch,
     /// The reading transaction.
     pub reader: TxnId,
     /// The keys to scan, all of one table or index.
@@ -302,6 +206,19 @@ pub enum RequestBody {
     },
     /// Stores a topology if it is the next revision, and returns the newest one. For the system shard.
     Topology(Option<Box<Topology>>),
+    /// A read without locks at a closed timestamp. Every replica serves it.
+    Stale(StaleRead),
+}
+
+/// The reads that a follower serves.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum StaleRead {
+    /// As [`RequestBody::Get`].
+    Get(GetBody),
+    /// As [`RequestBody::Scan`].
+    Scan(ScanBody),
+    /// As [`RequestBody::Block`].
+    Block(ScanBody),
 }
 
 impl RequestBody {

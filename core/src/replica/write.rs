@@ -147,6 +147,7 @@ impl Replica {
         body: &CommitBody,
         latch: LatchGuard,
     ) -> Result<ShardResponse, ReplicaError> {
+        self.leader.borrow_mut().commits.add(body.writes.iter().map(|write| write.hash));
         self.protect_locked(body);
         latch.decide(body.at);
         self.note_catalog_change(body);
@@ -304,7 +305,7 @@ impl Replica {
             let mut versions = Vec::with_capacity(keys.len());
             for keys in keys.chunks(limit::KEYS_READ_MAX) {
                 let request = versions_at(family, keys, Timestamp::MAX);
-                let reply = self.ports.store.read(request).await?;
+                let reply = self.read_store(request).await?;
                 self.still(term)?;
                 versions.extend(expect_versions(reply, keys.len()));
             }
@@ -418,7 +419,8 @@ impl Replica {
             return Ok(Some(outcome));
         }
         let (leader, txn, at) = (self.leader.borrow(), body.txn.id, body.at);
-        let mut floor = at.max(leader.tscache.low_water()).max(leader.closed.next());
+        let mut floor =
+            at.max(leader.tscache.low_water()).max(leader.closed.max(leader.promised).next());
         for (write, newest) in body.writes.iter().zip(newest) {
             let read = leader.tscache.newest_read(&write.key, txn);
             // B23: one of four read-write conflicts is ignored.

@@ -1,16 +1,18 @@
 //! A gateway's cached shard map and shard leaders.
 //!
-//! Both may be out of date. Each request contains the epoch from the map, and the shard checks it. A node that does
-//! not lead the shard refuses the request.
+//! Both may be out of date. A retired shard refuses a request and names its children. A node that does
+//! not lead the shard refuses it too.
 
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 
 use super::map::ShardMap;
+use super::split::Split;
+use super::topology::{ShardRecord, Topology};
 use crate::base::id::{NodeId, ShardId};
 
 /// The cached shard map and leaders.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ShardCache {
     map: RefCell<ShardMap>,
     leaders: RefCell<BTreeMap<ShardId, NodeId>>,
@@ -27,15 +29,30 @@ impl ShardCache {
         self.map.borrow()
     }
 
-    /// Replaces the replicas of each shard, and removes the cached leaders that are not among them.
-    pub fn set_replicas(&self, replicas: impl Fn(ShardId) -> Vec<NodeId>) {
-        self.leaders.borrow_mut().retain(|shard, leader| replicas(*shard).contains(leader));
-        self.map.borrow_mut().set_replicas(replicas);
+    /// Takes over the completed splits and the replicas of a topology. Removes the cached leaders that have no replica.
+    pub fn follow(&self, topology: &Topology) {
+        let complete =
+            topology.splits.iter().filter(|split| !topology.shards.contains_key(&split.parent));
+        complete.for_each(|split| self.retire(*split));
+        let holders = |shard: ShardId| topology.shards.get(&shard).map(ShardRecord::holders);
+        self.leaders
+            .borrow_mut()
+            .retain(|shard, leader| holders(*shard).is_none_or(|nodes| nodes.contains(leader)));
+        self.map.borrow_mut().set_replicas(|shard| holders(shard).map(Vec::from_iter));
     }
 
-    /// Whether there is no map yet. This is so before `init`.
-    pub fn is_empty(&self) -> bool {
-        self.map.borrow().shards().is_empty()
+    /// Replaces a retired shard by its children. Its leader is their probable first one.
+    pub fn retire(&self, split: Split) {
+        if self.map().split_of(split.parent).is_some() {
+            return;
+        }
+        self.map.borrow_mut().retire(split);
+        let mut leaders = self.leaders.borrow_mut();
+        if let Some(leader) = leaders.remove(&split.parent) {
+            for child in split.ids() {
+                leaders.entry(child).or_insert(leader);
+            }
+        }
     }
 
     /// Returns the cached leader of a shard.

@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::map::DATA_SHARDS_MAX;
 use super::topology::{NodeState, Replicas, ShardRecord, Topology};
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 
@@ -40,12 +41,25 @@ pub struct Policy {
     pub threshold_per_mille: u64,
     /// Whether leaders move to the node that runs most transactions.
     pub leaders_follow_clients: bool,
+    /// A shard with more bytes is split.
+    pub shard_bytes_max: u64,
+    /// A shard with more commits in a second is split, if there are more nodes than the factor. 0 turns this off.
+    pub shard_commits_max: u64,
+    /// No shard is split without a command if there are so many data shards.
+    pub shards_max: usize,
 }
 
 impl Default for Policy {
     fn default() -> Self {
         let dead_after = Duration::from_mins(5);
-        Self { dead_after, threshold_per_mille: 100, leaders_follow_clients: false }
+        Self {
+            dead_after,
+            threshold_per_mille: 100,
+            leaders_follow_clients: false,
+            shard_bytes_max: 1 << 30,
+            shard_commits_max: 2_500,
+            shards_max: DATA_SHARDS_MAX as usize,
+        }
     }
 }
 
@@ -114,6 +128,8 @@ struct Planner<'a> {
     loads: BTreeMap<NodeId, u64>,
     /// The number of replicas that each node is receiving.
     arrivals: BTreeMap<NodeId, usize>,
+    /// The shards that must not move.
+    splitting: BTreeSet<ShardId>,
 }
 
 impl<'a> Planner<'a> {
@@ -122,7 +138,8 @@ impl<'a> Planner<'a> {
         let open = topology.in_state(NodeState::Active).filter(is_open).collect();
         let shards: Vec<ShardId> = topology.shards.keys().copied().collect();
         let (loads, arrivals) = Default::default();
-        let mut planner = Self { topology, reports, policy, open, loads, arrivals };
+        let splitting = topology.running_splits().map(|split| split.parent).collect();
+        let mut planner = Self { topology, reports, policy, open, loads, arrivals, splitting };
         shards.into_iter().for_each(|shard| planner.count(shard, true));
         planner
     }
@@ -162,7 +179,10 @@ impl<'a> Planner<'a> {
     /// Begins a move, unless it changes nothing or has to wait for other moves.
     fn begin(&mut self, shard: ShardId, to: Replicas) {
         let record = self.record(shard);
-        if to == *record.target() || !record.has_majority(|node| self.reports.is_live(node)) {
+        if to == *record.target()
+            || self.splitting.contains(&shard)
+            || !record.has_majority(|node| self.reports.is_live(node))
+        {
             return;
         }
         let added = &to.all() - &record.holders();
@@ -242,6 +262,7 @@ impl<'a> Planner<'a> {
     fn is_sound(&self, shard: ShardId) -> bool {
         let record = self.record(shard);
         record.moving.is_none()
+            && !self.splitting.contains(&shard)
             && record.settled.voters.iter().all(|node| self.reports.is_live(*node))
     }
 

@@ -1,26 +1,11 @@
-//! Routing keys: they determine which shard owns a row.
-//!
-//! ```text
-//! system tables: 0x00 · physical key (shard 0)
-//! hash tables:   0x01 · hash16(sharding columns) · physical key
-//! range tables:  0x02 · physical key
-//! ```
+//! The values that determine which shard owns a row: its table, and the hash of its sharding columns.
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::id::{IndexId, TableId};
-use crate::base::key::Key;
 
 /// Tables with lower identifiers are system tables.
 pub const SYSTEM_TABLES_END: u32 = 100;
-
-/// First byte of the routing keys of system tables.
-#[cfg(test)]
-pub const SYSTEM: u8 = 0x00;
-/// First byte of the routing keys of tables sharded by hash.
-pub const HASH: u8 = 0x01;
-/// First byte of the routing keys of tables sharded by range.
-pub const RANGE: u8 = 0x02;
 
 /// The table or index of a request, and the descriptor version that the caller used.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -47,34 +32,4 @@ pub enum Route {
     Hash(u16),
     /// All data shards.
     All,
-}
-
-/// Returns the routing key of a system table's row.
-#[cfg(test)]
-pub fn system_key(physical: &Key) -> Key {
-    headed(&[SYSTEM], physical)
-}
-
-/// Returns the routing key of a row in a table sharded by hash.
-pub fn hash_key(hash: u16, physical: &Key) -> Key {
-    let [high, low] = hash.to_be_bytes();
-    headed(&[HASH, high, low], physical)
-}
-
-/// Returns the routing key of a row in a table sharded by range.
-#[cfg(test)]
-pub fn range_key(physical: &Key) -> Key {
-    headed(&[RANGE], physical)
-}
-
-/// Returns the lowest routing key of all rows with this hash.
-pub fn hash_floor(hash: u16) -> Key {
-    hash_key(hash, &Key::MIN)
-}
-
-fn headed(head: &[u8], physical: &Key) -> Key {
-    let mut out = Vec::with_capacity(head.len() + physical.0.len());
-    out.extend_from_slice(head);
-    out.extend_from_slice(physical.as_ref());
-    out.into()
 }

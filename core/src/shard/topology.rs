@@ -7,16 +7,20 @@
 //!
 //! * A node's record is never removed, so its id is never used again.
 //! * Each member of a shard's Raft group is among [`ShardRecord::holders`].
+//! * A shard that splits does not move, so its children begin with its settled replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::split::Split;
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format::{self, ClusterVersion};
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use crate::base::key::HashRange;
 
 /// Nodes that are not removed. Each node sends its heartbeats to all others.
 pub const NODES_MAX: usize = 64;
@@ -135,7 +139,7 @@ impl ShardRecord {
 }
 
 /// The nodes and shards of a cluster.
-#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Topology {
     /// Counts the changes. Revision 0 is the cluster of `init`, and is not stored.
     pub revision: u64,
@@ -145,16 +149,19 @@ pub struct Topology {
     pub factor: u8,
     /// All nodes that have ever been members.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
-    /// All shards.
+    /// The shards, without the children of a split in progress, and without retired ones.
     pub shards: BTreeMap<ShardId, ShardRecord>,
     /// The random id of the last request for an unused machine number, and that number.
     pub reserved: (u64, u32),
+    /// All splits in the order in which they began. One is in progress while its parent is among the shards.
+    pub splits: Vec<Split>,
 }
 
 impl Topology {
     /// Encodes the topology.
     pub fn encode(&self) -> Bytes {
-        to_versioned(format::TOPOLOGY, self)
+        let version = format::TOPOLOGY.version - u8::from(self.version < ClusterVersion::SPLITS);
+        to_versioned(format::Format { version, ..format::TOPOLOGY }, self)
     }
 
     /// Decodes the output of [`Self::encode`].
@@ -227,5 +234,76 @@ impl Topology {
         {
             record.settled = done.to;
         }
+    }
+
+    /// Returns the split of a shard, whether it is in progress or complete.
+    pub fn split_of(&self, shard: ShardId) -> Option<Split> {
+        self.splits.iter().rfind(|split| split.parent == shard).copied()
+    }
+
+    /// Returns the splits that are in progress.
+    pub fn running_splits(&self) -> impl Iterator<Item = &Split> {
+        self.splits.iter().filter(|split| self.shards.contains_key(&split.parent))
+    }
+
+    /// Begins the split of a settled shard into these parts. It cannot be cancelled.
+    pub fn begin_split(&mut self, parent: ShardId, [low, high]: [HashRange; 2]) -> Split {
+        let used = self.splits.iter().flat_map(Split::ids).chain(self.shards.keys().copied());
+        let ShardId(last) = used.max().unwrap_or_default();
+        let split =
+            Split { parent, children: [(ShardId(last + 1), low), (ShardId(last + 2), high)] };
+        self.splits.push(split);
+        split
+    }
+
+    /// Replaces the parent of a split by its children, unless that is done already.
+    pub fn complete_split(&mut self, split: Split) {
+        if let Some(record) = self.shards.remove(&split.parent) {
+            self.shards.extend(split.ids().map(|child| (child, record.clone())));
+        }
+    }
+}
+
+/// The number of fields of a topology. A cluster version without splits lacks the last one.
+const FIELDS: usize = 7;
+
+impl Serialize for Topology {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { revision, version, factor, nodes, shards, reserved, splits } = self;
+        match *version < ClusterVersion::SPLITS {
+            true => (revision, version, factor, nodes, shards, reserved).serialize(serializer),
+            false => {
+                (revision, version, factor, nodes, shards, reserved, splits).serialize(serializer)
+            }
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Topology {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(FIELDS, Fields)
+    }
+}
+
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Topology;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a topology")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Topology, A::Error> {
+        fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
+            fields: &mut A,
+        ) -> Result<T, A::Error> {
+            fields.next_element()?.ok_or_else(|| serde::de::Error::custom("too few fields"))
+        }
+        let (revision, version) = (next(&mut fields)?, next(&mut fields)?);
+        let (factor, nodes) = (next(&mut fields)?, next(&mut fields)?);
+        let (shards, reserved) = (next(&mut fields)?, next(&mut fields)?);
+        let splits = if version < ClusterVersion::SPLITS { Vec::new() } else { next(&mut fields)? };
+        Ok(Topology { revision, version, factor, nodes, shards, reserved, splits })
     }
 }

@@ -42,6 +42,9 @@ pub fn from_failure(failure: &TxnError) -> SqlError {
             SqlError::new(SCHEMA_RETRY, "the table was changed by another transaction")
                 .hint("The transaction might succeed if retried.")
         }
+        TxnError::Retired => {
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "not available: the shards split too often")
+        }
         TxnError::Unavailable(why) => {
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("not available: {why}"))
         }

@@ -19,6 +19,8 @@ use super::port::{
 };
 use super::versioned::{Cursor, Readable, current_version, physical_key, split_physical};
 use crate::base::buggify::Faults;
+use crate::base::codec::Reader;
+use crate::base::key::HashRange;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::map::stable_hash;
@@ -26,7 +28,7 @@ use crate::base::timestamp::Timestamp;
 use crate::bug;
 use bytes::Bytes;
 
-/// The bit in the first byte of a version that marks a deleted row. Stores interpret nothing else of a value.
+/// The bit in the first byte of a version that marks a deleted row. Stores interpret only this bit and the hash.
 pub const TOMBSTONE: u8 = 1;
 
 /// Versions above the threshold that are passed one by one. Then a seek skips the others of the key.
@@ -49,6 +51,18 @@ impl KeyRule {
     }
 }
 
+/// Returns the hash in the header of a version (`mvcc::version`). All versions of a key have the same one. The keys of
+/// table 0 have none, because they belong to every shard.
+fn hash_of(key: &[u8], value: &[u8]) -> Option<u16> {
+    let mut header = Reader::new(value.get(1..).filter(|_| !key.starts_with(&[0; 4]))?);
+    header.varint().and_then(|_| header.u16()).ok()
+}
+
+/// Whether a version belongs to a shard with these hashes. After a split a store also contains those of the other child.
+pub fn belongs_to(hashes: HashRange, key: &[u8], value: &[u8]) -> bool {
+    hash_of(key, value).is_none_or(|hash| hashes.contains(hash))
+}
+
 /// Returns the deletions for a part of a span, and the rest of the span. The deletions must be written together, before
 /// any other change of the store's content at or below the threshold.
 ///
@@ -60,7 +74,7 @@ pub fn collect(
     task: &Collection,
     faults: &Faults,
 ) -> Result<(WriteBatch, Collected), StorageError> {
-    let Collection { family, ref span, threshold } = *task;
+    let Collection { family, ref span, threshold, hashes } = *task;
     let (mut batch, mut collected) = (WriteBatch::default(), Collected::default());
     let mut cursor = store.cursor(family);
     cursor.seek(&span.start.0);
@@ -80,10 +94,18 @@ pub fn collect(
             (rule, newer, removed) = (KeyRule::default(), 0, 0);
         }
         passed += 1;
-        let is_tombstone = cursor.value().first().is_some_and(|flags| flags & TOMBSTONE != 0);
+        let value = cursor.value();
+        let is_foreign = hashes.is_some_and(|hashes| !belongs_to(hashes, &key, &value));
+        let is_tombstone = value.first().is_some_and(|flags| flags & TOMBSTONE != 0);
         let hides = is_tombstone && !rule.hidden;
-        if threshold < at {
+        let mut keep = || {
             collected.kept += 1;
+            if let Some(hash) = hashes.and_then(|_| hash_of(&key, &value)) {
+                *collected.bytes.entry(hash).or_default() += (key.len() + value.len()) as u64;
+            }
+        };
+        if threshold < at && !is_foreign {
+            keep();
             newer += 1;
             if newer == STEPS_BEFORE_SEEK {
                 cursor.seek(&physical_key(&key, threshold));
@@ -92,8 +114,8 @@ pub fn collect(
         } else if hides && bug!(faults, 40, true, false) {
             // B40: a tombstone is removed without the versions that it hides.
             batch.delete(family, physical_key(&key, at));
-        } else if rule.keeps(is_tombstone) {
-            collected.kept += 1;
+        } else if !is_foreign && rule.keeps(is_tombstone) {
+            keep();
         } else if removed < DELETIONS_MAX {
             batch.delete(family, physical_key(&key, at));
             removed += 1;
@@ -120,9 +142,11 @@ pub struct RowChecksum {
 
 impl RowChecksum {
     /// Adds the next pairs of a snapshot.
-    pub fn add(&mut self, pairs: &SnapshotPairs, threshold: Timestamp) {
-        for (_, physical, value) in
-            pairs.iter().filter(|(family, ..)| matches!(family, Family::Data | Family::Index))
+    pub fn add(&mut self, pairs: &SnapshotPairs, threshold: Timestamp, hashes: HashRange) {
+        for (_, physical, value) in pairs
+            .iter()
+            .filter(|(family, ..)| matches!(family, Family::Data | Family::Index))
+            .filter(|(_, key, value)| belongs_to(hashes, key, value))
         {
             let (key, at) = split_physical(physical).unwrap_or((physical, Timestamp::MAX));
             if key != self.key {
@@ -182,7 +206,12 @@ mod tests {
     fn clean(store: &mut MemoryStore, threshold: u64) -> usize {
         let (mut span, mut deletions) = (everything(), 0);
         loop {
-            let task = Collection { family: Family::Data, span, threshold: Timestamp(threshold) };
+            let task = Collection {
+                family: Family::Data,
+                span,
+                threshold: Timestamp(threshold),
+                hashes: None,
+            };
             let (batch, collected) = collect(store, &task, &Faults::default()).unwrap();
             store.write(&batch, &Faults::default());
             deletions += batch.ops.len();
@@ -270,7 +299,12 @@ mod tests {
         }
         let mut store = MemoryStore::default();
         store.write(&batch, &Faults::default());
-        let task = Collection { family: Family::Data, span: everything(), threshold: Timestamp(6) };
+        let task = Collection {
+            family: Family::Data,
+            span: everything(),
+            threshold: Timestamp(6),
+            hashes: None,
+        };
         let (_, collected) = collect(&store, &task, &Faults::default()).unwrap();
         assert!(collected.resume.is_some());
         clean(&mut store, 6);
@@ -281,7 +315,12 @@ mod tests {
     #[test]
     fn planted_b40_makes_deleted_rows_visible() {
         let mut store = store(&Model::from([(1, BTreeMap::from([(5, false), (6, true)]))]));
-        let task = Collection { family: Family::Data, span: everything(), threshold: Timestamp(9) };
+        let task = Collection {
+            family: Family::Data,
+            span: everything(),
+            threshold: Timestamp(9),
+            hashes: None,
+        };
         let (batch, _) = collect(&store, &task, &Faults { bug: Some(40) }).unwrap();
         store.write(&batch, &Faults::default());
         assert_eq!(visible(&store, 10).len(), 1);

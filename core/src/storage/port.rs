@@ -14,6 +14,7 @@
 //!
 //! RocksDB with its WAL off and `atomic_flush`; TiKV's split of raft log and state machine.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::compute::WorkerRequest;
 use crate::base::id::{ShardId, Token};
+use crate::base::key::HashRange;
 use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::storage::packed::PackedPairs;
@@ -238,6 +240,8 @@ pub struct Collection {
     pub span: Span,
     /// No transaction reads at this timestamp or below it.
     pub threshold: Timestamp,
+    /// If set, all versions with other hashes are removed too, and those that remain are measured.
+    pub hashes: Option<HashRange>,
 }
 
 /// The result of one step of a [`Collection`].
@@ -245,6 +249,8 @@ pub struct Collection {
 pub struct Collected {
     /// Approximate number of versions that remain in the part of the span that was searched.
     pub kept: u64,
+    /// Their bytes by their hash, if the task has hashes.
+    pub bytes: BTreeMap<u16, u64>,
     /// The rest of the span, if a limit stopped the search.
     pub resume: Option<Span>,
 }
@@ -257,6 +263,16 @@ pub enum StorageEffect {
     /// Removes a store and its files.
     /// Staged snapshots remain. Answered by [`StorageEvent::Done`].
     Drop(Token, ShardId),
+    /// Creates a store with the content of another one after all earlier writes, durably and on another thread. The
+    /// time does not depend on the size. Answered by [`StorageEvent::Done`].
+    Copy {
+        /// Identifies the answer.
+        token: Token,
+        /// An open store.
+        from: ShardId,
+        /// A store that does not exist.
+        to: ShardId,
+    },
     /// Applies a batch without syncing it. Replies only if this fails, with `WriteFailed`.
     Write(ShardId, WriteBatch),
     /// Reads from a store. Reply: `Read`.
@@ -361,7 +377,7 @@ pub enum StorageEvent {
     Measured(Token, Result<u64, StorageError>),
     /// A batch could not be written. The node stops.
     WriteFailed(ShardId, StorageError),
-    /// The end of a removal, a verification or a compaction.
+    /// The end of a removal, a copy, a verification or a compaction.
     Done(Token, Result<(), StorageError>),
     /// The end of a `WorkerRequest`, with the bytes that it has read. An error affects only its statement.
     Worked(Token, Result<Bytes, StorageError>),

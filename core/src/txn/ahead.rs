@@ -60,7 +60,15 @@ impl Transaction {
             wait: Wait::No,
         };
         let asked = self.source.router.clock().now().mono;
-        match self.source.ask(shard, RequestBody::BeginAndGet { read, catalog_version }).await? {
+        let response = match self
+            .source
+            .ask(shard, RequestBody::BeginAndGet { read, catalog_version })
+            .await
+        {
+            Err(TxnError::Retired) => return Ok(()), // the statement routes its read itself
+            response => response?,
+        };
+        match response {
             ShardResponse::Begun(grant, response) => {
                 let at = self.begin_at(self.source.oracle.noted(grant, asked));
                 self.state.borrow_mut().ahead =

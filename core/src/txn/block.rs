@@ -4,6 +4,7 @@ use futures_util::future::try_join_all;
 
 use super::command::ReadPoint;
 use super::error::TxnError;
+use super::successors::rerouted;
 use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, LockWait, ScanRequest};
 use crate::base::codec::CodecError;
@@ -99,7 +100,13 @@ impl Transaction {
             lock: LockMode::None,
             wait: Wait::No,
         };
-        let ask = async |shard| Ok((shard, self.source.ask(shard, request(body.clone())).await?));
+        let ask = async |shard| {
+            Ok((
+                shard,
+                self.ask_waiting(shard, LockMode::None, LockWait::No, |_| request(body.clone()))
+                    .await?,
+            ))
+        };
         try_join_all(shards.into_iter().map(&ask)).await
     }
 
@@ -111,8 +118,14 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<WriteTimes, TxnError> {
         let mut times = WriteTimes { at: self.read_point(command).await?.at, shards: Vec::new() };
-        for (shard, response) in
-            self.ask_shards(place, span, 0, command, RequestBody::WriteTimes).await?
+        if self.is_stale {
+            // Only leaders record the times.
+            return Ok(WriteTimes { shards: vec![vec![(Key::MIN, Timestamp::MAX)]], ..times });
+        }
+        for (shard, response) in rerouted(async || {
+            self.ask_shards(place, span, 0, command, RequestBody::WriteTimes).await
+        })
+        .await?
         {
             let ShardResponse::WriteTimes(parts) = response else {
                 return Err(unexpected(&response));
@@ -143,8 +156,10 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<StoredBlock, TxnError> {
         let mut block = StoredBlock { parts: Vec::new(), end: span.end.clone() };
-        for (_, response) in
-            self.ask_shards(place, &span, rows_max, command, RequestBody::Block).await?
+        for (_, response) in rerouted(async || {
+            self.ask_shards(place, &span, rows_max, command, RequestBody::Block).await
+        })
+        .await?
         {
             let ShardResponse::Block(rows, resume) = response else {
                 return Err(unexpected(&response));

@@ -15,10 +15,12 @@ use super::command::Commands;
 use super::error::TxnError;
 use super::types::{CommandNumber, Found, RowWrite, WriteKind};
 use crate::base::id::{ShardId, TableId};
+use crate::base::key::HashRange;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::replica::request::{Expect, ShardWrite};
 use crate::replica::spill::MARKERS;
+use crate::shard::map::ShardMap;
 use crate::shard::routing::IndexRef;
 
 mod layers;
@@ -43,7 +45,6 @@ pub(super) struct Buffered {
     pub(super) is_moved: bool,
     pub(super) expect: Expect,
     pub(super) tag: u32,
-    pub(super) shard: ShardId,
     pub(super) command: CommandNumber,
 }
 
@@ -87,6 +88,13 @@ impl Share {
         let write = ShardWrite { place, hash: 0, key, row: None, is_moved: false, expect };
         Self { shard, writes: vec![write], tags: vec![0] }
     }
+
+    /// Returns the writes for a child of the shard.
+    pub(super) fn part_for(&self, (shard, hashes): (ShardId, HashRange)) -> Self {
+        let all = self.writes.iter().cloned().zip(self.tags.iter().copied());
+        let (writes, tags) = all.filter(|(write, _)| hashes.contains(write.hash)).unzip();
+        Self { shard, writes, tags }
+    }
 }
 
 impl Buffer {
@@ -119,12 +127,7 @@ impl Buffer {
     /// # Errors
     ///
     /// [`TxnError::Duplicate`] if the transaction has inserted the key itself, and [`TxnError::TooLarge`].
-    pub(super) fn put(
-        &mut self,
-        write: RowWrite,
-        shard: ShardId,
-        checked: Option<Expect>,
-    ) -> Result<(), TxnError> {
+    pub(super) fn put(&mut self, write: RowWrite, checked: Option<Expect>) -> Result<(), TxnError> {
         let RowWrite { place, hash, key, kind, seen, tag } = write;
         let is_move = matches!(kind, WriteKind::Move);
         let (row, insert) = match kind {
@@ -148,7 +151,7 @@ impl Buffer {
         };
         let (command, replaced) = (self.commands.current(), known.map(|known| known.command));
         let is_moved = is_move || known.is_some_and(|known| known.is_moved);
-        let new = Buffered { place, hash, row, is_moved, expect, tag, shard, command };
+        let new = Buffered { place, hash, row, is_moved, expect, tag, command };
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
         let count = self.writes.len() + usize::from(known.is_none());
         let kept = known.filter(|known| self.commands.boundary_after(known.command) <= command);
@@ -194,8 +197,8 @@ impl Buffer {
 
     /// Returns all writes for the commit requests. Each request contains writes of one shard, at most about
     /// [`limit::COMMIT_PIECE_BYTES`].
-    pub(super) fn shares(&self) -> Vec<Share> {
-        shares_of(&self.writes, limit::COMMIT_PIECE_BYTES)
+    pub(super) fn shares(&self, map: &ShardMap) -> Vec<Share> {
+        shares_of(&self.writes, map, limit::COMMIT_PIECE_BYTES)
     }
 
     /// Raises the descriptor version of the writes to a table, because its shards refuse the old one.
@@ -208,13 +211,14 @@ impl Buffer {
 }
 
 /// Divides writes into shares of one shard and about `share_bytes` each.
-fn shares_of(all: &BTreeMap<Key, Buffered>, share_bytes: usize) -> Vec<Share> {
+fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) -> Vec<Share> {
     let mut shares: Vec<Share> = Vec::new();
     // The last share of each shard, and its size.
     let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
     for (key, write) in all {
         let size = cost(key, write);
-        let Buffered { place, hash, row, is_moved, expect, tag, shard, .. } = write.clone();
+        let Buffered { place, hash, row, is_moved, expect, tag, .. } = write.clone();
+        let shard = map.route_row(place, hash);
         let last = match open.iter().position(|(other, ..)| *other == shard) {
             Some(last) => last,
             None => {
@@ -286,20 +290,21 @@ mod tests {
     fn write(key: u8, kind: WriteKind, seen: Option<u64>) -> RowWrite {
         let key = Key(vec![key].into());
         let seen = seen.map(Timestamp);
-        RowWrite { place: IndexRef::default(), hash: 0, key, kind, seen, tag: 7 }
+        let place = IndexRef { table: crate::base::id::TableId(20_000), ..IndexRef::default() };
+        RowWrite { place, hash: 0, key, kind, seen, tag: 7 }
     }
 
     #[test]
     fn the_first_expectation_of_a_key_stays() {
         let mut buffer = Buffer::default();
         let row = || WriteKind::Put("x".into());
-        buffer.put(write(1, WriteKind::Delete, Some(5)), ShardId(1), None).unwrap();
-        buffer.put(write(1, WriteKind::Insert("y".into()), None), ShardId(1), None).unwrap();
-        buffer.put(write(0, row(), None), ShardId(1), None).unwrap();
-        let again = buffer.put(write(1, WriteKind::Insert("z".into()), None), ShardId(1), None);
+        buffer.put(write(1, WriteKind::Delete, Some(5)), None).unwrap();
+        buffer.put(write(1, WriteKind::Insert("y".into()), None), None).unwrap();
+        buffer.put(write(0, row(), None), None).unwrap();
+        let again = buffer.put(write(1, WriteKind::Insert("z".into()), None), None);
         assert!(matches!(again, Err(TxnError::Duplicate { tag: 7, .. })));
-        buffer.put(write(2, row(), None), ShardId(2), None).unwrap();
-        let shares = buffer.shares();
+        buffer.put(RowWrite { hash: u16::MAX, ..write(2, row(), None) }, None).unwrap();
+        let shares = buffer.shares(&ShardMap::initial(2, &[]));
         assert_eq!((shares[0].shard, shares[1].shard), (ShardId(1), ShardId(2)));
         let writes = &shares[0].writes;
         assert_eq!(writes[0].expect, Expect::Seen(Some(Timestamp(5))));
@@ -318,12 +323,12 @@ mod tests {
         let mut buffer = Buffer::default();
         let big = Bytes::from(vec![0; limit::TXN_BYTES_MAX / 2]);
         for _ in 0..9 {
-            buffer.put(write(1, WriteKind::Put(big.clone()), None), ShardId(1), None).unwrap();
+            buffer.put(write(1, WriteKind::Put(big.clone()), None), None).unwrap();
         }
-        let over = buffer.put(write(2, WriteKind::Put(big.clone()), None), ShardId(1), None);
+        let over = buffer.put(write(2, WriteKind::Put(big.clone()), None), None);
         assert_eq!(over, Err(TxnError::TooLarge));
-        buffer.put(write(1, WriteKind::Delete, None), ShardId(1), None).unwrap();
-        buffer.put(write(2, WriteKind::Put(big), None), ShardId(1), None).unwrap();
+        buffer.put(write(1, WriteKind::Delete, None), None).unwrap();
+        buffer.put(write(2, WriteKind::Put(big), None), None).unwrap();
     }
 
     proptest! {

@@ -25,6 +25,9 @@ impl Transaction {
         if at == other {
             return Ok(Some(Vec::new()));
         }
+        if self.is_stale {
+            return Ok(None);
+        }
         let body = RequestBody::CatalogWrites { after: at.min(other), up_to: at.max(other) };
         match self.source.ask(SYSTEM_SHARD, body).await? {
             ShardResponse::Keys(keys) => Ok(keys),

@@ -9,7 +9,7 @@
 //!
 //! The module `distributed` commits larger transactions and those that have written in several shards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::buffer::Share;
@@ -17,6 +17,7 @@ use super::error::TxnError;
 use super::references::Purpose;
 use super::router::{Repeat, SendError};
 use super::statement::commit_wait;
+use super::successors::rerouted;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
 use crate::base::border::{Critical, PanicSite};
@@ -78,36 +79,51 @@ impl Transaction {
             self.release_savepoint(0);
             Box::pin(self.finish_spill()).await.inspect_err(|_| self.end())?;
         }
-        let mut shares = self.state.borrow().buffer.shares();
-        shares.append(&mut self.state.borrow_mut().markers);
-        if shares.is_empty() {
+        {
+            let state = &mut *self.state.borrow_mut();
+            if !state.buffer.is_empty() || state.markers.is_some() {
+                state.phase = Phase::Committing;
+            }
+        }
+        if self.state.borrow().phase == Phase::Active {
             return self.commit_reads().await;
         }
-        let shards: BTreeSet<ShardId> = shares.iter().map(|share| share.shard).collect();
-        {
-            let mut state = self.state.borrow_mut();
-            state.phase = Phase::Committing;
-            state.lock_shards.extend(&shards);
-            state.commit_shards.clone_from(&shards);
-        }
-        let result = match (shares.pop(), shares.is_empty()) {
-            (Some(share), true) => self.commit_in(share).await,
-            (last, _) => self.commit_in_parts(shares.into_iter().chain(last).collect()).await,
-        };
-        let result = match result {
+        let result = match rerouted(async || self.commit_shares().await).await {
             Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
             other => other,
         };
         {
-            let mut state = self.state.borrow_mut();
+            let state = &mut *self.state.borrow_mut();
             if result.is_ok() {
                 // The commit has released the locks in its own shards.
-                state.lock_shards.retain(|shard| !shards.contains(shard));
+                state.lock_shards.retain(|shard| !state.commit_shards.contains(shard));
             }
             state.phase = Phase::Active;
         }
         self.end();
         result
+    }
+
+    /// Commits in the shards of the present map. After [`TxnError::Retired`] no attempt has succeeded, and none will.
+    async fn commit_shares(&self) -> Result<Timestamp, TxnError> {
+        let has_markers = self.state.borrow().markers.is_some();
+        let markers = if has_markers { Box::pin(self.marker_shares()).await? } else { Vec::new() };
+        let mut shares = {
+            let state = &mut *self.state.borrow_mut();
+            let mut shares = state.buffer.shares(&self.source.router.cache().map());
+            shares.extend(markers);
+            if !state.commit_shards.is_empty() {
+                // The intents of the earlier attempt may still be there, so this one needs another timestamp.
+                state.locked_floor = state.locked_floor.max(state.at);
+            }
+            state.commit_shards = shares.iter().map(|share| share.shard).collect();
+            state.lock_shards.extend(&state.commit_shards);
+            shares
+        };
+        match (shares.pop(), shares.is_empty()) {
+            (Some(share), true) => self.commit_in(share).await,
+            (last, _) => self.commit_in_parts(shares.into_iter().chain(last).collect()).await,
+        }
     }
 
     /// Ends the transaction if it needs no request to a shard: it has no writes and no locks, and all its reads are
@@ -202,12 +218,22 @@ impl Transaction {
     pub(super) fn only_locked(&self, shard: ShardId) -> Vec<LockedKey> {
         let state = self.state.borrow();
         let sends_all = state.sends_locks_to(shard);
+        // B100: a lock of a retired shard is not checked.
+        let is_related = |other| {
+            bug!(
+                self.source.config.faults,
+                100,
+                other == shard,
+                self.source.router.cache().map().are_related(other, shard)
+            )
+        };
         let check_locks = sends_all && self.options.isolation != Isolation::Serializable;
         let locked = state.locked.iter().filter(|(key, locked)| {
             let is_needed = match locked.purpose {
                 Purpose::Row => check_locks && state.buffer.get(key).is_none(),
-                Purpose::Referenced(_) => sends_all && state.buffer.get(key).is_none(),
-                Purpose::Removed => true,
+                Purpose::Referenced(..) => sends_all && state.buffer.get(key).is_none(),
+                // Both children of a split have the lock. Other locks of a retired shard are checked before the commit.
+                Purpose::Removed => return is_related(locked.shard),
             };
             is_needed && locked.shard == shard
         });
@@ -336,7 +362,7 @@ impl Transaction {
     /// a lock, and the key may be that of a newer version of the same row.
     pub(super) async fn confirm_duplicate(&self, duplicate: TxnError) -> TxnError {
         let is_row = |_: &State, _: &Key, locked: &Locked| {
-            !matches!(locked.purpose, Purpose::Referenced(_)) && !locked.place.is_system()
+            !matches!(locked.purpose, Purpose::Referenced(..)) && !locked.place.is_system()
         };
         match Box::pin(self.locks_hold_now(is_row)).await {
             Ok(true) => duplicate,

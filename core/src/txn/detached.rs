@@ -60,16 +60,29 @@ impl Transaction {
         if LOCKS_MAX < state.locked.len() {
             return Err(TxnError::Limit("row locks of a prepared transaction".to_owned()));
         }
-        let mut guards: BTreeMap<ShardId, Guards> =
-            state.spill.shards.iter().map(|shard| (*shard, Guards::default())).collect();
+        let mut guards: BTreeMap<ShardId, Guards> = self
+            .successors(&state.spill.shards)
+            .into_iter()
+            .map(|shard| (shard, Guards::default()))
+            .collect();
+        // A request replaces the guards of its shard, so none may go to a shard and to its parent.
+        let map = self.source.router.cache().map();
         // Without writes, its place in the serial order is the commit that detaches it. That commit checks its reads.
         if self.options.isolation == Isolation::Serializable && !guards.is_empty() {
             for (shard, reads) in state.reads.stale(Timestamp::MAX, |_, _| false) {
-                guards.entry(shard).or_default().0.extend(reads.into_iter().map(|read| read.span));
+                for shard in map.successors(shard) {
+                    guards
+                        .entry(shard)
+                        .or_default()
+                        .0
+                        .extend(reads.iter().map(|read| read.span.clone()));
+                }
             }
         }
         for (key, lock) in state.locked.iter().filter(|(_, lock)| lock.seen != Some(OWN_VERSION)) {
-            guards.entry(lock.shard).or_default().1.push((key.clone(), lock.token));
+            for shard in map.successors(lock.shard) {
+                guards.entry(shard).or_default().1.push((key.clone(), lock.token));
+            }
         }
         guards.remove(&SYSTEM_SHARD);
         Ok(guards)

@@ -53,6 +53,9 @@ pub enum TxnError {
     /// Too little disk space is free.
     #[error("disk full: {0}")]
     DiskFull(String),
+    /// A shard was split. The map has its children now, so the operation can be routed again.
+    #[error("a shard was split")]
+    Retired,
 }
 
 impl TxnError {
@@ -67,9 +70,9 @@ impl TxnError {
             ReplicaError::Unknown => Self::Unknown,
             ReplicaError::DiskFull => Self::DiskFull("a store waits for free space".to_owned()),
             ReplicaError::TooOld => Self::TooOld,
+            ReplicaError::Retired(_) => Self::Retired,
             ReplicaError::NotLeader { .. }
             | ReplicaError::NotReady
-            | ReplicaError::WrongEpoch { .. }
             | ReplicaError::Refused(_)
             | ReplicaError::Storage(_) => Self::Unavailable(error.to_string()),
         }

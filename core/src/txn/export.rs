@@ -2,21 +2,25 @@
 //!
 //! # Format
 //!
-//! A block is a version byte and a sequence of keys and values, each after its length (varint). A key is the shard
-//! (4 bytes, big-endian) and the key of a row or an index entry. A value is a version (`mvcc::version`). In an
+//! A block is a version byte and a sequence of keys and values, each after its length (varint). A key is the shard of `init`
+//! (4 bytes, big-endian) and the key of a row or an index entry. So a split changes no key. A value is a version (`mvcc::version`). In an
 //! incremental backup an empty value marks a deleted row. Keys ascend within a block and from block to block.
 
 use bytes::Bytes;
 
 use super::error::TxnError;
+use super::scan::longer;
+use super::successors::rerouted;
 use super::transaction::{Transaction, unexpected};
 use super::types::LockWait;
 use crate::base::codec::{CodecError, Reader, put_blob, put_varint, split_version};
 use crate::base::id::SYSTEM_SHARD;
+use crate::base::id::ShardId;
 use crate::base::key::{Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::base::{format, limit};
 use crate::mvcc::version;
+use crate::replica::request::StoredVersion;
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
 use crate::shard::routing::IndexRef;
 
@@ -71,15 +75,10 @@ pub fn block_rows(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, CodecError> {
 impl Transaction {
     /// The block that follows the key `after`, with rows of the given tables and indexes in ascending order.
     pub async fn export(&self, places: &[IndexRef], after: &[u8]) -> Result<BlockWriter, TxnError> {
-        let (at, txn, mut block) = (self.timestamp().await?, self.as_ref(), BlockWriter::default());
+        let mut block = BlockWriter::default();
         let (first, after) = after.split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
-        let map = self.source.router.cache().map().clone();
-        for shard in map
-            .shards()
-            .iter()
-            .map(|shard| shard.id)
-            .filter(|shard| u32::from_be_bytes(*first) <= shard.0)
-        {
+        let shards = self.source.router.cache().map().first_shards();
+        for shard in shards.filter(|shard| u32::from_be_bytes(*first) <= shard.0) {
             let head = shard.0.to_be_bytes();
             for &place in places.iter().filter(|place| place.is_system() == (shard == SYSTEM_SHARD))
             {
@@ -91,24 +90,8 @@ impl Transaction {
                 }
                 let mut left = Some(span);
                 while let Some(span) = left.filter(|span| !span.is_empty()) {
-                    let lock = LockMode::None;
-                    let body = |wait| {
-                        RequestBody::Scan(ScanBody {
-                            last_batch: Timestamp::MAX,
-                            txn,
-                            place,
-                            span: span.clone(),
-                            at,
-                            reverse: false,
-                            rows_max: 1_024,
-                            lock,
-                            wait,
-                        })
-                    };
-                    let response = self.ask_waiting(shard, lock, LockWait::Forever, body).await?;
-                    let ShardResponse::Rows { rows, resume, .. } = response else {
-                        return Err(unexpected(&response));
-                    };
+                    let (rows, resume) =
+                        rerouted(async || self.stored_rows(shard, place, &span).await).await?;
                     for (key, found) in
                         rows.iter().filter(|(_, found)| !version::is_tombstone(&found.value))
                     {
@@ -123,5 +106,41 @@ impl Transaction {
             }
         }
         Ok(block)
+    }
+
+    /// Returns the first rows of a span in the successors of a shard, in key order, and the rest of the span.
+    async fn stored_rows(
+        &self,
+        shard: ShardId,
+        place: IndexRef,
+        span: &Span,
+    ) -> Result<(Vec<(Key, StoredVersion)>, Option<Span>), TxnError> {
+        let (at, txn, shards) = (self.timestamp().await?, self.as_ref(), self.successors([&shard]));
+        let (lock, rows_max) = (LockMode::None, (1_024 / shards.len() as u32).max(16));
+        let body = |wait| {
+            RequestBody::Scan(ScanBody {
+                last_batch: Timestamp::MAX,
+                txn,
+                place,
+                span: span.clone(),
+                at,
+                reverse: false,
+                rows_max,
+                lock,
+                wait,
+            })
+        };
+        let (mut all, mut rest) = (Vec::new(), None);
+        for shard in shards {
+            let response = self.ask_waiting(shard, lock, LockWait::Forever, body).await?;
+            let ShardResponse::Rows { rows, resume, .. } = response else {
+                return Err(unexpected(&response));
+            };
+            rest = longer(rest, resume, false);
+            all.extend(rows);
+            all.retain(|(key, _)| rest.as_ref().is_none_or(|rest| *key < rest.start));
+        }
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok((all, rest))
     }
 }

@@ -54,7 +54,9 @@ impl TxnSource {
     ///
     /// [`TxnError::Unavailable`] if the system shard does not answer.
     pub async fn report_horizon(&self) -> Result<Horizon, TxnError> {
-        let body = HorizonBody { node: self.node, read_above: self.read_times.read_above() };
+        let kept = self.kept_snapshot().map_or(Timestamp::MAX, Timestamp::previous);
+        let body =
+            HorizonBody { node: self.node, read_above: self.read_times.read_above().min(kept) };
         match self.ask(SYSTEM_SHARD, RequestBody::Horizon(body)).await? {
             ShardResponse::Horizon(horizon) => {
                 let granted = &self.read_times.granted;

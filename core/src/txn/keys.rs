@@ -6,6 +6,7 @@ use futures_util::future::try_join_all;
 
 use super::error::TxnError;
 use super::statement::{Others, Versions};
+use super::successors::rerouted;
 use super::transaction::Transaction;
 use super::types::{CommandNumber, Found, LockWait};
 use crate::base::id::ShardId;
@@ -50,12 +51,15 @@ impl Transaction {
         if how.0 == LockMode::None {
             return self.read_routed(place, keys, how, command).await;
         }
-        let mut found = vec![None; keys.len()];
-        for (shard, others) in self.others_by_shard(place, keys, command, &mut found) {
-            let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
-            others.place_into(&mut found, versions)?;
-        }
-        Ok(found)
+        rerouted(async || {
+            let mut found = vec![None; keys.len()];
+            for (shard, others) in self.others_by_shard(place, keys, command, &mut found) {
+                let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
+                others.place_into(&mut found, versions)?;
+            }
+            Ok(found)
+        })
+        .await
     }
 
     /// As [`Self::get_as_of`], but each key is requested only from its shard. A read without locks asks all these
@@ -72,6 +76,16 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
+        rerouted(async || self.read_in_shards(place, keys, how, command).await).await
+    }
+
+    async fn read_in_shards(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut found = vec![None; keys.len()];
         let shards = self.others_by_shard(place, keys, command, &mut found);
         if how.0 == LockMode::None && 1 < shards.len() {

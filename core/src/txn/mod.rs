@@ -61,7 +61,9 @@ mod savepoint;
 mod scan;
 pub mod source;
 mod spill;
+pub mod stale;
 mod statement;
+mod successors;
 mod table;
 #[cfg(test)]
 mod tests;

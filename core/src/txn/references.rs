@@ -27,6 +27,8 @@ use super::error::TxnError;
 use super::keys::RoutedKey;
 use super::reads::Reads;
 use super::statement::live_row;
+use super::successors::rerouted;
+use super::transaction::Locked;
 use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, LockWait};
 use crate::base::id::ShardId;
@@ -41,8 +43,8 @@ pub(super) enum Purpose {
     /// The row.
     #[default]
     Row,
-    /// New references to the key. The key existed at this timestamp.
-    Referenced(Timestamp),
+    /// New references to the key. The key existed at this timestamp, and has this hash.
+    Referenced(Timestamp, u16),
     /// The removal of the key, to which there is no reference.
     Removed,
 }
@@ -93,11 +95,11 @@ impl Transaction {
     ) -> Result<Vec<bool>, TxnError> {
         let found = self.get_routed(place, keys, LockMode::KeyShared, wait).await?;
         let mut state = self.state.borrow_mut();
-        let purpose = Purpose::Referenced(state.at);
-        for ((key, _), _) in keys.iter().zip(&found).filter(|(_, found)| found.is_some()) {
+        let at = state.at;
+        for ((key, hash), _) in keys.iter().zip(&found).filter(|(_, found)| found.is_some()) {
             // There is no lock for a key that the transaction has written itself.
             if let Some(locked) = state.locked.get_mut(key) {
-                locked.purpose = locked.purpose.max(purpose);
+                locked.purpose = locked.purpose.max(Purpose::Referenced(at, *hash));
                 state.has_references = true;
             }
         }
@@ -115,16 +117,26 @@ impl Transaction {
         keys: &[RoutedKey],
         wait: LockWait,
     ) -> Result<(), TxnError> {
-        let mut shards: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
         // A row that the transaction has updated before it deleted it has only a weaker lock, and index entries have none.
-        for (key, hash) in keys {
-            let shard = self.source.router.cache().map().route_row(place, *hash);
-            shards.entry(shard).or_default().push(key.clone());
-        }
-        for (shard, keys) in shards {
-            self.ask_keys(shard, place, &keys, (LockMode::Exclusive, wait), CommandNumber::NEWEST)
+        rerouted(async || {
+            let mut shards: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
+            for (key, hash) in keys {
+                let shard = self.source.router.cache().map().route_row(place, *hash);
+                shards.entry(shard).or_default().push(key.clone());
+            }
+            for (shard, keys) in shards {
+                self.ask_keys(
+                    shard,
+                    place,
+                    &keys,
+                    (LockMode::Exclusive, wait),
+                    CommandNumber::NEWEST,
+                )
                 .await?;
-        }
+            }
+            Ok(())
+        })
+        .await?;
         let mut state = self.state.borrow_mut();
         for (key, _) in keys {
             if let Some(locked) = state.locked.get_mut(key) {
@@ -137,18 +149,26 @@ impl Transaction {
     /// Whether all keys with new references exist at `to`. Asks only the shards that do not get the locks with the
     /// writes.
     pub(super) async fn referenced_keys_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
+        if !self.state.borrow().has_references {
+            return Ok(true);
+        }
+        Box::pin(rerouted(async || self.check_references(to).await)).await
+    }
+
+    async fn check_references(&self, to: Timestamp) -> Result<bool, TxnError> {
         let mut others: BTreeMap<(ShardId, u32, u32), (IndexRef, Vec<Key>)> = BTreeMap::new();
         {
             let state = self.state.borrow();
-            if !state.has_references {
-                return Ok(true);
-            }
+            let map = self.source.router.cache().map();
             for (key, locked) in &state.locked {
-                let is_stale =
-                    matches!(locked.purpose, Purpose::Referenced(valid_to) if valid_to < to);
+                let Purpose::Referenced(valid_to, hash) = locked.purpose else { continue };
                 let is_elsewhere = !state.sends_locks_to(locked.shard);
-                if is_stale && is_elsewhere && state.buffer.get(key).is_none() {
-                    let id = (locked.shard, locked.place.table.0, locked.place.index.0);
+                if valid_to < to && is_elsewhere && state.buffer.get(key).is_none() {
+                    let id = (
+                        map.route_row(locked.place, hash),
+                        locked.place.table.0,
+                        locked.place.index.0,
+                    );
                     let group = others.entry(id).or_insert_with(|| (locked.place, Vec::new()));
                     group.1.push(key.clone());
                 }
@@ -160,8 +180,10 @@ impl Transaction {
                     return Ok(false);
                 }
                 for key in keys {
-                    if let Some(locked) = self.state.borrow_mut().locked.get_mut(key) {
-                        locked.purpose = Purpose::Referenced(to);
+                    if let Some(Locked { purpose: Purpose::Referenced(valid_to, _), .. }) =
+                        self.state.borrow_mut().locked.get_mut(key)
+                    {
+                        *valid_to = to;
                     }
                 }
                 self.count_checked_keys(keys.len()).await?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::ports::{CallError, ShardCalls};
 use super::types::ScanRequest;
+use crate::base::buggify::Faults;
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::time::Mono;
@@ -20,6 +21,7 @@ use crate::replica::request::{
     KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
 };
 use crate::shard::cache::ShardCache;
+use crate::shard::map::FIRST_EPOCH;
 use crate::step::StepHandle;
 
 /// Time limit for one attempt. Longer than [`SLICE`], so that a request can wait for a lock.
@@ -64,6 +66,7 @@ pub struct Router {
     calls: Rc<dyn ShardCalls>,
     clock: StepHandle,
     cache: Rc<ShardCache>,
+    pub(super) faults: Faults,
 }
 
 impl Router {
@@ -74,7 +77,12 @@ impl Router {
         clock: StepHandle,
         cache: Rc<ShardCache>,
     ) -> Self {
-        Self { node, calls, clock, cache }
+        Self { node, calls, clock, cache, faults: Faults::default() }
+    }
+
+    /// Enables planted bugs.
+    pub fn with_faults(self, faults: Faults) -> Self {
+        Self { faults, ..self }
     }
 
     /// Returns the cached shard map and leaders.
@@ -104,7 +112,7 @@ impl Router {
         repeat: Repeat,
         deadline: Mono,
     ) -> Result<ShardResponse, SendError> {
-        let request = self.request(shard, body).ok_or(SendError::Unavailable)?;
+        let request = request_to(shard, body);
         match self.send_here(&request) {
             Some(Ok(response)) => return Ok(response),
             Some(Err(error)) => self.handle_refusal(shard, self.node, error, repeat)?,
@@ -114,8 +122,15 @@ impl Router {
         let request = Rc::new(request);
         let mut failures = 0;
         loop {
+            let split = self.cache.map().split_of(shard);
+            if let Some(split) = split {
+                return self.forward(split, &request.body, deadline).await;
+            }
             let now = self.clock.now().mono;
-            let Some(to) = self.target(shard, failures) else { return Err(SendError::Unavailable) };
+            let Some(to) = self.target(shard, failures) else {
+                Box::pin(self.await_shard(shard, deadline)).await?;
+                continue;
+            };
             let call = self.calls.call(to, request.clone());
             let answer = if self.is_single_node() {
                 call.await
@@ -139,6 +154,12 @@ impl Router {
                     }
                 }
                 Err(CallError::NotSent) => self.cache.forget_leader(shard, to),
+                Err(CallError::Refused(ReplicaError::Retired(split)))
+                    if split.parent == shard && self.cache.map().hashes(shard).is_some() =>
+                {
+                    self.cache.retire(split);
+                    continue;
+                }
                 Err(CallError::Refused(error)) => {
                     if error == ReplicaError::NotReady && (failures + 1).is_multiple_of(UNREADY_MAX)
                     {
@@ -161,6 +182,40 @@ impl Router {
         }
     }
 
+    /// Waits until the map has a shard with replicas, or its split. Another node may have a newer topology.
+    pub(super) async fn await_shard(
+        &self,
+        shard: ShardId,
+        deadline: Mono,
+    ) -> Result<(), SendError> {
+        while self.cache.replicas(shard).is_empty() && self.cache.map().split_of(shard).is_none() {
+            if deadline <= self.clock.now().mono {
+                return Err(SendError::Unavailable);
+            }
+            self.clock.sleep(BACKOFF_MIN * (1 << BACKOFF_DOUBLINGS_MAX)).await;
+        }
+        Ok(())
+    }
+
+    /// Sends a request once to a chosen replica. Returns `None` if there is no answer in time.
+    pub(super) async fn ask_replica(
+        &self,
+        node: NodeId,
+        shard: ShardId,
+        body: RequestBody,
+    ) -> Option<Result<ShardResponse, ReplicaError>> {
+        match self
+            .clock
+            .timeout(ATTEMPT_TIMEOUT, self.calls.call(node, Rc::new(request_to(shard, body))))
+            .await
+            .ok()?
+        {
+            Ok(response) => Some(Ok(response)),
+            Err(CallError::Refused(error)) => Some(Err(error)),
+            Err(CallError::Lost | CallError::NotSent) => None,
+        }
+    }
+
     /// Whether no other node sends messages to this one.
     pub(super) fn is_alone(&self) -> bool {
         self.calls.nodes().len() <= 1
@@ -176,7 +231,7 @@ impl Router {
         for node in self.calls.nodes() {
             // Skip a node that has stopped sending messages.
             while self.calls.nodes().contains(&node) {
-                let Some(request) = self.request(SYSTEM_SHARD, body()) else { return Ok(()) };
+                let request = request_to(SYSTEM_SHARD, body());
                 let until = self.clock.now().mono + ATTEMPT_TIMEOUT;
                 let call = self.calls.call(node, Rc::new(request));
                 let is_last = match self.clock.timeout_at(until, call).await.ok() {
@@ -203,7 +258,7 @@ impl Router {
         shard: ShardId,
         body: RequestBody,
     ) -> Option<Result<ShardResponse, ReplicaError>> {
-        self.send_here(&self.request(shard, body)?)
+        self.send_here(&request_to(shard, body))
     }
 
     /// Returns the newest version of a key at or below `at`. Returns `None` if the leader is on another node or would
@@ -215,11 +270,10 @@ impl Router {
         key: &Key,
         at: Timestamp,
     ) -> Option<Option<StoredVersion>> {
-        let epoch = self.cache.map().shard(shard)?.epoch;
         if self.cache.leader(shard) != Some(self.node) {
             return None;
         }
-        self.calls.try_read(&KeyRead { shard, epoch, reader, key, at })
+        self.calls.try_read(&KeyRead { shard, reader, key, at })
     }
 
     /// Scans a span at `at`, passes its rows to `visit` and returns the unread rest. Returns `None` if the leader is
@@ -232,18 +286,12 @@ impl Router {
         request: &ScanRequest,
         visit: &mut dyn FnMut(RowRef<'_>),
     ) -> Option<Option<Span>> {
-        let epoch = self.cache.map().shard(shard)?.epoch;
         if self.cache.leader(shard) != Some(self.node) {
             return None;
         }
         let ScanRequest { ref span, reverse, rows_max, .. } = *request;
-        let read = SpanRead { shard, epoch, reader, span, at, reverse, rows_max };
+        let read = SpanRead { shard, reader, span, at, reverse, rows_max };
         self.calls.try_scan(&read, visit)
-    }
-
-    fn request(&self, shard: ShardId, body: RequestBody) -> Option<ShardRequest> {
-        let epoch = self.cache.map().shard(shard)?.epoch;
-        Some(ShardRequest { shard, epoch, body })
     }
 
     fn send_here(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {
@@ -288,4 +336,8 @@ impl Router {
         let turn = usize::try_from(failures).unwrap_or(0);
         replicas.get((first + turn) % replicas.len().max(1)).copied()
     }
+}
+
+fn request_to(shard: ShardId, body: RequestBody) -> ShardRequest {
+    ShardRequest { shard, epoch: FIRST_EPOCH, body }
 }

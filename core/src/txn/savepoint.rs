@@ -12,12 +12,19 @@ use crate::base::id::ShardId;
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{LockToken, RequestBody};
+use crate::shard::map::ShardMap;
 
 /// How long to wait for a shard that releases locks. If it does not answer, they are kept until the transaction ends.
 const RELEASE_TIME: Duration = Duration::from_millis(1_000);
 
 /// The last lock in each shard.
 type LastLocks = BTreeMap<ShardId, LockToken>;
+
+/// Returns the last lock in a shard or in one of its ancestors, whose locks it has inherited.
+fn last_in(locks: &LastLocks, shard: ShardId, map: &ShardMap) -> LockToken {
+    let related = locks.iter().filter(|(other, _)| map.are_related(**other, shard));
+    related.map(|(_, token)| *token).max().unwrap_or_default()
+}
 
 #[derive(Debug)]
 struct Start {
@@ -47,9 +54,14 @@ impl Savepoints {
     }
 
     /// Returns the last lock in a shard that was taken before the newest of the first `level` savepoints.
-    pub(super) fn last_lock_before(&self, level: usize, shard: ShardId) -> LockToken {
+    pub(super) fn last_lock_before(
+        &self,
+        level: usize,
+        shard: ShardId,
+        map: &ShardMap,
+    ) -> LockToken {
         let start = level.checked_sub(1).and_then(|newest| self.starts.get(newest));
-        start.and_then(|start| start.last_locks.get(&shard)).copied().unwrap_or_default()
+        start.map(|start| last_in(&start.last_locks, shard, map)).unwrap_or_default()
     }
 
     /// Records a batch of writes that follow `level` savepoints and precede the others.
@@ -154,11 +166,14 @@ impl Transaction {
             if std::mem::replace(&mut start.lock_requests, lock_requests) == lock_requests {
                 return;
             }
-            let last = |shard: &ShardId| start.last_locks.get(shard).copied().unwrap_or_default();
+            let (map, mut known) = (self.source.router.cache().map(), LastLocks::new());
+            let mut last = |shard: &ShardId| {
+                *known.entry(*shard).or_insert_with(|| last_in(&start.last_locks, *shard, &map))
+            };
             locked.retain(|_, lock| lock.token <= last(&lock.shard));
             locked.extend(savepoints.replaced.drain(start.replaced..).rev());
             savepoints.last_locks.clone_from(&start.last_locks);
-            lock_shards.iter().map(|shard| (*shard, last(shard))).collect()
+            self.successors(&*lock_shards).iter().map(|shard| (*shard, last(shard))).collect()
         };
         let router = &self.source.router;
         let deadline = router.clock().now().mono + RELEASE_TIME;

@@ -4,6 +4,7 @@ use super::buffer::overlay;
 use super::command::ReadPoint;
 use super::error::TxnError;
 use super::statement::{MOVES_MAX, live_row};
+use super::successors::rerouted;
 use super::transaction::{Locked, Phase, Transaction, unexpected};
 use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use crate::base::id::ShardId;
@@ -62,12 +63,12 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
         // Boxed, so that the futures of operators stay small.
-        Box::pin(self.scan_shards(request, command)).await
+        Box::pin(rerouted(async || self.scan_shards(&request, command).await)).await
     }
 
     async fn scan_shards(
         &self,
-        request: ScanRequest,
+        request: &ScanRequest,
         command: CommandNumber,
     ) -> Result<ScanBatch, TxnError> {
         self.timestamp().await?;
@@ -77,9 +78,9 @@ impl Transaction {
         let rows_max = request.rows_max.clamp(1, limit::SCAN_ROWS_MAX);
         let shards = self.source.router.cache().map().route(request.place, request.route);
         let ScanBatch { rows, mut resume } = if 1 < shards.len() && request.lock == LockMode::None {
-            Box::pin(self.scan_merged(&request, &shards, rows_max, command)).await?
+            Box::pin(self.scan_merged(request, &shards, rows_max, command)).await?
         } else {
-            self.scan_in_turn(&request, &shards, rows_max, command).await?
+            self.scan_in_turn(request, &shards, rows_max, command).await?
         };
         let covered = request.span.scanned(resume.as_ref(), request.reverse);
         let own = self.state.borrow().buffer.within(&covered, command);

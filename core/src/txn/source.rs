@@ -10,6 +10,7 @@ use super::error::TxnError;
 use super::horizon::ReadTimes;
 use super::oracle::OracleClient;
 use super::router::{Repeat, Router, SLICE, SendError};
+use super::stale::StaleReads;
 use super::transaction::{Transaction, clean_up};
 use super::types::TxnOptions;
 use super::uses::TableUses;
@@ -57,6 +58,7 @@ pub struct TxnSource {
     pub(super) uses: TableUses,
     pub(super) advisory: AdvisorySessions,
     pub(super) read_times: ReadTimes,
+    pub(super) stale: StaleReads,
     pub(super) router: Rc<Router>,
     pub(super) oracle: Rc<OracleClient>,
     pub(super) config: TxnConfig,
@@ -85,6 +87,7 @@ impl TxnSource {
             uses: TableUses::default(),
             advisory: AdvisorySessions::default(),
             read_times: ReadTimes::default(),
+            stale: StaleReads::default(),
             router,
             oracle,
             config,

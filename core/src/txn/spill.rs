@@ -20,12 +20,14 @@ use super::types::{RowWrite, WriteKind};
 use crate::base::id::{ShardId, TxnId};
 use crate::base::timestamp::Timestamp;
 use crate::base::{limit, work};
+use crate::bug;
 use crate::mvcc::load::LoadPacker;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockMode, LockedKey, RequestBody, ShardResponse, SpillBody,
 };
 use crate::replica::spill::Marker;
-use crate::shard::routing::Route;
+use crate::shard::map::ShardDescriptor;
+use crate::shard::routing::IndexRef;
 
 /// The error of a transaction whose writes are incomplete.
 pub(super) const WRITES_LOST: TxnError =
@@ -61,7 +63,7 @@ impl Transaction {
                 // The shards compare these versions, and no other transaction can replace them afterwards.
                 reads.remove(|span, valid_to| covered(buffer, span, valid_to));
             }
-            buffer.take_layers(limit::SPILL_BATCH_BYTES)
+            buffer.take_layers(&self.source.router.cache().map(), limit::SPILL_BATCH_BYTES)
         };
         for (layer, share) in layers {
             self.state.borrow_mut().spill.incomplete = Some(layer.level);
@@ -72,55 +74,103 @@ impl Transaction {
         Ok(())
     }
 
-    async fn send_batch(&self, Layer { level, end }: Layer, share: Share) -> Result<(), TxnError> {
-        let (shard, txn) = (share.shard, self.as_ref());
-        let kept = self.state.borrow().savepoints.last_lock_before(level, shard);
-        let locked = self.removed_keys(&share);
-        for _ in 0..TRIES_MAX {
-            let at = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?.first;
-            {
-                let mut state = self.state.borrow_mut();
-                state.spill.shards.insert(shard);
-                state.spill.last = at;
-                state.savepoints.note_batch(level, at);
-                state.buffer.commands.note_batch(end, at);
-            }
-            let body = |wait| {
-                let (writes, locked) = (share.writes.clone(), locked.clone());
-                let (tried, participants) = (Vec::new(), Vec::new());
-                let batch = CommitBody {
-                    txn,
-                    at,
-                    tried,
-                    writes,
-                    locked,
-                    catalog: false,
-                    wait,
-                    client: None,
-                    participants,
-                    piece: 0,
-                };
-                RequestBody::Spill(SpillBody::Write { batch, kept })
+    /// Sends a batch. If its shard is retired, the children get their parts with the same timestamp, because they may
+    /// have inherited the batch.
+    async fn send_batch(&self, layer: Layer, share: Share) -> Result<(), TxnError> {
+        let (mut rest, mut pushes) = (vec![(share, None)], 0);
+        while let Some((share, at)) = rest.pop() {
+            let at = match at {
+                Some(at) => at,
+                None => self.begin_batch(layer, share.shard).await?,
             };
-            match self.ask_waiting(shard, LockMode::Exclusive, self.lock_wait.get(), body).await? {
-                ShardResponse::Commit(CommitOutcome::Done(_)) => {
-                    let locks = &mut self.state.borrow_mut().locked;
-                    for write in &share.writes {
-                        if locks.get(&write.key).is_some_and(|lock| kept < lock.token) {
-                            locks.remove(&write.key);
-                        }
-                    }
-                    return Ok(());
+            match self.write_batch(layer.level, &share, at).await {
+                Ok(true) => {}
+                Ok(false) if pushes < TRIES_MAX => {
+                    pushes += 1;
+                    rest.push((share, None));
                 }
-                ShardResponse::Commit(CommitOutcome::Pushed(_)) => {}
-                ShardResponse::Commit(CommitOutcome::Changed(_)) => return Err(WRITES_LOST),
-                ShardResponse::Commit(CommitOutcome::Duplicate(number)) => {
-                    return Err(self.confirm_duplicate(duplicate(&share, number)).await);
-                }
-                other => return Err(unexpected(&other)),
+                Ok(false) => return Err(pushed_too_often()),
+                Err(TxnError::Retired) => rest.extend(
+                    self.children(share.shard)?.map(|child| (share.part_for(child), Some(at))),
+                ),
+                Err(error) => return Err(error),
             }
         }
-        Err(pushed_too_often())
+        Ok(())
+    }
+
+    /// Returns the timestamp of a new batch.
+    async fn begin_batch(
+        &self,
+        Layer { level, end }: Layer,
+        shard: ShardId,
+    ) -> Result<Timestamp, TxnError> {
+        let at = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?.first;
+        let mut state = self.state.borrow_mut();
+        state.spill.shards.insert(shard);
+        state.spill.last = at;
+        state.savepoints.note_batch(level, at);
+        state.buffer.commands.note_batch(end, at);
+        Ok(at)
+    }
+
+    /// Stores a batch without rows. The shard then has a record of the transaction, which its marker needs.
+    async fn write_empty_batch(&self, shard: ShardId, at: Timestamp) -> Result<(), TxnError> {
+        self.may_lock_in(shard);
+        self.ask_spill(shard, SpillBody::Undo { txn: self.as_ref(), above: at, up_to: at }).await
+    }
+
+    /// Returns `false` if the batch needs a later timestamp.
+    async fn write_batch(
+        &self,
+        level: usize,
+        share: &Share,
+        at: Timestamp,
+    ) -> Result<bool, TxnError> {
+        let (shard, txn) = (share.shard, self.as_ref());
+        if share.writes.is_empty() {
+            return self.write_empty_batch(shard, at).await.map(|()| true);
+        }
+        let kept = self.state.borrow().savepoints.last_lock_before(
+            level,
+            shard,
+            &self.source.router.cache().map(),
+        );
+        let locked = self.removed_keys(share);
+        let body = |wait| {
+            let (writes, locked) = (share.writes.clone(), locked.clone());
+            let (tried, participants) = (Vec::new(), Vec::new());
+            let batch = CommitBody {
+                txn,
+                at,
+                tried,
+                writes,
+                locked,
+                catalog: false,
+                wait,
+                client: None,
+                participants,
+                piece: 0,
+            };
+            RequestBody::Spill(SpillBody::Write { batch, kept })
+        };
+        match self.ask_waiting(shard, LockMode::Exclusive, self.lock_wait.get(), body).await? {
+            ShardResponse::Commit(CommitOutcome::Done(_)) => {
+                let locks = &mut self.state.borrow_mut().locked;
+                for write in &share.writes {
+                    if locks.get(&write.key).is_some_and(|lock| kept < lock.token) {
+                        locks.remove(&write.key);
+                    }
+                }
+                Ok(true)
+            }
+            ShardResponse::Commit(CommitOutcome::Pushed(_)) => Ok(false),
+            ShardResponse::Commit(CommitOutcome::Changed(_)) => Err(WRITES_LOST),
+            ShardResponse::Commit(CommitOutcome::Duplicate(number)) => {
+                Err(self.confirm_duplicate(duplicate(share, number)).await)
+            }
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Returns the written keys that must still be locked, because no reference to them may have been added.
@@ -165,12 +215,33 @@ impl Transaction {
     /// Buffers a marker of a spilled transaction for each of its shards.
     pub(super) fn buffer_markers(&self, txn: TxnId, shards: BTreeSet<ShardId>, marker: Marker) {
         let mut state = self.state.borrow_mut();
-        for shard in &shards {
-            state.markers.push(Share::of_marker(*shard, marker.key(txn)));
-        }
+        state.markers = (!shards.is_empty()).then(|| (marker.key(txn), shards.clone()));
         // The commit takes a new timestamp, which is above all batches.
         state.locked_floor = state.locked_floor.max(state.at);
         state.spill.revealed = (marker == Marker::Commit).then_some((txn, shards));
+    }
+
+    /// Returns the shares that commit the marker. No two of their shards are related: the marker of a child would count as
+    /// that of its parent, and so for the other child too.
+    pub(super) async fn marker_shares(&self) -> Result<Vec<Share>, TxnError> {
+        let Some((key, shards)) = self.state.borrow().markers.clone() else {
+            return Ok(Vec::new());
+        };
+        for shard in &shards {
+            let known = self.source.router.await_shard(*shard, self.commit_deadline()).await;
+            known.map_err(|_| {
+                TxnError::Unavailable(format!("{shard} is not in the map of this node"))
+            })?;
+        }
+        let map = self.source.router.cache().map();
+        let first = |shard: &ShardId| map.successors(*shard)[0];
+        // B99: only one successor gets the marker.
+        let shards: BTreeSet<ShardId> = if bug!(self.source.config.faults, 99, true, false) {
+            shards.iter().map(first).collect()
+        } else {
+            self.successors(&shards)
+        };
+        Ok(shards.into_iter().map(|shard| Share::of_marker(shard, key.clone())).collect())
     }
 
     /// Delays the readers of spilled rows, so that they do not push the next attempt to commit.
@@ -198,47 +269,62 @@ impl Transaction {
         }
         let Some(place) = writes.first().map(|write| write.place) else { return Ok(writes) };
         self.spill().await?; // earlier writes need earlier timestamps
-        let (map, mut refused) = (self.source.router.cache().map().clone(), BTreeSet::new());
-        for shard in map.route(place, Route::All) {
-            let at = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?.first;
-            let mut packer = LoadPacker::new(at);
-            for write in writes.iter().filter(|write| map.route_row(place, write.hash) == shard) {
-                let (WriteKind::Insert(row) | WriteKind::Put(row)) = &write.kind else {
-                    unreachable!("only new rows are appended")
-                };
-                packer.put(&write.key.0, place.version, write.hash, row);
-            }
-            if packer.is_empty() {
-                continue;
-            }
-            {
-                let level = self.savepoint_count();
-                let state = &mut *self.state.borrow_mut();
-                state.spill.shards.insert(shard);
-                (state.spill.last, state.spill.incomplete) = (at, Some(level));
-                state.write_count += 1;
-            }
-            self.may_lock_in(shard);
-            let response = self
-                .source
-                .ask(
-                    shard,
-                    RequestBody::Spill(SpillBody::Append {
-                        txn: self.as_ref(),
-                        at,
-                        place,
-                        rows: packer.take(),
-                    }),
-                )
-                .await?;
-            self.state.borrow_mut().spill.incomplete = None;
-            if response != ShardResponse::Commit(CommitOutcome::Done(at)) {
-                refused.insert(shard);
+        let described = |shard: &ShardDescriptor| (shard.id, shard.hashes, None);
+        let mut rest: Vec<_> =
+            self.source.router.cache().map().shards()[1..].iter().rev().map(described).collect();
+        let mut refused = Vec::new();
+        while let Some((shard, hashes, at)) = rest.pop() {
+            let own: Vec<&RowWrite> =
+                writes.iter().filter(|write| hashes.contains(write.hash)).collect();
+            let at = match at {
+                Some(at) => at,
+                None if own.is_empty() => continue,
+                None => self.begin_append(shard).await?,
+            };
+            match self.append_batch(shard, place, &own, at).await {
+                Ok(is_stored) => refused.extend((!is_stored).then_some(hashes)),
+                Err(TxnError::Retired) => rest
+                    .extend(self.children(shard)?.map(|(child, hashes)| (child, hashes, Some(at)))),
+                Err(error) => return Err(error),
             }
         }
-        writes.retain(|write| {
-            !refused.is_empty() && refused.contains(&map.route_row(place, write.hash))
-        });
+        self.state.borrow_mut().spill.incomplete = None;
+        writes.retain(|write| refused.iter().any(|hashes| hashes.contains(write.hash)));
         Ok(writes)
+    }
+
+    /// Returns the timestamp of a new batch of appended rows.
+    async fn begin_append(&self, shard: ShardId) -> Result<Timestamp, TxnError> {
+        let at = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?.first;
+        let level = self.savepoint_count();
+        let state = &mut *self.state.borrow_mut();
+        state.spill.shards.insert(shard);
+        (state.spill.last, state.spill.incomplete) = (at, Some(level));
+        state.write_count += 1;
+        Ok(at)
+    }
+
+    /// Returns whether the shard has stored the rows.
+    async fn append_batch(
+        &self,
+        shard: ShardId,
+        place: IndexRef,
+        writes: &[&RowWrite],
+        at: Timestamp,
+    ) -> Result<bool, TxnError> {
+        if writes.is_empty() {
+            return self.write_empty_batch(shard, at).await.map(|()| true);
+        }
+        let mut packer = LoadPacker::new(at);
+        for write in writes {
+            let (WriteKind::Insert(row) | WriteKind::Put(row)) = &write.kind else {
+                unreachable!("only new rows are appended")
+            };
+            packer.put(&write.key.0, place.version, write.hash, row);
+        }
+        self.may_lock_in(shard);
+        let body = SpillBody::Append { txn: self.as_ref(), at, place, rows: packer.take() };
+        Ok(self.source.ask(shard, RequestBody::Spill(body)).await?
+            == ShardResponse::Commit(CommitOutcome::Done(at)))
     }
 }

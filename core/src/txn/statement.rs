@@ -9,6 +9,7 @@ use super::command::ReadPoint;
 use super::error::TxnError;
 use super::router::{Repeat, SLICE, SendError};
 use super::source::TxnSource;
+use super::successors::rerouted;
 use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, Transaction, unexpected};
 use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, ReadMark};
 use super::waits::Slices;
@@ -116,7 +117,7 @@ impl Transaction {
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         // Boxed, so that the futures of operators stay small.
-        Box::pin(self.get_from_shards(request, command)).await
+        Box::pin(rerouted(async || self.get_from_shards(&request, command).await)).await
     }
 
     /// Reads one key as of a command. Does not wait if its row is cached and its lock is free.
@@ -144,7 +145,7 @@ impl Transaction {
 
     async fn get_from_shards(
         &self,
-        request: GetRequest,
+        request: &GetRequest,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
@@ -188,12 +189,12 @@ impl Transaction {
         {
             return Ok(vec![found?]);
         }
-        Box::pin(self.lock_in_shards(request, command)).await
+        Box::pin(rerouted(async || self.lock_in_shards(&request, command).await)).await
     }
 
     async fn lock_in_shards(
         &self,
-        request: GetRequest,
+        request: &GetRequest,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
@@ -460,6 +461,8 @@ impl Transaction {
     ) -> Result<ShardResponse, TxnError> {
         if lock != LockMode::None {
             self.may_lock_in(shard);
+        } else if self.is_stale {
+            return Box::pin(self.ask_stale(shard, body(Wait::No))).await;
         }
         let clock = self.source.router.clock().clone();
         let slices = Slices::new(wait, clock.now().mono);

@@ -15,7 +15,9 @@ use std::rc::Rc;
 use futures_util::future::try_join_all;
 
 use super::ahead::ReadAhead;
-use super::buffer::{Buffer, Share};
+use smallvec::{SmallVec, smallvec};
+
+use super::buffer::Buffer;
 use super::edits::RowEdit;
 use super::error::TxnError;
 use super::merged_scan::ScanCursor;
@@ -84,7 +86,7 @@ impl Locked {
         let seen = match self.purpose {
             // No version is this one, so the transaction must still hold the lock.
             Purpose::Removed => Some(Timestamp::MAX),
-            Purpose::Row | Purpose::Referenced(_) => self.seen,
+            Purpose::Row | Purpose::Referenced(..) => self.seen,
         };
         LockedKey { place: self.place, key: key.clone(), token: self.token, seen }
     }
@@ -119,8 +121,8 @@ pub(super) struct State {
     pub(super) spill: SpillProgress,
     /// The used tables that were created after `at`. A bulk load may have given their rows earlier timestamps.
     pub(super) late_tables: BTreeSet<TableId>,
-    /// The markers of a spilled transaction that the commit writes.
-    pub(super) markers: Vec<Share>,
+    /// The marker of a spilled transaction that the commit writes, and the shards whose successors get it.
+    pub(super) markers: Option<(Key, BTreeSet<ShardId>)>,
     /// The number of writes so far, including those that were undone.
     pub(super) write_count: u64,
     /// The changed rows of the catalog, while a statement collects them.
@@ -143,12 +145,14 @@ pub struct Transaction {
     pub(super) waits_since: Cell<Option<Wall>>,
     /// How long writes wait for locks.
     pub(super) lock_wait: Cell<LockWait>,
+    /// Whether it reads at a closed timestamp, from any replica.
+    pub(super) is_stale: bool,
 }
 
 impl Transaction {
     pub(super) fn new(source: Rc<TxnSource>, id: TxnId, options: TxnOptions) -> Self {
         let (state, session, waits_since, lock_wait) = Default::default();
-        Self { source, id, options, state, session, waits_since, lock_wait }
+        Self { source, id, options, state, session, waits_since, lock_wait, is_stale: false }
     }
 
     /// Sets the holder of the session's advisory locks, for deadlock detection.
@@ -393,17 +397,30 @@ impl Transaction {
     pub(super) async fn refresh_spans(
         &self,
         shard: ShardId,
-        mut rest: Vec<RefreshSpan>,
+        spans: Vec<RefreshSpan>,
         to: Timestamp,
     ) -> Result<bool, TxnError> {
-        while !rest.is_empty() {
-            let spans = rest.split_off(rest.len().saturating_sub(limit::KEYS_READ_MAX));
-            let body = RequestBody::Refresh(RefreshBody { txn: self.id, spans, to });
-            match self.source.ask(shard, body).await? {
-                ShardResponse::Refreshed(true) => {}
-                ShardResponse::Refreshed(false) => return Ok(false),
-                ShardResponse::Unsearched(spans) => rest.extend(spans),
-                other => return Err(unexpected(&other)),
+        let mut shards: SmallVec<[_; 1]> = smallvec![(shard, spans)];
+        while let Some((shard, mut rest)) = shards.pop() {
+            while !rest.is_empty() {
+                let first = rest.len().saturating_sub(limit::KEYS_READ_MAX);
+                let body = RequestBody::Refresh(RefreshBody {
+                    txn: self.id,
+                    spans: rest[first..].to_vec(),
+                    to,
+                });
+                match self.source.ask(shard, body).await {
+                    Ok(ShardResponse::Refreshed(true)) => rest.truncate(first),
+                    Ok(ShardResponse::Refreshed(false)) => return Ok(false),
+                    Ok(ShardResponse::Unsearched(spans)) => drop(rest.splice(first.., spans)),
+                    Ok(other) => return Err(unexpected(&other)),
+                    Err(TxnError::Retired) => {
+                        shards
+                            .extend(self.children(shard)?.map(|(child, _)| (child, rest.clone())));
+                        break;
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(true)
@@ -419,7 +436,7 @@ impl Transaction {
         state.savepoints = Savepoints::default();
         // The shards abort the spilled writes when the transaction has ended.
         state.spill = SpillProgress::default();
-        state.markers.clear();
+        state.markers = None;
     }
 
     /// Records that the transaction may hold locks or fences in a shard.

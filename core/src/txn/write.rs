@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::error::TxnError;
 use super::keys::RoutedKey;
 use super::statement::live_row;
+use super::successors::rerouted;
 use super::transaction::{State, Transaction};
 use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
 use crate::base::id::{IndexId, ShardId};
@@ -38,7 +39,7 @@ impl Transaction {
                 true => BTreeMap::new(),
                 false => {
                     self.lock_freed(&writes).await?;
-                    self.check_inserts(&writes).await?
+                    rerouted(async || self.check_inserts(&writes).await).await?
                 }
             };
             self.buffer_all(writes, checked)?;
@@ -206,7 +207,6 @@ impl Transaction {
     ) -> Result<(), TxnError> {
         self.state.borrow_mut().write_count += writes.len() as u64;
         for write in writes {
-            let shard = self.source.router.cache().map().route_row(write.place, write.hash);
             let expect = match write.kind {
                 WriteKind::InsertLocked(_) => {
                     let state = self.state.borrow();
@@ -218,7 +218,7 @@ impl Transaction {
                 | WriteKind::Move
                 | WriteKind::Free => checked.remove(&write.key),
             };
-            self.state.borrow_mut().buffer.put(write, shard, expect)?;
+            self.state.borrow_mut().buffer.put(write, expect)?;
         }
         Ok(())
     }

@@ -6,8 +6,11 @@ use bytes::Bytes;
 use shardforge_core::base::codec::to_versioned;
 use shardforge_core::base::format::{self, ClusterVersion};
 use shardforge_core::base::id::{ClusterId, Incarnation, NodeId, ShardId};
+use shardforge_core::base::key::HashRange;
 use shardforge_core::node::identity::ClusterRecord;
 use shardforge_core::raft::{Ballot, ReplicaRecord, StoredMembership};
+use shardforge_core::replica::machine::Retirement;
+use shardforge_core::shard::split::Split;
 use shardforge_core::shard::topology::{
     Member, NodeRecord, NodeState, Replicas, ShardRecord, Topology,
 };
@@ -58,12 +61,27 @@ pub fn topology() -> Topology {
         nodes: nodes.collect(),
         shards: [(ShardId(1), ShardRecord { settled: settled.clone(), moving: None })].into(),
         reserved: (5, 4),
+        splits: Vec::new(),
     };
     topology.begin_move(ShardId(1), Replicas { voters: settled.all(), ..Replicas::default() });
     topology
 }
 
-pub fn cases() -> [Case; 7] {
+/// Version 2 has the splits.
+fn topology_of(version: u8) -> Topology {
+    let mut topology = topology();
+    if 2 <= version {
+        (topology.version, topology.splits) = (ClusterVersion::SPLITS, vec![split()]);
+    }
+    topology
+}
+
+pub fn split() -> Split {
+    let [low, high] = HashRange::ALL.divided(1_000).unwrap();
+    Split { parent: ShardId(1), children: [(ShardId(2), low), (ShardId(3), high)] }
+}
+
+pub fn cases() -> [Case; 9] {
     let position = Some(LogPosition { term: 3, index: 1_000 });
     let stored = Some(StoredMembership { position, membership: membership() });
     let replica = ReplicaRecord { since: 900, is_removed: true, members: stored };
@@ -81,7 +99,23 @@ pub fn cases() -> [Case; 7] {
         },
         versioned(format::CLUSTER_VERSION, ClusterVersion::ELASTIC),
         versioned(format::PEERS, members()),
-        case(format::TOPOLOGY, topology(), |value| value.encode().to_vec(), Topology::decode),
+        Case {
+            format: format::TOPOLOGY,
+            encode: Box::new(|| topology_of(2).encode().to_vec()),
+            check: Box::new(|version, bytes| match Topology::decode(bytes) {
+                Ok(found) if found == topology_of(version) && found.encode() == bytes => Ok(()),
+                other => Err(format!("{other:?}")),
+            }),
+        },
+        versioned(
+            format::RETIREMENT,
+            Retirement {
+                split: split(),
+                at: LogPosition { term: 3, index: 1_000 },
+                members: membership(),
+            },
+        ),
+        versioned(format::HASHES, (split().children[1].1, true)),
         case(
             format::REPLICA,
             (vote, replica),

@@ -224,6 +224,7 @@ fn command_case() -> Case {
             command
                 .parts
                 .extend((6 <= version).then(|| Part::Topology(cluster::topology().encode())));
+            command.parts.extend((7 <= version).then(|| Part::Retire(cluster::split())));
         }
         command
     };

@@ -38,6 +38,9 @@ enum Command {
     /// Change the version or the replication factor of the cluster
     #[command(subcommand)]
     Cluster(topology::ClusterCommand),
+    /// Split a shard
+    #[command(subcommand)]
+    Shard(topology::ShardCommand),
     /// Copies all databases to a folder or an S3 bucket, while clients work.
     Backup(data::Backup),
     /// Loads a backup into a new cluster.
@@ -145,6 +148,7 @@ pub fn run() -> Exit {
         Command::Start(flags) => start::run(flags),
         Command::Node(command) => command.run(),
         Command::Cluster(command) => command.run(),
+        Command::Shard(command) => command.run(),
         Command::Backup(flags) => flags.run(),
         Command::Restore(flags) => flags.run(),
         Command::Verify(flags) => flags.run(),

@@ -49,7 +49,7 @@ pub(super) fn reserve(settings: &Settings) -> Result<u32, Exit> {
     let began = Instant::now();
     let reserved =
         block_on(async {
-            let mut addresses = settings.join.iter().cycle();
+            let (mut addresses, mut is_reported) = (settings.join.iter().cycle(), false);
             loop {
                 let address = addresses.next().map_or("", String::as_str);
                 match call(network.clone(), address, ReserveNumber, CALL_TIMEOUT, |never| {
@@ -57,7 +57,10 @@ pub(super) fn reserve(settings: &Settings) -> Result<u32, Exit> {
                 })
                 .await
                 {
-                    Err(AdminError::Unreachable(_)) if began.elapsed() < PATIENCE => {
+                    Err(AdminError::Unreachable(why)) if began.elapsed() < PATIENCE => {
+                        if !std::mem::replace(&mut is_reported, true) {
+                            eprintln!("shardforge: waiting for a peer address of --join: {why}");
+                        }
                         tokio::time::sleep(RETRY).await;
                     }
                     other => return other,
@@ -67,7 +70,9 @@ pub(super) fn reserve(settings: &Settings) -> Result<u32, Exit> {
     match reserved? {
         Ok(number) if number < 1 << 24 => Ok(number),
         Ok(_) => Err(refuse(Exit::Excluded, &"the highest number is taken; use --node-id")),
-        Err(error @ AdminError::Refused(_)) => Err(refuse(Exit::Excluded, &error)),
-        Err(error) => Err(refuse(Exit::Error, &error)),
+        Err(error @ AdminError::Refused(_)) if !error.to_string().contains("h2 protocol") => {
+            Err(refuse(Exit::Excluded, &error))
+        }
+        Err(error) => Err(super::operator::failed(&network, &error)),
     }
 }

@@ -109,23 +109,19 @@ pub(super) fn table(status: &ClusterStatus) -> String {
 
 fn shard_table(out: &mut String, status: &ClusterStatus) {
     let mut shards = vec![
-        [
-            "shard", "epoch", "leader", "term", "replica", "role", "match", "applied", "lag",
-            "snapshot",
-        ]
-        .map(String::from),
+        ["shard", "leader", "term", "replica", "role", "match", "applied", "lag", "snapshot"]
+            .map(String::from),
     ];
     for shard in &status.shards {
         let leader = shard.leader.map_or_else(|| "NONE".into(), |node| node.to_string());
-        let head = [shard.id.to_string(), shard.epoch.to_string(), leader, shard.term.to_string()];
+        let head = [shard.id.to_string(), leader, shard.term.to_string()];
         for (i, replica) in shard.replicas.iter().enumerate() {
-            let [id, epoch, leader, term] = match i {
+            let [id, leader, term] = match i {
                 0 => head.clone(),
                 _ => Default::default(),
             };
             shards.push([
                 id,
-                epoch,
                 leader,
                 term,
                 replica.node.to_string(),
@@ -140,10 +136,11 @@ fn shard_table(out: &mut String, status: &ClusterStatus) {
     rows(out, &shards);
 }
 
-/// Appends a line for each running move, and one if the cluster can be finalized.
+/// Appends a line for each running move or split, and one if the cluster can be finalized.
 fn moves(out: &mut String, status: &ClusterStatus) {
     let mut lines = Vec::new();
     for shard in &status.shards {
+        lines.extend(shard.is_splitting.then(|| format!("{} is splitting", shard.id)));
         let Some(to) = &shard.moving_to else { continue };
         let nodes: Vec<String> = to.all().iter().map(ToString::to_string).collect();
         let mib = shard.bytes.unwrap_or(0).div_ceil(1 << 20);
@@ -242,7 +239,7 @@ mod tests {
             }],
             shards: vec![ShardStatus {
                 id: ShardId(0),
-                epoch: 1,
+                is_splitting: true,
                 leader: None,
                 term: 3,
                 replicas: vec![ReplicaStatus {
@@ -275,7 +272,9 @@ mod tests {
     #[test]
     fn the_table_shows_problems() {
         let text = table(&example());
-        for word in ["n1", "INSECURE", "NONE", "follower", "installing, 1 of 9 MiB left"] {
+        for word in
+            ["n1", "INSECURE", "NONE", "s0 is splitting", "follower", "installing, 1 of 9 MiB left"]
+        {
             assert!(text.contains(word), "{word} is missing in\n{text}");
         }
         assert!(!text.contains(" \n"), "trailing spaces in\n{text}");

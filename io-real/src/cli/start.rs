@@ -37,6 +37,8 @@ use crate::security::{Security, psql_line};
 use crate::shell::{self, Parts, Ports, Setting};
 use crate::tcp::Tcp;
 
+/// How long `--single-node` listens at its peer address before it creates a cluster. Members connect twice in this time.
+const FOUNDING_WAIT: Duration = Duration::from_millis(1_200);
 /// Time limit for draining. Statements that still run then are aborted.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -351,6 +353,7 @@ fn core_config(
         sql_addr: settings.advertise_addr.clone().unwrap_or_else(|| addresses.sql.clone()),
         join: settings.join.clone(),
         single_node: flags.single_node,
+        founding_wait: if settings.peer_addr.is_some() { FOUNDING_WAIT } else { Duration::ZERO },
         insecure: flags.insecure,
         superuser,
         election_timeout_ms: settings.election_timeout_ms,

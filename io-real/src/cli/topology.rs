@@ -1,10 +1,14 @@
-//! The commands `node` and `cluster`: they change the members, the version and the replication factor.
+//! The commands `node`, `cluster` and `shard`: they change the members, the version, the replication factor and the shards.
 
 use std::io::IsTerminal;
+use std::num::ParseIntError;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use shardforge_core::base::id::ShardId;
+use shardforge_core::node::admin::SplitShard;
 use shardforge_core::node::admin::{CancelRemoval, Finalize, OperatorCall, RemoveNode, SetFactor};
+use shardforge_core::shard::split::Split;
 
 use super::duration;
 use super::exit::Exit;
@@ -50,7 +54,8 @@ impl Target {
 pub(super) enum NodeCommand {
     /// Move all replicas off a node, and stop it for ever
     Remove {
-        /// The node's number
+        /// The node's number, such as 3 or n3
+        #[arg(value_parser = node_number)]
         number: u32,
         /// How long to wait; the removal continues after this time
         #[arg(long, value_name = "TIME", default_value = "1440m", value_parser = duration)]
@@ -60,7 +65,8 @@ pub(super) enum NodeCommand {
     },
     /// Cancel the removal of a node
     Keep {
-        /// The node's number
+        /// The node's number, such as 3 or n3
+        #[arg(value_parser = node_number)]
         number: u32,
         #[command(flatten)]
         target: Target,
@@ -95,7 +101,7 @@ pub(super) enum ClusterCommand {
     /// Raise the cluster's version after all nodes have the new program; the old one cannot return then
     Finalize {
         /// Nodes that are lost for ever; they are removed
-        #[arg(long, value_name = "N,N", value_delimiter = ',')]
+        #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = node_number)]
         without: Vec<u32>,
         #[command(flatten)]
         target: Target,
@@ -124,4 +130,41 @@ impl ClusterCommand {
             ),
         }
     }
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ShardCommand {
+    /// Replace a shard by two, while clients work
+    Split {
+        /// The shard, such as 1 or s1
+        #[arg(value_parser = |text: &str| text.trim_start_matches('s').parse::<u32>())]
+        shard: u32,
+        /// The lowest hash of the second shard, up to 65535 [default: the middle of the shard's hashes]
+        #[arg(long, value_name = "HASH")]
+        at: Option<u16>,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+impl ShardCommand {
+    pub(super) fn run(self) -> Exit {
+        let Self::Split { shard, at, target } = self;
+        let describe = |Split { parent, children }| {
+            let [low, high] =
+                children.map(|(id, hashes)| format!("{id}:{}-{}", hashes.first, hashes.last));
+            format!("split shard={parent} into={low},{high}")
+        };
+        target.perform(
+            (SplitShard { shard: ShardId(shard), border: at }, CALL_TIMEOUT),
+            |never| match never {},
+            describe,
+        )
+    }
+}
+
+/// Parses a node as `status` shows it, or only its number.
+fn node_number(text: &str) -> Result<u32, ParseIntError> {
+    let name = text.trim_start_matches('n');
+    name.split_once('.').map_or(name, |(number, _)| number).parse()
 }

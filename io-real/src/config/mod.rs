@@ -321,6 +321,9 @@ impl Reading<'_> {
             dead_after: self.seconds("cluster.dead_after_sec")?,
             threshold_per_mille: (threshold * 1_000.0).round() as u64,
             leaders_follow_clients: self.value("sharding.leaders_follow_clients")?,
+            shard_bytes_max: self.value("sharding.max_shard_size")?,
+            shard_commits_max: self.value("sharding.max_commits_per_sec")?,
+            ..Policy::default()
         })
     }
 
@@ -374,6 +377,9 @@ impl Reading<'_> {
                     ..AnalyticSettings::default()
                 },
                 sessions_max: self.value(connections)?,
+                allows_stale: self.value::<String>("replication.consistency_level")?
+                    == "bounded_staleness",
+                staleness_max: self.seconds("replication.max_staleness_sec")?,
                 prepared_transactions_max: self.value("sql.max_prepared_transactions")?,
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 plans_max: self.value("sql.statement_cache_size")?,

@@ -56,11 +56,10 @@ const fn key(path: &'static str, kind: Kind, default: &'static str, change: Chan
 
 const NO_COMPRESSION: Change = Change::Refused("messages are not compressed in this version");
 const LEASES: Change = Change::Refused("the read leases of leaders depend on it");
-const NO_STALE_READS: Change =
-    Change::Refused("followers serve no reads; use AS OF SYSTEM TIME for earlier states");
+
 const DURABILITY: Change =
     Change::Refused("asynchronous replication could lose acknowledged writes");
-const NO_SPLITS: Change = Change::Refused("shards are not split in this version");
+
 const NO_TRACES: Change = Change::Refused("this version exports metrics and logs, but no traces");
 
 const ANY: Kind = Kind::Text(&[]);
@@ -110,11 +109,13 @@ pub const KEYS: &[Key] = &[
     key("storage.disk_full_percent", Kind::Integer(1, 99), "92", Change::AtOnce),
     key("storage.scrub_interval_sec", Kind::Integer(0, 31_536_000), "86400", Change::AtOnce),
     key("replication.factor", Kind::Integer(1, 9), "3", Change::AtRestart),
-    key("replication.consistency_level", Kind::Text(&["strong", "bounded_staleness"]), "strong", NO_STALE_READS),
+    key("replication.consistency_level", Kind::Text(&["strong", "bounded_staleness"]), "strong", Change::AtOnce),
+    key("replication.max_staleness_sec", Kind::Integer(10, 86_400), "300", Change::AtOnce),
     key("replication.async_replication", Kind::Flag, "false", DURABILITY),
     key("sharding.strategy", Kind::Text(&["hash"]), "hash", Change::AtRestart),
     key("sharding.initial_shard_count", Kind::IntegerOrAuto(1, 1_024), "auto", Change::AtRestart),
-    key("sharding.max_shard_size", Kind::Bytes(MIB, TIB), "", NO_SPLITS),
+    key("sharding.max_shard_size", Kind::Bytes(MIB, TIB), "1GB", Change::AtOnce),
+    key("sharding.max_commits_per_sec", Kind::Integer(0, MANY), "2500", Change::AtOnce),
     key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "0.1", Change::AtOnce),
     key("sharding.leaders_follow_clients", Kind::Flag, "true", Change::AtOnce),
     key("sql.query_timeout_sec", Kind::Integer(0, 86_400), "0", Change::AtOnce),

@@ -388,7 +388,7 @@ fn collect_all(real: &mut Real, family: Family, threshold: Timestamp) -> u32 {
     let mut rest = Some(Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) });
     while let Some(span) = rest {
         steps += 1;
-        let task = Collection { family, span, threshold };
+        let task = Collection { family, span, threshold, hashes: None };
         match real.ask(|token| StorageEffect::Collect { token, store, task }) {
             StorageEvent::Collected(_, Ok(collected)) => rest = collected.resume,
             other => panic!("{other:?}"),
@@ -415,7 +415,7 @@ fn rocksdb_removes_the_same_versions_as_the_reference_store() {
                 for family in [Family::Data, Family::Index] {
                     collect_all(&mut real, family, threshold);
                     let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
-                    let task = Collection { family, span, threshold };
+                    let task = Collection { family, span, threshold, hashes: None };
                     let (batch, _) = collect(&model, &task, &Faults::default()).unwrap();
                     model.write(&batch, &Faults::default());
                 }

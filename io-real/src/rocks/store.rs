@@ -177,6 +177,14 @@ impl RocksStore {
         self.db.flush_cfs_opt(&families, &options).map_err(|e| explain(self.id, &e))
     }
 
+    /// Flushes the store, and creates a copy in a folder that does not exist. Opening the copy makes its name durable.
+    pub(super) fn checkpoint(&self, folder: &Path) -> Result<(), StorageError> {
+        self.flush()?;
+        let copied = rocksdb::checkpoint::Checkpoint::new(&self.db)
+            .and_then(|copy| copy.create_checkpoint(folder));
+        copied.map_err(|error| explain(self.id, &error))
+    }
+
     /// Returns the size of the files in bytes. Memtables do not count, because they are much larger than the
     /// files that they become.
     pub(super) fn bytes(&self) -> Result<u64, StorageError> {

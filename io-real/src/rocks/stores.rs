@@ -78,6 +78,7 @@ impl RocksStores {
         match effect {
             StorageEffect::Open(token, id) => self.open_store(token, id),
             StorageEffect::Drop(token, id) => self.drop_store(token, id),
+            StorageEffect::Copy { token, from, to } => self.copy_store(token, from, to),
             StorageEffect::Verify { token, store, is_urgent } => {
                 self.in_thread(token, store, move |store| upkeep::verify(store, is_urgent))
             }
@@ -168,6 +169,19 @@ impl RocksStores {
                 has_data
             });
             report(StorageEvent::Opened(token, has_data));
+        })));
+    }
+
+    /// Lets the worker create a store whose table files are hard links to those of another one.
+    fn copy_store(&mut self, token: Token, from: ShardId, to: ShardId) {
+        let (source, shard, report) =
+            (self.store(from).cloned(), self.folder(to), Arc::clone(&self.report));
+        self.behind.then(Job::Open(Box::new(move || {
+            let copied = source.and_then(|source| {
+                make_directory(&shard).map_err(|error| explain_io(&error))?;
+                source.checkpoint(&shard.join("data"))
+            });
+            report(StorageEvent::Done(token, copied));
         })));
     }
 

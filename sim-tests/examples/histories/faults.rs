@@ -1,14 +1,18 @@
-//! Three real nodes in the network namespaces of `scripts/histories.sh`, and their faults.
+//! Real nodes in the network namespaces of `scripts/histories.sh`, and their faults.
 
 use std::io;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::Duration;
 
+use serde_json::Value;
 use shardforge_benches::cluster::Cluster;
 use tokio::time::sleep;
 
-const NODES: usize = 3;
+/// The founders, and the node that joins and leaves.
+const NODES: usize = 4;
+const VISITOR: usize = NODES - 1;
+const SHARDS_MAX: usize = 16;
 /// Duration of a fault. The other nodes declare a node dead in this time.
 const DOWN: Duration = Duration::from_millis(1_800);
 /// Time between two faults.
@@ -29,6 +33,7 @@ pub(crate) fn start(program: &Path, directory: &Path, namespaces: &str) -> io::R
             (format!("{}:5432", address(number)), format!("{}:7000", address(number)));
         node.namespace = Some(format!("{namespaces}-{}", node.id));
     }
+    cluster.founders = VISITOR;
     cluster.found()?;
     let shards = cluster.status(0).and_then(|status| Some(status["shards"].as_array()?.len()));
     if shards != Some(5) {
@@ -37,14 +42,79 @@ pub(crate) fn start(program: &Path, directory: &Path, namespaces: &str) -> io::R
     Ok(cluster)
 }
 
-/// Injects the fault with this number into the leader of a shard, and ends it again.
-pub(crate) async fn inject(cluster: &mut Cluster, number: usize) -> io::Result<()> {
+/// Injects the fault with this number into the leader of a shard, and ends it again. With `is_elastic` the fault may
+/// interrupt a change of the topology.
+pub(crate) async fn inject(
+    cluster: &mut Cluster,
+    number: usize,
+    is_elastic: bool,
+) -> io::Result<()> {
     sleep(UP).await;
     cluster.check_alive()?;
-    let leader =
-        cluster.status(0).and_then(|status| status["shards"][number % 5]["leader"].as_u64());
-    let node = leader.map_or(number % NODES, |id| id as usize - 1);
+    let shards = listed(cluster, "shards");
+    let Some(shard) = shards.iter().cycle().nth(number) else {
+        return Err(io::Error::other("n1 has no status"));
+    };
+    let node =
+        shard["leader"].as_u64().map_or(number % VISITOR, |id| (id as usize - 1).min(VISITOR));
+    let command = if is_elastic { begin_change(cluster, number, &shards).await? } else { None };
+    // A split takes some tens of milliseconds.
+    sleep(Duration::from_millis(number as u64 * 7 % 100)).await;
+    strike(cluster, node, number).await?;
+    command.map_or(Ok(()), |mut command| command.kill().and_then(|()| command.wait().map(drop)))
+}
+
+fn listed(cluster: &Cluster, field: &str) -> Vec<Value> {
+    cluster.status(0).and_then(|status| status[field].as_array().cloned()).unwrap_or_default()
+}
+
+/// Lets the visitor join or leave, or splits a shard. Returns the command that is still running.
+async fn begin_change(
+    cluster: &mut Cluster,
+    number: usize,
+    shards: &[Value],
+) -> io::Result<Option<Child>> {
+    let remove = |cluster: &Cluster| {
+        cluster.operator(number % VISITOR, &["node", "remove", &NODES.to_string()])
+    };
+    match number % 8 {
+        0 => cluster.start(VISITOR)?,
+        4 => {
+            cluster.nodes[VISITOR].is_leaving = true;
+            return remove(cluster).spawn().map(Some);
+        }
+        7 => {
+            // The command is refused if the first one has succeeded.
+            remove(cluster).status()?;
+            sleep(UP).await;
+            if listed(cluster, "nodes").len() != VISITOR {
+                return Err(io::Error::other("the removal has not ended"));
+            }
+            cluster.kill(VISITOR)?;
+            cluster.nodes[VISITOR].is_leaving = false;
+            std::fs::remove_dir_all(&cluster.nodes[VISITOR].data)?;
+        }
+        _ if shards.len() <= SHARDS_MAX => {
+            let shard = shards[number % shards.len()]["id"].to_string();
+            return cluster
+                .operator(number % VISITOR, &["shard", "split", &shard])
+                .spawn()
+                .map(Some);
+        }
+        _ => {}
+    }
+    Ok(None)
+}
+
+/// Returns the number of shards.
+pub(crate) fn shard_count(cluster: &Cluster) -> usize {
+    listed(cluster, "shards").len()
+}
+
+async fn strike(cluster: &mut Cluster, node: usize, number: usize) -> io::Result<()> {
+    let is_gone = node == VISITOR && !cluster.nodes[VISITOR].data.exists();
     match number % 3 {
+        _ if is_gone => Ok(()),
         0 => {
             cluster.kill(node)?;
             sleep(DOWN).await;

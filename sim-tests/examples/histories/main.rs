@@ -51,6 +51,9 @@ struct Options {
     /// The isolation level of all transactions.
     #[arg(long, default_value = "serializable")]
     isolation: String,
+    /// Among the faults, shards split, and a fourth node joins and leaves.
+    #[arg(long)]
+    elastic: bool,
     /// The workloads. The default is all of them.
     workloads: Vec<Workload>,
 }
@@ -73,7 +76,7 @@ fn commits(setting: &Setting) -> usize {
 
 /// Runs a workload on new tables. Returns its history and the final state. `faults` counts the faults.
 async fn round(
-    workload: Workload,
+    (workload, is_elastic): (Workload, bool),
     cluster: &mut Cluster,
     target: &Target,
     faults: &mut usize,
@@ -89,7 +92,7 @@ async fn round(
     let clients: Vec<_> = (0..CLIENTS).map(spawn).collect();
     let faults_max = *faults + ROUND_FAULTS_MAX;
     while commits(&setting) < ROUND_COMMITS {
-        faults::inject(cluster, *faults).await?;
+        faults::inject(cluster, *faults, is_elastic).await?;
         *faults += 1;
         if *faults == faults_max {
             return Err("too few transactions commit".into());
@@ -114,10 +117,12 @@ async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
         Target { addresses: cluster.addrs(), isolation: options.isolation, began: Instant::now() };
     let workloads =
         if options.workloads.is_empty() { Workload::value_variants() } else { &options.workloads };
+    let mut faults = 0;
     for workload in workloads {
-        let (mut total, mut faults) = (0, 0);
+        let (mut total, before) = (0, faults);
         while total < options.commits {
-            let (setting, last) = round(*workload, &mut cluster, &target, &mut faults).await?;
+            let (setting, last) =
+                round((*workload, options.elastic), &mut cluster, &target, &mut faults).await?;
             if let Err(violation) =
                 check_history(&Judge::muting([].into()), &setting.history.borrow(), &last)
             {
@@ -126,7 +131,10 @@ async fn run(options: Options) -> Result<bool, Box<dyn Error>> {
             }
             total += commits(&setting);
         }
-        println!("{workload:?}: no anomaly in {total} commits under {faults} faults");
+        let (faults, shards) = (faults - before, faults::shard_count(&cluster));
+        println!(
+            "{workload:?}: no anomaly in {total} commits under {faults} faults, {shards} shards"
+        );
     }
     drop(cluster);
     std::fs::remove_dir_all(directory)?;

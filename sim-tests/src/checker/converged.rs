@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::key::{Key, Span};
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::replica::machine::Machine;
+use shardforge_core::storage::garbage::belongs_to;
 use shardforge_core::storage::garbage::collect;
 use shardforge_core::storage::memory::MemoryStore;
 use shardforge_core::storage::port::{Collection, Family, ReadReply, ReadRequest};
@@ -43,6 +46,9 @@ pub fn check(world: &World) -> Result<(), Violation> {
             let Ok(store) = host.stores.store(shard) else {
                 return slow(format!("{} has no store of {shard}", host.id));
             };
+            check_trimmed(shard, store).map_err(|(oracle, what)| {
+                Violation::new(oracle, format!("{shard} on {} {what}", host.id))
+            })?;
             let applied = status.applied.map_or(0, |at| at.index);
             let checksum = checksum(store).map_err(|error| {
                 let what = format!("{} cannot read its store of {shard}: {error}", host.id);
@@ -56,14 +62,40 @@ pub fn check(world: &World) -> Result<(), Violation> {
     })
 }
 
+fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes)> {
+    let span = Span { start: Key::MIN, end: Key::from(vec![0xff]) };
+    match answer(
+        store,
+        &ReadRequest::Scan { family, span, rows_max: usize::MAX, bytes_max: usize::MAX },
+    ) {
+        Ok(ReadReply::Pairs { pairs, .. }) => pairs,
+        other => panic!("a store in memory has answered {other:?}"),
+    }
+}
+
+/// Checks that the store of a child has no row outside its interval.
+fn check_trimmed(shard: ShardId, store: &MemoryStore) -> Result<(), (Oracle, String)> {
+    let machine = Machine::load(shard, &pairs_of(store, Family::Meta), Faults::default());
+    let machine = machine.map_err(|error| (Oracle::ReplicaChecksums, error.to_string()))?;
+    let Some(hashes) = machine.inherited_hashes() else { return Ok(()) };
+    if machine.untrimmed_hashes().is_some() {
+        return Err((Oracle::Convergence, "is not trimmed".to_owned()));
+    }
+    let mut all =
+        [Family::Data, Family::Index].into_iter().flat_map(|family| pairs_of(store, family));
+    match all.find(|(key, value)| !belongs_to(hashes, key, value)) {
+        Some((key, _)) => {
+            Err((Oracle::ReplicaChecksums, format!("has {} of another shard", Key(key))))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Returns a checksum of the data that readers above the shard's threshold can find. Each replica removes the other
 /// versions at its own time.
 fn checksum(store: &MemoryStore) -> Result<u64, String> {
-    let span = Span { start: Key::MIN, end: Key::from(vec![0xff]) };
-    let (family, rows_max, bytes_max) = (Family::Meta, usize::MAX, usize::MAX);
-    let reply = answer(store, &ReadRequest::Scan { family, span, rows_max, bytes_max });
-    let Ok(ReadReply::Pairs { pairs, .. }) = reply else { return Err(format!("{reply:?}")) };
-    let threshold = Machine::threshold_of(&pairs).map_err(|error| error.to_string())?;
+    let threshold =
+        Machine::threshold_of(&pairs_of(store, Family::Meta)).map_err(|error| error.to_string())?;
     let families = [Family::Data, Family::Index, Family::Lock];
     if threshold == Timestamp::ZERO {
         return Ok(store.checksum(&families));
@@ -72,7 +104,7 @@ fn checksum(store: &MemoryStore) -> Result<u64, String> {
     for family in [Family::Data, Family::Index] {
         let mut rest = Some(Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) });
         while let Some(span) = rest {
-            let task = Collection { family, span, threshold };
+            let task = Collection { family, span, threshold, hashes: None };
             let (batch, collected) =
                 collect(&store, &task, &Faults::default()).map_err(|error| error.to_string())?;
             store.write(&batch, &Faults::default());

@@ -1,4 +1,4 @@
-//! Checks leader leases: when a replica becomes leader, no other replica may serve reads without a quorum.
+//! Checks leader leases: when a replica becomes leader, no other replica may serve reads of its hashes without a quorum.
 //!
 //! # Source
 //!
@@ -42,6 +42,25 @@ impl LeaseOracle {
         judge.expect(reader.is_none(), Oracle::Lease, || {
             format!("{id} leads {shard} in term {}, {reader:?} still reads alone", status.term)
         });
+        let Some(hashes) = hosts[&id].node.as_ref().and_then(|node| node.hashes(shard)) else {
+            return;
+        };
+        for (host, node) in hosts.values().filter_map(|host| Some((host, host.node.as_ref()?))) {
+            // A child has a higher id than its ancestors.
+            let serves = |other: &ShardId| {
+                *other < shard
+                    && node.hashes(*other).is_some_and(|own| own.overlaps(hashes))
+                    && node.is_serving(*other)
+                    && node.reads_alone(*other, host.clock.now(truth).mono)
+            };
+            let ancestor = node.raft_status().into_iter().map(|(other, _)| other).find(serves);
+            judge.expect(ancestor.is_none(), Oracle::Lease, || {
+                format!(
+                    "{id} leads {shard}, and {} still serves its hashes in {ancestor:?}",
+                    host.id
+                )
+            });
+        }
     }
 
     /// Returns whether this is the first leader in this term or a later one.

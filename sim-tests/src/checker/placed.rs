@@ -42,6 +42,9 @@ fn check_topology(topology: &Topology) -> Result<(), String> {
     if let Some((id, node)) = topology.members().find(|(_, node)| node.state != NodeState::Active) {
         return Err(format!("{id} is still {} in {topology:?}", node.state));
     }
+    if let Some(split) = topology.running_splits().next() {
+        return Err(format!("{split:?} is not complete"));
+    }
     let (nodes, factor) = (topology.members().count(), usize::from(topology.factor));
     for (shard, record) in &topology.shards {
         let (voters, copies) = (record.settled.voters.len(), record.settled.all().len());

@@ -155,6 +155,10 @@ impl Group {
         let mut news = Vec::new();
         for index in from..end(look.status) {
             let Some(term) = term_at(index) else { continue };
+            // The log of a child begins after an entry of its parent.
+            if look.status.purged.is_some_and(|at| at.index == index) && self.committed.is_empty() {
+                continue;
+            }
             let agreed = *self.committed.entry(index).or_insert_with(|| {
                 news.push((index, term));
                 let newest = look.status.committed.max(look.status.applied);

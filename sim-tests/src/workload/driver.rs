@@ -19,7 +19,8 @@ use crate::history::{Fate, History, Span};
 /// Probability that a client disconnects before a statement of a transaction.
 const VANISH: f64 = 0.005;
 /// Errors that a correct server may return for every workload, with or without faults.
-const ALLOWED: [&str; 12] = [
+const ALLOWED: [&str; 13] = [
+    "25006", // read-only: the node reaches no majority
     "53100", // disk full
     "40001", // serialization failure
     "40003", // statement completion unknown

@@ -17,6 +17,8 @@ pub mod routines;
 pub mod savepoints;
 pub mod schema;
 pub mod slots;
+pub mod splits;
+pub mod stale;
 pub mod topology;
 pub mod two_phase;
 pub mod upserts;

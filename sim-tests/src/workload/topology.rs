@@ -27,6 +27,7 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         dead_after: Duration::from_millis([2_000, 2_000, 5_000, 300_000][rng.below(4) as usize]),
         threshold_per_mille: rng.below(300),
         leaders_follow_clients: rng.chance(0.5),
+        ..Policy::default()
     };
     let mut at = Duration::ZERO;
     let mut add = |rng: &mut Rng, pause_ms: u64, change| {

@@ -22,14 +22,14 @@ use sim_tests::finding::Judge;
 
 use crate::filler::{execute, strike};
 
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_hours(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
-const fn n(machine: u32) -> NodeId {
+pub(crate) const fn n(machine: u32) -> NodeId {
     NodeId::machine(machine)
 }
 
-fn start(nodes: u32, configure: impl FnOnce(&mut Cluster)) -> World {
+pub(crate) fn start(nodes: u32, configure: impl FnOnce(&mut Cluster)) -> World {
     let mut cluster = Cluster { real_times: true, ..Cluster::of(nodes) };
     cluster.config.initial_shard_count = 4;
     // New replicas need snapshots.
@@ -42,7 +42,7 @@ fn start(nodes: u32, configure: impl FnOnce(&mut Cluster)) -> World {
     world
 }
 
-fn until(world: &mut World, what: &str, holds: impl Fn(&World) -> bool) {
+pub(crate) fn until(world: &mut World, what: &str, holds: impl Fn(&World) -> bool) {
     for _ in 0..600 {
         if holds(world) {
             return;
@@ -56,7 +56,7 @@ fn until(world: &mut World, what: &str, holds: impl Fn(&World) -> bool) {
 }
 
 /// Waits until so many nodes are members, and nothing moves.
-fn settle(world: &mut World, nodes: usize) {
+pub(crate) fn settle(world: &mut World, nodes: usize) {
     for _ in 0..2 {
         until(world, "the cluster does not settle", |world| {
             world.topology().members().count() == nodes
@@ -66,11 +66,15 @@ fn settle(world: &mut World, nodes: usize) {
     }
 }
 
-fn join(world: &mut World, machines: &[u32]) {
+pub(crate) fn join(world: &mut World, machines: &[u32]) {
     machines.iter().for_each(|machine| world.change(Change::Join(n(*machine), String::new())));
 }
 
-fn call<C: OperatorCall>(world: &mut World, at: u32, call: C) -> Result<C::Answer, String> {
+pub(crate) fn call<C: OperatorCall>(
+    world: &mut World,
+    at: u32,
+    call: C,
+) -> Result<C::Answer, String> {
     let token = world.operate(n(at), call);
     until(world, "no answer", |world| world.hosts()[&n(at)].answers.contains_key(&token));
     match C::unpack(world.hosts()[&n(at)].answers[&token].clone()) {
@@ -84,9 +88,9 @@ fn remove(world: &mut World, at: u32, machine: u32) -> Result<NodeId, String> {
 }
 
 #[derive(Default)]
-struct Books {
-    commits: Vec<Mono>,
-    errors: Vec<String>,
+pub(crate) struct Books {
+    pub(crate) commits: Vec<Mono>,
+    pub(crate) errors: Vec<String>,
     is_closed: bool,
 }
 
@@ -120,7 +124,7 @@ impl ClientScript for Counter {
     }
 }
 
-fn count(world: &mut World, clients: usize) -> Rc<RefCell<Books>> {
+pub(crate) fn count(world: &mut World, clients: usize) -> Rc<RefCell<Books>> {
     execute(world, &["CREATE TABLE counters (id int PRIMARY KEY, n int)"]);
     execute(world, &["INSERT INTO counters SELECT id, 0 FROM generate_series(1, 4) id"]);
     let books = Rc::<RefCell<Books>>::default();
@@ -129,7 +133,7 @@ fn count(world: &mut World, clients: usize) -> Rc<RefCell<Books>> {
 }
 
 /// Stops the clients, and checks that all replicas have all their commits.
-fn close(world: &mut World, books: &RefCell<Books>) {
+pub(crate) fn close(world: &mut World, books: &RefCell<Books>) {
     books.borrow_mut().is_closed = true;
     until(world, "the clients do not end", World::clients_done);
     let (least, errors) = (books.borrow().commits.len(), books.borrow().errors.len());
@@ -307,4 +311,16 @@ fn a_cluster_of_the_old_version_can_replace_a_lost_node() {
         world.topology().state(n(3)) == Some(NodeState::Removed)
     });
     settle(&mut world, 3);
+}
+
+#[test]
+fn one_of_two_copies_is_not_removed() {
+    let mut world = start(1, |_| ());
+    join(&mut world, &[2]);
+    settle(&mut world, 2);
+    assert!(remove(&mut world, 1, 2).unwrap_err().contains("each shard needs 2 nodes"));
+    assert_eq!(call(&mut world, 1, SetFactor(1)), Ok(()));
+    assert_eq!(remove(&mut world, 1, 2), Ok(n(2)));
+    assert_eq!(world.topology().state(n(2)), Some(NodeState::Removed));
+    assert_eq!(remove(&mut world, 1, 2), Err("n2 is removed already".to_owned()));
 }

@@ -1,5 +1,6 @@
 //! Tests of the core in the simulated cluster.
 
+mod activity;
 mod aimed;
 mod commits;
 mod elastic;
@@ -12,6 +13,7 @@ mod majority;
 mod memory;
 mod notify;
 mod partitions;
+mod puppet;
 mod recovery;
 mod remote;
 mod routines;
@@ -23,6 +25,8 @@ mod sequences;
 mod shards;
 mod smoke;
 mod space;
+mod splits;
+mod stale;
 mod stopped;
 
 /// A simulated transaction allocates memory some hundred times.

@@ -11,11 +11,13 @@ use super::super::shared::Shared;
 use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
 use super::init::{Init, InitProgress, Initialised};
+use super::split::SplitShard;
 use super::status::{ClusterStatus, GetStatus};
 use super::{CancelRemoval, Finalize, RemovalProgress, RemoveNode, ReserveNumber, SetFactor};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, Token};
+use crate::shard::split::Split;
 
 /// What a call returns: any number of progress reports, then one answer.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -132,6 +134,8 @@ operator_calls! {
     SetFactor => NoProgress, ();
     /// `shardforge start --join` without a number: returns an unused one.
     ReserveNumber => NoProgress, u32;
+    /// `shardforge shard split`: replaces a shard by two.
+    SplitShard => NoProgress, Split;
     /// Stops the node after SIGTERM. Not available over the network.
     #[serde(skip)]
     Drain => DrainProgress, ();

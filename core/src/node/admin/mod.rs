@@ -10,6 +10,7 @@ mod compact;
 mod drain;
 mod init;
 mod remove;
+mod split;
 mod status;
 
 pub use call::{CallEvent, NoProgress, OperatorCall, OperatorEvent, OperatorRequest};
@@ -20,5 +21,6 @@ pub(super) use drain::stop;
 pub use drain::{Drain, DrainProgress};
 pub use init::{Init, InitProgress, Initialised};
 pub use remove::{CancelRemoval, RemovalProgress, RemoveNode};
+pub use split::SplitShard;
+pub(super) use status::known_status;
 pub use status::{ClusterStatus, GetStatus, NodeStatus, ReplicaStatus, ShardStatus};
-pub(super) use status::{StatusRequests, known_status};

@@ -21,7 +21,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Shards that a message names.
 const NAMED_MAX: usize = 8;
 
-/// Removes the node with a machine number. The answer is its id, once it has no replica.
+/// Removes the node with a machine number. The answer is its id, once it is removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct RemoveNode {
     /// The machine number.
@@ -60,6 +60,9 @@ impl RemoveNode {
         let until = shared.step.now().mono + self.timeout.min(Duration::from_hours(24 * 365));
         // A node that takes over the name during the call is not removed.
         let node = named(&*topology::read(shared).await?, self.machine)?;
+        if shared.topology().state(node) == Some(NodeState::Removed) {
+            return Err(refused(format!("{node} is removed already")));
+        }
         let mark = |topology: &mut Topology| {
             if topology.state(node) < Some(NodeState::Leaving) {
                 if let Some(why) = obstacle(topology, &moves::reports(shared), node) {
@@ -84,7 +87,9 @@ impl RemoveNode {
             if reported.replace(progress.clone()).as_ref() != Some(&progress) {
                 reply.progress(progress);
             }
-            if topology.state(node) != Some(NodeState::Leaving) {
+            // A node cannot report its own end.
+            let last = if node == shared.me() { NodeState::Stopping } else { NodeState::Removed };
+            if Some(last) <= topology.state(node) {
                 return Ok(node);
             }
             shared.step.sleep(CHECK_EVERY).await;
@@ -106,8 +111,8 @@ fn obstacle(topology: &Topology, reports: &NodeReports, node: NodeId) -> Option<
     if !stuck.is_empty() {
         return Some(format!("these shards have no running majority: {}", stuck.join(", ")));
     }
-    let voters = topology.shards.values().map(|shard| shard.target().voters.len()).max();
-    let needed = voters.unwrap_or(1).min(topology.factor.into());
+    let copies = topology.data_shards().map(|(_, shard)| shard.target().all().len()).max();
+    let needed = copies.unwrap_or(1).min(topology.factor.into());
     let others = topology.in_state(NodeState::Active).filter(|other| *other != node);
     let (live, silent): (Vec<_>, Vec<_>) = others.partition(|other| reports.is_live(*other));
     let lacks_target = |(_, shard): (_, &ShardRecord)| {

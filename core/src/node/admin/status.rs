@@ -3,10 +3,8 @@
 //! The called node asks all other nodes for what they have and merges the answers. A new field needs a line in its
 //! struct and one where the struct is filled, both in this file. `status --format json` prints all fields.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,14 +16,12 @@ use super::call::Reply;
 use crate::base::format::ClusterVersion;
 use crate::base::id::{ClusterId, NodeId, ShardId};
 use crate::raft::{Role, TransferStatus};
-use crate::shard::map::FIRST_EPOCH;
+
 use crate::shard::topology::{NodeState, Replicas, Topology};
 use crate::sql::statement::server::ConfiguredKey;
-use crate::step::channel::oneshot;
+
 use crate::storage::log::LogPosition;
 
-/// How long to wait for the other nodes. The answer lacks what they would have added after that.
-const PEERS_WAIT: Duration = Duration::from_millis(500);
 /// The role of a replica that does not run.
 const UNKNOWN: &str = "unknown";
 
@@ -85,8 +81,8 @@ pub struct NodeStatus {
 pub struct ShardStatus {
     /// The shard's id.
     pub id: ShardId,
-    /// Its epoch.
-    pub epoch: u64,
+    /// Whether its split has begun. Programs of cluster version 2 send an epoch of 1 in this place.
+    pub is_splitting: bool,
     /// Its leader. `None` if there is none, or if it or a majority of the replicas is not live.
     pub leader: Option<NodeId>,
     /// The leader's term.
@@ -125,7 +121,12 @@ impl GetStatus {
             let peers: Vec<NodeId> = shared.membership.borrow().peers.keys().copied().collect();
             let formed = shared.membership.borrow().cluster.is_some();
             let answers = match formed {
-                true => shared.status_requests.ask(&shared, &peers).await,
+                true => {
+                    shared
+                        .status_requests
+                        .ask(&shared, &peers, |id| PeerMessage::StatusWanted { id })
+                        .await
+                }
                 false => Vec::new(),
             };
             let mut status = known_status(&shared);
@@ -142,45 +143,6 @@ impl GetStatus {
             }
             reply.answer(Ok(status));
         });
-    }
-}
-
-/// Requests to other nodes for [`known_status`] that are not answered yet.
-#[derive(Default)]
-pub(in super::super) struct StatusRequests {
-    last: Cell<u64>,
-    waiting: RefCell<BTreeMap<u64, oneshot::Sender<ClusterStatus>>>,
-}
-
-impl StatusRequests {
-    /// Asks nodes for their status. Returns the answers that arrive within [`PEERS_WAIT`].
-    async fn ask(&self, shared: &Shared, peers: &[NodeId]) -> Vec<ClusterStatus> {
-        let mut receivers = Vec::new();
-        for node in peers {
-            let id = self.last.get() + 1;
-            self.last.set(id);
-            let (sender, receiver) = oneshot::channel();
-            self.waiting.borrow_mut().insert(id, sender);
-            shared.send(*node, &PeerMessage::StatusWanted { id });
-            receivers.push((id, receiver));
-        }
-        let until = shared.step.now().mono + PEERS_WAIT;
-        let mut answers = Vec::new();
-        for (id, receiver) in receivers {
-            if let Ok(Ok(status)) = shared.step.timeout_at(until, receiver).await {
-                answers.push(status);
-            }
-            self.waiting.borrow_mut().remove(&id);
-        }
-        answers
-    }
-
-    /// Takes the answer of another node. Answers after the timeout are dropped.
-    pub(in super::super) fn answered(&self, id: u64, status: ClusterStatus) {
-        if let Some(waiter) = self.waiting.borrow_mut().remove(&id) {
-            // This fails if the request timed out in the same step.
-            let _ = waiter.send(status);
-        }
     }
 }
 
@@ -258,7 +220,7 @@ fn shard_status(host: &ShardHost) -> ShardStatus {
     });
     ShardStatus {
         id: host.shard,
-        epoch: FIRST_EPOCH.0,
+        is_splitting: false,
         leader: raft.leader,
         term: raft.term,
         replicas: replicas.collect(),
@@ -313,8 +275,9 @@ fn show_losses(status: &mut ClusterStatus, topology: &Topology) {
             |node| ReplicaStatus { node, role: UNKNOWN.to_owned(), ..ReplicaStatus::default() };
         let mut shard = known.remove(&id).unwrap_or_else(|| {
             let replicas = record.holders().into_iter().map(unknown).collect();
-            ShardStatus { id, epoch: FIRST_EPOCH.0, replicas, ..ShardStatus::default() }
+            ShardStatus { id, replicas, ..ShardStatus::default() }
         });
+        shard.is_splitting = topology.split_of(id).is_some();
         shard.moving_to = record.moving.as_ref().map(|moving| moving.to.clone());
         let has_majority = record.has_majority(|node| is_live(&node));
         shard.leader = shard.leader.filter(|leader| has_majority && is_live(leader));
@@ -340,14 +303,8 @@ mod tests {
         });
         let leader = Some(NodeId::machine(1));
         let replicas = replicas.collect();
-        let shard = ShardStatus {
-            id: ShardId(1),
-            epoch: 1,
-            leader,
-            term: 2,
-            replicas,
-            ..ShardStatus::default()
-        };
+        let shard =
+            ShardStatus { id: ShardId(1), leader, term: 2, replicas, ..ShardStatus::default() };
         ClusterStatus { shards: vec![shard], ..ClusterStatus::default() }
     }
 

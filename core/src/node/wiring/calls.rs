@@ -18,9 +18,11 @@ use super::super::shared::Shared;
 use crate::auth::audit::AuditRecord;
 use crate::base::border::{Critical, callback, critical};
 use crate::base::error::SqlError;
+use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
 use crate::base::time::Mono;
+use crate::node::closing;
 use crate::node::effect::Effect;
 use crate::node::membership::Peer;
 use crate::node::moves;
@@ -33,6 +35,8 @@ use crate::replica::request::{
 };
 use crate::shard::placement::NodeReports;
 use crate::shard::topology::Topology;
+use crate::sql::session::instance::is_process_of;
+use crate::sql::statement::activity::{InterruptOrder, SessionView};
 use crate::sql::statement::server::NodeServices;
 use crate::step::TaskHandle;
 use crate::step::channel::oneshot;
@@ -170,6 +174,9 @@ fn begin(
         return Ok(Box::pin(async move { Ok(source.close_table(body).await) }));
     }
     let host = shared.host(request.shard).ok_or(missing)?;
+    if let RequestBody::Stale(_) = request.body {
+        return Ok(Box::pin(closing::serve(host, request)));
+    }
     if host.store.condition.is_detached.get() && host.group.leads().is_some() {
         return Err(host.store.condition.refusal(host.shard).into());
     }
@@ -277,6 +284,36 @@ impl NodeServices for NodeCalls {
     fn topology(&self) -> (Rc<Topology>, NodeReports) {
         let of = |shared: Rc<Shared>| (shared.topology(), moves::reports(&shared));
         self.0.upgrade().map(of).unwrap_or_default()
+    }
+
+    fn other_sessions(&self) -> LocalBoxFuture<'static, Vec<SessionView>> {
+        let (shared, mut peers) = (self.0.upgrade(), self.nodes());
+        Box::pin(Critical::new(async move {
+            let Some(shared) =
+                shared.filter(|shared| ClusterVersion::SPLITS <= shared.topology().version)
+            else {
+                return Vec::new();
+            };
+            peers.retain(|node| *node != shared.me());
+            let answers = shared
+                .session_requests
+                .ask(&shared, &peers, |id| PeerMessage::SessionsWanted { id })
+                .await;
+            answers.into_iter().flatten().collect()
+        }))
+    }
+
+    fn interrupt_elsewhere(&self, interruption: InterruptOrder) {
+        let Some(shared) =
+            self.0.upgrade().filter(|shared| ClusterVersion::SPLITS <= shared.topology().version)
+        else {
+            return;
+        };
+        let has_process =
+            |node: &NodeId| *node != shared.me() && is_process_of(interruption.process, *node);
+        if let Some(node) = self.nodes().into_iter().find(has_process) {
+            critical(|| shared.send(node, &PeerMessage::Interrupt(interruption)));
+        }
     }
 
     fn audit(&self, record: AuditRecord) {

@@ -25,6 +25,9 @@ pub(in super::super) struct StoreCondition {
     pub(in super::super) has_intact_peer: Cell<bool>,
     /// Rows were removed since the last compaction.
     pub(in super::super) has_garbage: Cell<bool>,
+    /// Counts the snapshots and copies that have begun to replace the content.
+    replacements: Cell<u64>,
+    is_replacing: Cell<bool>,
     served_term: Cell<u64>,
     /// The leader's state of this term was lost when the store was detached, so it cannot serve in it again.
     barred_term: Cell<u64>,
@@ -48,6 +51,17 @@ impl StoreCondition {
     pub(in super::super) fn repaired(&self) {
         self.damage.take();
         self.is_detached.set(false);
+    }
+
+    /// Records the start or the end of a replacement of the content.
+    pub(in super::super) fn set_replacing(&self, is_replacing: bool) {
+        self.replacements.set(self.replacements.get() + u64::from(is_replacing));
+        self.is_replacing.set(is_replacing);
+    }
+
+    /// Returns a number that changes when the content is replaced, or `None` while the store does not match the machine.
+    pub(in super::super) fn generation(&self) -> Option<u64> {
+        (!self.is_replacing.get() && !self.is_detached.get()).then(|| self.replacements.get())
     }
 
     pub(in super::super) fn may_serve_in(&self, term: u64) -> bool {

@@ -10,6 +10,7 @@ use super::snapshot;
 use super::store::OutboxStore;
 use crate::base::buggify::Faults;
 use crate::base::id::ShardId;
+use crate::base::key::HashRange;
 use crate::node::scrub::Scrubber;
 use crate::raft::ports::OpenSnapshot;
 use crate::raft::{
@@ -47,7 +48,7 @@ impl StateMachine for ShardMachine {
 
     fn apply(&self, entries: &[ApplyEntry]) -> Vec<ApplyAnswer> {
         if self.store.condition.is_detached.get() {
-            return entries.iter().map(|entry| self.answer_only(entry)).collect();
+            return entries.iter().map(Self::answer_only).collect();
         }
         let scrub = entries
             .iter()
@@ -56,7 +57,8 @@ impl StateMachine for ShardMachine {
             .find_map(|(at, entry)| Some((at, ScrubOrder::in_entry(entry)?)));
         let Some((at, order)) = scrub else { return self.write(entries) };
         let mut answers = self.write(&entries[..=at]);
-        self.scrubber.begin(&self.store, order, self.machine.threshold());
+        let hashes = self.machine.inherited_hashes().unwrap_or(HashRange::ALL);
+        self.scrubber.begin(&self.store, order, (self.machine.threshold(), hashes));
         answers.extend(self.write(&entries[at + 1..]));
         answers
     }
@@ -97,11 +99,9 @@ impl ShardMachine {
     }
 
     /// The answer that the other replicas compute for an entry.
-    fn answer_only(&self, entry: &ApplyEntry) -> ApplyAnswer {
+    fn answer_only(entry: &ApplyEntry) -> ApplyAnswer {
         let ApplyPayload::Command(bytes) = &entry.payload else { return ApplyAnswer::Applied };
-        let is_current = |command: Command| {
-            (command.term, command.epoch) == (entry.position.term, self.machine.epoch())
-        };
+        let is_current = |command: Command| command.term == entry.position.term;
         if Command::decode(bytes).is_ok_and(is_current) {
             ApplyAnswer::Applied
         } else {

@@ -156,6 +156,7 @@ impl Sink {
     /// Replaces the content of the store by the staged chunks. A damaged store is left detached.
     pub(in super::super) async fn replace(&self, left: &Cell<u64>) -> Result<(), SnapshotError> {
         self.target.scrubber.reset();
+        self.target.store.condition.set_replacing(true);
         if self.target.store.condition.is_damaged() {
             self.target.store.condition.detach("the store is being replaced");
             self.target.store.recreate().await.map_err(failed)?;
@@ -173,6 +174,7 @@ impl Sink {
             self.meta.last
         );
         self.target.machine.reload(&pairs).map_err(failed)?;
+        self.target.store.condition.set_replacing(false);
         let (shard, index) = (self.target.store.shard, state.position.map_or(0, |at| at.index));
         let message = format!("{shard}: snapshot installed up to index {index}");
         self.target.store.outbox.log(LogLevel::Info, message);

@@ -15,6 +15,8 @@ pub struct CatalogCache {
     newest: RefCell<Option<Rc<Catalog>>>,
     /// The highest version that was cached.
     version: Cell<u64>,
+    /// The last snapshot of a stale transaction. It may be older than the newest one for a long time.
+    stale: RefCell<Option<Rc<Catalog>>>,
 }
 
 impl CatalogCache {
@@ -40,7 +42,15 @@ impl CatalogCache {
         if let Some(catalog) = self.at(version) {
             return Ok(catalog);
         }
+        if let Some(catalog) =
+            self.stale.borrow().as_ref().filter(|catalog| catalog.version() == version)
+        {
+            return Ok(Rc::clone(catalog));
+        }
         let catalog = Rc::new(Catalog::load(txn, version, self.newest().as_deref()).await?);
+        if txn.is_stale() {
+            self.stale.replace(Some(Rc::clone(&catalog)));
+        }
         self.offer(&catalog);
         Ok(catalog)
     }
@@ -63,6 +73,7 @@ impl CatalogCache {
     /// Drops the cached snapshot. An older one does not take its place.
     pub(crate) fn clear(&self) {
         self.newest.take();
+        self.stale.take();
     }
 
     /// Caches a snapshot if it is newer than the cached one.

@@ -60,7 +60,7 @@ pub(super) fn lock_mode(lock: RowLock, run: &Run) -> Result<(LockMode, LockWait)
         LockStrength::NoKeyUpdate => LockMode::NoKeyExclusive,
         LockStrength::Update => LockMode::Exclusive,
     };
-    if run.context.open.read_only.get() {
+    if run.context.open.read_only.get() || run.context.open.txn.is_stale() {
         run.context.open.check_writable(&format!("SELECT {}", lock.strength.clause()))?;
     }
     Ok(match lock.wait {

@@ -1,4 +1,5 @@
-//! The functions behind `shardforge backup`, `restore` and `check`. Only superusers may call them.
+//! The functions that interrupt sessions, and those behind `shardforge backup`, `restore` and `check`. Only superusers may
+//! call the latter.
 
 use std::rc::Rc;
 
@@ -21,6 +22,7 @@ use crate::shard::routing::IndexRef;
 use crate::sql::catalog::restore;
 use crate::sql::catalog::store::SystemTable;
 use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::statement::activity::SessionView;
 use crate::sql::statement::context::ExecContext;
 use crate::txn::export::block_rows;
 use crate::txn::types::BulkRow;
@@ -31,6 +33,10 @@ pub(super) async fn call(
     argument: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
+    if let "pg_cancel_backend" | "pg_terminate_backend" = name {
+        let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
+        return context.interrupt(is_chosen, name == "pg_terminate_backend").await.map(Datum::Bool);
+    }
     if !context.authority(&*context.catalog()?).is_superuser() {
         return Err(context.denied(format!("permission denied for function {name}")));
     }

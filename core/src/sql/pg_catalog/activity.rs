@@ -1,4 +1,4 @@
-//! `pg_stat_activity` and `pg_locks`: the sessions of this node and their locks.
+//! `pg_stat_activity` and `pg_locks`: the sessions of all nodes and their locks.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +12,21 @@ use crate::row::datum::{Datum, Row};
 use crate::sql::catalog::authorize::Reach;
 use crate::sql::catalog::security::READ_ALL_STATS;
 use crate::sql::catalog::snapshot::Relation;
-use crate::sql::statement::services::ClientInfo;
+use crate::sql::statement::activity::SessionView;
 use crate::sql::statement::wire::moment_micros;
 
 fn moment(at: Wall) -> Datum {
     Datum::Timestamptz(moment_micros(at))
 }
 
-pub(super) fn activity(source: &Source<'_>) -> Vec<Row> {
-    let line = |(process, session): (&u32, &ClientInfo)| {
+pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {
+    let line = |session: &SessionView| {
         let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);
-        let (activity, authority) = (&session.activity, source.context.authority(&source.catalog));
+        let authority = source.context.authority(&source.catalog);
         let mut line = Line::nulls(source.view)
             .oid("datid", database)
             .text("datname", &session.database)
-            .int4("pid", i32::try_from(*process).unwrap_or(0))
+            .int4("pid", i32::try_from(session.process).unwrap_or(0))
             .oid("usesysid", session.role)
             .text("application_name", &session.application);
         if let Some(role) = source.catalog.present().security.roles.get(&session.role) {
@@ -39,25 +39,25 @@ pub(super) fn activity(source: &Source<'_>) -> Vec<Row> {
             return line.text("query", "<insufficient privilege>").done();
         }
         line = line
-            .set("backend_start", moment(activity.connected))
-            .set("state_change", moment(activity.changed.get()))
-            .text("state", activity.state())
-            .text("query", &activity.query.borrow())
+            .set("backend_start", moment(session.connected))
+            .set("state_change", moment(session.changed))
+            .text("state", &session.state)
+            .text("query", &session.query)
             .text("backend_type", "client backend");
-        if let Some(start) = activity.query_start.get() {
+        if let Some(start) = session.query_start {
             line = line.set("query_start", moment(start));
         }
-        if let Some(open) = activity.transaction() {
+        if let Some(open) = &session.open {
             line = line.set("xact_start", moment(open.began));
         }
-        if activity.awaits_lock() {
+        if session.awaits_lock {
             line = line.text("wait_event_type", "Lock");
-        } else if activity.state() != "active" {
+        } else if session.state != "active" {
             line = line.text("wait_event_type", "Client").text("wait_event", "ClientRead");
         }
         line.done()
     };
-    source.context.services.clients.borrow().iter().map(line).collect()
+    source.context.services.all_sessions().await.iter().map(line).collect()
 }
 
 /// Returns the columns that identify an advisory lock. They are at the end of its key (see `advisory`).
@@ -77,7 +77,7 @@ fn advisory(line: Line, key: &Key) -> Line {
         .int2("objsubid", if is_pair { 2 } else { 1 })
 }
 
-pub(super) fn locks(source: &Source<'_>) -> Vec<Row> {
+pub(super) async fn locks(source: &Source<'_>) -> Vec<Row> {
     let relations = source.catalog.relations(source.database);
     let tables: BTreeMap<TableId, u32> = relations
         .filter_map(|relation| match relation {
@@ -86,23 +86,23 @@ pub(super) fn locks(source: &Source<'_>) -> Vec<Row> {
         })
         .collect();
     let mut rows = Vec::new();
-    for (process, client) in &*source.context.services.clients.borrow() {
-        let activity = &client.activity;
-        let open = activity.transaction();
-        let number = open.as_ref().map_or(0, |open| open.txn.id().number);
+    for SessionView { process, open, advisory: held, .. } in
+        source.context.services.all_sessions().await
+    {
+        let number = open.as_ref().map_or(0, |open| open.number);
         let virtual_id = format!("{process}/{number}");
         let line = |mode: &str, granted: bool| {
             Line::nulls(source.view)
                 .text("virtualtransaction", &virtual_id)
-                .int4("pid", i32::try_from(*process).unwrap_or(0))
+                .int4("pid", i32::try_from(process).unwrap_or(0))
                 .text("mode", mode)
                 .bool("granted", granted)
                 .bool("fastpath", false)
         };
-        if let Some(open) = &open {
+        if let Some(open) = open {
             let own = line("ExclusiveLock", true).text("locktype", "virtualxid");
             rows.push(own.text("virtualxid", &virtual_id).done());
-            for (table, what, is_closed) in open.txn.used_tables() {
+            for (table, what, is_closed) in open.tables {
                 let mode = match (what, is_closed) {
                     (TableUse::Read, false) => "AccessShareLock",
                     (TableUse::Write, false) => "RowExclusiveLock",
@@ -113,12 +113,12 @@ pub(super) fn locks(source: &Source<'_>) -> Vec<Row> {
                 let line = line(mode, true).text("locktype", "relation");
                 rows.push(line.oid("database", source.database).oid("relation", *oid).done());
             }
-            if let Some(since) = open.txn.awaited_lock() {
+            if let Some(since) = open.waits_since {
                 let line = line("ShareLock", false).text("locktype", "transactionid");
                 rows.push(line.set("waitstart", moment(since)).done());
             }
         }
-        for (key, mode, granted) in activity.advisory.list() {
+        for (key, mode, granted) in held {
             let mode = if mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" };
             rows.push(advisory(line(mode, granted), &key).done());
         }

@@ -37,7 +37,9 @@ pub(crate) fn call(
         "\0sequence" | "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => {
             return sequence_call(context, name, args);
         }
-        _ if name.starts_with("shardforge_") => {
+        _ if name.starts_with("shardforge_")
+            || matches!(name, "pg_cancel_backend" | "pg_terminate_backend") =>
+        {
             let argument = args.first().cloned().unwrap_or(Datum::Null);
             return context.result_of(|| Need::Maintenance(name.to_owned(), argument));
         }
@@ -77,8 +79,7 @@ pub(crate) fn call(
         "pg_sleep" => return sleep(context, args),
         "pg_get_partkeydef" => of_table(context, oid(0), partition_key_text)?,
         "pg_partition_ancestors" => of_table(context, oid(0), super::partitions::ancestors)?,
-        "pg_cancel_backend" => Datum::Bool(context.interrupt(|id, _| Some(id) == oid(0), false)?),
-        "pg_terminate_backend" => Datum::Bool(context.interrupt(|id, _| Some(id) == oid(0), true)?),
+
         _ if name.starts_with("to_reg") || name.starts_with("reg") => {
             by_name(context, name, text(0))?
         }

@@ -2,6 +2,7 @@
 
 use super::line::Line;
 use super::rows::Source;
+use crate::base::id::SYSTEM_SHARD;
 use crate::base::id::{NodeId, ShardId};
 use crate::row::datum::Row;
 use crate::shard::topology::{NodeRecord, Replicas, ShardRecord};
@@ -35,7 +36,15 @@ pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
         if let Some(bytes) = reports.bytes.get(id) {
             line = line.int8("bytes", i64::try_from(*bytes).unwrap_or(i64::MAX));
         }
-        line.bool("is_moving", record.moving.is_some()).done()
+        if let Some(hashes) =
+            services.source.router().cache().map().hashes(*id).filter(|_| *id != SYSTEM_SHARD)
+        {
+            line =
+                line.int4("first_hash", hashes.first.into()).int4("last_hash", hashes.last.into());
+        }
+        line.bool("is_moving", record.moving.is_some())
+            .bool("is_splitting", topology.split_of(*id).is_some())
+            .done()
     };
     match source.view.name {
         "shardforge_nodes" => topology.members().map(node).collect(),

@@ -117,7 +117,7 @@ impl Session {
             });
         };
         let statement = Rc::new(parsed.statement);
-        self.check_failed_block(&statement)?;
+        self.check_runnable(&statement)?;
         let hints = self.parameter_hints(types).await?;
         self.prepare_statement(text, statement, hints).await
     }
@@ -306,7 +306,7 @@ impl Session {
             return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
         if let Some(statement) = &prepared.statement {
-            self.check_failed_block(statement)?;
+            self.check_runnable(statement)?;
         }
         let parameters = self.decode_parameters(statement, &prepared, &values, &formats.0)?;
         let columns = prepared.fields.as_ref().map_or(0, |fields| fields.len());
@@ -420,7 +420,7 @@ impl Session {
         let completion = match state {
             PortalState::Done => {
                 if let Some(statement) = &prepared.statement {
-                    self.check_failed_block(statement)?;
+                    self.check_runnable(statement)?;
                 }
                 done_again(&prepared)?
             }
@@ -461,7 +461,7 @@ impl Session {
         if !matches!(request.prepared.work, Work::Planned(_)) {
             return self.run_retried(request).await;
         }
-        self.check_failed_block(&statement)?;
+        self.check_runnable(&statement)?;
         if self.transactions.block == Block::Idle {
             self.transactions.enter(Block::Batch, None);
         }

@@ -10,11 +10,13 @@ use super::inbox::{Inbox, SessionHandle};
 use super::ports::ReplySink;
 use super::session::Session;
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::id::NodeId;
 use crate::base::id::SessionId;
 use crate::base::limit;
 use crate::sql::execute::analyze::keep_statistics;
 use crate::sql::protocol::ClientRequest;
 use crate::sql::statement::activity::Activity;
+use crate::sql::statement::activity::{InterruptOrder, InterruptionProof, SessionView};
 use crate::sql::statement::services::{ClientInfo, InstanceConfig, Services};
 use crate::step::StepHandle;
 use crate::step::channel::watch;
@@ -23,6 +25,11 @@ use crate::txn::source::TxnSource;
 /// Bits of a process number for the machine and for the session's counter. Clients expect a positive `int4`.
 pub(crate) const MACHINE_BITS: u32 = 11;
 const COUNTER_BITS: u32 = 20;
+
+/// Whether a process number belongs to a node.
+pub(crate) fn is_process_of(process: u32, node: NodeId) -> bool {
+    process >> COUNTER_BITS == node.machine_number() % (1 << MACHINE_BITS)
+}
 
 /// The SQL server of a node.
 pub struct Instance {
@@ -97,20 +104,42 @@ impl Instance {
         (handle, session.run())
     }
 
-    /// Cancels the running statement of the session with this key. Does nothing if the key is wrong.
-    pub fn cancel(&self, process: u32, secret: u32) {
-        if let Some(connected) = self.connected.borrow().get(&process)
-            && connected.secret == secret
-        {
-            connected.handle.cancel();
+    /// Interrupts a session of this node. Does nothing if the proof is wrong.
+    pub fn interrupt(&self, InterruptOrder { process, proof }: InterruptOrder) {
+        let (connected, clients) = (self.connected.borrow(), self.services.clients.borrow());
+        let Some((connected, client)) = connected.get(&process).zip(clients.get(&process)) else {
+            return;
+        };
+        match proof {
+            InterruptionProof::Secret(secret) if connected.secret == secret => {
+                connected.handle.cancel()
+            }
+            InterruptionProof::Permitted(began, terminate)
+                if client.activity.connected == began =>
+            {
+                client.signal.interrupt(terminate)
+            }
+            InterruptionProof::Secret(_) | InterruptionProof::Permitted(..) => {}
         }
     }
 
-    /// Passes a client's message to its session. Cancel requests go to [`Instance::cancel`].
+    /// Returns the sessions of this node, as far as they fit into a message.
+    pub fn sessions(&self) -> Vec<SessionView> {
+        let (mut sessions, mut left) =
+            (self.services.own_sessions(), limit::PEER_FRAME_BYTES_MAX / 2);
+        sessions
+            .retain(|session| left.checked_sub(session.bytes()).map(|rest| left = rest).is_some());
+        sessions
+    }
+
+    /// Passes a client's message to its session. A cancel request goes to the session that it names, on any node.
     pub fn request(&self, handle: &SessionHandle, request: ClientRequest) {
         match request {
             ClientRequest::Cancel { process, secret } => {
-                self.cancel(process, secret);
+                let interruption =
+                    InterruptOrder { process, proof: InterruptionProof::Secret(secret) };
+                self.interrupt(interruption);
+                self.services.config.node_services.interrupt_elsewhere(interruption);
                 handle.disconnected();
             }
             other => handle.request(other),

@@ -163,7 +163,7 @@ impl Session {
         let Some(statement) = request.prepared.statement.clone() else {
             return Ok(Completion::Empty);
         };
-        self.check_failed_block(&statement)?;
+        self.check_runnable(&statement)?;
         if matches!(statement.properties().runner, Runner::Block | Runner::Session) {
             return self.run_control(&statement, request.formats.as_ref()).await;
         }
@@ -191,7 +191,8 @@ impl Session {
     }
 
     /// Fails with 25P02 in a failed transaction block, unless the statement ends the block or returns to a savepoint.
-    pub(super) fn check_failed_block(&self, statement: &Statement) -> Result<(), SqlError> {
+    /// Also fails if the statement needs a majority that this node does not reach.
+    pub(super) fn check_runnable(&self, statement: &Statement) -> Result<(), SqlError> {
         let ends = matches!(
             statement,
             Statement::Commit { .. }
@@ -200,7 +201,7 @@ impl Session {
                 | Statement::PrepareTransaction(_)
         );
         if self.transactions.block != Block::Failed || ends {
-            return Ok(());
+            return self.check_majority(statement);
         }
         let message =
             "current transaction is aborted, commands ignored until end of transaction block";

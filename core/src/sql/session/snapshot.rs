@@ -44,7 +44,7 @@ impl Session {
             modes.level = IsolationLevel::RepeatableRead;
         }
         let point = self.point(source)?;
-        modes.read_only = true;
+        (modes.read_only, modes.allows_stale) = (true, false);
         self.transactions.enter(Block::Explicit, Some(modes));
         let open = self.open_transaction(false).await?;
         let choose = |now: Timestamp| match point {

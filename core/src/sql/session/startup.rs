@@ -6,6 +6,7 @@ use std::rc::Rc;
 use futures_util::future::{Either, select};
 
 use super::inbox::Signal;
+use super::majority::no_majority;
 use super::session::{End, Flow, Session, violation};
 use crate::auth::principal::Principal;
 use crate::auth::{privilege, scram};
@@ -35,15 +36,37 @@ impl Session {
             ClientRequest::Cancel { .. } | ClientRequest::Terminate => return Err(End::Quietly),
             _ => return Err(violation("expected a start-up message")),
         };
-        let catalog = self.newest_catalog().await.map_err(End::Fatal)?;
-        self.authenticate(&catalog, &user).await?;
+        let login = (user, database, parameters);
+        let refusal = match self.newest_catalog().await {
+            Ok(catalog) => return self.log_in(&catalog, login).await,
+            Err(refusal) if refusal == no_majority() => refusal,
+            Err(error) => return Err(End::Fatal(error)),
+        };
+        let Some(catalog) = self.stale_catalog().await else { return Err(End::Fatal(refusal)) };
+        // The level may come from the defaults of the role. An error of a stale catalog may be wrong, so the client tries elsewhere.
+        match self.log_in(&catalog, login).await {
+            Ok(()) if !self.default_modes().allows_stale => Err(End::Fatal(refusal)),
+            Err(End::Fatal(error)) => {
+                self.audit_error(&error);
+                Err(End::Fatal(refusal))
+            }
+            other => other,
+        }
+    }
+
+    async fn log_in(
+        &mut self,
+        catalog: &Catalog,
+        (user, database, parameters): (String, String, Vec<(String, String)>),
+    ) -> Flow {
+        self.authenticate(catalog, &user).await?;
         let database = if database.is_empty() { user } else { database };
         let Some(found) = catalog.database(&database) else {
             let message = format!("database \"{database}\" does not exist");
             return Err(End::Fatal(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message)));
         };
         self.database = Rc::clone(found);
-        self.check_admission(&catalog).map_err(End::Fatal)?;
+        self.check_admission(catalog).map_err(End::Fatal)?;
         // Stored defaults were authorized when they were set.
         for own in catalog.settings.values().filter(|own| {
             [0, found.oid].contains(&own.database) && [0, self.user.oid].contains(&own.role)
@@ -52,7 +75,7 @@ impl Session {
         }
         self.settings.log_in(Rc::clone(&self.user));
         self.settings.freeze_initial();
-        self.apply_parameters(&parameters, &catalog).map_err(End::Fatal)
+        self.apply_parameters(&parameters, catalog).map_err(End::Fatal)
     }
 
     /// Returns the current catalog, unless the node refuses clients now or begins to do so during the wait.

@@ -3,10 +3,15 @@
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
-use super::services::Services;
+use serde::{Deserialize, Serialize};
+
+use super::services::{ClientInfo, Services};
 use super::transaction::OpenTransaction;
+use crate::base::id::TableId;
 use crate::base::id::TxnId;
+use crate::base::key::Key;
 use crate::base::time::Wall;
+use crate::replica::request::{LockMode, TableUse};
 use crate::sql::protocol::TransactionStatus;
 use crate::txn::advisory::AdvisoryLocks;
 
@@ -79,6 +84,117 @@ impl Activity {
     pub(crate) fn awaits_lock(&self) -> bool {
         self.advisory.is_waiting()
             || self.transaction().is_some_and(|open| open.txn.awaited_lock().is_some())
+    }
+}
+
+/// The state of a session at one moment, in the form in which other nodes receive it.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SessionView {
+    pub(crate) process: u32,
+    /// The role that has logged in.
+    pub(crate) role: u32,
+    pub(crate) database: String,
+    pub(crate) application: String,
+    pub(crate) connected: Wall,
+    pub(crate) changed: Wall,
+    pub(crate) state: String,
+    pub(crate) query: String,
+    pub(crate) query_start: Option<Wall>,
+    pub(crate) awaits_lock: bool,
+    pub(crate) open: Option<OpenView>,
+    /// The advisory locks, and whether each is granted.
+    pub(crate) advisory: Vec<(Key, LockMode, bool)>,
+}
+
+/// The open transaction of a [`SessionView`].
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OpenView {
+    pub(crate) number: u64,
+    pub(crate) began: Wall,
+    /// The tables that it uses, and those that it has closed to others (`true`).
+    pub(crate) tables: Vec<(TableId, TableUse, bool)>,
+    pub(crate) waits_since: Option<Wall>,
+}
+
+impl SessionView {
+    fn of(process: u32, client: &ClientInfo) -> Self {
+        let activity = &client.activity;
+        let open = activity.transaction().map(|open| OpenView {
+            number: open.txn.id().number,
+            began: open.began,
+            tables: open.txn.used_tables(),
+            waits_since: open.txn.awaited_lock(),
+        });
+        Self {
+            process,
+            role: client.role,
+            database: client.database.clone(),
+            application: client.application.clone(),
+            connected: activity.connected,
+            changed: activity.changed.get(),
+            state: activity.state().to_owned(),
+            query: activity.query.borrow().clone(),
+            query_start: activity.query_start.get(),
+            awaits_lock: activity.awaits_lock(),
+            open,
+            advisory: activity.advisory.list(),
+        }
+    }
+
+    /// Returns an upper bound of the encoded size in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let locks = self.advisory.len() + self.open.as_ref().map_or(0, |open| open.tables.len());
+        200 + self.application.len() + self.query.len() + 40 * locks
+    }
+}
+
+/// An order to cancel the running statement of a session, or to end the session.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct InterruptOrder {
+    /// The process number of the session.
+    pub process: u32,
+    /// What the session must have, because its number may have been used again.
+    pub proof: InterruptionProof,
+}
+
+/// Why a session may be interrupted.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum InterruptionProof {
+    /// A client has sent this secret in a cancel request.
+    Secret(u32),
+    /// A role may interrupt the session that began at this time. With `true` the session ends.
+    Permitted(Wall, bool),
+}
+
+impl Services {
+    /// Returns the sessions of this node.
+    pub(crate) fn own_sessions(&self) -> Vec<SessionView> {
+        self.clients
+            .borrow()
+            .iter()
+            .map(|(process, client)| SessionView::of(*process, client))
+            .collect()
+    }
+
+    /// Returns the sessions of all nodes that answer, in the order of their process numbers.
+    pub(crate) async fn all_sessions(&self) -> Vec<SessionView> {
+        let mut all = self.config.node_services.other_sessions().await;
+        all.extend(self.own_sessions());
+        all.sort_by_key(|session| session.process);
+        all
+    }
+
+    /// Interrupts a session of any node.
+    pub(crate) fn interrupt(&self, session: &SessionView, terminate: bool) {
+        match self.clients.borrow().get(&session.process) {
+            Some(client) => client.signal.interrupt(terminate),
+            None => {
+                let proof = InterruptionProof::Permitted(session.connected, terminate);
+                self.config
+                    .node_services
+                    .interrupt_elsewhere(InterruptOrder { process: session.process, proof });
+            }
+        }
     }
 }
 

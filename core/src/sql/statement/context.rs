@@ -4,11 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::activity::SessionView;
 use super::advisory::{self, AdvisoryCall};
 use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
-use super::services::{ClientInfo, Services};
+use super::services::Services;
 use super::settings::role::{authorize_change, is_for_superusers, is_role};
 use super::settings::{SettingsView, search_path_of};
 use super::temporary::{TemporaryObjects, is_temporary};
@@ -444,21 +445,16 @@ impl ExecContext {
 }
 
 impl ExecContext {
-    /// Interrupts the chosen sessions of this node, and returns whether there are any. Only privileged roles may choose other roles.
-    pub(crate) fn interrupt(
+    /// Interrupts the chosen sessions of all nodes, and returns whether there are any. Only privileged roles may choose other roles.
+    pub(crate) async fn interrupt(
         &self,
-        is_chosen: impl Fn(u32, &ClientInfo) -> bool,
+        is_chosen: impl Fn(&SessionView) -> bool,
         terminate: bool,
     ) -> Result<bool, SqlError> {
+        let sessions = self.services.all_sessions().await;
         let (catalog, mut found) = (self.catalog()?, false);
         let reaches = |role| self.authority(&catalog).reaches(role, Reach::Privileges);
-        for (_, client) in self
-            .services
-            .clients
-            .borrow()
-            .iter()
-            .filter(|(process, client)| is_chosen(**process, client))
-        {
+        for client in sessions.iter().filter(|session| is_chosen(session)) {
             let other =
                 catalog.present().security.roles.get(&client.role).filter(|other| !other.superuser);
             if !self.authority(&catalog).is_superuser()
@@ -468,7 +464,7 @@ impl ExecContext {
                     "must be a member of the role of the session or of pg_signal_backend",
                 ));
             }
-            client.signal.interrupt(terminate);
+            self.services.interrupt(client, terminate);
             found = true;
         }
         self.open.volatile.forbid_repeat();

@@ -1,6 +1,6 @@
 //! Environment of a running statement: its transaction, the session's settings and the node's services.
 
-pub(crate) mod activity;
+pub mod activity;
 pub(crate) mod advisory;
 pub(crate) mod audit;
 pub(crate) mod authority;

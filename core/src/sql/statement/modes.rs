@@ -10,6 +10,8 @@ pub(crate) struct Modes {
     pub(crate) read_only: bool,
     /// Accepted without effect: a read-only transaction never waits and never fails because of others.
     pub(crate) deferrable: bool,
+    /// Whether it reads at a closed timestamp if it is read-only, or if no majority is reachable.
+    pub(crate) allows_stale: bool,
 }
 
 impl Modes {
@@ -30,6 +32,7 @@ impl Modes {
             level: requested.isolation.unwrap_or(self.level),
             read_only: requested.read_only.unwrap_or(self.read_only),
             deferrable: requested.deferrable.unwrap_or(self.deferrable),
+            ..self
         }
     }
 }

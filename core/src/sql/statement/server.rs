@@ -1,5 +1,6 @@
 //! The part of a node's configuration that sessions use or show.
 
+use super::activity::{InterruptOrder, SessionView};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -46,6 +47,10 @@ pub struct ServerSettings {
     pub prepared_transactions_max: usize,
     /// Limits of analytic queries.
     pub analytic: AnalyticSettings,
+    /// Whether the `consistency_level` of new sessions is `bounded_staleness`.
+    pub allows_stale: bool,
+    /// The greatest age of the state that a stale transaction reads.
+    pub staleness_max: Duration,
 }
 
 impl Default for ServerSettings {
@@ -58,6 +63,8 @@ impl Default for ServerSettings {
             prepared_transactions_max: 0,
             login_timeout: Duration::from_secs(10),
             keys: Vec::new(),
+            allows_stale: false,
+            staleness_max: Duration::from_mins(5),
         }
     }
 }
@@ -74,6 +81,12 @@ pub trait NodeServices {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>>;
     /// Returns the newest topology of this node, and what the nodes have reported.
     fn topology(&self) -> (Rc<Topology>, NodeReports);
+    /// Returns the sessions of the other nodes that answer soon.
+    fn other_sessions(&self) -> LocalBoxFuture<'static, Vec<SessionView>>;
+
+    /// Sends an interruption to the node of its session, if that is another one.
+    fn interrupt_elsewhere(&self, interruption: InterruptOrder);
+
     /// Appends a record to the audit log.
     fn audit(&self, record: AuditRecord);
     /// Whether changes of the catalog must wait, because too many of their records are not written yet.

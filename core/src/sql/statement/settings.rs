@@ -359,6 +359,9 @@ impl Settings {
             "max_prepared_transactions",
             &server.borrow().prepared_transactions_max.to_string(),
         );
+        if server.borrow().allows_stale {
+            self.force("consistency_level", "bounded_staleness");
+        }
         if let Some(key) = server.borrow().key("sql.max_connections") {
             self.force("max_connections", &key.value);
         }
@@ -502,6 +505,7 @@ impl Hot {
                 level: level_of(text("default_transaction_isolation")),
                 read_only: text("default_transaction_read_only") == "on",
                 deferrable: text("default_transaction_deferrable") == "on",
+                allows_stale: text("consistency_level") == "bounded_staleness",
             },
             search_path: search_path_of(text("search_path"), user),
             zone: Rc::new(Zone::of_setting(text("TimeZone")).unwrap_or_default()),

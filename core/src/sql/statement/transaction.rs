@@ -73,6 +73,13 @@ pub(crate) struct OpenTransaction {
     pub(crate) changed_rows: RefCell<SmallVec<[(u32, f64, f64); 4]>>,
 }
 
+/// Returns the error for a write at a node that reaches no majority.
+pub(crate) fn write_without_majority(what: &str) -> SqlError {
+    let message =
+        format!("cannot execute {what}: this node is read-only while it reaches no majority");
+    SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message).hint("Connect to another node.")
+}
+
 impl std::fmt::Debug for OpenTransaction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "OpenTransaction({})", self.txn.id())
@@ -88,10 +95,15 @@ impl OpenTransaction {
         autocommit: bool,
         (refused, replays): (Vec<TableId>, u8),
     ) -> Self {
-        let (isolation, read_only) = (modes.isolation(), modes.read_only);
+        let source = &services.source;
+        let is_stale = modes.allows_stale && (modes.read_only || source.lacks_majority());
+        let stale =
+            is_stale.then(|| source.begin_stale(services.server.borrow().staleness_max)).flatten();
+        let isolation = if stale.is_some() { Isolation::RepeatableRead } else { modes.isolation() };
+        let read_only = modes.read_only;
         let options = TxnOptions { isolation, read_only, autocommit, replays };
         Self {
-            txn: Rc::new(services.source.begin(options)),
+            txn: Rc::new(stale.unwrap_or_else(|| source.begin(options))),
             isolation,
             began: services.clock.now().wall,
             replays,
@@ -137,7 +149,7 @@ impl OpenTransaction {
             self.txn.begin_statement().await?;
         }
         self.renew_catalog(services).await?;
-        if !moves {
+        if !moves || self.txn.is_stale() {
             self.renew_authority(services).await?;
         }
         self.statements.set(self.statements.get() + 1);
@@ -353,7 +365,7 @@ impl OpenTransaction {
     /// Fails with 25006 in a read-only transaction.
     pub(crate) fn check_writable(&self, what: &str) -> Result<(), SqlError> {
         if !self.read_only.get() {
-            return Ok(());
+            return if self.txn.is_stale() { Err(write_without_majority(what)) } else { Ok(()) };
         }
         let message = format!("cannot execute {what} in a read-only transaction");
         Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message))
@@ -413,8 +425,12 @@ impl OpenTransaction {
     /// # Errors
     ///
     /// 40001 for a conflict, 23505 for a duplicate key, 42501 if a change of the catalog is no longer permitted, and
-    /// 40003 if the outcome is unknown.
+    /// 40003 if the outcome is unknown. 25006 if no majority is reachable before the commit has begun.
     pub(crate) async fn commit(&self, services: &Services) -> Result<(), SqlError> {
+        if services.source.lacks_majority() && self.txn.has_writes() {
+            Box::pin(self.abort(services)).await;
+            return Err(write_without_majority("COMMIT"));
+        }
         let mut restricts = false;
         if self.changed_catalog.get() {
             match Box::pin(self.confirm_authority(services)).await {

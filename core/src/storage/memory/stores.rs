@@ -56,6 +56,9 @@ impl MemoryStores {
                 self.stores.remove(&id);
                 Some(StorageEvent::Done(token, Ok(())))
             }
+            StorageEffect::Copy { token, from, to } => {
+                Some(StorageEvent::Done(token, self.copy(from, to)))
+            }
             StorageEffect::Verify { token, .. } | StorageEffect::Compact(token, _) => {
                 Some(StorageEvent::Done(token, Ok(())))
             }
@@ -146,6 +149,14 @@ impl MemoryStores {
 
     fn store_mut(&mut self, id: ShardId) -> Result<&mut MemoryStore, StorageError> {
         self.stores.get_mut(&id).ok_or(StorageError::Missing)
+    }
+
+    fn copy(&mut self, from: ShardId, to: ShardId) -> Result<(), StorageError> {
+        let source = self.store_mut(from)?;
+        source.flush();
+        let copy = source.clone();
+        assert!(self.stores.insert(to, copy).is_none(), "a copy has replaced the store of {to}");
+        Ok(())
     }
 
     fn collect(&mut self, id: ShardId, task: &Collection) -> Result<Collected, StorageError> {

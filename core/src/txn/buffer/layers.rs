@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Buffer, Buffered, Share, cost, shares_of};
 use crate::base::key::Key;
 use crate::replica::request::Expect;
+use crate::shard::map::ShardMap;
 use crate::txn::types::CommandNumber;
 
 /// The position of writes among the open commands and savepoints.
@@ -23,7 +24,11 @@ impl Buffer {
     }
 
     /// Removes the writes to user tables. Returns them in shares of about `share_bytes`, earlier layers first.
-    pub(in crate::txn) fn take_layers(&mut self, share_bytes: usize) -> Vec<(Layer, Share)> {
+    pub(in crate::txn) fn take_layers(
+        &mut self,
+        map: &ShardMap,
+        share_bytes: usize,
+    ) -> Vec<(Layer, Share)> {
         let mut layers: BTreeMap<CommandNumber, BTreeMap<Key, Buffered>> = BTreeMap::new();
         for (key, newest) in self.writes.extract_if(.., |_, write| !write.place.is_system()) {
             let mut first = None;
@@ -42,7 +47,7 @@ impl Buffer {
         self.bytes_after_spill = self.all_bytes();
         let shares = layers.into_iter().flat_map(|(end, writes)| {
             let level = self.commands.savepoints.partition_point(|savepoint| *savepoint < end);
-            shares_of(&writes, share_bytes)
+            shares_of(&writes, map, share_bytes)
                 .into_iter()
                 .map(move |share| (Layer { level, end }, share))
         });

@@ -110,7 +110,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::id::ShardId;
     use crate::base::limit;
     use crate::base::timestamp::Timestamp;
     use crate::shard::routing::IndexRef;
@@ -120,7 +119,7 @@ mod tests {
     fn put(buffer: &mut Buffer, key: u8, row: Option<Bytes>) -> Result<(), TxnError> {
         let kind = row.map_or(WriteKind::Delete, WriteKind::Put);
         let (place, key) = (IndexRef::default(), Key(vec![key].into()));
-        buffer.put(RowWrite { place, hash: 0, key, kind, seen: None, tag: 0 }, ShardId(1), None)
+        buffer.put(RowWrite { place, hash: 0, key, kind, seen: None, tag: 0 }, None)
     }
 
     fn rows(buffer: &Buffer) -> BTreeMap<u8, Option<Bytes>> {
@@ -189,7 +188,7 @@ mod tests {
                 prop_assert_eq!(buffer.replaced_bytes, kept);
                 prop_assert!(!copies.is_empty() || buffer.undo.is_empty());
                 prop_assert!(buffer.undo.len() <= 6 * copies.len(), "one for each key");
-                let shares = buffer.shares();
+                let shares = buffer.shares(&crate::shard::map::ShardMap::initial(1, &[]));
                 let sent: usize = shares.iter().map(|share| share.writes.len()).sum();
                 prop_assert_eq!(sent, buffer.writes.len());
             }

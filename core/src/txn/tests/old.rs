@@ -50,7 +50,7 @@ impl Cleaner {
         for (store, machine) in &self.stores {
             let span = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
             let threshold = machine.threshold();
-            let task = Collection { family: Family::Data, span, threshold };
+            let task = Collection { family: Family::Data, span, threshold, hashes: None };
             let mut store = store.store.borrow_mut();
             let (batch, _) = collect(&*store, &task, &Faults::default()).unwrap();
             for op in &batch.ops {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 
 use crate::base::buggify::Faults;
-use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId};
+use crate::base::id::{Incarnation, IndexId, NodeId, ShardId, TableId};
 use crate::base::key::Key;
 use crate::replica::machine::Machine;
 use crate::replica::ports::OtherShards;
@@ -169,7 +169,7 @@ impl World {
         let mut hosts = Vec::new();
         for number in 0..=data_shards {
             let store = SimStore::new(&sim);
-            let machine = Machine::load(ShardId(number), Epoch(1), &[], faults.clone()).unwrap();
+            let machine = Machine::load(ShardId(number), &[], faults.clone()).unwrap();
             let group = SimGroup::new(&sim, &machine, &store);
             let ports = ReplicaPorts {
                 machine,

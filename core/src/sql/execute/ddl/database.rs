@@ -1,6 +1,7 @@
 //! CREATE DATABASE, DROP DATABASE, DROP ROLE, and the default settings of both.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::{drop, lock, names};
 use crate::base::error::{SqlError, sqlstate};
@@ -69,13 +70,14 @@ fn is_utf8(name: &str) -> bool {
 
 pub(super) async fn drop(
     name: &ObjectName,
-    if_exists: bool,
+    (if_exists, force): (bool, bool),
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let name = &name.name().text;
+    let is_used = await_sessions(name, force, context).await?;
     let find = |catalog: &Catalog| match catalog.database(name) {
         Some(database) => {
-            check_unused(context, database)?;
+            check_unused(context, database, is_used)?;
             Ok(Some(Rc::clone(database)))
         }
         None => Ok(None),
@@ -137,14 +139,18 @@ async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlE
     Err(SqlError::new(sqlstate::OBJECT_IN_USE, message).detail("A prepared transaction uses it."))
 }
 
-/// Fails with 55006 if a session of this node uses the database.
-fn check_unused(context: &ExecContext, database: &DatabaseDescriptor) -> Result<(), SqlError> {
+/// Fails with 55006 if a session uses the database.
+fn check_unused(
+    context: &ExecContext,
+    database: &DatabaseDescriptor,
+    is_used: bool,
+) -> Result<(), SqlError> {
     if database.oid == context.facts.database.oid {
         let message = "cannot drop the currently open database";
         return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
     }
     let name = &database.name;
-    if context.services.clients.borrow().values().any(|other| other.database == *name) {
+    if is_used || context.services.clients.borrow().values().any(|other| other.database == *name) {
         let message = format!("database \"{name}\" is being accessed by other users");
         return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
     }
@@ -251,21 +257,19 @@ async fn remove_defaults(
 }
 
 /// Waits up to a second for the sessions of a database, whose clients may just have left. With `force` it ends them.
-pub(super) async fn await_sessions(
-    name: &str,
-    force: bool,
-    context: &ExecContext,
-) -> Result<(), SqlError> {
-    let (services, is_own) = (&context.services, name == context.facts.database.name);
-    context.interrupt(|_, client| force && !is_own && client.database == name, true)?;
-    for _ in 0..100 {
-        if is_own || services.clients.borrow().values().all(|client| client.database != name) {
-            break;
-        }
-        services
-            .clock
-            .sleep_until(services.clock.now().mono + std::time::Duration::from_millis(10))
-            .await;
+/// Returns whether one remains on any node.
+async fn await_sessions(name: &str, force: bool, context: &ExecContext) -> Result<bool, SqlError> {
+    let services = &context.services;
+    if name == context.facts.database.name {
+        return Ok(true);
     }
-    Ok(())
+    context.interrupt(|session| force && session.database == name, true).await?;
+    let until = services.clock.now().mono + Duration::from_secs(1);
+    while services.all_sessions().await.iter().any(|session| session.database == name) {
+        if until <= services.clock.now().mono {
+            return Ok(true);
+        }
+        services.clock.sleep(Duration::from_millis(10)).await;
+    }
+    Ok(false)
 }

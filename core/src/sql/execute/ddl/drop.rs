@@ -28,9 +28,7 @@ pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), Sq
             for name in &dropped.names {
                 match dropped.kind {
                     ObjectKind::Database => {
-                        database::await_sessions(&name.name().text, dropped.cascade, context)
-                            .await?;
-                        database::drop(name, dropped.if_exists, context).await?;
+                        database::drop(name, (dropped.if_exists, dropped.cascade), context).await?;
                     }
                     ObjectKind::Role => {
                         database::drop_role(name, dropped.if_exists, context).await?;

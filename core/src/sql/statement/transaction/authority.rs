@@ -5,7 +5,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::rc::Rc;
+
+use futures_util::future::{Either, select};
 
 use super::OpenTransaction;
 use crate::base::error::{SqlError, sqlstate};
@@ -63,9 +66,12 @@ impl OpenTransaction {
     }
 
     async fn load_authority(&self, services: &Services) -> Result<(), SqlError> {
-        let Some(present) = newer_catalog(self.authority_version(), services).await? else {
-            return Ok(());
+        let version = self.authority_version();
+        let present = match self.txn.is_stale() {
+            true => newer_catalog_if_reachable(version, services).await?,
+            false => newer_catalog(version, services).await?,
         };
+        let Some(present) = present else { return Ok(()) };
         let catalog = self.with_present(&self.catalog().await?, Rc::clone(&present)).await?;
         self.catalog.replace(Some(catalog));
         self.authority.present.replace(Some(present));
@@ -171,4 +177,19 @@ async fn newer_catalog(version: u64, services: &Services) -> Result<Option<Rc<Ca
         Some(catalog) => catalog,
         None => services.catalog.refresh(source).await?,
     }))
+}
+
+/// As [`newer_catalog`]. Without a majority, the newest catalog that this node has read counts.
+async fn newer_catalog_if_reachable(
+    version: u64,
+    services: &Services,
+) -> Result<Option<Rc<Catalog>>, SqlError> {
+    match select(pin!(services.source.loss_of_majority()), pin!(newer_catalog(version, services)))
+        .await
+    {
+        Either::Left(_) => {
+            Ok(services.catalog.newest().filter(|newest| version < newest.version()))
+        }
+        Either::Right((newer, _)) => newer,
+    }
 }

@@ -1,0 +1,58 @@
+//! Splits a shard on the command of an operator.
+//!
+//! The call only adds the split to the topology, and then watches. The split continues also if the called node fails.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::call::{Reply, refused};
+use crate::base::error::SqlError;
+use crate::base::id::ShardId;
+use crate::node::shared::Shared;
+use crate::node::{oversize, topology};
+use crate::shard::split::Split;
+
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+/// How long the call waits for the end of the split.
+const WAIT_MAX: Duration = Duration::from_secs(25);
+
+/// Splits a shard. The answer follows when the children have replaced it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SplitShard {
+    /// The shard.
+    pub shard: ShardId,
+    /// The lowest hash of the second child. The default is the middle of the shard's hashes.
+    pub border: Option<u16>,
+}
+
+impl SplitShard {
+    pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
+        reply.answer_later(shared, async move |shared, _| self.split(shared).await);
+    }
+
+    async fn split(self, shared: &Rc<Shared>) -> Result<Split, SqlError> {
+        let (Self { shard, border }, before) = (self, topology::read(shared).await?);
+        if let Some([low, high]) = before
+            .split_of(shard)
+            .filter(|_| !before.shards.contains_key(&shard))
+            .map(|split| split.ids())
+        {
+            return Err(refused(format!("{shard} was split into {low} and {high} already")));
+        }
+        let split =
+            topology::edit(shared, |topology| oversize::begin(shared, topology, shard, border))
+                .await?;
+        let until = shared.step.now().mono + WAIT_MAX;
+        while shared.topology().shards.contains_key(&shard) {
+            if until <= shared.step.now().mono {
+                return Err(refused(format!(
+                    "{shard} is still being split; `shardforge status` shows its replicas"
+                )));
+            }
+            shared.step.sleep(CHECK_EVERY).await;
+        }
+        Ok(split)
+    }
+}

@@ -1,0 +1,158 @@
+//! Begins the split of a shard that has too many bytes or commits. Its leader chooses the border.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::admin::refused;
+use super::effect::LogLevel;
+use super::host::ShardHost;
+use super::shared::Shared;
+use super::{collect, moves, topology};
+use crate::base::error::SqlError;
+use crate::base::format::ClusterVersion;
+use crate::base::id::{SYSTEM_SHARD, ShardId};
+use crate::base::key::HashRange;
+use crate::shard::map::DATA_SHARDS_MAX;
+use crate::shard::split::{Split, even_border};
+use crate::shard::topology::{NodeState, Topology};
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The commits of so many checks decide.
+const LOAD_CHECKS: u64 = 5;
+/// The borders of a shard without one are searched again when it has grown by one part in so many.
+const GROWTH_SHARE: u64 = 4;
+
+/// Runs until the node halts.
+pub(super) async fn watch(shared: Rc<Shared>) {
+    let mut since = shared.step.now().mono;
+    for round in 1_u64.. {
+        shared.step.sleep(CHECK_EVERY).await;
+        let hosts = shared.all_hosts();
+        if round.is_multiple_of(LOAD_CHECKS) {
+            let now = shared.step.now().mono;
+            let seconds = now.since(std::mem::replace(&mut since, now)).as_secs();
+            for (shard, border) in busy_shards(&shared, &hosts, seconds) {
+                order(&shared, shard, border, "has many commits").await;
+            }
+        }
+        for host in hosts {
+            if let Some(border) = border_by_size(&shared, &host).await {
+                order(&shared, host.shard, border, "is too large").await;
+            }
+        }
+    }
+}
+
+/// Whether a split may begin without a command. One runs at a time.
+fn may_split(shared: &Shared, topology: &Topology) -> bool {
+    topology.running_splits().next().is_none()
+        && topology.data_shards().count() < shared.tuning.borrow().placement.shards_max
+}
+
+/// Returns the shards with too many commits, and their borders. A split only helps if other nodes can take a child.
+fn busy_shards(shared: &Shared, hosts: &[Rc<ShardHost>], seconds: u64) -> Vec<(ShardId, u16)> {
+    let (topology, rate_max) =
+        (shared.topology(), shared.tuning.borrow().placement.shard_commits_max);
+    let has_room = usize::from(topology.factor) < topology.in_state(NodeState::Active).count();
+    let samples = hosts.iter().map(|host| (host.shard, host.replica.take_commits()));
+    let busy = samples.filter(|(_, sample)| {
+        has_room && 0 < rate_max && rate_max.saturating_mul(seconds) < sample.count
+    });
+    busy.filter_map(|(shard, sample)| Some((shard, sample.border()?))).collect()
+}
+
+/// Returns the border that halves the bytes of a shard, if this node leads it and it is too large.
+async fn border_by_size(shared: &Shared, host: &ShardHost) -> Option<u16> {
+    let bytes_max = shared.tuning.borrow().placement.shard_bytes_max;
+    let Some(bytes) =
+        host.bytes.get().filter(|bytes| bytes_max < *bytes && host.replica.is_serving())
+    else {
+        host.indivisible.set(None);
+        return None;
+    };
+    let hashes = divisible_hashes(shared, &shared.topology(), host.shard).ok()?;
+    let has_grown = host.indivisible.get().is_none_or(|then| then + then / GROWTH_SHARE < bytes);
+    if !has_grown || !may_split(shared, &shared.topology()) || host.collecting.replace(true) {
+        return None;
+    }
+    let sizes = collect::clean_all(shared, host, hashes).await;
+    host.collecting.set(false);
+    let border = even_border(&Vec::from_iter(sizes?));
+    host.indivisible.set(border.is_none().then_some(bytes));
+    border
+}
+
+async fn order(shared: &Rc<Shared>, shard: ShardId, border: u16, why: &str) {
+    let change = |topology: &mut Topology| match may_split(shared, topology) {
+        true => begin(shared, topology, shard, Some(border)).map(drop),
+        false => Ok(()),
+    };
+    // After a failure, a later check finds the same cause.
+    if change(&mut Topology::clone(&shared.topology())).is_ok()
+        && topology::edit(shared, change).await.is_ok()
+        && shared.topology().split_of(shard).is_some()
+    {
+        shared.log(LogLevel::Info, format!("{shard} {why}: splitting it at hash {border}"));
+    }
+}
+
+/// Adds a split to a topology, unless it has one for the shard. The default border is the middle of the shard's hashes.
+///
+/// # Errors
+///
+/// 55000 with the reason if the shard cannot be split now, or not there.
+pub(super) fn begin(
+    shared: &Shared,
+    topology: &mut Topology,
+    shard: ShardId,
+    border: Option<u16>,
+) -> Result<Split, SqlError> {
+    let refuse = |why: String| refused(format!("cannot split {shard}: {why}"));
+    if let Some(split) = topology.split_of(shard) {
+        let chosen = split.children[1].1.first;
+        return match border.is_none_or(|border| border == chosen) {
+            true => Ok(split),
+            false => Err(refuse(format!("it is being split at hash {chosen}"))),
+        };
+    }
+    let hashes = divisible_hashes(shared, topology, shard).map_err(refuse)?;
+    let border = border.unwrap_or(hashes.first.midpoint(hashes.last).saturating_add(1));
+    let parts = hashes
+        .divided(border)
+        .ok_or_else(|| refuse(format!("it has the hashes {hashes}, and each child needs one")))?;
+    Ok(topology.begin_split(shard, parts))
+}
+
+/// Returns the hashes of a shard, or the reason why it cannot be split now.
+fn divisible_hashes(
+    shared: &Shared,
+    topology: &Topology,
+    shard: ShardId,
+) -> Result<HashRange, String> {
+    let hashes = shared
+        .txns
+        .borrow()
+        .as_ref()
+        .and_then(|source| source.router().cache().map().hashes(shard));
+    let (record, hashes) =
+        topology.shards.get(&shard).zip(hashes).ok_or("there is no such shard")?;
+    let reports = moves::reports(shared);
+    let why = match record.holders().into_iter().find(|node| reports.full.contains(node)) {
+        _ if shard == SYSTEM_SHARD => "it is the system shard".to_owned(),
+        _ if topology.version < ClusterVersion::SPLITS => {
+            "run `shardforge cluster finalize` first".to_owned()
+        }
+        _ if DATA_SHARDS_MAX as usize
+            <= topology.data_shards().count() + topology.running_splits().count() =>
+        {
+            format!("a cluster has at most {DATA_SHARDS_MAX} shards")
+        }
+        _ if record.moving.is_some() => "its replicas are moving".to_owned(),
+        _ if !record.has_majority(|node| reports.is_live(node)) => {
+            "it has no running majority".to_owned()
+        }
+        Some(node) => format!("the disk of {node} is full"),
+        None => return Ok(hashes),
+    };
+    Err(why)
+}

@@ -1,0 +1,214 @@
+//! Splits a shard, once the topology contains the split.
+//!
+//! 1. The leader retires the shard with a log entry.
+//! 2. Each replica that has applied it copies its store for both children, and opens their Raft groups.
+//! 3. When a majority has both children, the leader of the parent completes the split in the topology.
+//! 4. Each node removes its replica of the parent. A member that lacks a child gets it like any new replica.
+//!
+//! Each step depends only on durable state, so it is repeated after any failure.
+//!
+//! # Invariants
+//!
+//! * A replica of a child exists from the moment its vote is durable. Its store and the start of its log are durable before.
+//! * A node never copies a store over a child that it has, or has had.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::effect::LogLevel;
+use super::host::{self, ShardHost};
+use super::shared::Shared;
+use super::wiring::store::OutboxStore;
+use super::{replicas, topology};
+use crate::base::id::{NodeId, ShardId};
+use crate::base::key::HashRange;
+
+use crate::raft::{Ballot, RecoveredLog, ReplicaRecord};
+use crate::replica::machine::Retirement;
+use crate::replica::ports::StoreHandle;
+use crate::shard::split::Split;
+use crate::shard::topology::Topology;
+use crate::storage::log::LogRecord;
+use crate::storage::port::{StorageEffect, StorageError};
+
+/// Election timeouts for which only the leader of the parent tries to lead a child, because it has the locks.
+const HEAD_START: u32 = 5;
+/// How long the leader waits for a minority that has not created the children yet.
+const MINORITY_WAIT: Duration = Duration::from_secs(3);
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// Continues the split of a replica as soon as it has applied the retirement.
+pub(super) fn watch(shared: &Rc<Shared>, host: &ShardHost) {
+    let weak = Rc::downgrade(shared);
+    host.machine.machine.on_retirement(Box::new(move || {
+        if let Some(shared) = weak.upgrade() {
+            shared.step.clone().spawn_detached(async move { check(&shared) });
+        }
+    }));
+}
+
+/// Continues the splits of this node's replicas.
+pub(super) fn check(shared: &Rc<Shared>) {
+    let topology = shared.topology();
+    for host in shared.all_hosts() {
+        let is_due =
+            host.machine.machine.retirement().is_some() || topology.split_of(host.shard).is_some();
+        if is_due && shared.replicas.are_open.get() && !host.moving.replace(true) {
+            let shared = Rc::clone(shared);
+            shared.step.clone().spawn_detached(async move {
+                advance(&shared, &host).await;
+                host.moving.set(false);
+            });
+        }
+    }
+}
+
+/// Takes the steps that are possible now. The next check repeats those that fail.
+async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
+    let (machine, split) = (&host.machine.machine, shared.topology().split_of(host.shard));
+    let is_running = || shared.topology().shards.contains_key(&host.shard);
+    if let Some(split) = split.filter(|_| is_running() && machine.retirement().is_none()) {
+        // The copies have to flush the store, and writers wait for them.
+        if host.group.leads().is_some() && !host.store.condition.is_damaged() {
+            host.flush().await;
+            let _ = host.replica.retire(split, shared.me()).await;
+        } else {
+            host.flush_wanted.set(true);
+        }
+    }
+    if let Some(retirement) = machine.retirement() {
+        host.replica.leadership_changed();
+        create_children(shared, host, &retirement).await;
+        if is_running() && host.group.leads().is_some() {
+            complete(shared, &retirement).await;
+        }
+    }
+    if shared.topology().split_of(host.shard).is_some() && !is_running() {
+        replicas::discard(
+            shared,
+            Rc::clone(host),
+            Ballot { term: 0, node: NodeId::default(), committed: false },
+            u64::MAX,
+        );
+    }
+}
+
+async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &Retirement) {
+    let is_missing =
+        |child: ShardId| shared.host(child).is_none() && !shared.replicas.is_removed(child);
+    let has_work = retirement.split.ids().into_iter().any(is_missing)
+        && retirement.members.members.contains_key(&shared.me());
+    if has_work && parent.store.condition.generation().is_some() {
+        let _turn = parent.machine.replacing.lock().await;
+        let creations = retirement.split.children.map(async |(child, hashes)| {
+            if is_missing(child)
+                && parent.store.condition.generation().is_some()
+                && shared.replicas.begin(child)
+            {
+                match copy_store(shared, parent, retirement, (child, hashes)).await {
+                    Ok(()) => open_child(shared, parent, retirement, child).await,
+                    Err(error) => {
+                        shared.log(
+                            LogLevel::Warn,
+                            format!("{child}: cannot copy the store of {}: {error}", parent.shard),
+                        );
+                        replicas::drop_store(shared, child).await;
+                    }
+                }
+                shared.replicas.end(child);
+            }
+        });
+        join_all(creations).await;
+    }
+    if let Some(source) = &*shared.txns.borrow() {
+        source.router().cache().retire(retirement.split);
+    }
+}
+
+async fn copy_store(
+    shared: &Shared,
+    parent: &ShardHost,
+    retirement: &Retirement,
+    (child, hashes): (ShardId, HashRange),
+) -> Result<(), StorageError> {
+    let store =
+        OutboxStore { outbox: shared.outbox.clone(), shard: child, condition: Rc::default() };
+    store.perform(StorageEffect::Drop).await?;
+    store.perform(|token, to| StorageEffect::Copy { token, from: parent.shard, to }).await?;
+    // A write of the parent may have failed before the copy.
+    parent.store.condition.generation().ok_or(StorageError::Missing)?;
+    store.open().await?;
+    store.write(parent.machine.machine.bequest(retirement, hashes));
+    store.flush().await
+}
+
+async fn open_child(
+    shared: &Rc<Shared>,
+    parent: &ShardHost,
+    retirement: &Retirement,
+    child: ShardId,
+) {
+    let vote = Ballot { term: retirement.at.term + 1, node: NodeId::default(), committed: false };
+    let mut members = retirement.first_members();
+    // The size of a vote is limited.
+    members.membership.members.values_mut().for_each(|member| member.address.clear());
+    let record = ReplicaRecord { members: Some(members), ..ReplicaRecord::default() };
+    // Without the purge, a damaged store would be rebuilt from the empty log. The vote file may be durable before the log.
+    shared
+        .persist(child, vec![LogRecord::GroupRemoved, LogRecord::Purge { up_to: retirement.at }])
+        .await;
+    shared.persist(child, vec![LogRecord::Vote(record.with_vote(vote))]).await;
+    let log = RecoveredLog {
+        vote: Some(vote),
+        purged: Some(retirement.at),
+        record,
+        ..RecoveredLog::default()
+    };
+    let head_start = Duration::from_millis(shared.config.election_timeout_ms) * HEAD_START;
+    match host::open(shared, child, log, Some(head_start)).await {
+        Ok(host) => {
+            parent.replica.bequeath(retirement, &host.replica, vote.term);
+            if parent.group.leads().is_some() {
+                host.group.campaign();
+            }
+            shared.log(LogLevel::Info, format!("{child}: replica created from {}", parent.shard));
+        }
+        Err(reason) => shared.halt(reason),
+    }
+}
+
+/// Completes a split in the topology, if a majority gets both children soon.
+async fn complete(shared: &Rc<Shared>, Retirement { split, members, .. }: &Retirement) {
+    let until = shared.step.now().mono + MINORITY_WAIT;
+    loop {
+        let (done, awaited): (Vec<NodeId>, Vec<NodeId>) =
+            members.members.keys().partition(|node| has_children(shared, **node, split));
+        let is_awaited =
+            awaited.iter().any(|node| shared.recovery.health.borrow().peer(*node).is_some());
+        let is_late = until <= shared.step.now().mono;
+        if members.is_quorum(&done.into_iter().collect()) && (is_late || !is_awaited) {
+            break;
+        } else if is_late {
+            return;
+        }
+        shared.step.sleep(POLL_EVERY).await;
+    }
+    let replace = |topology: &mut Topology| {
+        topology.complete_split(*split);
+        Ok(())
+    };
+    if topology::edit(shared, replace).await.is_ok() {
+        let [low, high] = split.ids();
+        shared.log(LogLevel::Info, format!("{} was split into {low} and {high}", split.parent));
+    }
+}
+
+fn has_children(shared: &Shared, node: NodeId, split: &Split) -> bool {
+    let health = shared.recovery.health.borrow();
+    split.ids().into_iter().all(|child| match node == shared.me() {
+        true => shared.host(child).is_some(),
+        false => health.peer(node).is_some_and(|report| report.replicas.contains_key(&child)),
+    })
+}

@@ -1,0 +1,97 @@
+//! The modes, waits and tokens of locks in requests.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The lock that a read takes on the rows it finds.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub enum LockMode {
+    /// No lock, for plain reads.
+    #[default]
+    None,
+    /// For SELECT FOR SHARE and foreign key checks.
+    Shared,
+    /// For DELETE, INSERT, SELECT FOR UPDATE, and UPDATE of a column of a unique index.
+    Exclusive,
+    /// For SELECT FOR KEY SHARE. Allows changes of columns without a unique index.
+    KeyShared,
+    /// For SELECT FOR NO KEY UPDATE, and UPDATE of other columns.
+    NoKeyExclusive,
+}
+
+impl LockMode {
+    /// Whether a lock with this mode excludes all that `other` would exclude.
+    pub fn covers(self, other: Self) -> bool {
+        other.strength() <= self.strength()
+    }
+
+    /// Whether two transactions can hold locks with these modes on one key.
+    pub fn is_compatible(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::None, _) | (_, Self::None) => true,
+            (Self::Exclusive, _) | (_, Self::Exclusive) => false,
+            (Self::KeyShared, _) | (_, Self::KeyShared) => true,
+            (one, other) => one == Self::Shared && other == Self::Shared,
+        }
+    }
+
+    fn strength(self) -> u8 {
+        match self {
+            Self::None => 0,
+            Self::KeyShared => 1,
+            Self::Shared => 2,
+            Self::NoKeyExclusive => 3,
+            Self::Exclusive => 4,
+        }
+    }
+}
+
+/// How a transaction uses a table. A writer may also read.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+pub enum TableUse {
+    /// Reads only.
+    Read,
+    /// Writes.
+    Write,
+}
+
+/// How long to wait for locks of other transactions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum Wait {
+    /// Do not wait. The request fails with `LockTimeout` at once.
+    No,
+    /// Wait for `slice_ms`, then return `StillWaiting`. The transaction keeps its place in the queue for the next
+    /// request.
+    Slice {
+        /// Milliseconds.
+        slice_ms: u32,
+    },
+    /// Wait for `slice_ms`, then leave the queue and return `LockTimeout`.
+    Last {
+        /// Milliseconds.
+        slice_ms: u32,
+    },
+}
+
+impl Wait {
+    /// Returns how long one request waits.
+    pub fn duration(self) -> Duration {
+        match self {
+            Self::No => Duration::ZERO,
+            Self::Slice { slice_ms } | Self::Last { slice_ms } => {
+                Duration::from_millis(slice_ms.into())
+            }
+        }
+    }
+}
+
+/// Identifies a granted lock. It is invalid after the term of the leader that granted it. Locks that were granted later
+/// have greater tokens.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+pub struct LockToken {
+    /// The leader's term.
+    pub term: u64,
+    /// A counter within the term.
+    pub number: u64,
+}

@@ -1,0 +1,37 @@
+//! Splits during the faults: by command, by size and by load. Some are followed at once by a crash or a partition.
+
+use std::time::Duration;
+
+use shardforge_core::base::id::NodeId;
+use shardforge_core::base::rng::Rng;
+use shardforge_io_sim::topology::Change;
+use shardforge_io_sim::{Cluster, Fault, FaultPlan};
+
+/// A split without faults takes about this long, in milliseconds.
+const SPLIT_MS: u64 = 500;
+
+/// Draws the limits of shards, and adds the operator's splits to a plan. Call it after the number of shards is drawn.
+pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
+    let mut rng = Rng::stream(seed, "splits");
+    let placement = &mut cluster.config.tuning.placement;
+    placement.shards_max = cluster.config.initial_shard_count as usize + rng.between(2, 6) as usize;
+    placement.shard_bytes_max = [5_000, 50_000, 1 << 30][rng.below(3) as usize];
+    placement.shard_commits_max = [0, 10, 2_500][rng.below(3) as usize];
+    for _ in 0..rng.between(2, 6) {
+        let at = length * rng.below(1_000) as u32 / 1_000;
+        let [hash, border] = [(); 2].map(|()| rng.next_u64() as u16);
+        plan.events.push((at, Fault::Topology(Change::Split(hash, border))));
+        let later = at + Duration::from_micros(rng.below(1_000 * SPLIT_MS));
+        let victim = NodeId::machine(rng.between(1, cluster.nodes.into()) as u32);
+        let time = Duration::from_millis(rng.between(50, 3_000));
+        match rng.below(8) {
+            0 => plan.events.push((later, Fault::Crash(victim, time))),
+            1 => plan.events.push((later, Fault::CrashAll(time / 4))),
+            2 => plan
+                .events
+                .extend([(later, Fault::Partition(vec![victim])), (later + time, Fault::Heal)]),
+            3 => plan.events.push((later, Fault::Pause(victim, time))),
+            _ => {}
+        }
+    }
+}

@@ -37,6 +37,8 @@ use crate::storage::port::{StorageEffect, StorageError};
 const HEAD_START: u32 = 5;
 /// How long the leader waits for a minority that has not created the children yet.
 const MINORITY_WAIT: Duration = Duration::from_secs(3);
+/// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Continues the split of a replica as soon as it has applied the retirement.
@@ -73,7 +75,8 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
         // The copies have to flush the store, and writers wait for them.
         if host.group.leads().is_some() && !host.store.condition.is_damaged() {
             host.flush().await;
-            let _ = host.replica.retire(split, shared.me()).await;
+            let retired = host.replica.retire(split, shared.me());
+            let _ = shared.step.timeout(RETIRE_TIMEOUT, retired).await;
         } else {
             host.flush_wanted.set(true);
         }

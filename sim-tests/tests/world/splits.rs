@@ -204,6 +204,22 @@ fn a_node_that_has_missed_several_splits_gets_the_children_from_their_leaders() 
     assert_eq!(Puppet::at(world, 3).ask(world, SUMS), "200|20100");
 }
 
+/// Seed 48000010. No other replica is left that could end the term of the old leader.
+#[test]
+fn a_leader_that_is_cut_off_during_a_split_removes_the_parent() {
+    for delay_ms in (0..12).map(|step| step * step) {
+        let world = &mut one_shard(3, |_| ());
+        Puppet::at(world, 1).run(world, TABLE);
+        let leader = call(world, 1, GetStatus).unwrap().shards[1].leader.unwrap();
+        world.operate(leader, SplitShard { shard: ShardId(1), border: None });
+        world.run_for(Duration::from_millis(delay_ms));
+        strike(world, Fault::Partition(vec![leader]));
+        world.run_for(6 * SECOND);
+        world.heal();
+        until(world, "the parent stays", |world| converged::check(world).is_ok());
+    }
+}
+
 #[test]
 fn an_impossible_split_is_refused_with_the_reason() {
     let world = &mut one_shard(1, |_| ());

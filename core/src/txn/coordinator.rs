@@ -15,8 +15,8 @@ use std::time::Duration;
 use super::buffer::Share;
 use super::error::TxnError;
 use super::references::Purpose;
-use super::router::{Repeat, SendError};
-use super::statement::commit_wait;
+use super::router::{Repeat, SLICE, SendError};
+
 use super::successors::rerouted;
 use super::transaction::{Locked, Phase, State, Transaction, unexpected};
 use super::types::Isolation;
@@ -30,6 +30,7 @@ use crate::bug;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
+    Wait,
 };
 use crate::storage::provisional::OWN_VERSION;
 
@@ -38,6 +39,10 @@ pub(super) const TRIES_MAX: usize = 64;
 
 /// Minimum time to find out whether a failed commit has really not happened.
 const RESOLVE_TIME_MIN: Duration = Duration::from_millis(1_000);
+
+/// How long the commit of a single statement waits for a lock that the statement has not taken. A commit cannot be
+/// cancelled, so a longer wait belongs into a repetition of the statement.
+pub(super) const UNLOCKED_WAIT: Duration = Duration::from_millis(200);
 
 /// A transaction with more locks checks them before its commit, in requests of this size.
 pub(super) const LOCKS_IN_COMMIT_MAX: usize = 1_024;
@@ -90,6 +95,9 @@ impl Transaction {
         }
         let result = match rerouted(async || self.commit_shares().await).await {
             Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
+            Err(TxnError::LockTimeout) if self.is_unlocked() => {
+                Err(TxnError::Serialization("another transaction has locked a key"))
+            }
             other => other,
         };
         {
@@ -240,6 +248,19 @@ impl Transaction {
         locked.map(|(key, locked)| locked.to_check(key)).collect()
     }
 
+    /// Whether the transaction may have written keys without their locks.
+    pub(super) fn is_unlocked(&self) -> bool {
+        self.checks_at_commit(&self.state.borrow())
+    }
+
+    /// How long one commit request waits for locks of other transactions.
+    fn commit_wait(&self) -> Wait {
+        match self.is_unlocked() {
+            true => Wait::Last { slice_ms: UNLOCKED_WAIT.as_millis() as u32 },
+            false => Wait::Slice { slice_ms: SLICE.as_millis() as u32 },
+        }
+    }
+
     async fn try_commit(&self, attempt: &Attempt) -> Result<Tried, TxnError> {
         loop {
             let body = RequestBody::Commit(CommitBody {
@@ -249,7 +270,7 @@ impl Transaction {
                 writes: attempt.share.writes.clone(),
                 locked: attempt.locked.clone(),
                 catalog: attempt.catalog,
-                wait: commit_wait(),
+                wait: self.commit_wait(),
                 client: None,
                 participants: Vec::new(),
                 piece: 0,

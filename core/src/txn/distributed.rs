@@ -25,7 +25,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::buffer::Share;
-use super::coordinator::{TRIES_MAX, duplicate, pushed_too_often};
+use super::coordinator::{TRIES_MAX, UNLOCKED_WAIT, duplicate, pushed_too_often};
 use super::error::TxnError;
 use super::router::{BYTES_PER_MS, Repeat, SendError};
 use super::source::TxnSource;
@@ -261,6 +261,7 @@ impl Transaction {
         let (txn, at, lock) = (self.as_ref(), attempt.at, LockMode::Exclusive);
         for write in &share.writes {
             let left = attempt.deadline.since(self.source.router.clock().now().mono);
+            let left = if self.is_unlocked() { left.min(UNLOCKED_WAIT) } else { left };
             let body = |wait| {
                 let (place, keys) = (write.place, vec![write.key.clone()]);
                 RequestBody::Get(GetBody {

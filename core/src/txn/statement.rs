@@ -1,13 +1,12 @@
 //! Operations of a transaction's statements: reads and locks.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::command::ReadPoint;
 use super::error::TxnError;
-use super::router::{Repeat, SLICE, SendError};
+use super::router::{Repeat, SendError};
 use super::source::TxnSource;
 use super::successors::rerouted;
 use super::transaction::{CHANGED_SINCE_SNAPSHOT, Locked, Phase, Transaction, unexpected};
@@ -492,10 +491,4 @@ impl Transaction {
         }
         result
     }
-}
-
-/// How long one commit request waits for locks of other transactions.
-pub(super) fn commit_wait() -> Wait {
-    let slice: Duration = SLICE;
-    Wait::Slice { slice_ms: u32::try_from(slice.as_millis()).unwrap_or(u32::MAX) }
 }

@@ -1,6 +1,6 @@
 //! Tests of the views and interruptions that cover the sessions of all nodes.
 
-use crate::elastic::start;
+use crate::elastic::{SECOND, start};
 use crate::puppet::Puppet;
 
 #[test]
@@ -38,4 +38,30 @@ fn sessions_of_other_nodes_are_shown_and_interrupted() {
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state LIKE 'idle in%'";
     assert_eq!([one.ask(world, terminate), two.answer(world)], ["t", "57P01"]);
     assert_eq!(three.ask(world, "DELETE FROM t RETURNING id"), "1");
+}
+
+#[test]
+fn a_single_insert_that_waits_for_a_key_can_be_interrupted() {
+    for (nodes, index) in [(1, ""), (3, ""), (3, "CREATE INDEX ON t (n); CREATE INDEX ON t ((-n))")]
+    {
+        let world = &mut start(nodes, |_| ());
+        let [holder, waiter] = [1, 1].map(|machine| Puppet::at(world, machine));
+        holder.run(world, &format!("CREATE TABLE t (id int PRIMARY KEY, n int); {index}"));
+        holder.run(world, "BEGIN; INSERT INTO t VALUES (1, 1)");
+        for (timeout, state) in [("lock_timeout", "55P03"), ("statement_timeout", "57014")] {
+            waiter.run(world, &format!("SET {timeout} = 300"));
+            let began = world.now();
+            assert_eq!(waiter.ask(world, "INSERT INTO t VALUES (1, 2)"), state);
+            assert!(world.now().since(began) < SECOND);
+            waiter.run(world, "RESET ALL");
+        }
+        waiter.send(world, "INSERT INTO t VALUES (1, 3)");
+        assert!(waiter.waits(world));
+        waiter.cancel_at(world, 1, 0);
+        assert_eq!(waiter.answer(world), "57014");
+        waiter.send(world, "INSERT INTO t VALUES (1, 4) RETURNING n");
+        world.run_for(11 * SECOND);
+        holder.run(world, "ROLLBACK");
+        assert_eq!(waiter.answer(world), "4");
+    }
 }

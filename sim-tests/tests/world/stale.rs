@@ -94,3 +94,15 @@ fn a_transaction_that_is_older_than_the_closed_timestamp_commits_above_it() {
     world.run_for(SECOND);
     assert_eq!(reader.ask(world, SUM), "100");
 }
+
+#[test]
+fn a_new_table_does_not_exist_in_a_stale_state() {
+    let world = &mut filled(3);
+    let (reader, _) = Puppet::log_in(world, 3, STALE);
+    Puppet::at(world, 1).run(world, "CREATE TABLE u AS SELECT 1 AS a");
+    let count = "BEGIN READ ONLY; SELECT count(*) FROM u";
+    assert_eq!(reader.ask(world, count), "42P01");
+    reader.run(world, "ROLLBACK");
+    world.run_for(7 * SECOND);
+    assert_eq!(reader.ask(world, count), "1");
+}

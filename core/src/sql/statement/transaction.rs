@@ -102,6 +102,7 @@ impl OpenTransaction {
         let isolation = if stale.is_some() { Isolation::RepeatableRead } else { modes.isolation() };
         let read_only = modes.read_only;
         let options = TxnOptions { isolation, read_only, autocommit, replays };
+        let authority = HeldAuthority::new(stale.is_some());
         Self {
             txn: Rc::new(stale.unwrap_or_else(|| source.begin(options))),
             isolation,
@@ -115,7 +116,7 @@ impl OpenTransaction {
             catalog: RefCell::default(),
             outdated: RefCell::default(),
             catalog_is_own: Cell::new(false),
-            authority: HeldAuthority::default(),
+            authority,
             statements: Cell::new(0),
             changed_catalog: Cell::new(false),
             new_tables: RefCell::default(),

@@ -21,7 +21,7 @@ use crate::sql::statement::services::Services;
 pub(super) struct HeldAuthority {
     /// The newest committed catalog, if the transaction reads an older one.
     present: RefCell<Option<Rc<Catalog>>>,
-    /// The client has chosen the snapshot.
+    /// The client has chosen the snapshot, or it is stale. Later tables do not exist in it.
     is_earlier: Cell<bool>,
     used: RefCell<Option<Box<UsedAuthority>>>,
 }
@@ -39,6 +39,10 @@ struct UsedAuthority {
 }
 
 impl HeldAuthority {
+    pub(super) fn new(is_earlier: bool) -> Self {
+        Self { is_earlier: Cell::new(is_earlier), ..Self::default() }
+    }
+
     /// Whether a newer catalog than that of the snapshot decides on access.
     pub(super) fn is_ahead(&self) -> bool {
         self.present.borrow().is_some()
@@ -113,7 +117,7 @@ impl OpenTransaction {
         self.catalog().await.map(drop)
     }
 
-    /// Whether the transaction reads a state that its client has chosen.
+    /// Whether the transaction reads a state that its client has chosen, or a stale one.
     pub(crate) fn is_earlier(&self) -> bool {
         self.authority.is_earlier.get()
     }

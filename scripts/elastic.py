@@ -6,6 +6,7 @@
 grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses its disk and returns, one dies; two are removed
 split      one shard on three nodes is split by command
 minority   two of three nodes stop, and the third one is read-only
+mistakes   a new cluster at the address of a member, and a directory of another cluster, are refused
 upgrade    three nodes get the next cluster version one at a time; one goes back in between
 
 SCALE is that of pgbench: 100,000 accounts each.
@@ -211,6 +212,22 @@ def minority(_scale):
         assert sql(nodes[2], "select count(*) from t where a = 8") == "0"
 
 
+def mistakes(_scale):
+    with three_nodes() as (one, _, three):
+        destroy(three)
+        start(three, "--single-node")
+        assert three.process.wait(60) == 77 and "use --join instead of --single-node" in three.log()
+        operate(one, "cluster", "set-factor", 1)
+        operate(one, "node", "remove", 3)
+        time.sleep(1)
+        shutil.rmtree(three.data)
+        start(three, "--single-node")
+        wait_ready(three, three)
+        three.stop()
+        start(three, "--join", one.peer)
+        assert three.process.wait(60) == 77 and "join with an empty directory" in three.log()
+
+
 def upgrade(scale):
     with prepared(4, SETTINGS) as (*nodes, four):
         joined = ["--join", ",".join(node.peer for node in nodes)]
@@ -247,7 +264,7 @@ def upgrade(scale):
 
 
 def main():
-    experiments = {it.__name__: it for it in (grow, split, minority, upgrade)}
+    experiments = {it.__name__: it for it in (grow, split, minority, mistakes, upgrade)}
     if len(sys.argv) < 2 or sys.argv[1] not in experiments:
         sys.exit(__doc__)
     experiments[sys.argv[1]](int(sys.argv[2]) if sys.argv[2:] else 20)

@@ -5,4 +5,5 @@ set -euo pipefail
 scripts/elastic.py grow 1
 scripts/elastic.py split 1
 scripts/elastic.py minority
+scripts/elastic.py mistakes
 scripts/elastic.py upgrade 1

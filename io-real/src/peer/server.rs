@@ -236,6 +236,8 @@ async fn receive(
             return Status::failed_precondition("the certificate belongs to another node");
         }
         if let Err(stranger) = identity.admit(&frame) {
+            // The core stops if the frame shows that it was started with the wrong directory.
+            inlet.send(frame).await;
             return Status::failed_precondition(stranger.to_string());
         }
         if !inlet.send(frame).await {

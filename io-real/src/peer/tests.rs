@@ -143,7 +143,7 @@ async fn lost_frames_are_reported_and_the_link_reconnects() {
 }
 
 #[tokio::test]
-async fn frames_of_another_cluster_are_rejected() {
+async fn a_frame_of_another_cluster_ends_its_stream() {
     let wires = Wires::default();
     let receiver = receiver(&wires).await;
     receiver.identity.learn(&frame(8, 0));
@@ -151,7 +151,7 @@ async fn frames_of_another_cluster_are_rejected() {
     links.send(THERE, frame(7, 1));
     let failed = within(lost.recv()).await;
     assert!(matches!(failed, Some(Input::PeerMessageFailed(THERE))), "{failed:?}");
-    assert_eq!(receiver.inbound.frames.len(), 0, "a foreign frame was accepted");
+    assert_eq!(receiver.inbound.frames.len(), 1, "the core does not see the stranger");
 }
 
 #[tokio::test]

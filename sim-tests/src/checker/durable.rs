@@ -158,7 +158,10 @@ impl DurableOracle {
 /// incarnation started.
 fn vote_is_durable(durable: Option<Ballot>, began: Option<Ballot>, granted: Ballot) -> bool {
     let covers = |vote: Ballot| {
-        granted.term < vote.term || (granted.term == vote.term && granted.node == vote.node)
+        // A node that follows the winner of a term grants no other vote in it.
+        let is_decided = vote.committed && !granted.committed;
+        granted.term < vote.term
+            || (granted.term == vote.term && (granted.node == vote.node || is_decided))
     };
     durable.is_some_and(covers) || began.is_some_and(covers)
 }
@@ -219,6 +222,8 @@ mod tests {
     fn votes_that_survive_pass() {
         assert!(vote_is_durable(Some(ballot(2, 1)), None, ballot(2, 1)));
         assert!(vote_is_durable(Some(ballot(3, 2)), None, ballot(2, 1)), "a newer one covers it");
+        let winner = Ballot { committed: true, ..ballot(2, 3) };
+        assert!(vote_is_durable(Some(winner), None, ballot(2, 1)), "seed 48000025");
         assert!(vote_is_durable(None, Some(ballot(2, 1)), ballot(2, 1)), "granted again");
     }
 

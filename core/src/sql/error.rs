@@ -53,6 +53,7 @@ pub fn from_failure(failure: &TxnError) -> SqlError {
         }
         TxnError::DiskFull(_) => SqlError::new(sqlstate::DISK_FULL, failure.to_string())
             .hint("Free disk space, or remove data with DELETE, TRUNCATE or DROP."),
+        TxnError::Interrupted(error) => error.clone(),
         TxnError::TooOld => SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, "snapshot too old"),
         TxnError::Ended => SqlError::new(sqlstate::INTERNAL_ERROR, "the transaction has ended"),
         TxnError::Corrupted(what) => {

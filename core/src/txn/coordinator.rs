@@ -40,9 +40,9 @@ pub(super) const TRIES_MAX: usize = 64;
 /// Minimum time to find out whether a failed commit has really not happened.
 const RESOLVE_TIME_MIN: Duration = Duration::from_millis(1_000);
 
-/// How long the commit of a single statement waits for a lock that the statement has not taken. A commit cannot be
-/// cancelled, so a longer wait belongs into a repetition of the statement.
-pub(super) const UNLOCKED_WAIT: Duration = Duration::from_millis(200);
+/// How long the commit of a single statement waits for a lock that the statement has not taken. This wait cannot be
+/// interrupted. After it the transaction locks its keys, and commits again.
+pub(super) const UNLOCKED_WAIT: Duration = Duration::from_millis(20);
 
 /// A transaction with more locks checks them before its commit, in requests of this size.
 pub(super) const LOCKS_IN_COMMIT_MAX: usize = 1_024;
@@ -82,7 +82,7 @@ impl Transaction {
         PanicSite::Commit.pass();
         if !self.state.borrow().spill.shards.is_empty() {
             self.release_savepoint(0);
-            Box::pin(self.finish_spill()).await.inspect_err(|_| self.end())?;
+            Box::pin(self.interruptible(self.finish_spill())).await.inspect_err(|_| self.end())?;
         }
         {
             let state = &mut *self.state.borrow_mut();
@@ -93,11 +93,13 @@ impl Transaction {
         if self.state.borrow().phase == Phase::Active {
             return self.commit_reads().await;
         }
-        let result = match rerouted(async || self.commit_shares().await).await {
+        let mut result = rerouted(async || self.commit_shares().await).await;
+        if result == Err(TxnError::LockTimeout) && self.is_unlocked() {
+            result = Box::pin(self.lock_and_commit()).await;
+        }
+        let result = match result {
             Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
-            Err(TxnError::LockTimeout) if self.is_unlocked() => {
-                Err(TxnError::Serialization("another transaction has locked a key"))
-            }
+
             other => other,
         };
         {
@@ -110,6 +112,20 @@ impl Transaction {
         }
         self.end();
         result
+    }
+
+    /// Commits a single statement whose first attempt has met a lock. It waits for the locks as a statement does.
+    async fn lock_and_commit(&self) -> Result<Timestamp, TxnError> {
+        let lock = async || {
+            let shares = self.state.borrow().buffer.shares(&self.source.router.cache().map());
+            for share in &shares {
+                self.lock_share(share, self.lock_wait.get()).await?;
+            }
+            Ok(())
+        };
+        self.interruptible(rerouted(lock)).await?;
+        self.check_inserts_at_once();
+        rerouted(async || self.commit_shares().await).await
     }
 
     /// Commits in the shards of the present map. After [`TxnError::Retired`] no attempt has succeeded, and none will.
@@ -249,7 +265,7 @@ impl Transaction {
     }
 
     /// Whether the transaction may have written keys without their locks.
-    pub(super) fn is_unlocked(&self) -> bool {
+    pub(crate) fn is_unlocked(&self) -> bool {
         self.checks_at_commit(&self.state.borrow())
     }
 

@@ -37,8 +37,8 @@ use crate::base::timestamp::Timestamp;
 use crate::bug;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
-    CommitBody, CommitOutcome, GetBody, LockMode, Participant, RequestBody, ResolveBody,
-    SettleBody, ShardResponse, ShardWrite, Wait,
+    CommitBody, CommitOutcome, Participant, RequestBody, ResolveBody, SettleBody, ShardResponse,
+    ShardWrite, Wait,
 };
 
 /// Parts that are sent at the same time. Other commits are replicated between them.
@@ -257,26 +257,9 @@ impl Transaction {
 
     /// Waits for the locks of other transactions on the keys of a part, and takes them.
     async fn await_locks(&self, attempt: &Attempt, piece: usize) -> Result<(), TxnError> {
-        let share = &attempt.shares[piece];
-        let (txn, at, lock) = (self.as_ref(), attempt.at, LockMode::Exclusive);
-        for write in &share.writes {
-            let left = attempt.deadline.since(self.source.router.clock().now().mono);
-            let left = if self.is_unlocked() { left.min(UNLOCKED_WAIT) } else { left };
-            let body = |wait| {
-                let (place, keys) = (write.place, vec![write.key.clone()]);
-                RequestBody::Get(GetBody {
-                    txn,
-                    place,
-                    keys,
-                    at,
-                    last_batch: Timestamp::MAX,
-                    lock,
-                    wait,
-                })
-            };
-            self.ask_waiting(share.shard, lock, LockWait::Timeout(left), body).await?;
-        }
-        Ok(())
+        let left = attempt.deadline.since(self.source.router.clock().now().mono);
+        let left = if self.is_unlocked() { left.min(UNLOCKED_WAIT) } else { left };
+        self.lock_share(&attempt.shares[piece], LockWait::Timeout(left)).await
     }
 
     /// Reports the outcome of an attempt to its shards, in a task of its own. If a report is lost, the shard finds out the

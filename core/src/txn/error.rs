@@ -1,5 +1,6 @@
 //! Errors of transactions.
 
+use crate::base::error::SqlError;
 use crate::base::key::Key;
 use crate::replica::error::ReplicaError;
 
@@ -53,6 +54,9 @@ pub enum TxnError {
     /// Too little disk space is free.
     #[error("disk full: {0}")]
     DiskFull(String),
+    /// A cancel request or a timeout has ended a wait of the commit. The transaction has no effect.
+    #[error("{0}")]
+    Interrupted(SqlError),
     /// A shard was split. The map has its children now, so the operation can be routed again.
     #[error("a shard was split")]
     Retired,

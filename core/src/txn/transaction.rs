@@ -12,7 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::ahead::ReadAhead;
 use smallvec::{SmallVec, smallvec};
@@ -29,6 +29,7 @@ use super::source::TxnSource;
 use super::spill::{SpillProgress, WRITES_LOST};
 use super::types::{CommandNumber, Isolation, LockWait, TxnOptions};
 use crate::base::border::critical;
+use crate::base::error::SqlError;
 use crate::base::id::{ShardId, TableId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
@@ -145,14 +146,16 @@ pub struct Transaction {
     pub(super) waits_since: Cell<Option<Wall>>,
     /// How long writes wait for locks.
     pub(super) lock_wait: Cell<LockWait>,
+    /// Ends the waits of the commit for locks.
+    pub(super) interruption: Cell<Option<LocalBoxFuture<'static, SqlError>>>,
     /// Whether it reads at a closed timestamp, from any replica.
     pub(super) is_stale: bool,
 }
 
 impl Transaction {
     pub(super) fn new(source: Rc<TxnSource>, id: TxnId, options: TxnOptions) -> Self {
-        let (state, session, waits_since, lock_wait) = Default::default();
-        Self { source, id, options, state, session, waits_since, lock_wait, is_stale: false }
+        let (state, session, waits_since, lock_wait, interruption, is_stale) = Default::default();
+        Self { source, id, options, state, session, waits_since, lock_wait, interruption, is_stale }
     }
 
     /// Sets the holder of the session's advisory locks, for deadlock detection.

@@ -4,15 +4,22 @@
 //! requests. After each of them it reports its wait to the leader of the system shard, which finds the cycles that involve
 //! several shards. Such a cycle may contain transactions whose locks are all in one shard, so these report too.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
+
+use super::buffer::Share;
 use super::error::TxnError;
 use super::router::SLICE;
 use super::transaction::Transaction;
 use super::types::LockWait;
+use crate::base::error::SqlError;
 use crate::base::id::{SYSTEM_SHARD, ShardId};
+use crate::base::limit;
 use crate::base::time::Mono;
-use crate::replica::request::{RequestBody, ShardResponse, Wait};
+use crate::base::timestamp::Timestamp;
+use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
 
 /// How long a request waits if the transaction may be part of a deadlock over several shards.
 const REPORT_EVERY: Duration = Duration::from_millis(100);
@@ -61,6 +68,42 @@ impl Transaction {
     pub(super) fn begin_wait(&self) -> LockWaiting<'_> {
         self.waits_since.set(Some(self.source.router.clock().now().wall));
         LockWaiting(self)
+    }
+
+    /// Sets what ends the waits of the commit for locks. Only a single statement has such waits.
+    pub fn interrupt_commit_by(&self, interruption: impl Future<Output = SqlError> + 'static) {
+        self.interruption.set(Some(Box::pin(interruption)));
+    }
+
+    /// Runs a step of the commit that cannot commit anything, until it ends or is interrupted.
+    pub(super) async fn interruptible(
+        &self,
+        step: impl Future<Output = Result<(), TxnError>>,
+    ) -> Result<(), TxnError> {
+        let Some(interruption) = self.interruption.take() else { return step.await };
+        match select(pin!(step), interruption).await {
+            Either::Left((result, interruption)) => {
+                self.interruption.set(Some(interruption));
+                result
+            }
+            Either::Right((error, _)) => Err(TxnError::Interrupted(error)),
+        }
+    }
+
+    /// Locks the keys that a commit writes in one request.
+    pub(super) async fn lock_share(&self, share: &Share, wait: LockWait) -> Result<(), TxnError> {
+        self.source.keep(self.id, share.shard);
+        let (txn, at, lock) = (self.as_ref(), self.read_timestamp(), LockMode::Exclusive);
+        let places = share.writes.chunk_by(|one, other| one.place == other.place);
+        for writes in places.flat_map(|writes| writes.chunks(limit::KEYS_READ_MAX)) {
+            let body = |wait| {
+                let keys = writes.iter().map(|write| write.key.clone()).collect();
+                let (place, last_batch) = (writes[0].place, Timestamp::MAX);
+                RequestBody::Get(GetBody { txn, place, keys, at, last_batch, lock, wait })
+            };
+            self.ask_waiting(share.shard, lock, wait, body).await?;
+        }
+        Ok(())
     }
 
     /// Reports to the system shard which transactions this one waits for in another shard.

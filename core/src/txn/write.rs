@@ -183,10 +183,9 @@ impl Transaction {
     }
 
     /// Whether the commit checks that inserted keys are free. A schema change checks them at once, because only the
-    /// statement can name the object in its error. So does a repeated statement, because it may have to wait for a lock.
+    /// statement can name the object in its error.
     pub(super) fn checks_at_commit(&self, state: &State) -> bool {
-        let is_first = self.options.autocommit && self.options.replays == 0;
-        is_first && !state.changes_catalog && !state.checks_at_once
+        self.options.autocommit && !state.changes_catalog && !state.checks_at_once
     }
 
     /// Makes all later inserts check their keys at once, because a routine may handle the error or read the row.

@@ -63,5 +63,15 @@ fn a_single_insert_that_waits_for_a_key_can_be_interrupted() {
         world.run_for(11 * SECOND);
         holder.run(world, "ROLLBACK");
         assert_eq!(waiter.answer(world), "4");
+        // This statement cannot be repeated, because it takes an advisory lock.
+        for (id, end, answer) in [(2, "ROLLBACK", "5"), (3, "COMMIT", "23505")] {
+            holder.run(world, &format!("BEGIN; INSERT INTO t VALUES ({id}, 1)"));
+            let insert =
+                format!("INSERT INTO t SELECT {id}, 5 FROM pg_advisory_lock(7) RETURNING n");
+            waiter.send(world, &insert);
+            assert!(waiter.waits(world));
+            holder.run(world, end);
+            assert_eq!(waiter.answer(world), answer);
+        }
     }
 }

@@ -3,6 +3,8 @@
 //! An autocommit statement that fails because of a conflict with another transaction is repeated, as long as nothing
 //! was sent to the client.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -239,6 +241,14 @@ impl Session {
         if let Err(error) = self.check_deferred().await {
             self.transactions.abort(&services, Block::Idle).await;
             return Err(error);
+        }
+        let txn = self.transactions.open.as_ref().map(|open| &open.txn);
+        if let Some(txn) = txn.filter(|txn| txn.has_writes() && txn.is_unlocked()) {
+            let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+            txn.interrupt_commit_by(async move {
+                let Err(error) = Self::guarded::<Infallible>(&inbox, expiry, pending()).await;
+                error
+            });
         }
         match self.pending_notifications() {
             None => self.transactions.commit(&services).await,

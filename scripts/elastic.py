@@ -121,7 +121,7 @@ class Load:
         sums = [("abalance", "accounts"), ("bbalance", "branches"), ("tbalance", "tellers"), ("delta", "history")]
         query = " union ".join(f"select sum({column}) from pgbench_{table}" for column, table in sums)
         assert len(sql(self.first, query).split()) == 1
-        assert sql(self.first, "select shardforge_check_replicas()") == "{}"
+        assert (problems := sql(self.first, "select shardforge_check_replicas()")) == "{}", problems
         print(f"{len(self.acknowledged)} acknowledged writes, none lost")
 
 

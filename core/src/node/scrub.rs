@@ -8,6 +8,7 @@
 //! CockroachDB's consistency checker.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use futures_util::future::join_all;
 use super::effect::Effect;
 use super::host::ShardHost;
 use super::shared::Shared;
+use super::topology;
 use super::wiring::store::OutboxStore;
 use crate::base::error::SqlError;
 use crate::base::id::{NodeId, ShardId, Token};
@@ -28,6 +30,7 @@ use crate::replica::request::RequestBody;
 use crate::step::{Mutex, StepHandle, TaskHandle};
 use crate::storage::garbage::RowChecksum;
 use crate::storage::port::{StorageEffect, StorageEvent};
+use crate::txn::source::TxnSource;
 
 /// A node reads one chunk in each pause, for all shards together: 2.5 MB/s.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -36,6 +39,9 @@ const PAUSE: Duration = Duration::from_millis(25);
 const FIRST_AFTER: Duration = Duration::from_hours(1);
 /// Time for a replica to begin a scrub that an operator waits for.
 const BEGIN_WAIT: Duration = Duration::from_secs(5);
+/// How often the check of a shard that moves or splits is repeated.
+const REPEATS_MAX: u32 = 8;
+const NOT_CHECKED: &str = "was not checked: it is unreachable, behind, or was just replaced";
 
 /// The scrubs of one replica.
 pub(super) struct Scrubber {
@@ -175,27 +181,58 @@ fn majority(sums: &[u64], voters: usize) -> Option<u64> {
 }
 
 /// Scrubs all shards at full speed. Returns a sentence for each replica that is not intact.
-pub(super) async fn check(shared: &Shared) -> Result<Vec<String>, SqlError> {
+pub(super) async fn check(shared: &Rc<Shared>) -> Result<Vec<String>, SqlError> {
     let mut problems = Vec::new();
     let Some(source) = shared.txns.borrow().clone() else { return Ok(problems) };
-    let map = source.router().cache().map().clone();
-    for shard in map.shards() {
-        let id = shared.step.random_u64();
-        source.ask(shard.id, RequestBody::Scrub(ScrubOrder { id, is_urgent: true })).await?;
-        let results =
-            join_all(shard.replicas.iter().map(|node| result_of(shared, *node, shard.id, id)))
-                .await;
-        let sums: Vec<u64> = results.iter().flatten().copied().collect();
-        for (node, result) in shard.replicas.iter().zip(results) {
-            let what = match result {
-                Ok(sum) if Some(sum) == majority(&sums, sums.len()) => continue,
-                Ok(_) => "differs from the others",
-                Err(what) => what,
-            };
-            problems.push(format!("the replica of {} on {node} {what}", shard.id));
+    let cache = source.router().cache();
+    let mut open: VecDeque<_> = cache.map().shards().iter().map(|shard| (shard.id, 0)).collect();
+    while let Some((shard, repeats)) = open.pop_front() {
+        let successors = cache.map().successors(shard);
+        if successors[..] != [shard] {
+            open.extend(successors.into_iter().map(|child| (child, repeats)));
+            continue;
         }
+        let before = shared.topology().shards.get(&shard).cloned();
+        let nodes = match &before {
+            Some(record) => Vec::from_iter(record.settled.all()),
+            None => cache.replicas(shard),
+        };
+        let found = check_shard(shared, &source, shard, &nodes).await?;
+        if !found.is_empty() && found.iter().all(|(_, what)| *what == NOT_CHECKED) {
+            // A move or a split may have removed the replica meanwhile.
+            let now = topology::read(shared).await?;
+            let is_changing = now.split_of(shard).is_some()
+                || now.shards.get(&shard).is_none_or(|record| {
+                    record.moving.is_some() || Some(record) != before.as_ref()
+                });
+            if is_changing && repeats < REPEATS_MAX {
+                open.push_back((shard, repeats + 1));
+                continue;
+            }
+        }
+        let describe = |(node, what)| format!("the replica of {shard} on {node} {what}");
+        problems.extend(found.into_iter().map(describe));
     }
     Ok(problems)
+}
+
+/// Scrubs one shard. Returns the nodes whose replica is not intact, each with its problem.
+async fn check_shard(
+    shared: &Shared,
+    source: &TxnSource,
+    shard: ShardId,
+    nodes: &[NodeId],
+) -> Result<Vec<(NodeId, &'static str)>, SqlError> {
+    let id = shared.step.random_u64();
+    source.ask(shard, RequestBody::Scrub(ScrubOrder { id, is_urgent: true })).await?;
+    let results = join_all(nodes.iter().map(|node| result_of(shared, *node, shard, id))).await;
+    let sums: Vec<u64> = results.iter().flatten().copied().collect();
+    let problems = nodes.iter().zip(results).filter_map(|(node, result)| match result {
+        Ok(sum) if Some(sum) == majority(&sums, sums.len()) => None,
+        Ok(_) => Some((*node, "differs from the others")),
+        Err(what) => Some((*node, what)),
+    });
+    Ok(problems.collect())
 }
 
 async fn result_of(
@@ -224,7 +261,7 @@ async fn result_of(
                 until = shared.step.now().mono + BEGIN_WAIT
             }
             _ if until <= shared.step.now().mono => {
-                return Err("was not checked: it is unreachable, behind, or was just replaced");
+                return Err(NOT_CHECKED);
             }
             _ => {}
         }

@@ -235,3 +235,18 @@ fn an_impossible_split_is_refused_with_the_reason() {
     let refusal = call(old, 1, SplitShard { shard: ShardId(1), border: None }).unwrap_err();
     assert!(refusal.contains("cluster finalize"), "{refusal}");
 }
+
+#[test]
+fn a_check_of_the_replicas_follows_splits_and_moves() {
+    let world = &mut start(3, |_| ());
+    let session = Puppet::at(world, 1);
+    session.run(world, TABLE);
+    let check = "SELECT shardforge_check_replicas()";
+    session.send(world, check);
+    world.operate(n(2), SplitShard { shard: ShardId(4), border: None });
+    assert_eq!(session.answer(world), "{}");
+    join(world, &[4]);
+    for _ in 0..3 {
+        assert_eq!(session.ask(world, check), "{}");
+    }
+}

@@ -278,7 +278,7 @@ impl ShardCalls for NodeCalls {
 impl NodeServices for NodeCalls {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>> {
         let shared = self.0.upgrade();
-        Box::pin(Critical::new(async move { scrub::check(&*shared.ok_or(TxnError::Ended)?).await }))
+        Box::pin(Critical::new(async move { scrub::check(&shared.ok_or(TxnError::Ended)?).await }))
     }
 
     fn topology(&self) -> (Rc<Topology>, NodeReports) {

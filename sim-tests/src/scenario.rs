@@ -352,7 +352,15 @@ fn attack(
         judge.hear(unlocked::check(world))?;
     }
     let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
-    wait(world, |world| !converged::check(world).is_err_and(|violation| slow(&violation)));
+    // With slow flushes a split takes seconds, and one runs at a time. Each further one renews the time limit.
+    for _ in 0..splits::AUTOMATIC_MAX {
+        let begun = world.topology().splits.len();
+        let is_done =
+            wait(world, |world| !converged::check(world).is_err_and(|found| slow(&found)));
+        if is_done || begun == world.topology().splits.len() {
+            break;
+        }
+    }
     judge.hear(converged::check(world))?;
     let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
     let report = report(world, &history.borrow());

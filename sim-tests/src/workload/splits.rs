@@ -9,12 +9,15 @@ use shardforge_io_sim::{Cluster, Fault, FaultPlan};
 
 /// A split without faults takes about this long, in milliseconds.
 const SPLIT_MS: u64 = 500;
+/// The most splits that a cluster begins by itself.
+pub const AUTOMATIC_MAX: u64 = 6;
 
 /// Draws the limits of shards, and adds the operator's splits to a plan. Call it after the number of shards is drawn.
 pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
     let mut rng = Rng::stream(seed, "splits");
     let placement = &mut cluster.config.tuning.placement;
-    placement.shards_max = cluster.config.initial_shard_count as usize + rng.between(2, 6) as usize;
+    placement.shards_max =
+        cluster.config.initial_shard_count as usize + rng.between(2, AUTOMATIC_MAX) as usize;
     placement.shard_bytes_max = [5_000, 50_000, 1 << 30][rng.below(3) as usize];
     placement.shard_commits_max = [0, 10, 2_500][rng.below(3) as usize];
     for _ in 0..rng.between(2, 6) {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::wiring::pace::Pace;
 use super::config::{CoreConfig, Seed};
 use super::duties;
 use super::effect::{HaltReason, LogLevel};
@@ -53,8 +54,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
     Rc::new(Shared {
         id: Cell::new(me),
         incarnation: Cell::default(),
-        outbox: Outbox::default(),
-        step,
+        outbox: Outbox::default(), snapshot_pace: Rc::new(Pace::new(step.clone(), config.tuning.snapshot_bytes_per_s)), step,
         rng: RefCell::new(Rng::stream(seed.0, "node")),
         membership: RefCell::new(membership),
         hosts: RefCell::default(),

@@ -124,7 +124,9 @@ pub struct Tuning {
     pub flush_every: Duration,
     /// Time between two scrubs of a shard. Zero turns them off.
     pub scrub_every: Duration,
-    /// Used percent of the disk for a warning, and for the refusal of new rows.
+    /// Upper bound for the bytes of all snapshots that the node sends in a second.
+ pub snapshot_bytes_per_s: u64,
+/// Used percent of the disk for a warning, and for the refusal of new rows.
     pub watermarks: (u8, u8),
     /// Where replicas and leaders go. The values of the node that leads the system shard count.
     pub placement: Policy,
@@ -138,7 +140,8 @@ impl Default for Tuning {
             log_flush_entries: 100_000,
             flush_every: Duration::from_secs(60),
             scrub_every: Duration::from_hours(24),
-            watermarks: (85, 92),
+            snapshot_bytes_per_s: 100 << 20,
+watermarks: (85, 92),
             placement: Policy::default(),
             sql: ServerSettings::default(),
         }

@@ -13,6 +13,7 @@ use super::shared::Shared;
 use super::wiring::condition::GuardedGroup;
 use super::wiring::machine::ShardMachine;
 use super::wiring::store::OutboxStore;
+use crate::txn::source::TxnSource;
 use crate::base::id::{Incarnation, SYSTEM_SHARD, ShardId};
 use crate::raft::message::StoredMembership;
 use crate::raft::{
@@ -93,21 +94,13 @@ pub(super) async fn open(
         machine.applied()
     }));
     let (scrubber, replacing) = (Scrubber::new(shared), Rc::new(Mutex::new(())));
-    let machine =
-        ShardMachine { shard, machine, store: store.clone(), scrubber, replacing, flushed, faults };
-    let machine = Rc::new(machine);
+    let pace = Rc::clone(&shared.snapshot_pace);
+    let machine = Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed, faults });
     let group = open_group(shared, &machine, recovered, newborn).map_err(damaged)?;
     let Some(txns) = shared.txns.borrow().clone() else {
         return Err(damaged("opened before the node has a cluster".to_owned()));
     };
-    let ports = ReplicaPorts {
-        machine: machine.machine.clone(),
-        consensus: Rc::new(GuardedGroup(group.clone(), Rc::clone(&store.condition))),
-        store: Rc::new(store.clone()),
-        clock: shared.step.clone(),
-        cluster: txns.oracle().clone(),
-    };
-    let replica = Replica::new(ports, replica_config(shared));
+    let replica = Replica::new(replica_ports(shared, &machine, &group, &txns), replica_config(shared));
     let host = ShardHost::new(group, replica, machine);
     add(shared, &host);
     Ok(host)
@@ -133,6 +126,16 @@ fn add(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 fn has_peers(shared: &Shared, log: &RecoveredLog) -> bool {
     let first = shared.membership.borrow().cluster.as_ref().map_or(0, |of| of.voters.len());
     0 < log.record.since || 1 < log.members().map_or(first, |group| group.members.len())
+}
+
+fn replica_ports(shared: &Shared, of: &ShardMachine, group: &RaftGroup, txns: &TxnSource) -> ReplicaPorts {
+    ReplicaPorts {
+        machine: of.machine.clone(),
+        consensus: Rc::new(GuardedGroup(group.clone(), Rc::clone(&of.store.condition))),
+        store: Rc::new(of.store.clone()),
+        clock: shared.step.clone(),
+        cluster: txns.oracle().clone(),
+    }
 }
 
 fn replica_config(shared: &Shared) -> ReplicaConfig {
@@ -280,31 +283,20 @@ fn watch_verdicts(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 
 impl ShardHost {
     fn new(group: RaftGroup, replica: Rc<Replica>, machine: Rc<ShardMachine>) -> Rc<Self> {
-        let (
-            flushing,
-            collecting,
-            repairing,
-            flush_wanted,
-            moving,
-            bytes,
-            measured_at,
-            indivisible,
-        ) = Default::default();
-        let (shard, store) = (machine.shard, machine.store.clone());
         Rc::new(Self {
-            shard,
+            shard: machine.shard,
+            store: machine.store.clone(),
             group,
             replica,
-            store,
             machine,
-            flushing,
-            collecting,
-            repairing,
-            flush_wanted,
-            moving,
-            bytes,
-            measured_at,
-            indivisible,
+            flushing: Cell::default(),
+            collecting: Cell::default(),
+            repairing: Cell::default(),
+            flush_wanted: Cell::default(),
+            moving: Cell::default(),
+            bytes: Cell::default(),
+            measured_at: Cell::default(),
+            indivisible: Cell::default(),
         })
     }
 

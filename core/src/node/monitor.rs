@@ -411,7 +411,8 @@ pub(super) fn reconfigure(shared: &Shared, tuning: Result<Tuning, String>) {
             if let Some(instance) = &*shared.instance.borrow() {
                 instance.services.server.replace(tuning.sql.clone());
             }
-            shared.tuning.replace(tuning);
+            shared.snapshot_pace.bytes_per_s.set(tuning.snapshot_bytes_per_s);
+shared.tuning.replace(tuning);
             shared.outbox.push(Effect::Count(Counted::Action("reconfigure")));
             None
         }

@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::wiring::pace::Pace;
 use super::admin::ClusterStatus;
 use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
@@ -64,6 +65,7 @@ pub(super) struct Shared {
     pub(super) topology: RefCell<Rc<Topology>>,
     pub(super) replicas: LocalReplicas,
     pub(super) leaders: Leaders,
+ pub(super) snapshot_pace: Rc<Pace>,
 }
 
 impl Shared {

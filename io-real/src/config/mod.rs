@@ -360,6 +360,7 @@ impl Reading<'_> {
                 .min(self.value("raft.max_log_entries")?),
             flush_every: self.seconds("raft.max_snapshot_interval_sec")?,
             scrub_every: self.seconds("storage.scrub_interval_sec")?,
+            snapshot_bytes_per_s: self.value("replication.snapshot_rate")?,
             watermarks: (self.value(low)?, self.value(full)?),
             placement: self.placement()?,
             sql: ServerSettings {

@@ -324,3 +324,23 @@ fn one_of_two_copies_is_not_removed() {
     assert_eq!(world.topology().state(n(2)), Some(NodeState::Removed));
     assert_eq!(remove(&mut world, 1, 2), Err("n2 is removed already".to_owned()));
 }
+
+#[test]
+fn all_snapshots_of_a_node_share_its_rate() {
+    let times = [100 << 20, 200_000].map(|rate| {
+        let mut world = start(1, |cluster| {
+            cluster.config.tuning.snapshot_bytes_per_s = rate;
+            (cluster.config.log_keep_entries, cluster.config.tuning.log_flush_entries) = (0, 0);
+        });
+        let rows = "SELECT id, repeat('x', 10000) FROM generate_series(1, 200) id";
+        execute(&mut world, &[&format!("CREATE TABLE t AS {rows}")]);
+        world.run_for(SECOND);
+        let began = world.now();
+        join(&mut world, &[2]);
+        until(&mut world, "the rows do not arrive", |world| {
+            world.topology().members().count() == 2 && converged::check(world).is_ok()
+        });
+        world.now().since(began).as_secs()
+    });
+    assert!(times[0] < 4 && (9..14).contains(&times[1]), "{times:?}");
+}

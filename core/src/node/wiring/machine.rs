@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 
+use super::pace::Pace;
 use super::super::effect::Effect;
 use super::snapshot;
 use super::store::OutboxStore;
@@ -30,7 +31,8 @@ pub(in super::super) struct ShardMachine {
     pub(in super::super) machine: Rc<Machine>,
     pub(in super::super) store: OutboxStore,
     pub(in super::super) scrubber: Rc<Scrubber>,
-    /// Held while the content of the store is replaced.
+    pub(in super::super) pace: Rc<Pace>,
+/// Held while the content of the store is replaced.
     pub(in super::super) replacing: Rc<Mutex<()>>,
     /// How far the store is flushed.
     pub(in super::super) flushed: Rc<RefCell<AppliedState>>,
@@ -73,7 +75,7 @@ impl StateMachine for ShardMachine {
         }
         let state = self.machine.applied();
         let meta = SnapshotMeta { last: state.position, membership: state.membership };
-        Box::pin(snapshot::open(self.store.outbox.clone(), self.shard, meta, self.faults.clone()))
+        Box::pin(snapshot::open(self, meta))
     }
 
     fn begin_install(&self, meta: &SnapshotMeta) -> Result<Box<dyn SnapshotSink>, SnapshotError> {

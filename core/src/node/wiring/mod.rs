@@ -3,6 +3,7 @@
 pub(super) mod calls;
 pub(super) mod condition;
 pub(super) mod machine;
+pub(super) mod pace;
 mod raft;
 pub(super) mod snapshot;
 pub(super) mod store;

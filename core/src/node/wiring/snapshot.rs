@@ -9,11 +9,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
+use super::pace::Pace;
 use super::super::effect::{Effect, HaltReason, LogLevel};
 use super::super::outbox::Outbox;
 use super::machine::ShardMachine;
 use crate::base::buggify::Faults;
-use crate::base::id::{ShardId, Token};
+use crate::base::id::Token;
 use crate::base::limit;
 use crate::bug;
 use crate::raft::ports::OpenSnapshot;
@@ -28,18 +29,15 @@ fn failed(what: impl ToString) -> SnapshotError {
 
 /// Pins the store as it is when this is called (effects are performed in order).
 pub(in super::super) fn open(
-    outbox: Outbox,
-    shard: ShardId,
-    meta: SnapshotMeta,
-    faults: Faults,
-) -> impl Future<Output = Result<OpenSnapshot, SnapshotError>> {
+    of: &ShardMachine, meta: SnapshotMeta) -> impl Future<Output = Result<OpenSnapshot, SnapshotError>> + use<> {
+    let (outbox, faults, pace) = (of.store.outbox.clone(), of.faults.clone(), Rc::clone(&of.pace));
     let mut pinned = Token::default();
     let answer = outbox.ask(|token| {
         pinned = token;
-        StorageEffect::OpenSnapshot(token, shard)
+        StorageEffect::OpenSnapshot(token, of.shard)
     });
     let source =
-        Source { outbox, snapshot: pinned, chunks: ChunkWriter::default(), ended: false, faults };
+        Source { outbox, snapshot: pinned, chunks: ChunkWriter::default(), ended: false, pace, faults };
     async move {
         match answer.await {
             Ok(StorageEvent::SnapshotOpened(_, Ok(()))) => {
@@ -56,7 +54,7 @@ struct Source {
     snapshot: Token,
     chunks: ChunkWriter,
     /// Whether the store has no more pairs.
-    ended: bool,
+    ended: bool, pace: Rc<Pace>,
     faults: Faults,
 }
 
@@ -104,7 +102,11 @@ impl Source {
 
 impl SnapshotSource for Source {
     fn next_chunk(&mut self) -> LocalBoxFuture<'_, Result<Option<Bytes>, SnapshotError>> {
-        Box::pin(self.read())
+        Box::pin(async {
+            let chunk = self.read().await?;
+            self.pace.admit(chunk.as_ref().map_or(0, Bytes::len)).await;
+            Ok(chunk)
+        })
     }
 }
 

@@ -1,0 +1,34 @@
+//! Limits the bytes per second of all snapshots that a node sends. The heartbeats share their connections.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use crate::base::time::Mono;
+use crate::step::StepHandle;
+
+/// The bytes of so much time may be sent at once after a pause.
+const BURST: Duration = Duration::from_millis(250);
+
+/// A token bucket.
+pub(in super::super) struct Pace {
+    step: StepHandle,
+    pub(in super::super) bytes_per_s: Cell<u64>,
+    /// When the bytes so far would have been sent at the full rate.
+    due: Cell<Mono>,
+}
+
+impl Pace {
+    pub(in super::super) fn new(step: StepHandle, bytes_per_s: u64) -> Self {
+        Self { step, bytes_per_s: Cell::new(bytes_per_s), due: Cell::default() }
+    }
+
+    /// Returns when so many bytes may be sent.
+    pub(super) async fn admit(&self, bytes: usize) {
+        let now = self.step.now().mono;
+        let time = Duration::from_micros(1_000_000 * bytes as u64 / self.bytes_per_s.get().max(1));
+        self.due.set(self.due.get().max(now) + time);
+        if let Some(wait) = self.due.get().since(now).checked_sub(BURST) {
+            self.step.sleep(wait).await;
+        }
+    }
+}

@@ -7,6 +7,7 @@ grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses it
 split      one shard on three nodes is split by command
 minority   two of three nodes stop, and the third one is read-only
 mistakes   a new cluster at the address of a member, and a directory of another cluster, are refused
+recover    three of five nodes are lost, and the other two become a new cluster
 upgrade    three nodes get the next cluster version one at a time; one goes back in between
 
 SCALE is that of pgbench: 100,000 accounts each.
@@ -22,7 +23,7 @@ import threading
 import time
 
 sys.dont_write_bytecode = True
-from nodes import command, prepared, until
+from nodes import BIN, command, prepared, until
 
 SETTINGS = "cluster.dead_after_sec = 5\n"
 VERSION = 3
@@ -228,6 +229,39 @@ def mistakes(_scale):
         assert three.process.wait(60) == 77 and "join with an empty directory" in three.log()
 
 
+def recover(_scale):
+    with prepared(5, "sharding.initial_shard_count = 2\n") as nodes:
+        one, two, three, *_ = nodes
+        for node in nodes:
+            start(node, *node.flags)
+        until((certs(one) / "client-postgres.crt").exists)
+        operate(one, "init")
+        wait_ready(one, one)
+        sql(one, "create table t (id serial primary key); insert into t select from generate_series(1, 1000)")
+        operate(one, "shard", "split", 1)
+        operate(one, "cluster", "set-factor", 5)
+        until(lambda: sql(one, "select bool_and(voters = 5 and not is_moving) from shardforge_shards") == "t")
+        assert "in use" in command("recover", "plan", "--data", two.data, code=73)
+        for node in nodes:
+            node.stop(9)
+        files = [node.data.with_suffix(".json") for node in (two, three)]
+        for node, file in zip((two, three), files):
+            file.write_text(subprocess.check_output([BIN, "recover", "inventory", "--data", node.data], text=True))
+        plan = command("recover", "plan", "--data", two.data, *files)
+        assert "removed for ever: n1, n4, n5" in plan and "ALL ROWS" not in plan, plan
+        for node in two, three:
+            assert "recovered cluster=" in command("recover", "apply", "--data", node.data, *files)
+            node.start()
+        wait_ready(three, one)
+        assert sql(three, "insert into t default values; select count(*), 1000000 < max(id) from t") == "1001|t"
+        operate(two, "cluster", "set-factor", 2)
+        destroy(one)
+        start(one, "--join", two.peer, "--node-id", "1")
+        until(lambda: sql(one, "select bool_and(voters = 2 and not is_moving) from shardforge_shards", code=None) == "t")
+        assert sql(one, "select count(*), shardforge_check_table('t'), shardforge_check_replicas() from t") == "1001|{}|{}"
+        print(plan)
+
+
 def upgrade(scale):
     with prepared(4, SETTINGS) as (*nodes, four):
         joined = ["--join", ",".join(node.peer for node in nodes)]
@@ -264,7 +298,7 @@ def upgrade(scale):
 
 
 def main():
-    experiments = {it.__name__: it for it in (grow, split, minority, mistakes, upgrade)}
+    experiments = {it.__name__: it for it in (grow, split, minority, mistakes, recover, upgrade)}
     if len(sys.argv) < 2 or sys.argv[1] not in experiments:
         sys.exit(__doc__)
     experiments[sys.argv[1]](int(sys.argv[2]) if sys.argv[2:] else 20)

@@ -90,6 +90,15 @@ impl World {
         }
     }
 
+    /// Ends the process of a machine, and starts it again: offline for a recovery, or as usual.
+    pub fn restart_as(&mut self, id: NodeId, is_offline: bool) {
+        self.crash(id);
+        if let Some(host) = self.hosts.get_mut(&id) {
+            (host.config.is_offline, host.down_until) = (is_offline, self.now);
+        }
+        self.restart(id);
+    }
+
     /// Sends a request to a random node that serves. Its answer does not matter.
     fn ask_any(&mut self, request: impl Into<OperatorRequest>) {
         let serving = self.hosts.values().filter(|host| host.serving);

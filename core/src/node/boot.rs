@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::wiring::pace::Pace;
 use super::config::{CoreConfig, Seed};
 use super::duties;
 use super::effect::{HaltReason, LogLevel};
@@ -24,9 +23,11 @@ use super::monitor::Recovery;
 use super::outbox::Outbox;
 use super::questions::Questions;
 use super::replicas::{self, LocalReplicas};
+use super::salvage::Directory;
 use super::shared::Shared;
 use super::topology;
 use super::wiring::calls::{NodeCalls, PendingCalls};
+use super::wiring::pace::Pace;
 use crate::base::codec::to_versioned;
 use crate::base::format::Format;
 use crate::base::id::{Incarnation, NodeId, ShardId};
@@ -54,7 +55,9 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
     Rc::new(Shared {
         id: Cell::new(me),
         incarnation: Cell::default(),
-        outbox: Outbox::default(), snapshot_pace: Rc::new(Pace::new(step.clone(), config.tuning.snapshot_bytes_per_s)), step,
+        outbox: Outbox::default(),
+        snapshot_pace: Rc::new(Pace::new(step.clone(), config.tuning.snapshot_bytes_per_s)),
+        step,
         rng: RefCell::new(Rng::stream(seed.0, "node")),
         membership: RefCell::new(membership),
         hosts: RefCell::default(),
@@ -73,6 +76,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         topology: RefCell::default(),
         replicas: LocalReplicas::default(),
         leaders: Leaders::default(),
+        offline: RefCell::default(),
         config,
     })
 }
@@ -105,6 +109,10 @@ pub(super) fn boot(
         Membership::new(shared.me(), &shared.config, &identity, shared.step.now().mono);
     membership.directory = log.id();
     *shared.membership.borrow_mut() = membership;
+    if shared.config.is_offline {
+        shared.offline.replace(Some(Rc::new(Directory { groups, stores })));
+        return Ok(log);
+    }
     let groups = replicas::without_removed(shared, groups, &stores);
     replicas::drop_unfinished(shared, &identity, &groups, &stores);
 

@@ -24,6 +24,8 @@ pub struct CoreConfig {
     pub single_node: bool,
     /// How long it listens before that. The members of a cluster may still have its address, if it has lost its disk.
     pub founding_wait: Duration,
+    /// Whether the node only reads its log, and then waits for the calls of `shardforge recover`. It sends no message.
+    pub is_offline: bool,
     /// Whether clients need no password.
     pub insecure: bool,
     /// The verifier of the superuser's password, for `single_node`.
@@ -83,6 +85,7 @@ impl Default for CoreConfig {
             join: Vec::new(),
             single_node: false,
             founding_wait: Duration::ZERO,
+            is_offline: false,
             insecure: true,
             secret: [0; 32],
             superuser: None,
@@ -125,8 +128,8 @@ pub struct Tuning {
     /// Time between two scrubs of a shard. Zero turns them off.
     pub scrub_every: Duration,
     /// Upper bound for the bytes of all snapshots that the node sends in a second.
- pub snapshot_bytes_per_s: u64,
-/// Used percent of the disk for a warning, and for the refusal of new rows.
+    pub snapshot_bytes_per_s: u64,
+    /// Used percent of the disk for a warning, and for the refusal of new rows.
     pub watermarks: (u8, u8),
     /// Where replicas and leaders go. The values of the node that leads the system shard count.
     pub placement: Policy,
@@ -141,7 +144,7 @@ impl Default for Tuning {
             flush_every: Duration::from_secs(60),
             scrub_every: Duration::from_hours(24),
             snapshot_bytes_per_s: 100 << 20,
-watermarks: (85, 92),
+            watermarks: (85, 92),
             placement: Policy::default(),
             sql: ServerSettings::default(),
         }

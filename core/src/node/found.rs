@@ -15,6 +15,7 @@ use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::calls::NodeCalls;
 use super::{boot, topology};
+use crate::base::error::SqlError;
 use crate::base::id::{ClusterId, NodeId};
 use crate::sql::catalog::bootstrap::bootstrap;
 use crate::sql::upgrade_definitions;
@@ -192,18 +193,22 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
     *shared.instance.borrow_mut() = Some(Rc::clone(&instance));
     let mut logged = None;
     loop {
+        // The stored topology may name voters that are gone. The node would then count itself as a minority.
+        let topology = topology::read(shared).await;
         let is_replaced = shared.topology().is_replaced(shared.me());
         if shared.halted.get() || shared.draining.get() || is_replaced {
             return;
         }
-        let prepared = match bootstrap(&source, record.superuser.clone()).await {
-            Ok(()) => upgrade_definitions(&source).await,
-            failed => failed,
+        let prepared = async {
+            topology?;
+            source.set_lacks_majority(false);
+            bootstrap(&source, record.superuser.clone()).await?;
+            Ok::<_, SqlError>(upgrade_definitions(&source).await?)
         };
-        match prepared {
+        match prepared.await {
             Ok(()) => break,
             Err(error) => {
-                let reason = error.to_string();
+                let reason = error.into_fields().message;
                 if logged.as_ref() != Some(&reason) {
                     shared.log(LogLevel::Info, format!("SQL is not available yet: {reason}"));
                 }

@@ -13,7 +13,6 @@ use super::shared::Shared;
 use super::wiring::condition::GuardedGroup;
 use super::wiring::machine::ShardMachine;
 use super::wiring::store::OutboxStore;
-use crate::txn::source::TxnSource;
 use crate::base::id::{Incarnation, SYSTEM_SHARD, ShardId};
 use crate::raft::message::StoredMembership;
 use crate::raft::{
@@ -22,6 +21,7 @@ use crate::raft::{
 use crate::recovery::health::ReplicaHealth;
 use crate::replica::machine::Machine;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
+use crate::txn::source::TxnSource;
 
 use crate::step::Mutex;
 use crate::storage::log::LogPosition;
@@ -95,12 +95,14 @@ pub(super) async fn open(
     }));
     let (scrubber, replacing) = (Scrubber::new(shared), Rc::new(Mutex::new(())));
     let pace = Rc::clone(&shared.snapshot_pace);
-    let machine = Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed, faults });
+    let machine =
+        Rc::new(ShardMachine { shard, machine, store, scrubber, pace, replacing, flushed, faults });
     let group = open_group(shared, &machine, recovered, newborn).map_err(damaged)?;
     let Some(txns) = shared.txns.borrow().clone() else {
         return Err(damaged("opened before the node has a cluster".to_owned()));
     };
-    let replica = Replica::new(replica_ports(shared, &machine, &group, &txns), replica_config(shared));
+    let replica =
+        Replica::new(replica_ports(shared, &machine, &group, &txns), replica_config(shared));
     let host = ShardHost::new(group, replica, machine);
     add(shared, &host);
     Ok(host)
@@ -128,7 +130,12 @@ fn has_peers(shared: &Shared, log: &RecoveredLog) -> bool {
     0 < log.record.since || 1 < log.members().map_or(first, |group| group.members.len())
 }
 
-fn replica_ports(shared: &Shared, of: &ShardMachine, group: &RaftGroup, txns: &TxnSource) -> ReplicaPorts {
+fn replica_ports(
+    shared: &Shared,
+    of: &ShardMachine,
+    group: &RaftGroup,
+    txns: &TxnSource,
+) -> ReplicaPorts {
     ReplicaPorts {
         machine: of.machine.clone(),
         consensus: Rc::new(GuardedGroup(group.clone(), Rc::clone(&of.store.condition))),

@@ -11,6 +11,7 @@
 //! - `host`: one shard's replica with its store, Raft group and state machine
 //! - `duties`, `budgets`, `fences`, `collect`, `places`: periodic tasks
 //! - `monitor`, `scrub`, [`repair`]: failure detection and recovery
+//! - [`salvage`]: recovery from the loss of a majority
 //! - `peers`, `message`, `frame`, `window`, `questions`: messages between nodes
 //! - `sessions`: SQL clients
 //! - [`admin`]: calls from operators
@@ -46,6 +47,7 @@ mod places;
 mod questions;
 pub mod repair;
 mod replicas;
+pub mod salvage;
 mod scrub;
 mod sessions;
 mod shared;

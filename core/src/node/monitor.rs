@@ -412,7 +412,7 @@ pub(super) fn reconfigure(shared: &Shared, tuning: Result<Tuning, String>) {
                 instance.services.server.replace(tuning.sql.clone());
             }
             shared.snapshot_pace.bytes_per_s.set(tuning.snapshot_bytes_per_s);
-shared.tuning.replace(tuning);
+            shared.tuning.replace(tuning);
             shared.outbox.push(Effect::Count(Counted::Action("reconfigure")));
             None
         }

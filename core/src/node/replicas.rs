@@ -56,7 +56,8 @@ impl LocalReplicas {
     }
 }
 
-fn tombstone(ballot: Ballot, since: u64) -> Vec<LogRecord> {
+/// Returns the records that remove a replica.
+pub(super) fn tombstone(ballot: Ballot, since: u64) -> Vec<LogRecord> {
     let record = ReplicaRecord { since, is_removed: true, members: None };
     vec![LogRecord::GroupRemoved, LogRecord::Vote(record.with_vote(ballot))]
 }

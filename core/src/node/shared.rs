@@ -8,7 +8,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::wiring::pace::Pace;
 use super::admin::ClusterStatus;
 use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
@@ -21,7 +20,9 @@ use super::monitor::Recovery;
 use super::outbox::Outbox;
 use super::questions::Questions;
 use super::replicas::LocalReplicas;
+use super::salvage::Directory;
 use super::wiring::calls::PendingCalls;
+use super::wiring::pace::Pace;
 use crate::base::format::PEER_MESSAGE;
 use crate::base::id::{Incarnation, NodeId, ShardId};
 use crate::base::rng::Rng;
@@ -65,7 +66,9 @@ pub(super) struct Shared {
     pub(super) topology: RefCell<Rc<Topology>>,
     pub(super) replicas: LocalReplicas,
     pub(super) leaders: Leaders,
- pub(super) snapshot_pace: Rc<Pace>,
+    /// Set instead of a start if the node is offline.
+    pub(super) offline: RefCell<Option<Rc<Directory>>>,
+    pub(super) snapshot_pace: Rc<Pace>,
 }
 
 impl Shared {

@@ -3,7 +3,9 @@
 mod data;
 mod exit;
 mod number;
+mod offline;
 mod operator;
+mod recover;
 mod secure;
 mod sim;
 mod start;
@@ -41,6 +43,9 @@ enum Command {
     /// Split a shard
     #[command(subcommand)]
     Shard(topology::ShardCommand),
+    /// Make a new cluster of the stopped nodes that are left after the loss of a majority
+    #[command(subcommand)]
+    Recover(recover::RecoverCommand),
     /// Copies all databases to a folder or an S3 bucket, while clients work.
     Backup(data::Backup),
     /// Loads a backup into a new cluster.
@@ -149,6 +154,7 @@ pub fn run() -> Exit {
         Command::Node(command) => command.run(),
         Command::Cluster(command) => command.run(),
         Command::Shard(command) => command.run(),
+        Command::Recover(command) => command.run(),
         Command::Backup(flags) => flags.run(),
         Command::Restore(flags) => flags.run(),
         Command::Verify(flags) => flags.run(),

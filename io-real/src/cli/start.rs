@@ -163,7 +163,7 @@ fn check_addresses(settings: &Settings, insecure: bool) -> Result<(), Complaint>
 }
 
 /// A failed start: the exit code and the error message.
-struct Failure(Exit, String);
+pub(super) struct Failure(pub(super) Exit, pub(super) String);
 
 fn run_cell(flags: &Start, settings: &Settings) -> Exit {
     // Use a local runtime. A `LocalSet` writes to epoll whenever a task is woken from outside of its tasks, also for
@@ -175,7 +175,10 @@ fn run_cell(flags: &Start, settings: &Settings) -> Exit {
         Ok(runtime) => runtime,
         Err(error) => return fail(Exit::Error, format!("cannot start: {error}")),
     };
-    let ended = runtime.block_on(serve(flags, settings));
+    exit_of(runtime.block_on(serve(flags, settings)))
+}
+
+pub(super) fn exit_of(ended: Result<HaltReason, Failure>) -> Exit {
     match ended {
         Err(Failure(exit, sentence)) => fail(exit, sentence),
         Ok(HaltReason::Drained) => Exit::Ok,
@@ -262,7 +265,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     Ok(ended)
 }
 
-fn read_disk(
+pub(super) fn read_disk(
     directory: &DataDirectory,
     settings: &Settings,
 ) -> Result<(LogFiles, DiskImage, Option<Arc<DataKeys>>), Failure> {
@@ -297,7 +300,7 @@ fn protect(
     Ok((tls, audit.unwrap_or_default()))
 }
 
-fn open_stores(
+pub(super) fn open_stores(
     directory: &DataDirectory,
     settings: &Settings,
     keys: Option<Arc<DataKeys>>,
@@ -371,7 +374,7 @@ fn core_config(
     }
 }
 
-fn seed() -> Seed {
+pub(super) fn seed() -> Seed {
     let mut bytes = [0; 8];
     scram::random(&mut bytes);
     Seed(u64::from_be_bytes(bytes))
@@ -474,10 +477,15 @@ async fn signals(stop: watch::Sender<bool>) {
     std::process::exit(i32::from(Exit::Error as u8));
 }
 
-fn admission(settings: &Settings, tls: Option<Arc<Tls>>, audit: AuditLog) -> Admission {
+/// Allows the process as many open files as the system does.
+pub(super) fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // If this fails, the lower limit applies.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}
+
+fn admission(settings: &Settings, tls: Option<Arc<Tls>>, audit: AuditLog) -> Admission {
+    raise_file_limit();
     let descriptors = getrlimit(Resource::Nofile)
         .current
         .and_then(|count| usize::try_from(count).ok())

@@ -17,6 +17,7 @@ mod puppet;
 mod recovery;
 mod remote;
 mod routines;
+mod salvage;
 mod savepoints;
 mod schema;
 mod scripts;

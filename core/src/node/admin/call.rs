@@ -11,12 +11,14 @@ use super::super::shared::Shared;
 use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
 use super::init::{Init, InitProgress, Initialised};
+use super::salvage::{Salvage, TakeInventory};
 use super::split::SplitShard;
 use super::status::{ClusterStatus, GetStatus};
 use super::{CancelRemoval, Finalize, RemovalProgress, RemoveNode, ReserveNumber, SetFactor};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, Token};
+use crate::node::salvage::Inventory;
 use crate::shard::split::Split;
 
 /// What a call returns: any number of progress reports, then one answer.
@@ -142,6 +144,12 @@ operator_calls! {
     /// Flushes a shard's store and purges its log, for simulations and tests. Not available over the network.
     #[serde(skip)]
     Compact => NoProgress, ();
+    /// `shardforge recover`: lists the replicas of an offline node. Not available over the network.
+    #[serde(skip)]
+    TakeInventory => NoProgress, Box<Inventory>;
+    /// `shardforge recover apply`: changes its data directory. Not available over the network.
+    #[serde(skip)]
+    Salvage => NoProgress, ();
 }
 
 /// Returns the events of one call to its caller.

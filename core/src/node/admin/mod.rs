@@ -10,6 +10,7 @@ mod compact;
 mod drain;
 mod init;
 mod remove;
+mod salvage;
 mod split;
 mod status;
 
@@ -21,6 +22,7 @@ pub(super) use drain::stop;
 pub use drain::{Drain, DrainProgress};
 pub use init::{Init, InitProgress, Initialised};
 pub use remove::{CancelRemoval, RemovalProgress, RemoveNode};
+pub use salvage::{Salvage, TakeInventory};
 pub use split::SplitShard;
 pub(super) use status::known_status;
 pub use status::{ClusterStatus, GetStatus, NodeStatus, ReplicaStatus, ShardStatus};

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 
-use super::pace::Pace;
 use super::super::effect::Effect;
+use super::pace::Pace;
 use super::snapshot;
 use super::store::OutboxStore;
 use crate::base::buggify::Faults;
@@ -32,7 +32,7 @@ pub(in super::super) struct ShardMachine {
     pub(in super::super) store: OutboxStore,
     pub(in super::super) scrubber: Rc<Scrubber>,
     pub(in super::super) pace: Rc<Pace>,
-/// Held while the content of the store is replaced.
+    /// Held while the content of the store is replaced.
     pub(in super::super) replacing: Rc<Mutex<()>>,
     /// How far the store is flushed.
     pub(in super::super) flushed: Rc<RefCell<AppliedState>>,

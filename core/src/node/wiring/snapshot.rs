@@ -9,10 +9,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use super::pace::Pace;
 use super::super::effect::{Effect, HaltReason, LogLevel};
 use super::super::outbox::Outbox;
 use super::machine::ShardMachine;
+use super::pace::Pace;
 use crate::base::buggify::Faults;
 use crate::base::id::Token;
 use crate::base::limit;
@@ -29,15 +29,23 @@ fn failed(what: impl ToString) -> SnapshotError {
 
 /// Pins the store as it is when this is called (effects are performed in order).
 pub(in super::super) fn open(
-    of: &ShardMachine, meta: SnapshotMeta) -> impl Future<Output = Result<OpenSnapshot, SnapshotError>> + use<> {
+    of: &ShardMachine,
+    meta: SnapshotMeta,
+) -> impl Future<Output = Result<OpenSnapshot, SnapshotError>> + use<> {
     let (outbox, faults, pace) = (of.store.outbox.clone(), of.faults.clone(), Rc::clone(&of.pace));
     let mut pinned = Token::default();
     let answer = outbox.ask(|token| {
         pinned = token;
         StorageEffect::OpenSnapshot(token, of.shard)
     });
-    let source =
-        Source { outbox, snapshot: pinned, chunks: ChunkWriter::default(), ended: false, pace, faults };
+    let source = Source {
+        outbox,
+        snapshot: pinned,
+        chunks: ChunkWriter::default(),
+        ended: false,
+        pace,
+        faults,
+    };
     async move {
         match answer.await {
             Ok(StorageEvent::SnapshotOpened(_, Ok(()))) => {
@@ -54,7 +62,8 @@ struct Source {
     snapshot: Token,
     chunks: ChunkWriter,
     /// Whether the store has no more pairs.
-    ended: bool, pace: Rc<Pace>,
+    ended: bool,
+    pace: Rc<Pace>,
     faults: Faults,
 }
 

@@ -92,6 +92,14 @@ impl Machine {
         batch
     }
 
+    /// Undoes the retirement, because no replica of a child is left. Returns the batch to write.
+    pub fn revive(&self) -> WriteBatch {
+        let mut batch = WriteBatch::default();
+        self.state.borrow_mut().retirement = None;
+        batch.delete(Family::Meta, RETIREMENT);
+        batch
+    }
+
     pub(super) fn retire(&self, split: Split, batch: &mut WriteBatch) {
         let applied = self.applied();
         let (at, members) = (applied.position.unwrap_or_default(), applied.membership.membership);

@@ -10,10 +10,13 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::bootstrap::OBJECT_COUNTER;
 use super::descriptor::SequenceDescriptor;
 use super::store::{self, Described, SystemTable};
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::sql::error::{SEQUENCE_LIMIT_EXCEEDED, from_failure};
 use crate::txn::error::TxnError;
@@ -25,6 +28,8 @@ use crate::txn::types::{LockWait, TxnOptions};
 const OBJECT_BLOCK: u64 = 32;
 /// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
 const SEQUENCE_BLOCK: i64 = 64;
+/// How many numbers and values a recovery from the loss of a majority skips.
+const SKIPPED: u64 = 1_000_000;
 /// For how many sequences a node keeps a block.
 const SEQUENCES_MAX: usize = 10_000;
 const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
@@ -341,8 +346,32 @@ fn block_from(sequence: &SequenceDescriptor, next: Option<i64>) -> Option<(Block
     Some((Block { next: first, increment, left, sets: sequence.sets }, after))
 }
 
+/// The tables whose rows [`skip_numbers`] needs.
+pub(crate) const NUMBER_TABLES: [SystemTable; 3] =
+    [SystemTable::Counters, SystemTable::Sequences, SystemTable::SequenceValues];
+
+/// Returns the rows that skip the numbers which a lost part of the catalog's log may have given out. A sequence keeps at
+/// least half of its values.
+pub(crate) fn skip_numbers(rows: &BTreeMap<Key, Bytes>) -> Vec<(Key, Bytes)> {
+    let counter = SystemTable::Counters.key(OBJECT_COUNTER);
+    let objects = rows.get(&counter).and_then(|row| <[u8; 8]>::try_from(&row[..]).ok());
+    let objects = objects.map(|next| u64::from_be_bytes(next).saturating_add(SKIPPED));
+    let Span { start, end } = SystemTable::Sequences.span();
+    let sequences = rows.range(start..end).filter_map(|(_, row)| {
+        let sequence = SequenceDescriptor::decode(row).ok()?;
+        let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+        let next = rows.get(&key).map_or(Some(sequence.start), |row| decode_next(row).flatten());
+        let next = next.filter(|next| (sequence.min..=sequence.max).contains(next))?;
+        let end = if 0 < sequence.increment { sequence.max } else { sequence.min };
+        let left = end.abs_diff(next).checked_div(sequence.increment.unsigned_abs())?;
+        let step = sequence.increment.checked_mul(SKIPPED.min(left / 2).cast_signed())?;
+        Some((key, encode_next(next.checked_add(step))))
+    });
+    sequences.chain(objects.map(|next| (counter, next.to_be_bytes().to_vec().into()))).collect()
+}
+
 /// Encodes the next value of a sequence. `None` means that it would be outside of int8.
-fn encode_next(next: Option<i64>) -> bytes::Bytes {
+fn encode_next(next: Option<i64>) -> Bytes {
     next.map(|next| next.to_be_bytes().to_vec()).unwrap_or_default().into()
 }
 

@@ -1,0 +1,190 @@
+//! Changes the data directory of an offline node according to a plan. After a crash it can run again with the same plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::inventory::{Directory, Inventory, Opened, cluster_of, open, store_of};
+use super::plan::{Loss, SalvagePlan, ShardSalvage};
+use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
+use crate::base::key::Key;
+use crate::base::limit;
+use crate::base::timestamp::Timestamp;
+use crate::mvcc::read::{expect_rows, scan_at};
+use crate::mvcc::version::{self, VersionHeader};
+use crate::node::boot::meta;
+use crate::node::identity::{ClusterRecord, KEY_CLUSTER};
+use crate::node::replicas;
+use crate::node::shared::Shared;
+use crate::node::wiring::store::OutboxStore;
+use crate::raft::{
+    ApplyEntry, ApplyPayload, Ballot, MemberInfo, Membership, RecoveredLog, ReplicaRecord,
+};
+use crate::replica::command::{Command, Part, VersionWrite};
+use crate::replica::machine::Machine;
+use crate::replica::ports::StoreHandle;
+use crate::shard::map::FIRST_EPOCH;
+use crate::sql::catalog::numbers::{NUMBER_TABLES, skip_numbers};
+use crate::storage::log::{LogPosition, LogRecord, NODE};
+use crate::storage::port::{Family, StorageError};
+
+/// Applies the plan of these inventories. The error is a sentence for the operator.
+pub(in super::super) async fn apply(
+    shared: &Shared,
+    directory: &Directory,
+    inventories: &[Inventory],
+) -> Result<(), String> {
+    let (plan, me, cluster) = (SalvagePlan::of(inventories)?, shared.me(), cluster_of(shared)?);
+    let is_own = |inventory: &Inventory| {
+        inventory.node == me && [inventory.cluster, plan.cluster].contains(&cluster.id)
+    };
+    if !inventories.iter().any(is_own) {
+        return Err(format!("the inventory of this data directory, of {me}, is missing"));
+    }
+    let mut kept = Vec::new();
+    for salvage in plan.shards.iter().filter(|salvage| salvage.node == me) {
+        kept.push((salvage, open_unchanged(shared, directory, &plan, salvage).await?));
+    }
+    let record = ClusterRecord { id: plan.cluster, ..cluster.clone() };
+    shared.persist(NODE, vec![meta(KEY_CLUSTER, &record)]).await;
+    let first: BTreeSet<ShardId> = cluster.shard_map().first_shards().collect();
+    let mut others = first.clone();
+    others.extend(directory.groups.keys().chain(&directory.stores));
+    others.retain(|shard| kept.iter().all(|(salvage, _)| salvage.shard != *shard));
+    for shard in others {
+        // Without a tombstone the next start would create an empty voter for a shard of `init`.
+        let records = match first.contains(&shard) {
+            true => replicas::tombstone(vote(0), 0),
+            false => vec![LogRecord::GroupRemoved],
+        };
+        shared.persist(shard, records).await;
+        replicas::drop_store(shared, shard).await;
+    }
+    // The system shard is the last one, so a new plan finds a loss as long as this one is not complete.
+    for (salvage, opened) in kept.into_iter().rev() {
+        let result = keep(shared, &plan, salvage, opened).await;
+        result.map_err(|error| format!("{}: {error}", salvage.shard))?;
+    }
+    Ok(())
+}
+
+fn vote(term: u64) -> Ballot {
+    Ballot { term, node: NodeId::default(), committed: false }
+}
+
+/// Returns the position of the first of the two entries that a recovery adds to a shard.
+fn first_added(plan: &SalvagePlan, salvage: &ShardSalvage) -> LogPosition {
+    LogPosition { term: plan.term, index: salvage.last.map_or(0, |last| last.index) + 1 }
+}
+
+/// Opens a replica that is kept, if it exists. Fails if the node has written to it since its inventory.
+async fn open_unchanged(
+    shared: &Shared,
+    directory: &Directory,
+    plan: &SalvagePlan,
+    salvage: &ShardSalvage,
+) -> Result<Option<Opened>, String> {
+    let log =
+        directory.groups.get(&salvage.shard).and_then(|group| RecoveredLog::from_group(group).ok());
+    let opened = open(shared, salvage.shard, &log.unwrap_or_default()).await;
+    let last = opened.as_ref().and_then(|opened| {
+        opened.tail.last().map(|entry| entry.position).or(opened.machine.applied_position())
+    });
+    let added = first_added(plan, salvage);
+    if last != salvage.last && last != Some(LogPosition { index: added.index + 1, ..added }) {
+        return Err(format!(
+            "the replica of {} has changed since the inventory of this node was taken",
+            salvage.shard
+        ));
+    }
+    Ok(opened.filter(|_| last.is_some()))
+}
+
+/// Applies the whole log of a replica to its store, and makes it the only voter.
+async fn keep(
+    shared: &Shared,
+    plan: &SalvagePlan,
+    salvage: &ShardSalvage,
+    opened: Option<Opened>,
+) -> Result<(), StorageError> {
+    let (shard, store) = (salvage.shard, store_of(shared, salvage.shard));
+    let Opened { machine, tail } = match opened {
+        Some(opened) => opened,
+        None => {
+            store.recreate().await?;
+            let machine = Machine::load(shard, &[], shared.config.faults.clone());
+            Opened { machine: machine.map_err(|_| StorageError::Missing)?, tail: Vec::new() }
+        }
+    };
+    let write = |entries: &[ApplyEntry]| {
+        machine.apply(entries).0.into_iter().for_each(|batch| store.write(batch))
+    };
+    tail.chunks(limit::APPEND_ENTRIES_MAX).for_each(write);
+    let added = first_added(plan, salvage);
+    let last = LogPosition { index: added.index + 1, ..added };
+    if machine.applied_position() != Some(last) {
+        let parts = if shard == SYSTEM_SHARD {
+            system_parts(&store, plan, salvage).await?
+        } else {
+            Vec::new()
+        };
+        let command = Command { term: plan.term, epoch: FIRST_EPOCH, parts }.encode();
+        let members = [(shared.me(), MemberInfo::default())].into();
+        let alone = Membership { voters: vec![[shared.me()].into()], members };
+        store.write(machine.revive());
+        write(&[
+            ApplyEntry { position: added, payload: ApplyPayload::Membership(alone) },
+            ApplyEntry { position: last, payload: ApplyPayload::Command(command) },
+        ]);
+    }
+    store.flush().await?;
+    let record =
+        ReplicaRecord { members: Some(machine.applied().membership), ..ReplicaRecord::default() };
+    let vote = LogRecord::Vote(record.with_vote(vote(plan.term + 1)));
+    // A replica with rows keeps a vote all the time, or else a start would drop its store.
+    let end =
+        salvage.last.map_or(LogRecord::GroupRemoved, |_| LogRecord::Truncate { from: added.index });
+    shared.persist(shard, vec![end, LogRecord::Purge { up_to: last }, LogRecord::Trusted]).await;
+    // The vote file may be durable before the log.
+    shared.persist(shard, vec![vote]).await;
+    Ok(())
+}
+
+/// Returns the changes of the system shard: the topology, and numbers and timestamps that no surviving row uses.
+async fn system_parts(
+    store: &OutboxStore,
+    plan: &SalvagePlan,
+    salvage: &ShardSalvage,
+) -> Result<Vec<Part>, StorageError> {
+    let mut parts = vec![Part::Topology(plan.topology.encode()), Part::OracleLimit(plan.at)];
+    if salvage.loss == Loss::Nothing {
+        return Ok(parts);
+    }
+    let mut rows = BTreeMap::<Key, Bytes>::new();
+    for table in NUMBER_TABLES {
+        let mut rest = Some(table.span());
+        while let Some(span) = rest {
+            let request = scan_at(Family::Data, span, Timestamp::MAX, false, usize::MAX);
+            let (found, resume, _) = expect_rows(store.read(request).await?);
+            let decoded = found
+                .into_iter()
+                .filter_map(|(key, found)| Some((Key(key), version::decode(&found.value).ok()?)));
+            rows.extend(
+                decoded
+                    .filter(|(_, value)| !value.header.tombstone)
+                    .map(|(key, value)| (key, value.row)),
+            );
+            rest = resume;
+        }
+    }
+    let header =
+        VersionHeader { schema: NUMBER_TABLES[0].place().version, ..VersionHeader::default() };
+    let write = |(key, row): (Key, Bytes)| VersionWrite {
+        index: false,
+        key,
+        value: version::encode(header, &row),
+    };
+    let writes = skip_numbers(&rows).into_iter().map(write).collect();
+    parts.push(Part::Commit { txn: TxnId::default(), at: plan.at, writes, client: None });
+    Ok(parts)
+}

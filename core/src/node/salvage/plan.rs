@@ -1,0 +1,203 @@
+//! Chooses the replica that continues each shard. It is a pure function of the survivors' inventories.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::inventory::{Inventory, Remains};
+use crate::base::format::ClusterVersion;
+use crate::base::id::{ClusterId, NodeId, SYSTEM_SHARD, ShardId};
+use crate::base::key::HashRange;
+use crate::base::timestamp::Timestamp;
+use crate::replica::oracle::AHEAD_MS;
+use crate::shard::map::{DATA_SHARDS_MAX, ShardMap};
+use crate::shard::split::Split;
+use crate::shard::topology::{NodeState, Replicas, ShardRecord, Topology};
+use crate::storage::log::LogPosition;
+
+/// The acknowledged writes that a shard may lose.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Loss {
+    /// None, because a majority of its voters has survived.
+    Nothing,
+    /// Those after the end of the surviving log. The value is the newest write in that log, if it has one.
+    After(Option<Timestamp>),
+    /// All, because no replica has survived.
+    Everything,
+}
+
+/// The future of one shard.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ShardSalvage {
+    /// The shard.
+    pub shard: ShardId,
+    /// Its hashes.
+    pub hashes: HashRange,
+    /// The node that keeps its replica.
+    pub node: NodeId,
+    /// What it may lose.
+    pub loss: Loss,
+    /// The end of that replica's log.
+    pub(super) last: Option<LogPosition>,
+}
+
+/// The cluster after a recovery.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SalvagePlan {
+    /// The new id of the cluster.
+    pub cluster: ClusterId,
+    /// The members that are removed for ever.
+    pub lost: Vec<NodeId>,
+    /// The system shard, and the data shards in the order of their hashes.
+    pub shards: Vec<ShardSalvage>,
+    pub(super) topology: Topology,
+    /// Above all terms of the survivors.
+    pub(super) term: u64,
+    /// Above all their timestamps.
+    pub(super) at: Timestamp,
+}
+
+struct Survivors<'a> {
+    all: BTreeMap<NodeId, &'a Inventory>,
+    /// The node with the longest log of the system shard.
+    system: NodeId,
+    splits: BTreeMap<ShardId, Split>,
+}
+
+impl SalvagePlan {
+    /// Computes the plan for the inventories of all surviving nodes, in any order.
+    ///
+    /// # Errors
+    ///
+    /// A sentence for the operator if the nodes cannot form a cluster, or need no recovery.
+    pub fn of(inventories: &[Inventory]) -> Result<Self, String> {
+        let mut survivors = Survivors::new(inventories)?;
+        let system = survivors.all[&survivors.system];
+        let first = ShardMap::initial(system.first_shards.clamp(1, DATA_SHARDS_MAX), &[]);
+        let (mut shards, mut topology) = (Vec::new(), system.topology.clone());
+        topology.splits.clear();
+        for shard in first.shards() {
+            survivors.cover(shard.id, shard.hashes, (&mut shards, &mut topology.splits));
+        }
+        if shards.iter().all(|shard| shard.loss == Loss::Nothing) {
+            return Err("these nodes have a majority of every shard: start them, and use `shardforge node remove`".to_owned());
+        }
+        let lost: Vec<NodeId> = topology
+            .members()
+            .map(|(id, _)| id)
+            .filter(|id| !survivors.all.contains_key(id))
+            .collect();
+        lost.iter().for_each(|node| topology.set_state(*node, NodeState::Removed));
+        for (node, inventory) in &survivors.all {
+            topology.nodes.entry(*node).or_default().state = NodeState::Active;
+            topology.version = topology.version.max(inventory.version).max(ClusterVersion::ELASTIC);
+        }
+        let record = |shard: &ShardSalvage| {
+            let settled = Replicas { voters: [shard.node].into(), ..Replicas::default() };
+            (shard.shard, ShardRecord { settled, moving: None })
+        };
+        topology.shards = shards.iter().map(record).collect();
+        topology.revision += 1;
+        let term = inventories.iter().map(|inventory| inventory.term).max().unwrap_or(0);
+        let newest = inventories.iter().map(|inventory| inventory.newest).max().unwrap_or_default();
+        let all = postcard::to_allocvec(&survivors.all).map_err(|error| error.to_string())?;
+        Ok(Self {
+            cluster: ClusterId(xxhash_rust::xxh3::xxh3_128(&all)),
+            lost,
+            shards,
+            topology,
+            term: term.saturating_add(1),
+            at: Timestamp::from_unix_ms(newest.unix_ms() + AHEAD_MS),
+        })
+    }
+}
+
+impl<'a> Survivors<'a> {
+    fn new(inventories: &'a [Inventory]) -> Result<Self, String> {
+        let mut machines = BTreeSet::new();
+        for Inventory { node, cluster, .. } in inventories {
+            if *cluster != inventories[0].cluster {
+                return Err(format!(
+                    "{node} and {} belong to different clusters",
+                    inventories[0].node
+                ));
+            } else if !machines.insert(node.machine_number()) {
+                return Err(format!("there are two inventories of node {}", node.machine_number()));
+            }
+        }
+        let all = inventories.iter().map(|inventory| (inventory.node, inventory)).collect();
+        let mut survivors = Self { all, system: NodeId::default(), splits: BTreeMap::new() };
+        let system = survivors.longest(SYSTEM_SHARD);
+        survivors.system =
+            system.ok_or("no replica of the system shard is left: restore a backup")?.0;
+        let topology = &survivors.all[&survivors.system].topology;
+        if let Some(node) =
+            survivors.all.keys().find(|node| topology.state(**node) == Some(NodeState::Removed))
+        {
+            return Err(format!("{node} was removed from the cluster before: leave it out"));
+        }
+        let retired = inventories
+            .iter()
+            .flat_map(|inventory| inventory.replicas.values())
+            .flat_map(|remains| &remains.split);
+        survivors.splits =
+            topology.splits.iter().chain(retired).map(|split| (split.parent, *split)).collect();
+        Ok(survivors)
+    }
+
+    fn longest(&self, shard: ShardId) -> Option<(NodeId, &'a Remains)> {
+        let held = self
+            .all
+            .iter()
+            .filter_map(|(node, inventory)| Some((*node, inventory.replicas.get(&shard)?)));
+        held.min_by_key(|(_, remains)| Reverse(remains.last))
+    }
+
+    /// Adds the shards that continue the hashes of one, and their splits. A parent is only used if a part of its hashes has
+    /// no newer replica. Each split is followed once, so this ends also for a forged inventory.
+    fn cover(
+        &mut self,
+        shard: ShardId,
+        hashes: HashRange,
+        (shards, splits): (&mut Vec<ShardSalvage>, &mut Vec<Split>),
+    ) {
+        let (mut own, known) = (self.salvage(shard, hashes), shards.len());
+        let Some(split) = self.splits.remove(&shard) else { return shards.push(own) };
+        splits.push(split);
+        let earlier = splits.len();
+        for (child, hashes) in split.children {
+            self.cover(child, hashes, (shards, splits));
+        }
+        if own.loss != Loss::Everything
+            && shards[known..].iter().any(|child| child.loss == Loss::Everything)
+        {
+            // The split runs again. The children may have had later writes on the lost nodes.
+            own.loss = Loss::After(self.longest(shard).and_then(|(_, remains)| remains.written));
+            shards.truncate(known);
+            splits.truncate(earlier);
+            shards.push(own);
+        }
+    }
+
+    fn salvage(&self, shard: ShardId, hashes: HashRange) -> ShardSalvage {
+        let Some((node, longest)) = self.longest(shard) else {
+            return ShardSalvage {
+                shard,
+                hashes,
+                node: self.system,
+                loss: Loss::Everything,
+                last: None,
+            };
+        };
+        let is_whole = |voter: &&NodeId| {
+            let remains = self.all.get(*voter).and_then(|inventory| inventory.replicas.get(&shard));
+            remains.is_some_and(|remains| remains.is_whole)
+        };
+        let is_majority =
+            |set: &BTreeSet<NodeId>| set.len() < 2 * set.iter().filter(is_whole).count();
+        let loss = match !longest.voters.is_empty() && longest.voters.iter().all(is_majority) {
+            true => Loss::Nothing,
+            false => Loss::After(longest.written),
+        };
+        ShardSalvage { shard, hashes, node, loss, last: Some(longest.last) }
+    }
+}

@@ -11,6 +11,7 @@ mod install;
 mod lost;
 mod majority;
 mod memory;
+mod moves;
 mod notify;
 mod partitions;
 mod puppet;

@@ -135,11 +135,10 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
                 membership.founded.insert(from);
             }
         }
-        PeerMessage::Raft(shard, message) => {
-            if let Some(host) = shared.host(shard) {
-                host.group.receive(from, message);
-            }
-        }
+        PeerMessage::Raft(shard, message) => match shared.host(shard) {
+            Some(host) => host.group.receive(from, message),
+            None => replicas::answer_without_replica(shared, from, shard, &message),
+        },
         PeerMessage::Request { id, request } => shared.calls.serve(shared, from, id, request),
         PeerMessage::Response { id, result } => shared.calls.answered(from, id, result),
         PeerMessage::Forget { id } => shared.calls.forget(from, id),

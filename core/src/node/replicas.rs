@@ -15,11 +15,12 @@ use super::boot::RecoveredGroups;
 use super::effect::LogLevel;
 use super::host::{self, ShardHost};
 use super::identity::Identity;
-use super::message::ReplicaOrder;
+use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
 use crate::base::id::{NodeId, ShardId};
 use crate::bug;
+use crate::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
 use crate::raft::{Ballot, RecoveredLog, ReplicaRecord};
 use crate::storage::log::LogRecord;
 use crate::storage::port::{StorageEffect, StorageEvent};
@@ -140,6 +141,38 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
         }
         shared.replicas.end(shard);
     });
+}
+
+/// Reports an empty log if this node has never had the replica. A voter that has missed a split gets the children only
+/// from their leaders. After a torn log these cannot be elected before all voters have replied (see `raft::survey`).
+pub(super) fn answer_without_replica(
+    shared: &Shared,
+    to: NodeId,
+    shard: ShardId,
+    message: &RaftMessage,
+) {
+    let LocalReplicas { are_open, changing, .. } = &shared.replicas;
+    if let RaftMessage::Request { id, request: RaftRequest::LogEnd } = *message
+        && are_open.get()
+        && !changing.borrow().contains(&shard)
+        && !shared.replicas.is_removed(shard)
+        && shared
+            .topology()
+            .shards
+            .get(&shard)
+            .is_some_and(|record| record.settled.voters.contains(&shared.me()))
+    {
+        let end = LogEnd {
+            incarnation: shared.incarnation.get().0,
+            term: 0,
+            leads: false,
+            last_log: None,
+        };
+        shared.send(
+            to,
+            &PeerMessage::Raft(shard, RaftMessage::Reply { id, reply: RaftReply::LogEnd(end) }),
+        );
+    }
 }
 
 /// Removes a replica whose group has excluded it.

@@ -250,3 +250,24 @@ fn a_check_of_the_replicas_follows_splits_and_moves() {
         assert_eq!(session.ask(world, check), "{}");
     }
 }
+
+/// Seed 50000033. The election needs a reply of the voter that has no replica.
+#[test]
+fn a_child_elects_a_leader_if_one_voter_has_missed_the_split_and_one_has_a_damaged_log() {
+    let world = &mut one_shard(3, |_| ());
+    strike(world, Fault::Crash(n(3), HOUR));
+    world.run_for(2 * SECOND);
+    split_all(world, 1);
+    Puppet::at(world, 1).run(world, &TABLE.replace("200", "2000"));
+    strike(world, Fault::Crash(n(1), HOUR));
+    let is_damaged = (0..20).any(|_| {
+        strike(world, Fault::Flip(n(2), SECOND / 10));
+        world.run_for(SECOND);
+        let groups = world.hosts()[&n(2)].node.as_ref().unwrap().raft_status();
+        groups.iter().any(|(shard, status)| *shard != SYSTEM_SHARD && !status.trusted)
+    });
+    assert!(is_damaged);
+    world.heal();
+    until(world, "a child has no leader", |world| converged::check(world).is_ok());
+    assert_eq!(Puppet::at(world, 3).ask(world, SUMS), "2000|2001000");
+}

@@ -84,3 +84,27 @@ fn statements_that_would_damage_data_or_block_the_node_are_refused() {
     assert_eq!(world.query(&client, "insert into t values (1, 'a'), (2, 'b')"), "INSERT 0 2\n");
     assert!(world.query(&client, "insert into t values (3, 'A')").starts_with("ERROR 23505"));
 }
+
+#[test]
+fn a_statement_that_fails_leaves_no_setting_behind() {
+    let mut world = World::new();
+    let client = world.client();
+    let setup = "create table t (a int primary key); insert into t values (1); create role eve; grant all on t to eve; set role eve; set my.x = 'old'";
+    world.query(&client, setup);
+    for (statement, answer) in [
+        ("do $$ begin set my.x = 'new'; reset role; raise 'x'; end $$", "P0001"),
+        ("insert into t values (length(set_config('my.x', 'n', false)))", "23505"),
+        (
+            "do $$ begin set my.x = 'new'; reset role; raise 'x'; exception when others then end $$",
+            "DO",
+        ),
+        ("select set_config('my.x', 'new', true)", "new"),
+    ] {
+        assert!(world.query(&client, statement).contains(answer), "{statement}");
+        let state = world.query(&client, "select current_user, current_setting('my.x')");
+        assert_eq!(state, "eve|old\nSELECT 1\n", "{statement}");
+    }
+    world.query(&client, "select set_config('my.x', 'new', false)");
+    world.query(&client, "select 1 / 0");
+    assert!(world.query(&client, "show my.x").starts_with("new"));
+}

@@ -389,7 +389,8 @@ impl Session {
     pub(super) fn conclude(&mut self, context: &ExecContext) -> Result<(), SqlError> {
         self.send_notices(context);
         for change in context.take_setting_changes() {
-            self.apply_setting(&change)?;
+            // The transaction of a single statement can still fail, too.
+            self.apply_setting(&change, true)?;
         }
         Ok(())
     }

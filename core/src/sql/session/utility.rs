@@ -144,12 +144,19 @@ impl Session {
             );
         }
         authorize_change(&setting.name, self.authority(&self.last_catalog()))?;
-        self.apply_setting(setting)
+        self.apply_setting(setting, self.in_block())?;
+        if self.transactions.block == Block::Idle && setting.scope == SettingScope::Local {
+            self.settings.transaction_ended(true);
+        }
+        Ok("SET".to_owned())
     }
 
-    /// Like SET, for a change that a function has made.
-    pub(super) fn apply_setting(&mut self, setting: &Setting) -> Result<String, SqlError> {
-        let in_block = self.in_block();
+    /// Changes a setting. `in_block` means that a transaction is open, and its rollback undoes the change.
+    pub(super) fn apply_setting(
+        &mut self,
+        setting: &Setting,
+        in_block: bool,
+    ) -> Result<(), SqlError> {
         let scope = match setting.scope {
             SettingScope::Session => Scope::Session,
             SettingScope::Local => Scope::Local,
@@ -164,10 +171,7 @@ impl Session {
             (name, Some(value)) => self.settings.set(name, value, scope, in_block)?,
             (name, None) => self.settings.reset(name, scope, in_block)?,
         }
-        if self.transactions.block == Block::Idle && scope == Scope::Local {
-            self.settings.transaction_ended(true);
-        }
-        Ok("SET".to_owned())
+        Ok(())
     }
 
     fn reset(&mut self, name: Option<&str>) -> Result<String, SqlError> {

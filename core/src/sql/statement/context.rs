@@ -217,6 +217,17 @@ impl ExecContext {
         Ok(())
     }
 
+    /// Returns the state of the settings, for [`Self::restore_settings`].
+    pub(crate) fn mark_settings(&self) -> (usize, SettingsView) {
+        (self.setting_changes.borrow().len(), self.settings())
+    }
+
+    /// Undoes the changes of settings since a mark.
+    pub(crate) fn restore_settings(&self, (changes, settings): (usize, SettingsView)) {
+        self.setting_changes.borrow_mut().truncate(changes);
+        self.settings.replace(settings);
+    }
+
     pub(crate) fn take_setting_changes(&self) -> Vec<Setting> {
         self.setting_changes.take()
     }

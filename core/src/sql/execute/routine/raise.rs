@@ -44,6 +44,7 @@ impl CallFrame {
     async fn guarded(&mut self, block: &CodeBlock) -> Result<CodeFlow, SqlError> {
         let open = Rc::clone(&self.context.open);
         let savepoint = (!self.context.nesting.is_read_only).then(|| open.set_inner_savepoint());
+        let settings = self.context.mark_settings();
         let result = self.steps(&block.steps).await;
         let handler = result.as_ref().err().and_then(|error| {
             block
@@ -53,6 +54,7 @@ impl CallFrame {
         });
         if let (Err(error), Some(_)) = (&result, handler) {
             self.context.audit_error(error).await;
+            self.context.restore_settings(settings);
         }
         if let Some(savepoint) = savepoint {
             // B77: the block is not rolled back.

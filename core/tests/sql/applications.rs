@@ -108,3 +108,17 @@ fn a_statement_that_fails_leaves_no_setting_behind() {
     world.query(&client, "select 1 / 0");
     assert!(world.query(&client, "show my.x").starts_with("new"));
 }
+
+#[test]
+fn a_terminated_statement_is_not_reported_as_cancelled() {
+    let mut world = World::new();
+    let (victim, other) = (world.client(), world.client());
+    world.query(&other, "select pg_advisory_lock(1)");
+    send_waiting(&mut world, &victim, "select pg_advisory_lock(1)");
+    world.query(
+        &other,
+        "select pg_terminate_backend(pid) from pg_stat_activity where pid <> pg_backend_pid()",
+    );
+    let replies = new_replies(&mut world, &victim);
+    assert!(replies.contains("57P01") && !replies.contains("57014"), "{replies}");
+}

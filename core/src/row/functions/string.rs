@@ -275,6 +275,9 @@ pub(super) fn overlay(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
         let message = "negative substring length not allowed";
         return Err(SqlError::new(sqlstate::SUBSTRING_ERROR, message));
     }
+    if i32::try_from(start.saturating_add(count)).is_err() {
+        return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"));
+    }
     let len = count_chars(string);
     let at = |position: i64| usize::try_from(position - 1).unwrap_or(0).min(len);
     let (head, tail) = (at(start), at(start.saturating_add(count)));

@@ -132,6 +132,11 @@ impl Inbox {
         self.overflown.get()
     }
 
+    /// Whether another session has ended this one.
+    pub(super) fn is_terminated(&self) -> bool {
+        self.terminated.get()
+    }
+
     pub(super) fn is_disconnected(&self) -> bool {
         self.disconnected.get()
     }

@@ -202,7 +202,7 @@ impl Session {
         }
     }
 
-    fn end_of(&self, signal: Signal) -> End {
+    pub(super) fn end_of(&self, signal: Signal) -> End {
         match signal {
             Signal::Disconnected | Signal::Cancelled => End::Quietly,
             Signal::Stopped => End::Fatal(SqlError::new(

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::inbox::Signal;
 use super::prepared::{PortalState, Prepared};
 use super::run::{Completion, Request};
 use super::session::{End, Flow, Session};
@@ -33,6 +34,8 @@ impl Session {
     pub(super) async fn fail(&mut self, error: SqlError) -> Flow {
         if error.state == TRANSACTION_TIMEOUT {
             return Err(End::Fatal(error));
+        } else if error.state == sqlstate::QUERY_CANCELED && self.inbox.is_terminated() {
+            return Err(self.end_of(Signal::Stopped));
         }
         let services = Rc::clone(&self.services);
         self.audit_error(&error);

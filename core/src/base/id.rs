@@ -116,9 +116,11 @@ impl<'de> Deserialize<'de> for NodeId {
         }
         let parts = match Readable::deserialize(deserializer)? {
             Readable::First(machine) => Some((machine, 0)),
-            Readable::Later(text) => text.split_once('.').and_then(|(machine, generation)| {
-                Some((machine.parse().ok()?, generation.parse::<u8>().ok()?))
-            }),
+            // The key of a JSON object is a text also in the first generation.
+            Readable::Later(text) => {
+                let (machine, generation) = text.split_once('.').unwrap_or((&text, "0"));
+                machine.parse().ok().zip(generation.parse::<u8>().ok())
+            }
         };
         match parts {
             Some((machine, later)) if machine < MACHINES => {

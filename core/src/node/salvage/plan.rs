@@ -79,7 +79,10 @@ impl SalvagePlan {
             survivors.cover(shard.id, shard.hashes, (&mut shards, &mut topology.splits));
         }
         if shards.iter().all(|shard| shard.loss == Loss::Nothing) {
-            return Err("these nodes have a majority of every shard: start them, and use `shardforge node remove`".to_owned());
+            return Err(
+                "these nodes have a majority of every shard, so they need no recovery: start them"
+                    .to_owned(),
+            );
         }
         let lost: Vec<NodeId> = topology
             .members()
@@ -194,7 +197,12 @@ impl<'a> Survivors<'a> {
         };
         let is_majority =
             |set: &BTreeSet<NodeId>| set.len() < 2 * set.iter().filter(is_whole).count();
-        let loss = match !longest.voters.is_empty() && longest.voters.iter().all(is_majority) {
+        // A recovery that was interrupted has changed the voters of the replica, but not yet the topology.
+        let recorded =
+            self.all[&self.system].topology.shards.get(&shard).map(|record| &record.settled.voters);
+        let loss = match !longest.voters.is_empty()
+            && longest.voters.iter().chain(recorded).all(is_majority)
+        {
             true => Loss::Nothing,
             false => Loss::After(longest.written),
         };

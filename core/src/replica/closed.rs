@@ -45,6 +45,10 @@ impl Replica {
     /// this replica cannot do that now.
     pub async fn close(&self, at: Timestamp) -> Option<u64> {
         let term = self.led_term().filter(|_| self.is_serving())?;
+        // The check of a large transaction may take longer than the delay of closed timestamps.
+        if self.leader.borrow().spills.awaits_commit(self.ports.clock.now().mono) {
+            return None;
+        }
         let promised = self.leader.borrow().promised.max(at);
         // B101: a transaction commits below a closed timestamp.
         self.leader.borrow_mut().promised =

@@ -238,9 +238,7 @@ impl Replica {
             let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
             let tokens = self.lock_keys(term, txn, keys, lock, wait).await?;
             self.confirm(term).await?;
-            for key in keys {
-                self.leader.borrow_mut().tscache.raise(key, at, Some(txn.id));
-            }
+            self.leader.borrow_mut().tscache.raise_keys(keys.iter(), at, txn.id);
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
             let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
             // Between two reads of the store a batch may be applied, so only a single read can omit the states.
@@ -492,12 +490,11 @@ impl Replica {
         self.confirm(term).await?;
         {
             let mut leader = self.leader.borrow_mut();
-            for read in &body.spans {
-                if read.span.is_point() {
-                    leader.tscache.raise(&read.span.start, body.to, Some(body.txn));
-                } else {
-                    leader.tscache.raise_span(&read.span, body.to, Some(body.txn));
-                }
+            let spans = body.spans.iter().map(|read| &read.span);
+            let points = spans.clone().filter(|span| span.is_point()).map(|span| &span.start);
+            leader.tscache.raise_keys(points, body.to, body.txn);
+            for span in spans.filter(|span| !span.is_point()) {
+                leader.tscache.raise_span(span, body.to, Some(body.txn));
             }
         }
         let mut rest = body.spans.clone();

@@ -15,11 +15,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::id::TxnId;
 use crate::base::key::{Key, Span};
+use crate::base::limit;
 use crate::base::map::FixedMap;
 use crate::base::timestamp::Timestamp;
 
 /// Single keys of a generation. There are two generations.
 const POINTS_MAX: usize = 1 << 15;
+/// Single keys that the large requests of one transaction add to a generation.
+const BULK_POINTS_MAX: usize = POINTS_MAX / 4;
+/// Transactions whose large requests are counted.
+const BULK_READERS_MAX: usize = 1_024;
 /// Spans of a table or index. If there are more, they are joined.
 const SPANS_MAX: usize = 64;
 /// Tables and indexes with spans. If there are more, the spans of the least recently read one are removed.
@@ -87,6 +92,8 @@ pub struct TsCache {
     low_water: Timestamp,
     young: Generation,
     old: Generation,
+    /// The keys in the large requests of each transaction, since the young generation began.
+    bulk: BTreeMap<TxnId, usize>,
     spans: BTreeMap<u64, Vec<SpanReads>>,
     next: u64,
 }
@@ -118,8 +125,38 @@ impl TsCache {
             std::mem::swap(&mut self.young, &mut self.old);
             self.low_water = self.low_water.max(self.young.newest);
             self.young.points.clear();
+            self.bulk.clear();
             self.young.newest = Timestamp::ZERO;
         }
+    }
+
+    /// Like [`Self::raise`], for the keys of one request. Very many keys of a transaction become spans. Otherwise the check
+    /// before its commit would raise `low_water` to the commit's timestamp, in each attempt.
+    pub fn raise_keys<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a Key> + Clone,
+        at: Timestamp,
+        reader: TxnId,
+    ) {
+        let count = keys.clone().count();
+        if count < limit::KEYS_READ_MAX || self.count_bulk(reader, count) <= BULK_POINTS_MAX {
+            return keys.for_each(|key| self.raise(key, at, Some(reader)));
+        }
+        let mut keys: Vec<&Key> = keys.collect();
+        keys.sort_unstable();
+        for keys in keys.chunk_by(|one, other| place_bytes(&one.0) == place_bytes(&other.0)) {
+            let end = Span::point(keys[keys.len() - 1].clone()).end;
+            self.raise_span(&Span { start: keys[0].clone(), end }, at, Some(reader));
+        }
+    }
+
+    fn count_bulk(&mut self, reader: TxnId, keys: usize) -> usize {
+        if BULK_READERS_MAX <= self.bulk.len() {
+            self.bulk.clear();
+        }
+        let count = self.bulk.entry(reader).or_default();
+        *count += keys;
+        *count
     }
 
     /// Like [`Self::raise`], for a span.
@@ -254,6 +291,22 @@ mod tests {
 
     fn txn(number: u64) -> TxnId {
         TxnId { number, ..TxnId::default() }
+    }
+
+    #[test]
+    fn very_many_keys_restrict_other_writers_and_not_their_reader() {
+        let key =
+            |table: u32, number: u32| Key([table, 0, number].map(u32::to_be_bytes).concat().into());
+        let keys: Vec<Key> =
+            (0..200_000).rev().map(|number| key(100 + 2 * (number % 2), number)).collect();
+        let mut cache = TsCache::new(Timestamp(1));
+        for request in keys.chunks(1_024) {
+            cache.raise_keys(request.iter(), Timestamp(5), txn(1));
+            cache.raise(&key(200, 0), Timestamp(9), Some(txn(3)));
+        }
+        assert!(keys.iter().all(|key| cache.newest_read(key, txn(2)) == Timestamp(5)));
+        assert_eq!(cache.newest_read(&keys[150_000], txn(1)), Timestamp(1));
+        assert_eq!(cache.newest_read(&key(101, 7), txn(2)), Timestamp(1));
     }
 
     fn key(number: u8) -> Key {

@@ -45,6 +45,11 @@ impl SpillWatch {
         }
     }
 
+    /// Whether a transaction is checking its reads and locks before its commit.
+    pub(in crate::replica) fn awaits_commit(&self, now: Mono) -> bool {
+        self.committing.values().any(|until| now < *until)
+    }
+
     /// Lets readers of a transaction's keys continue.
     pub(in crate::replica) fn resume_readers(&mut self, txn: TxnId) {
         self.committing.remove(&txn);

@@ -238,9 +238,10 @@ def recover(_scale):
         operate(one, "init")
         wait_ready(one, one)
         sql(one, "create table t (id serial primary key); insert into t select from generate_series(1, 1000)")
-        operate(one, "shard", "split", 1)
-        operate(one, "cluster", "set-factor", 5)
+        # A node that has only just started may not count as running yet.
+        until(lambda: "shardforge:" not in operate(one, "cluster", "set-factor", 5, code=None))
         until(lambda: sql(one, "select bool_and(voters = 5 and not is_moving) from shardforge_shards") == "t")
+        operate(one, "shard", "split", 1)
         assert "in use" in command("recover", "plan", "--data", two.data, code=73)
         for node in nodes:
             node.stop(9)

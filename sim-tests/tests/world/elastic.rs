@@ -254,6 +254,18 @@ fn a_removal_that_cannot_keep_the_factor_is_refused_at_once() {
     assert_eq!(numbers, [Ok(4), Ok(5)]);
 }
 
+/// Seed 50000065
+#[test]
+fn a_removal_is_refused_directly_after_the_factor_has_risen() {
+    let mut world = start(5, |_| ());
+    settle(&mut world, 5);
+    let token = world.operate(n(1), SetFactor(5));
+    while !world.hosts()[&n(1)].answers.contains_key(&token) {
+        world.run_for(SECOND / 1_000);
+    }
+    assert!(remove(&mut world, 1, 5).unwrap_err().contains("each shard needs 5 nodes"));
+}
+
 #[test]
 fn a_node_whose_removal_is_cancelled_gets_its_replicas_back() {
     let mut world = start(4, |cluster| cluster.config.initial_shard_count = 12);

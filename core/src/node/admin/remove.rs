@@ -112,7 +112,9 @@ fn obstacle(topology: &Topology, reports: &NodeReports, node: NodeId) -> Option<
         return Some(format!("these shards have no running majority: {}", stuck.join(", ")));
     }
     let copies = topology.data_shards().map(|(_, shard)| shard.target().all().len()).max();
-    let needed = copies.unwrap_or(1).min(topology.factor.into());
+    // Placement may not have followed a new factor yet.
+    let copies = copies.unwrap_or(1).max(topology.in_state(NodeState::Active).count());
+    let needed = copies.min(topology.factor.into());
     let others = topology.in_state(NodeState::Active).filter(|other| *other != node);
     let (live, silent): (Vec<_>, Vec<_>) = others.partition(|other| reports.is_live(*other));
     let lacks_target = |(_, shard): (_, &ShardRecord)| {

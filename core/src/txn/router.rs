@@ -135,7 +135,7 @@ impl Router {
             let answer = if self.is_single_node() {
                 call.await
             } else {
-                let guessed = self.cache.leader(shard).is_none() && repeat == Repeat::Freely;
+                let guessed = repeat == Repeat::Freely && self.must_guess(shard);
                 let until = now + if guessed { GUESS_TIMEOUT } else { ATTEMPT_TIMEOUT } + travel;
                 self.clock
                     .timeout_at(until.min(deadline), call)
@@ -180,6 +180,11 @@ impl Router {
                 self.clock.sleep_until(pause.min(deadline)).await;
             }
         }
+    }
+
+    /// Whether a request may go to the wrong node. Short attempts at the only replica would just add to its load.
+    fn must_guess(&self, shard: ShardId) -> bool {
+        self.cache.leader(shard).is_none() && 1 < self.cache.replicas(shard).len()
     }
 
     /// Waits until the map has a shard with replicas, or its split. Another node may have a newer topology.

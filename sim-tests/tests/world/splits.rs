@@ -268,6 +268,7 @@ fn a_child_elects_a_leader_if_one_voter_has_missed_the_split_and_one_has_a_damag
     });
     assert!(is_damaged);
     world.heal();
+    until(world, "no SQL", |world| world.hosts().values().all(|host| host.serving));
     until(world, "a child has no leader", |world| converged::check(world).is_ok());
     assert_eq!(Puppet::at(world, 3).ask(world, SUMS), "2000|2001000");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::rng::Rng;
-use shardforge_core::node::admin::{Salvage, SplitShard, TakeInventory};
+use shardforge_core::node::admin::{Salvage, SetFactor, SplitShard, TakeInventory};
 use shardforge_core::node::salvage::{Inventory, Loss, SalvagePlan};
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::trace::Trace;
@@ -136,4 +136,19 @@ fn any_survivors_keep_their_rows_at_any_moment_of_a_split_or_move() {
             "seed {seed}"
         );
     }
+}
+
+#[test]
+fn a_survivor_that_keeps_no_replica_refuses_the_plan_after_it_has_run_again() {
+    let world = &mut start(1, 5, 1);
+    assert_eq!(call(world, 1, SetFactor(5)), Ok(()));
+    settle(world, 5);
+    let all = inventories(world, &[2, 3]);
+    let plan = recover(world, &[2, 3], Duration::ZERO);
+    assert_eq!(Ok(&plan), SalvagePlan::of(&all).as_ref());
+    assert!(plan.shards.iter().all(|shard| shard.node == n(2)), "{plan:?}");
+    settle(world, 2);
+    world.restart_as(n(3), true);
+    let refusal = call(world, 3, Salvage(all)).unwrap_err();
+    assert!(refusal.contains("has changed"), "{refusal}");
 }

@@ -38,19 +38,26 @@ pub(in super::super) async fn apply(
     let is_own = |inventory: &Inventory| {
         inventory.node == me && [inventory.cluster, plan.cluster].contains(&cluster.id)
     };
-    if !inventories.iter().any(is_own) {
+    let Some(own) = inventories.iter().find(|inventory| is_own(inventory)) else {
         return Err(format!("the inventory of this data directory, of {me}, is missing"));
-    }
+    };
     let mut kept = Vec::new();
     for salvage in plan.shards.iter().filter(|salvage| salvage.node == me) {
-        kept.push((salvage, open_unchanged(shared, directory, &plan, salvage).await?));
+        let added = first_added(&plan, salvage);
+        let ends = [salvage.last, Some(LogPosition { index: added.index + 1, ..added })];
+        kept.push((salvage, open_unchanged(shared, directory, salvage.shard, ends).await?));
     }
-    let record = ClusterRecord { id: plan.cluster, ..cluster.clone() };
-    shared.persist(NODE, vec![meta(KEY_CLUSTER, &record)]).await;
+
     let first: BTreeSet<ShardId> = cluster.shard_map().first_shards().collect();
     let mut others = first.clone();
     others.extend(directory.groups.keys().chain(&directory.stores));
     others.retain(|shard| kept.iter().all(|(salvage, _)| salvage.shard != *shard));
+    for shard in &others {
+        let ends = [own.replicas.get(shard).map(|remains| remains.last), None];
+        open_unchanged(shared, directory, *shard, ends).await?;
+    }
+    let record = ClusterRecord { id: plan.cluster, ..cluster };
+    shared.persist(NODE, vec![meta(KEY_CLUSTER, &record)]).await;
     for shard in others {
         // Without a tombstone the next start would create an empty voter for a shard of `init`.
         let records = match first.contains(&shard) {
@@ -77,24 +84,21 @@ fn first_added(plan: &SalvagePlan, salvage: &ShardSalvage) -> LogPosition {
     LogPosition { term: plan.term, index: salvage.last.map_or(0, |last| last.index) + 1 }
 }
 
-/// Opens a replica that is kept, if it exists. Fails if the node has written to it since its inventory.
+/// Opens a replica, if it exists. Fails unless its log has one of two ends: that of the inventory, or that after the plan.
 async fn open_unchanged(
     shared: &Shared,
     directory: &Directory,
-    plan: &SalvagePlan,
-    salvage: &ShardSalvage,
+    shard: ShardId,
+    ends: [Option<LogPosition>; 2],
 ) -> Result<Option<Opened>, String> {
-    let log =
-        directory.groups.get(&salvage.shard).and_then(|group| RecoveredLog::from_group(group).ok());
-    let opened = open(shared, salvage.shard, &log.unwrap_or_default()).await;
+    let log = directory.groups.get(&shard).and_then(|group| RecoveredLog::from_group(group).ok());
+    let opened = open(shared, shard, &log.unwrap_or_default()).await;
     let last = opened.as_ref().and_then(|opened| {
         opened.tail.last().map(|entry| entry.position).or(opened.machine.applied_position())
     });
-    let added = first_added(plan, salvage);
-    if last != salvage.last && last != Some(LogPosition { index: added.index + 1, ..added }) {
+    if !ends.contains(&last) {
         return Err(format!(
-            "the replica of {} has changed since the inventory of this node was taken",
-            salvage.shard
+            "the replica of {shard} has changed since the inventory of this node was taken"
         ));
     }
     Ok(opened.filter(|_| last.is_some()))

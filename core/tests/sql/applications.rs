@@ -122,3 +122,13 @@ fn a_terminated_statement_is_not_reported_as_cancelled() {
     let replies = new_replies(&mut world, &victim);
     assert!(replies.contains("57P01") && !replies.contains("57014"), "{replies}");
 }
+
+/// Seed 58641 of the fuzzer.
+#[test]
+fn an_index_without_a_constraint_has_no_definition_of_one() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "create table t (a text primary key); create index plain on t (a); create index lowered on t (lower(a))");
+    let defined = "select string_agg(relname, ' ') from pg_class where relkind = 'i' and pg_get_constraintdef(oid) is not null";
+    assert_eq!(world.query(&client, defined), "t_pkey\nSELECT 1\n");
+}

@@ -225,7 +225,7 @@ fn constraint_definition(context: &ExecContext, oid: Option<u32>, pretty: bool) 
         }
     }
     match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
-        Some(Relation::Index(table, at)) => {
+        Some(Relation::Index(table, at)) if table.indexes[*at].constraint => {
             Ok(Datum::text(&definition::constraint(context, table, &table.indexes[*at], pretty)))
         }
         _ => {

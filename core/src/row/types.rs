@@ -461,7 +461,9 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         (DataType::OidVector, DataType::Array(to)) => {
             return context == CastContext::Explicit && **to == DataType::Oid;
         }
-        (DataType::Record, DataType::Text) => return CastContext::Assignment <= context,
+        (DataType::Record | DataType::Void, DataType::Text) => {
+            return CastContext::Assignment <= context;
+        }
         (DataType::Void | DataType::Record, _) | (_, DataType::Void | DataType::Record) => {
             return false;
         }

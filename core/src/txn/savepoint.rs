@@ -76,11 +76,16 @@ impl Savepoints {
 }
 
 impl State {
-    /// Records a lock.
-    pub(super) fn note_lock(&mut self, key: Key, mut lock: Locked) {
+    /// Records a lock. Fails if the row has changed under an earlier lock, which a leader has lost. The earlier lock stays
+    /// recorded, so the commit fails too.
+    pub(super) fn note_lock(&mut self, key: Key, mut lock: Locked) -> Result<(), TxnError> {
         lock.valid_to = self.at.max(lock.seen.unwrap_or_default());
         if let Some(old) = self.locked.get(&key) {
+            if old.was_lost_before(&lock) {
+                return Err(TxnError::Serialization("a row changed after its lock was lost"));
+            }
             lock.purpose = lock.purpose.max(old.purpose);
+            lock.excludes_writers |= old.excludes_writers;
         }
         let savepoints = &mut self.savepoints;
         let last = savepoints.last_locks.entry(lock.shard).or_default();
@@ -92,13 +97,14 @@ impl State {
                 .get(&key)
                 .is_some_and(|old| old.shard != lock.shard && old.seen.is_some())
         {
-            return;
+            return Ok(());
         }
         let is_inside = !savepoints.starts.is_empty();
         let old = self.locked.insert(key.clone(), lock);
         if let Some(old) = old.filter(|old| is_inside && old.token != lock.token) {
             savepoints.replaced.push((key, old));
         }
+        Ok(())
     }
 }
 

@@ -213,7 +213,7 @@ impl Transaction {
             for (number, (key, version)) in stored.into_iter().enumerate() {
                 let seen = Some(version.at);
                 if let Some(token) = tokens.get(number).copied() {
-                    state.note_lock(key.clone(), Locked::new(shard, place, token, seen));
+                    state.note_lock(key.clone(), Locked::new(shard, place, (lock, token), seen))?;
                 }
                 if let Some(row) = live_row(version)? {
                     rows.push(Found { key, row, version: seen });

@@ -355,7 +355,11 @@ impl Transaction {
         let seen = version.as_ref().map(|version| version.at);
         {
             let mut state = self.state.borrow_mut();
-            state.note_lock(key.clone(), Locked::new(shard, place, token, seen));
+            if let Err(error) =
+                state.note_lock(key.clone(), Locked::new(shard, place, (lock, token), seen))
+            {
+                return Some(Err(error));
+            }
             if !self.options.read_only {
                 let valid_to = at.max(seen.unwrap_or_default());
                 state.reads.note(shard, place, Span::point(key.clone()), valid_to);
@@ -444,8 +448,8 @@ impl Transaction {
         for ((key, version), token) in keys.iter().zip(&versions).zip(tokens) {
             let seen = version.as_ref().map(|version| version.at);
             let is_moved = version.as_ref().is_some_and(|found| version::is_moved(&found.value));
-            let lock = Locked { is_moved, ..Locked::new(shard, place, token, seen) };
-            state.note_lock(key.clone(), lock);
+            let lock = Locked { is_moved, ..Locked::new(shard, place, (lock, token), seen) };
+            state.note_lock(key.clone(), lock)?;
         }
         Ok(versions)
     }

@@ -36,10 +36,11 @@ use crate::base::limit;
 use crate::base::time::{Mono, Wall};
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{
-    Expect, Grant, LockToken, LockedKey, RefreshBody, RefreshSpan, RequestBody, ShardResponse,
-    TxnRef,
+    Expect, Grant, LockMode, LockToken, LockedKey, RefreshBody, RefreshSpan, RequestBody,
+    ShardResponse, TxnRef,
 };
 use crate::shard::routing::IndexRef;
+use crate::storage::provisional::OWN_VERSION;
 
 /// The error at REPEATABLE READ for a row that cannot be locked.
 pub(super) const CHANGED_SINCE_SNAPSHOT: TxnError =
@@ -69,17 +70,30 @@ pub(super) struct Locked {
     pub(super) valid_to: Timestamp,
     /// Whether the row that the transaction's timestamp shows may have got another key.
     pub(super) is_moved: bool,
+    /// Whether the mode excludes all writers.
+    pub(super) excludes_writers: bool,
 }
 
 impl Locked {
     pub(super) fn new(
         shard: ShardId,
         place: IndexRef,
-        token: LockToken,
+        (mode, token): (LockMode, LockToken),
         seen: Option<Timestamp>,
     ) -> Self {
         let (purpose, valid_to) = (Purpose::Row, Timestamp::ZERO);
-        Self { shard, place, token, seen, purpose, valid_to, is_moved: false }
+        let excludes_writers = !mode.is_compatible(LockMode::NoKeyExclusive);
+        Self { shard, place, token, seen, purpose, valid_to, is_moved: false, excludes_writers }
+    }
+
+    /// Whether another transaction has written the row between this lock and a later one of the same key.
+    pub(super) fn was_lost_before(&self, later: &Self) -> bool {
+        let is_row = |lock: &Self| lock.seen.is_some_and(|seen| seen != OWN_VERSION);
+        self.excludes_writers
+            && !self.place.is_system()
+            && is_row(self)
+            && is_row(later)
+            && self.seen < later.seen
     }
 
     /// Returns the lock in the form in which its shard checks it.

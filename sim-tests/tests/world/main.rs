@@ -8,6 +8,7 @@ mod filler;
 mod gateways;
 mod idle;
 mod install;
+mod locks;
 mod lost;
 mod majority;
 mod memory;

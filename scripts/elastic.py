@@ -26,7 +26,7 @@ sys.dont_write_bytecode = True
 from nodes import BIN, command, prepared, until
 
 SETTINGS = "cluster.dead_after_sec = 5\n"
-VERSION = 3
+VERSION = 4
 PSQL = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1"]
 
 

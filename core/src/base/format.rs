@@ -31,8 +31,10 @@ impl ClusterVersion {
     /// Shards split, and followers serve stale reads. Adds [`RETIREMENT`], [`HASHES`], version 2 of [`TOPOLOGY`] and
     /// version 7 of [`COMMAND`].
     pub const SPLITS: Self = Self(3);
+    /// Shards merge. Adds version 2 of [`REPLICA`].
+    pub const MERGES: Self = Self(4);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::SPLITS;
+    pub const NEWEST: Self = Self::MERGES;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -91,7 +93,7 @@ formats! {
     /// The vote of a node in a group: `raft::Ballot`.
     VOTE: "vote", version 1, oldest 1;
     /// Follows the vote of a replica whose group has changed its members: `raft::ReplicaRecord`.
-    REPLICA: "replica", version 1, oldest 1;
+    REPLICA: "replica", version 2, oldest 1;
     /// The nodes of the cluster and the replicas of its shards: `shard::topology`.
     TOPOLOGY: "topology", version 2, oldest 1;
     /// The members of a group in a log entry: `raft::Membership`.

@@ -106,6 +106,6 @@ mod tests {
     fn large_needs_share_what_small_ones_leave() {
         assert_eq!(fair_shares(100, &[500, 10, 60, 20]), [35, 10, 35, 20]);
         assert_eq!(fair_shares(100, &[30, 10]), [60, 40]);
-        assert_eq!(fair_shares(100, &[]), []);
+        assert!(fair_shares(100, &[]).is_empty());
     }
 }

@@ -18,6 +18,7 @@ use super::identity::Identity;
 use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
+use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, ShardId};
 use crate::bug;
 use crate::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
@@ -59,7 +60,7 @@ impl LocalReplicas {
 
 /// Returns the records that remove a replica.
 pub(super) fn tombstone(ballot: Ballot, since: u64) -> Vec<LogRecord> {
-    let record = ReplicaRecord { since, is_removed: true, members: None };
+    let record = ReplicaRecord { since, is_removed: true, ..ReplicaRecord::default() };
     vec![LogRecord::GroupRemoved, LogRecord::Vote(record.with_vote(ballot))]
 }
 
@@ -128,7 +129,10 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     let shared = Rc::clone(shared);
     shared.step.clone().spawn_detached(async move {
         let ballot = Ballot { term, node: leader, committed: true };
-        let record = ReplicaRecord { since: membership.index, ..ReplicaRecord::default() };
+        let since_term =
+            if topology.version < ClusterVersion::MERGES { 0 } else { membership.term };
+        let record =
+            ReplicaRecord { since: membership.index, since_term, ..ReplicaRecord::default() };
         let suspect = LogRecord::Suspect { damaged: false, vote_lost: false, lost_to: None };
         let vote = LogRecord::Vote(record.with_vote(ballot));
         drop_store(&shared, shard).await;

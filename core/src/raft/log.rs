@@ -312,6 +312,12 @@ impl LogHandle {
         self.0.record.borrow().since
     }
 
+    /// The position of that membership, if its term is known.
+    pub(super) fn since_position(&self) -> Option<LogPosition> {
+        let ReplicaRecord { since: index, since_term: term, .. } = *self.0.record.borrow();
+        (0 < term).then_some(LogPosition { term, index })
+    }
+
     /// Whether the log has not reached the membership for which the replica was created.
     pub(super) fn is_new(&self) -> bool {
         // B89: a new replica votes with an empty log.

@@ -71,9 +71,9 @@ impl RaftGroup {
                 let response = raft.pre_vote(convert::vote_rpc(ask)).await.ok()?;
                 Some(convert::vote_reply(&response))
             }
-            // The short log of a new replica lacks the entries that the node has acknowledged before.
-            RaftRequest::LogEnd if self.inner().log.is_new() => Some(RaftReply::Refused),
-            RaftRequest::LogEnd => Some(RaftReply::LogEnd(self.log_end())),
+            RaftRequest::LogEnd => {
+                Some(self.reported_log_end().map_or(RaftReply::Refused, RaftReply::LogEnd))
+            }
             RaftRequest::Transfer { ballot, to, last_log } => {
                 if ballot.node != from || !ballot.committed {
                     return None;

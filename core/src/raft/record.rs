@@ -12,8 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::message::{Ballot, StoredMembership};
-use crate::base::codec::{CodecError, from_versioned, split_version, to_versioned};
-use crate::base::format;
+use crate::base::codec::{CodecError, from_postcard, split_version, to_versioned};
+use crate::base::format::{self, Format};
 
 /// The history of a node's replica. The default is that of a replica that `init` has created.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -24,6 +24,8 @@ pub struct ReplicaRecord {
     pub is_removed: bool,
     /// The members at the last flush or snapshot, for a start without the store. `None` for those of `init`.
     pub members: Option<StoredMembership>,
+    /// The term of the entry at `since`. 0 if it is not known: version 1 of the record lacks it.
+    pub since_term: u64,
 }
 
 impl ReplicaRecord {
@@ -32,7 +34,15 @@ impl ReplicaRecord {
         if *self == Self::default() {
             return ballot.to_bytes();
         }
-        [ballot.to_bytes(), to_versioned(format::REPLICA, self)].concat().into()
+        let Self { since, is_removed, members, since_term } = self;
+        let record = match since_term {
+            0 => to_versioned(
+                Format { version: 1, ..format::REPLICA },
+                &(since, is_removed, members),
+            ),
+            _ => to_versioned(format::REPLICA, self),
+        };
+        [ballot.to_bytes(), record].concat().into()
     }
 
     /// Decodes the output of [`Self::with_vote`].
@@ -43,9 +53,16 @@ impl ReplicaRecord {
     pub fn from_vote(bytes: &[u8]) -> Result<(Ballot, Self), CodecError> {
         let (ballot, rest) = postcard::take_from_bytes(split_version(format::VOTE, bytes)?.1)
             .map_err(|_| CodecError::Malformed("not a vote"))?;
-        match rest {
-            [] => Ok((ballot, Self::default())),
-            record => Ok((ballot, from_versioned(format::REPLICA, record)?)),
+        if rest.is_empty() {
+            return Ok((ballot, Self::default()));
         }
+        let record = match split_version(format::REPLICA, rest)? {
+            (1, fields) => {
+                let (since, is_removed, members) = from_postcard(fields)?;
+                Self { since, is_removed, members, since_term: 0 }
+            }
+            (_, fields) => from_postcard(fields)?,
+        };
+        Ok((ballot, record))
     }
 }

@@ -36,8 +36,17 @@ use crate::bug;
 use crate::storage::log::LogPosition;
 
 impl RaftGroup {
-    /// Returns the end of this replica's log, as the reply to a peer's request.
-    pub(super) fn log_end(&self) -> LogEnd {
+    /// Returns the reply to a peer's survey. The log of a new replica lacks what an earlier replica of this node has
+    /// acknowledged. All of that precedes the committed membership for which it was created, so it reports that position.
+    pub(super) fn reported_log_end(&self) -> Option<LogEnd> {
+        let (log, mut end) = (&self.inner().log, self.log_end());
+        if log.is_new() {
+            end.last_log = end.last_log.max(Some(log.since_position()?));
+        }
+        Some(end)
+    }
+
+    fn log_end(&self) -> LogEnd {
         let term = self.leads();
         let log = self.inner().log.borrow();
         LogEnd {

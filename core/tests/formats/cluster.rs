@@ -81,11 +81,16 @@ pub fn split() -> Split {
     Split { parent: ShardId(1), children: [(ShardId(2), low), (ShardId(3), high)] }
 }
 
-pub fn cases() -> [Case; 9] {
+/// Version 2 has the term of the membership.
+fn replica(version: u8) -> (Ballot, ReplicaRecord) {
     let position = Some(LogPosition { term: 3, index: 1_000 });
-    let stored = Some(StoredMembership { position, membership: membership() });
-    let replica = ReplicaRecord { since: 900, is_removed: true, members: stored };
+    let members = Some(StoredMembership { position, membership: membership() });
+    let since_term = if version < 2 { 0 } else { 2 };
     let vote = Ballot { term: 3, node: NodeId::machine(2), committed: true };
+    (vote, ReplicaRecord { since: 900, is_removed: true, members, since_term })
+}
+
+pub fn cases() -> [Case; 9] {
     [
         versioned(format::NODE_ID, NodeId::machine(2)),
         versioned(format::INCARNATION, Incarnation(300)),
@@ -116,11 +121,15 @@ pub fn cases() -> [Case; 9] {
             },
         ),
         versioned(format::HASHES, (split().children[1].1, true)),
-        case(
-            format::REPLICA,
-            (vote, replica),
-            |(vote, replica)| replica.with_vote(*vote).to_vec(),
-            ReplicaRecord::from_vote,
-        ),
+        Case {
+            format: format::REPLICA,
+            encode: Box::new(|| replica(2).1.with_vote(replica(2).0).to_vec()),
+            check: Box::new(|version, bytes| match ReplicaRecord::from_vote(bytes) {
+                Ok(found) if found == replica(version) && found.1.with_vote(found.0) == bytes => {
+                    Ok(())
+                }
+                other => Err(format!("{other:?}")),
+            }),
+        },
     ]
 }

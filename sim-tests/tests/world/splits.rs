@@ -251,14 +251,8 @@ fn a_check_of_the_replicas_follows_splits_and_moves() {
     }
 }
 
-/// Seed 50000033. The election needs a reply of the voter that has no replica.
-#[test]
-fn a_child_elects_a_leader_if_one_voter_has_missed_the_split_and_one_has_a_damaged_log() {
-    let world = &mut one_shard(3, |_| ());
-    strike(world, Fault::Crash(n(3), HOUR));
-    world.run_for(2 * SECOND);
-    split_all(world, 1);
-    Puppet::at(world, 1).run(world, &TABLE.replace("200", "2000"));
+/// Cuts the power of n1, and damages the log of a child on n2. Then all nodes start.
+fn damage_a_child(world: &mut World) {
     strike(world, Fault::Crash(n(1), HOUR));
     let is_damaged = (0..20).any(|_| {
         strike(world, Fault::Flip(n(2), SECOND / 10));
@@ -269,6 +263,35 @@ fn a_child_elects_a_leader_if_one_voter_has_missed_the_split_and_one_has_a_damag
     assert!(is_damaged);
     world.heal();
     until(world, "no SQL", |world| world.hosts().values().all(|host| host.serving));
+}
+
+fn split_without_n3(configure: impl FnOnce(&mut Cluster)) -> World {
+    let mut world = one_shard(3, configure);
+    strike(&mut world, Fault::Crash(n(3), HOUR));
+    world.run_for(2 * SECOND);
+    split_all(&mut world, 1);
+    Puppet::at(&mut world, 1).run(&mut world, &TABLE.replace("200", "2000"));
+    world
+}
+
+/// Seed 50000033. The election needs a reply of the voter that has no replica.
+#[test]
+fn a_child_elects_a_leader_if_one_voter_has_missed_the_split_and_one_has_a_damaged_log() {
+    let world = &mut split_without_n3(|_| ());
+    damage_a_child(world);
     until(world, "a child has no leader", |world| converged::check(world).is_ok());
     assert_eq!(Puppet::at(world, 3).ask(world, SUMS), "2000|2001000");
+}
+
+/// Seed 50000150. The election needs a reply of the voter whose snapshot has not arrived.
+#[test]
+fn a_child_elects_a_leader_if_one_voter_has_an_empty_replica_and_one_has_a_damaged_log() {
+    let world = &mut split_without_n3(|cluster| cluster.config.tuning.snapshot_bytes_per_s = 1);
+    world.heal();
+    until(world, "n3 has no empty replicas", |world| {
+        let groups = world.hosts()[&n(3)].node.iter().flat_map(|node| node.raft_status());
+        groups.filter(|(_, status)| 0 < status.since && status.last_log.is_none()).count() == 2
+    });
+    damage_a_child(world);
+    assert_eq!(Puppet::at(world, 1).ask(world, SUMS), "2000|2001000");
 }

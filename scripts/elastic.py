@@ -4,7 +4,7 @@
     SHARDFORGE_BIN=… scripts/elastic.py NAME [SCALE]
 
 grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses its disk and returns, one dies; two are removed
-split      one shard on three nodes is split by command
+split      one shard on three nodes is split by command; its parts merge again if they are small
 minority   two of three nodes stop, and the third one is read-only
 mistakes   a new cluster at the address of a member, and a directory of another cluster, are refused
 recover    three of five nodes are lost, and the other two become a new cluster
@@ -190,6 +190,12 @@ def split(scale):
                 assert f"split shard=s{shard}" in operate(nodes[1], "shard", "split", shard)
                 time.sleep(2)
         assert "no such shard" in operate(nodes[1], "shard", "split", 9, code=1)
+        if scale <= 4:
+            sql(nodes[0], "vacuum")
+            for shards, child in ((4, 5), "s6:0-32767"), ((3, 6), "s7:0-65535"):
+                with load.phase(f"{shards} merge"):
+                    assert f"into={child}" in operate(nodes[1], "shard", "merge", *shards)
+                    time.sleep(2)
         assert sql(nodes[2], "select count(*) from pgbench_accounts") == str(100_000 * scale)
         load.check()
 

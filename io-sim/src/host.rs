@@ -61,6 +61,8 @@ pub struct Host {
     pub truth: Mono,
     /// The number of frames sent to other nodes, over all incarnations.
     pub frames_sent: u64,
+    /// The messages in these frames, and their bytes.
+    pub messages_sent: (u64, u64),
     /// Votes granted in this incarnation.
     pub granted: Vec<(ShardId, Ballot)>,
     /// Added to the time that the stores take to install a chunk of a snapshot.
@@ -106,6 +108,7 @@ impl Host {
             halted: None,
             truth: Mono::ZERO,
             frames_sent: 0,
+            messages_sent: (0, 0),
             granted: Vec::new(),
             install_time: Duration::ZERO,
             answers: BTreeMap::new(),

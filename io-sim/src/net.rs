@@ -1,8 +1,9 @@
 //! The simulated network between nodes and to clients: latency, loss, duplication, reordering and partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
 
@@ -36,6 +37,8 @@ pub struct Net {
     clients_cut: BTreeSet<NodeId>,
     /// A node that receives all frames later, and the delay.
     pub(crate) slow_receiver: Option<(NodeId, Duration)>,
+    /// Encoded messages that the next frame from one node to another also carries, as if they had been delayed.
+    pub delayed: BTreeMap<(NodeId, NodeId), Vec<Bytes>>,
     /// The number of frames that were sent, including lost ones.
     pub sent: u64,
     /// The number of frames that were lost.

@@ -90,10 +90,14 @@ impl World {
         }
     }
 
-    fn send_frame(&mut self, from: NodeId, to: NodeId, frame: PeerFrame) {
+    fn send_frame(&mut self, from: NodeId, to: NodeId, mut frame: PeerFrame) {
+        frame.messages.extend(self.net.delayed.remove(&(from, to)).into_iter().flatten());
         if let Some(host) = self.hosts.get_mut(&from) {
             host.note_grants(&frame);
             host.frames_sent += 1;
+            host.messages_sent.0 += frame.messages.len() as u64;
+            host.messages_sent.1 +=
+                frame.messages.iter().map(|message| message.len() as u64).sum::<u64>();
         }
         let late = self.net.lateness(&mut self.late_rng);
         let arrivals = self.net.send(&mut self.net_rng, from, to);

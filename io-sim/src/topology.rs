@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::NodeId;
-use shardforge_core::node::admin::SplitShard;
+use shardforge_core::base::id::ShardId;
+use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{
     CancelRemoval, Finalize, OperatorRequest, RemoveNode, SetFactor,
 };
+use shardforge_core::node::admin::{MergeShards, SplitShard};
 use shardforge_core::shard::topology::{NodeState, Topology};
 use shardforge_core::storage::memory::MemoryStores;
 
@@ -37,6 +39,8 @@ pub enum Change {
     Finalize,
     /// An operator splits the data shard that has the first hash. The second one is the border, if it lies inside.
     Split(u16, u16),
+    /// An operator merges the data shard that has this hash with its upper neighbour, or else with the lower one.
+    Merge(u16),
 }
 
 impl fmt::Display for Change {
@@ -49,6 +53,7 @@ impl fmt::Display for Change {
             Self::Destroy(id, _) => write!(f, "{id} loses its disk"),
             Self::Install(id, version) => write!(f, "{id} gets the program for version {version}"),
             Self::Split(hash, _) => write!(f, "an operator splits the shard of hash {hash}"),
+            Self::Merge(hash) => write!(f, "an operator merges the shard of hash {hash}"),
             Self::Finalize => write!(f, "an operator finalizes the version"),
         }
     }
@@ -79,6 +84,7 @@ impl World {
             Change::Keep(id) => self.ask_any(CancelRemoval(id.machine_number())),
             Change::Factor(factor) => self.ask_any(SetFactor(factor)),
             Change::Split(hash, border) => self.split(hash, border),
+            Change::Merge(hash) => self.merge(hash),
             Change::Finalize => self.ask_any(Finalize::default()),
             Change::Destroy(id, down) => self.destroy(id, down),
             Change::Install(id, version) => {
@@ -108,17 +114,28 @@ impl World {
         }
     }
 
-    fn split(&mut self, hash: u16, border: u16) {
-        let topology = self.topology();
-        let found = topology.data_shards().find_map(|(shard, _)| {
+    fn shard_of(&self, hash: u16) -> Option<(ShardId, HashRange)> {
+        self.topology().data_shards().find_map(|(shard, _)| {
             let mut nodes = self.hosts.values().flat_map(|host| &host.node);
             Some((
                 shard,
                 nodes.find_map(|node| node.hashes(shard)).filter(|hashes| hashes.contains(hash))?,
             ))
-        });
-        if let Some((shard, hashes)) = found {
+        })
+    }
+
+    fn split(&mut self, hash: u16, border: u16) {
+        if let Some((shard, hashes)) = self.shard_of(hash) {
             self.ask_any(SplitShard { shard, border: hashes.divided(border).map(|_| border) });
+        }
+    }
+
+    fn merge(&mut self, hash: u16) {
+        if let Some((shard, hashes)) = self.shard_of(hash)
+            && let Some(beside) = hashes.last.checked_add(1).or(hashes.first.checked_sub(1))
+            && let Some((neighbour, _)) = self.shard_of(beside)
+        {
+            self.ask_any(MergeShards([shard, neighbour]));
         }
     }
 

@@ -100,6 +100,8 @@ pub const BUGS: &[Bug] = &[
     may(100, "the lock of a removed key in a retired shard is not checked"),
     may(101, "a transaction commits below a closed timestamp"),
     may(102, "a follower ignores intents"),
+    may(103, "a merged shard lacks the intents of one parent"),
+    may(104, "a merge copies rows that a parent has not trimmed"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -353,11 +353,13 @@ fn attack(
     }
     let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
     // With slow flushes a split takes seconds, and one runs at a time. Each further one renews the time limit.
+    let progress =
+        |world: &World| (world.topology().splits.len(), world.topology().merges.last_child);
     for _ in 0..splits::AUTOMATIC_MAX {
-        let begun = world.topology().splits.len();
+        let begun = progress(world);
         let is_done =
             wait(world, |world| !converged::check(world).is_err_and(|found| slow(&found)));
-        if is_done || begun == world.topology().splits.len() {
+        if is_done || begun == progress(world) {
             break;
         }
     }

@@ -31,7 +31,8 @@ impl ClusterVersion {
     /// Shards split, and followers serve stale reads. Adds [`RETIREMENT`], [`HASHES`], version 2 of [`TOPOLOGY`] and
     /// version 7 of [`COMMAND`].
     pub const SPLITS: Self = Self(3);
-    /// Shards merge. Adds version 2 of [`REPLICA`].
+    /// Shards merge, and idle groups are quiet. Adds [`FREEZE`], version 2 of [`REPLICA`], version 3 of [`TOPOLOGY`] and
+    /// version 8 of [`COMMAND`].
     pub const MERGES: Self = Self(4);
     /// The newest version that this program supports.
     pub const NEWEST: Self = Self::MERGES;
@@ -95,11 +96,11 @@ formats! {
     /// Follows the vote of a replica whose group has changed its members: `raft::ReplicaRecord`.
     REPLICA: "replica", version 2, oldest 1;
     /// The nodes of the cluster and the replicas of its shards: `shard::topology`.
-    TOPOLOGY: "topology", version 2, oldest 1;
+    TOPOLOGY: "topology", version 3, oldest 1;
     /// The members of a group in a log entry: `raft::Membership`.
     MEMBERSHIP: "membership", version 1, oldest 1;
     /// A shard's command in a log entry: `replica::command`.
-    COMMAND: "command", version 7, oldest 2;
+    COMMAND: "command", version 8, oldest 2;
 
     /// The position of the last applied log entry, in a shard's store.
     APPLIED_POSITION: "applied-position", version 1, oldest 1;
@@ -117,7 +118,9 @@ formats! {
     THRESHOLD: "threshold", version 1, oldest 1;
     /// The split of a shard, in its store: `replica::machine::Retirement`.
     RETIREMENT: "retirement", version 1, oldest 1;
-    /// The hashes of a shard that a split has created, and whether its store still contains rows of other hashes.
+    /// The merge for which a shard is frozen, in its store: `replica::machine::Freeze`.
+    FREEZE: "freeze", version 1, oldest 1;
+    /// The hashes of a shard that a split or a merge has created, and whether its store still contains rows of other hashes.
     HASHES: "hashes", version 1, oldest 1;
     /// A transaction that has written to a shard before its commit: `replica::spill::SpillRecord`.
     SPILL: "spill", version 1, oldest 1;

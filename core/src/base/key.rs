@@ -140,6 +140,11 @@ impl HashRange {
         self.first <= other.last && other.first <= self.last
     }
 
+    /// Returns the hashes that are in both intervals. If there are none, the result contains no hash.
+    pub fn common(self, other: Self) -> Self {
+        Self { first: self.first.max(other.first), last: self.last.min(other.last) }
+    }
+
     /// Returns the part below `border` and the rest, or `None` if one of them is empty.
     pub fn divided(self, border: u16) -> Option<[Self; 2]> {
         let is_inside = self.first < border && border <= self.last;

@@ -8,7 +8,7 @@ use super::effect::LogLevel;
 use super::message::PeerMessage;
 use super::shared::Shared;
 use super::{budgets, fences, join, leaders, monitor, moves, topology};
-use super::{closing, oversize, split};
+use super::{closing, merge, oversize, quiet, split, undersize};
 use crate::base::id::NodeId;
 use crate::recovery::health::HEALTH_EVERY;
 
@@ -22,6 +22,8 @@ pub(super) fn start(shared: &Rc<Shared>) {
     shared.step.spawn_detached(topology::maintain(Rc::clone(shared)));
     shared.step.spawn_detached(closing::run(Rc::clone(shared)));
     shared.step.spawn_detached(oversize::watch(Rc::clone(shared)));
+    shared.step.spawn_detached(undersize::watch(Rc::clone(shared)));
+    shared.step.spawn_detached(quiet::run(Rc::clone(shared)));
 }
 
 /// Sends `Hello` to all addresses and nodes that have not answered with their own in this incarnation. A node without a
@@ -58,6 +60,7 @@ async fn send_heartbeats(shared: Rc<Shared>) {
             log_notifications(&shared);
             collector.check(&shared);
             split::check(&shared);
+            merge::check(&shared);
             moves::check(&shared);
             leaders::check(&shared);
         }

@@ -155,6 +155,8 @@ pub enum PeerMessage {
     },
     /// Interrupts a session of the receiver.
     Interrupt(InterruptOrder),
+    /// The sender is the quiet leader of these shards in these terms. This needs [`ClusterVersion::MERGES`].
+    Quiet(Vec<(ShardId, u64)>),
 }
 
 impl PeerMessage {

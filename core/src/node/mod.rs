@@ -7,6 +7,8 @@
 //! - `found`, `membership`, `identity`: creation of a cluster, its members, their durable records
 //! - `topology`, `join`, `moves`, `replicas`, `leaders`: changes of the nodes, the replicas and the leaders
 //! - `split`, `oversize`: splits of shards, and their causes
+//! - `merge`, `undersize`: merges of shards, and their causes; `newborn`: the replicas that both create
+//! - `quiet`: one message instead of the heartbeats of idle groups
 //! - `closing`: closed timestamps for stale reads
 //! - `host`: one shard's replica with its store, Raft group and state machine
 //! - `duties`, `budgets`, `fences`, `collect`, `places`: periodic tasks
@@ -35,9 +37,11 @@ pub mod input;
 mod join;
 mod leaders;
 mod membership;
+mod merge;
 pub mod message;
 mod monitor;
 mod moves;
+mod newborn;
 #[expect(clippy::module_inception, reason = "the file contains the type `Node`")]
 pub mod node;
 mod outbox;
@@ -45,6 +49,7 @@ mod oversize;
 mod peers;
 mod places;
 mod questions;
+mod quiet;
 pub mod repair;
 mod replicas;
 pub mod salvage;
@@ -53,6 +58,7 @@ mod sessions;
 mod shared;
 mod split;
 mod topology;
+mod undersize;
 mod window;
 mod wiring;
 

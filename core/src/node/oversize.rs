@@ -147,6 +147,7 @@ fn divisible_hashes(
         {
             format!("a cluster has at most {DATA_SHARDS_MAX} shards")
         }
+        _ if topology.is_merging(shard) => "it is merging".to_owned(),
         _ if record.moving.is_some() => "its replicas are moving".to_owned(),
         _ if !record.has_majority(|node| reports.is_live(node)) => {
             "it has no running majority".to_owned()

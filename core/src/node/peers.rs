@@ -7,7 +7,7 @@ use super::effect::LogLevel;
 use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
-use super::{admin, found, join, leaders, repair, replicas, topology};
+use super::{admin, found, join, leaders, merge, quiet, repair, replicas, topology};
 use crate::base::format::PEER_MESSAGE;
 use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
 use crate::recovery::health::HealthReport;
@@ -61,6 +61,7 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
             // This node may lack the sender, or the sender may have removed it.
             Ok(PeerMessage::Topology(topology)) if cluster == ours => {
                 topology::adopt(shared, Rc::from(topology));
+                merge::check(shared);
             }
             Ok(_) if hello_only => {} // the other messages are valid within one cluster only
             Ok(message) => dispatch(shared, from, incarnation, message),
@@ -147,6 +148,7 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
             shared.send(from, &PeerMessage::StatusKnown { id, status });
         }
         PeerMessage::StatusKnown { id, status } => shared.status_requests.answered(id, status),
+        PeerMessage::Quiet(terms) => quiet::receive(shared, from, &terms),
         PeerMessage::Closed(report) => closing::receive(shared, from, *report),
         PeerMessage::SessionsWanted { id } => {
             let sessions = shared

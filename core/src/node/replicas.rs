@@ -35,6 +35,8 @@ pub(super) struct LocalReplicas {
     pub(super) are_open: Cell<bool>,
     /// Whether this node is adding another one to the topology.
     pub(super) is_admitting: Cell<bool>,
+    /// Whether a task continues the merges.
+    pub(super) is_merging: Cell<bool>,
     /// The last vote of each removed replica, and the index of the membership that has excluded it.
     tombstones: RefCell<BTreeMap<ShardId, (Ballot, u64)>>,
     /// The shards whose replica is being created or removed.
@@ -118,10 +120,10 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     let is_late = last.is_some_and(|(vote, since)| term < vote.term || membership.index <= since);
     let topology = shared.topology();
     // The replica of the parent is about to create this one, without a transfer of its rows.
-    let is_expected = topology
-        .splits
-        .iter()
-        .any(|split| split.ids().contains(&shard) && shared.host(split.parent).is_some());
+    let is_expected = topology.history().iter().any(|succession| {
+        succession.children().iter().any(|(child, _)| *child == shard)
+            && succession.parents().iter().all(|(parent, _)| shared.host(*parent).is_some())
+    });
     let is_possible = topology.shards.contains_key(&shard) && !is_expected && 0 < membership.index;
     if is_late || !is_possible || shared.host(shard).is_some() || !shared.replicas.begin(shard) {
         return;
@@ -188,8 +190,13 @@ pub(super) fn remove(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     }
 }
 
+/// Removes the replica of a shard that its children have replaced.
+pub(super) fn discard_retired(shared: &Rc<Shared>, host: Rc<ShardHost>) {
+    discard(shared, host, Ballot { term: 0, node: NodeId::default(), committed: false }, u64::MAX);
+}
+
 /// Removes a replica. Its tombstone keeps at least this vote, and refuses the orders up to the index `since`.
-pub(super) fn discard(shared: &Rc<Shared>, host: Rc<ShardHost>, least: Ballot, since: u64) {
+fn discard(shared: &Rc<Shared>, host: Rc<ShardHost>, least: Ballot, since: u64) {
     let shard = host.shard;
     if !shared.replicas.begin(shard) {
         return;

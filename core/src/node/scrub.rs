@@ -189,7 +189,9 @@ pub(super) async fn check(shared: &Rc<Shared>) -> Result<Vec<String>, SqlError> 
     while let Some((shard, repeats)) = open.pop_front() {
         let successors = cache.map().successors(shard);
         if successors[..] != [shard] {
-            open.extend(successors.into_iter().map(|child| (child, repeats)));
+            let is_new = |child: &ShardId| open.iter().all(|(other, _)| other != child);
+            let children: Vec<ShardId> = successors.into_iter().filter(is_new).collect();
+            open.extend(children.into_iter().map(|child| (child, repeats)));
             continue;
         }
         let before = shared.topology().shards.get(&shard).cloned();
@@ -199,9 +201,10 @@ pub(super) async fn check(shared: &Rc<Shared>) -> Result<Vec<String>, SqlError> 
         };
         let found = check_shard(shared, &source, shard, &nodes).await?;
         if !found.is_empty() && found.iter().all(|(_, what)| *what == NOT_CHECKED) {
-            // A move or a split may have removed the replica meanwhile.
+            // A move, a split or a merge may have removed the replica meanwhile.
             let now = topology::read(shared).await?;
             let is_changing = now.split_of(shard).is_some()
+                || now.is_merging(shard)
                 || now.shards.get(&shard).is_none_or(|record| {
                     record.moving.is_some() || Some(record) != before.as_ref()
                 });

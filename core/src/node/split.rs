@@ -9,7 +9,6 @@
 //!
 //! # Invariants
 //!
-//! * A replica of a child exists from the moment its vote is durable. Its store and the start of its log are durable before.
 //! * A node never copies a store over a child that it has, or has had.
 
 use std::rc::Rc;
@@ -18,28 +17,23 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::effect::LogLevel;
-use super::host::{self, ShardHost};
+use super::host::ShardHost;
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
-use super::{replicas, topology};
-use crate::base::id::{NodeId, ShardId};
+use super::{newborn, replicas, topology};
+use crate::base::id::ShardId;
 use crate::base::key::HashRange;
+use crate::shard::map::Succession;
 
-use crate::raft::{Ballot, RecoveredLog, ReplicaRecord};
 use crate::replica::machine::Retirement;
 use crate::replica::ports::StoreHandle;
-use crate::shard::split::Split;
+
 use crate::shard::topology::Topology;
-use crate::storage::log::LogRecord;
+
 use crate::storage::port::{StorageEffect, StorageError};
 
-/// Election timeouts for which only the leader of the parent tries to lead a child, because it has the locks.
-const HEAD_START: u32 = 5;
-/// How long the leader waits for a minority that has not created the children yet.
-const MINORITY_WAIT: Duration = Duration::from_secs(3);
 /// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Continues the split of a replica as soon as it has applied the retirement.
 pub(super) fn watch(shared: &Rc<Shared>, host: &ShardHost) {
@@ -89,12 +83,7 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
         }
     }
     if shared.topology().split_of(host.shard).is_some() && !is_running() {
-        replicas::discard(
-            shared,
-            Rc::clone(host),
-            Ballot { term: 0, node: NodeId::default(), committed: false },
-            u64::MAX,
-        );
+        replicas::discard_retired(shared, Rc::clone(host));
     }
 }
 
@@ -126,7 +115,7 @@ async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &R
         join_all(creations).await;
     }
     if let Some(source) = &*shared.txns.borrow() {
-        source.router().cache().retire(retirement.split);
+        source.router().cache().replace(Succession::Split(retirement.split));
     }
 }
 
@@ -153,50 +142,19 @@ async fn open_child(
     retirement: &Retirement,
     child: ShardId,
 ) {
-    let vote = Ballot { term: retirement.at.term + 1, node: NodeId::default(), committed: false };
-    let mut members = retirement.first_members();
-    // The size of a vote is limited.
-    members.membership.members.values_mut().for_each(|member| member.address.clear());
-    let record = ReplicaRecord { members: Some(members), ..ReplicaRecord::default() };
-    // Without the purge, a damaged store would be rebuilt from the empty log. The vote file may be durable before the log.
-    shared
-        .persist(child, vec![LogRecord::GroupRemoved, LogRecord::Purge { up_to: retirement.at }])
-        .await;
-    shared.persist(child, vec![LogRecord::Vote(record.with_vote(vote))]).await;
-    let log = RecoveredLog {
-        vote: Some(vote),
-        purged: Some(retirement.at),
-        record,
-        ..RecoveredLog::default()
-    };
-    let head_start = Duration::from_millis(shared.config.election_timeout_ms) * HEAD_START;
-    match host::open(shared, child, log, Some(head_start)).await {
-        Ok(host) => {
-            parent.replica.bequeath(retirement, &host.replica, vote.term);
-            if parent.group.leads().is_some() {
-                host.group.campaign();
-            }
-            shared.log(LogLevel::Info, format!("{child}: replica created from {}", parent.shard));
+    if let Some((host, term)) = newborn::open(shared, child, retirement.first_members()).await {
+        parent.replica.bequeath(retirement, &host.replica, term);
+        if parent.group.leads().is_some() {
+            host.group.campaign();
         }
-        Err(reason) => shared.halt(reason),
+        shared.log(LogLevel::Info, format!("{child}: replica created from {}", parent.shard));
     }
 }
 
 /// Completes a split in the topology, if a majority gets both children soon.
 async fn complete(shared: &Rc<Shared>, Retirement { split, members, .. }: &Retirement) {
-    let until = shared.step.now().mono + MINORITY_WAIT;
-    loop {
-        let (done, awaited): (Vec<NodeId>, Vec<NodeId>) =
-            members.members.keys().partition(|node| has_children(shared, **node, split));
-        let is_awaited =
-            awaited.iter().any(|node| shared.recovery.health.borrow().peer(*node).is_some());
-        let is_late = until <= shared.step.now().mono;
-        if members.is_quorum(&done.into_iter().collect()) && (is_late || !is_awaited) {
-            break;
-        } else if is_late {
-            return;
-        }
-        shared.step.sleep(POLL_EVERY).await;
+    if !newborn::await_majority(shared, members, &split.ids()).await {
+        return;
     }
     let replace = |topology: &mut Topology| {
         topology.complete_split(*split);
@@ -206,12 +164,4 @@ async fn complete(shared: &Rc<Shared>, Retirement { split, members, .. }: &Retir
         let [low, high] = split.ids();
         shared.log(LogLevel::Info, format!("{} was split into {low} and {high}", split.parent));
     }
-}
-
-fn has_children(shared: &Shared, node: NodeId, split: &Split) -> bool {
-    let health = shared.recovery.health.borrow();
-    split.ids().into_iter().all(|child| match node == shared.me() {
-        true => shared.host(child).is_some(),
-        false => health.peer(node).is_some_and(|report| report.replicas.contains_key(&child)),
-    })
 }

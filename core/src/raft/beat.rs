@@ -4,24 +4,42 @@
 //! Messages that a node sends to one peer at the same time travel in one frame. So a peer receives one frame
 //! from the node in each interval and returns one, however many groups the node leads.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+
+use futures_util::future::select;
+use openraft::ServerState;
 
 use super::group::RaftGroup;
 use crate::base::time::Mono;
 
 impl RaftGroup {
-    /// Starts a task that sends a heartbeat to the followers in every interval while this node leads.
+    /// Starts a task that sends a heartbeat to the followers in every interval while this node leads and is not quiet.
     pub(super) fn beat(&self) {
         let weak = Rc::downgrade(&self.0);
         let step = self.inner().step.clone();
         let every = Duration::from_millis(self.config().heartbeat_ms);
+        let (mut server, mut woken) = (self.0.server.clone(), self.0.activity.woken.subscribe());
         self.inner().step.spawn_detached(async move {
             loop {
                 step.sleep_until(next_heartbeat(step.now().mono, every)).await;
                 let Some(group) = weak.upgrade().map(Self) else { return };
-                if group.leads().is_some() && group.raft().trigger().heartbeat().await.is_err() {
-                    // The group has stopped.
+                woken.borrow_and_update();
+                let is_leader = server.borrow_and_update().state == ServerState::Leader;
+                let has_stopped = if !is_leader || group.0.activity.is_quiet() {
+                    drop(group);
+                    select(pin!(server.changed()), pin!(woken.changed()))
+                        .await
+                        .factor_first()
+                        .0
+                        .is_err()
+                } else {
+                    group.leads().is_some()
+                        && !group.is_pausing()
+                        && group.raft().trigger().heartbeat().await.is_err()
+                };
+                if has_stopped {
                     return;
                 }
             }
@@ -30,7 +48,7 @@ impl RaftGroup {
 }
 
 /// The time of the first heartbeat after `now`.
-fn next_heartbeat(now: Mono, every: Duration) -> Mono {
+pub fn next_heartbeat(now: Mono, every: Duration) -> Mono {
     let every = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX);
     Mono((now.0 / every + 1).saturating_mul(every))
 }

@@ -24,6 +24,7 @@ use super::machine::MachineAdapter;
 use super::message::StoredMembership;
 use super::network::{Network, Peers};
 use super::ports::{ApplyAnswer, Ports, RecoveredLog};
+use super::quiet::GroupActivity;
 use super::status::LeaderState;
 use super::types::{CommittedLeader, PositionCell, ProposalCloser, ProposedCommand, TypeConfig};
 use crate::base::border::PanicSite;
@@ -111,7 +112,8 @@ impl GroupConfig {
             // `keep` purges the log.
             max_in_snapshot_log_to_keep: u64::MAX,
             removed_leader_step_down: StepDownPolicy::Never,
-            quorum_loss_probe_interval: Some(3 * lease_ms),
+            // The module `quiet` pauses the heartbeats.
+            quorum_loss_probe_interval: None,
             enable_pre_vote: Some(true),
             // The disk of a follower may have lost entries. Send them again.
             allow_log_reversion: Some(true),
@@ -138,6 +140,7 @@ pub(super) struct Inner {
     pub(super) machine: MachineAdapter,
     pub(super) peers: Rc<Peers>,
     pub(super) gate: VoteGate,
+    pub(super) activity: GroupActivity,
     /// No election starts by itself before this time.
     pub(super) stands_from: Mono,
     pub(super) incoming: RefCell<Incoming>,
@@ -253,6 +256,7 @@ impl RaftGroup {
             peers,
             gate,
             incoming: RefCell::default(),
+            activity: GroupActivity::new(step.now().mono),
             void_term: Cell::new(None),
             last_reply: Cell::new(step.now()),
             leader: watch::channel(LeaderState::default()).0,
@@ -358,6 +362,12 @@ impl RaftGroup {
         let (responder, outcome) = OneshotResponder::<TypeConfig, _>::new_pair();
         self.register_proposal(term, outcome.closer());
         let turn = self.0.turns.lock().await;
+        let now = self.0.step.now().mono;
+        self.note_use(now);
+        if self.is_waking(now) {
+            // After a failure the proposal is refused.
+            let _ = Box::pin(self.read_index()).await;
+        }
         self.wait_for_room(term).await;
         let sent = self
             .raft()
@@ -417,6 +427,9 @@ impl RaftGroup {
     /// if the committed entries are not applied in time.
     pub async fn read_index(&self) -> Result<(), ReadError> {
         use openraft::errors::{LinearizableReadError, RaftError as OpenraftError};
+        if self.is_pausing() {
+            return Err(ReadError::NoQuorum);
+        }
         let asked = self.raft().get_read_log_id(openraft::ReadPolicy::ReadIndex).await;
         let (read, _) = asked.map_err(|e| match e {
             OpenraftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
@@ -499,7 +512,7 @@ impl RaftGroup {
         now < lease_end(sent, lease)
     }
 
-    fn is_sole_voter(&self) -> bool {
+    pub(super) fn is_sole_voter(&self) -> bool {
         let server = self.0.server.borrow();
         let sets = server.membership_config.membership().get_joint_config();
         !sets.is_empty()

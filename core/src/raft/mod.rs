@@ -40,6 +40,7 @@ pub mod message;
 mod network;
 mod operate;
 pub mod ports;
+mod quiet;
 mod receive;
 mod record;
 mod rest;
@@ -50,6 +51,7 @@ mod survey;
 mod transfer;
 mod types;
 
+pub use beat::next_heartbeat;
 pub use error::{ChangeError, ProposeError, RaftError, ReadError};
 pub use group::{GroupConfig, RaftGroup};
 pub use keep::LogBudget;

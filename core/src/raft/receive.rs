@@ -49,6 +49,7 @@ impl RaftGroup {
                 // sends its request.
                 if self.inner().log.borrow().vote().is_none_or(|vote| vote.term <= ballot.term) {
                     self.inner().gate.grant(self.inner().step.now().mono);
+                    self.inner().activity.follows_quietly.set(false);
                     self.inner().incoming.borrow_mut().drop_older(ballot.term);
                 }
                 if self.is_installing() {

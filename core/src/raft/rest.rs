@@ -14,6 +14,9 @@ use futures_util::future::{Either, select};
 use super::group::RaftGroup;
 use crate::base::time::Mono;
 
+/// A leader is notified when its term ends, so it rarely needs a check.
+const LEADER_CHECK: Duration = Duration::from_secs(60);
+
 impl RaftGroup {
     /// Starts a task that runs openraft's timer only while an election can start.
     pub(super) fn rest(&self) {
@@ -44,10 +47,14 @@ impl RaftGroup {
     fn quiet_until(&self, now: Mono) -> Mono {
         let shortest = Duration::from_millis(self.config().election_timeout_ms);
         if self.leads().is_some() {
-            return now + self.config().lease() + shortest;
+            return now + LEADER_CHECK;
         }
         // During an election the vote is not committed, and there is no lease to wait for.
         let follows = self.inner().log.borrow().vote().is_some_and(|vote| vote.committed);
-        if follows { self.inner().gate.heard_until() + shortest } else { Mono::ZERO }
+        if follows {
+            self.inner().gate.heard_until() + shortest + self.election_delay()
+        } else {
+            Mono::ZERO
+        }
     }
 }

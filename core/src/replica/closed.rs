@@ -55,7 +55,9 @@ impl Replica {
             bug!(self.config.faults, 101, Timestamp::ZERO, promised);
         let all = Span { start: Key::MIN, end: Key::from(vec![0xff; 8]) };
         let is_writing = self.latches.decided_in(&all, at).is_some();
-        self.confirm(term).await.ok().filter(|()| !is_writing)?;
+        // A look at the lease would keep an idle group awake.
+        self.ports.consensus.read_index().await.ok()?;
+        self.still(term).ok().filter(|()| !is_writing)?;
         Some(self.applied_index())
     }
 

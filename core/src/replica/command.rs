@@ -2,7 +2,7 @@
 //!
 //! One log entry holds one [`Command`]. Its parts come from requests that were proposed together. The leader
 //! evaluates them before it proposes the command. Applying a command checks only that the term is still that
-//! of the evaluation, and that the shard is not retired.
+//! of the evaluation, and that the shard is neither retired nor frozen.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, TableId, TxnId};
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
 use crate::raft::{ApplyEntry, ApplyPayload};
+use crate::shard::merge::Merge;
 use crate::shard::split::Split;
 use crate::storage::packed::PackedPairs;
 
@@ -135,6 +136,10 @@ pub enum Part {
     Topology(Bytes),
     /// Retires the shard. Later commands have no effect, and each replica creates replicas of the children.
     Retire(Split),
+    /// Freezes the shard for a merge, unless it has spilled transactions. Later commands other than `Thaw` have no effect.
+    Freeze(Merge),
+    /// Ends the freeze for a merge that was cancelled.
+    Thaw(Merge),
 }
 
 /// One version to write.
@@ -170,6 +175,8 @@ impl Part {
             | Self::Settle { .. }
             | Self::Scrub(_)
             | Self::Retire(_)
+            | Self::Freeze(_)
+            | Self::Thaw(_)
             | Self::RaiseThreshold { .. }
             | Self::RemovePlace { .. } => 64,
         }
@@ -181,6 +188,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         // Only a cluster that has finalized its version proposes the newer parts.
         let needed = |part: &Part| match part {
+            Part::Freeze(_) | Part::Thaw(_) => 8,
             Part::Retire(_) => 7,
             Part::Topology(_) => 6,
             _ => 5, // every cluster version has it

@@ -57,6 +57,9 @@ pub enum ReplicaError {
     /// The store waits for free space.
     #[error("disk full")]
     DiskFull,
+    /// The caller's own map has replaced the shard. No node sends this.
+    #[error("the shard was replaced")]
+    Replaced,
 }
 
 /// What a caller should do about a [`ReplicaError`].
@@ -79,7 +82,7 @@ impl ReplicaError {
     pub const fn disposition(&self) -> Disposition {
         match self {
             Self::NotLeader { .. } | Self::NotReady => Disposition::RetryElsewhere,
-            Self::Retired(_) => Disposition::RefreshMap,
+            Self::Retired(_) | Self::Replaced => Disposition::RefreshMap,
             Self::StillWaiting => Disposition::AskAgain,
             Self::WrongSchema
             | Self::LockTimeout

@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * After a leader has exported its locks, it serves nothing more in this term.
+//! * After a leader has passed on its locks, it serves nothing more in this term.
 //! * Only the leader of the very next term uses the locks. Any other leader in between may have written their keys.
 
 use std::cell::{Cell, RefCell};
@@ -36,6 +36,13 @@ impl Handover {
     pub(super) fn successor_in(&self, term: u64) -> Option<NodeId> {
         let (given, successor) = self.given.get();
         (given == term).then_some(successor)
+    }
+
+    /// Takes back a term that was given up, if no other replica has got its locks.
+    pub(super) fn resume(&self, term: u64) {
+        if self.successor_in(term).is_some() {
+            self.given.take();
+        }
     }
 }
 

@@ -130,6 +130,21 @@ impl Intents {
         self.transactions.is_empty() && self.committed.is_empty()
     }
 
+    /// Returns the records for the merge of two shards. A transaction that one of them has not settled is unsettled. Both may
+    /// have inherited the same part.
+    pub fn union(&self, other: &Self) -> Vec<(Timestamp, Rc<PreparedPart>)> {
+        let (mut parts, mut committed) = (BTreeMap::new(), BTreeMap::new());
+        for (at, unsettled) in self.transactions.iter().chain(&other.transactions) {
+            parts.extend(unsettled.parts.iter().map(|part| ((*at, part.piece), Rc::clone(part))));
+        }
+        for (at, part) in self.committed.iter().chain(&other.committed) {
+            if !self.transactions.contains_key(at) && !other.transactions.contains_key(at) {
+                committed.insert(*at, Rc::clone(part));
+            }
+        }
+        parts.into_iter().map(|((at, _), part)| (at, part)).chain(committed).collect()
+    }
+
     /// Returns the prepared transactions.
     pub fn prepared(&self) -> Vec<(Timestamp, TxnId)> {
         let all = self.transactions.iter();

@@ -39,8 +39,10 @@ use crate::storage::log::LogPosition;
 use crate::storage::port::{Family, WriteBatch, WriteOp};
 
 mod cluster;
+mod merge;
 mod split;
 
+pub use merge::Freeze;
 pub use split::Retirement;
 
 const APPLIED: &[u8] = b"applied";
@@ -74,7 +76,8 @@ struct Replicated {
     threshold: Timestamp,
     topology: Option<Rc<Topology>>,
     retirement: Option<Rc<Retirement>>,
-    /// Set if a split has created the shard.
+    freeze: Option<Rc<Freeze>>,
+    /// Set if a split or a merge has created the shard.
     inherited: Option<split::Inherited>,
 }
 
@@ -267,7 +270,7 @@ impl Machine {
             Ok(command) => command,
             Err(error) => panic!("{} cannot apply {:?}: {error}", self.shard, entry.position),
         };
-        if command.term != entry.position.term || self.state.borrow().retirement.is_some() {
+        if command.term != entry.position.term || !self.accepts(&command.parts) {
             return ApplyAnswer::NotApplied;
         }
         for part in command.parts {
@@ -328,6 +331,8 @@ impl Machine {
             Part::Spill { txn, at, change } => self.spill(txn, at, change, batch),
             Part::Topology(record) => self.replace_topology(record, batch),
             Part::Retire(split) => self.retire(split, batch),
+            Part::Freeze(merge) => self.freeze(merge, batch),
+            Part::Thaw(merge) => self.thaw(merge, batch),
         }
     }
 
@@ -474,6 +479,8 @@ impl Replicated {
                 state.topology = Some(Rc::new(Topology::decode(value)?));
             } else if key == split::RETIREMENT {
                 state.retirement = Some(Rc::new(from_versioned(format::RETIREMENT, value)?));
+            } else if key == merge::FREEZE {
+                state.freeze = Some(Rc::new(from_versioned(format::FREEZE, value)?));
             } else if key == split::HASHES {
                 state.inherited = Some(from_versioned(format::HASHES, value)?);
             } else if key == THRESHOLD {

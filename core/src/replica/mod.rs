@@ -41,6 +41,7 @@ mod leaf;
 pub mod liveness;
 pub mod lock;
 pub mod machine;
+mod merge;
 mod moves;
 pub mod newest;
 pub mod oracle;

@@ -150,8 +150,11 @@ impl Replica {
         part: Part,
         mut tail: Tail,
     ) -> Result<Answer<Result<(), ReplicaError>>, ReplicaError> {
-        // The locks that the leader has exported would not cover the part, and no part may follow `Retire` in its entry.
-        if self.handover.successor_in(term).is_some() && !matches!(part, Part::Retire(_)) {
+        // The locks that the leader has exported would not cover the part, and no part may follow the last one in its entry.
+        let is_last = matches!(part, Part::Retire(_) | Part::Freeze(_));
+        if self.handover.successor_in(term).is_some() && !is_last
+            || !self.ports.machine.accepts(std::slice::from_ref(&part))
+        {
             return Err(ReplicaError::NotReady);
         }
         let size = part.size();

@@ -430,6 +430,9 @@ impl Replica {
         if let Some(successor) = self.handover.successor_in(term) {
             return Err(ReplicaError::NotLeader { hint: Some(successor) });
         }
+        if self.ports.machine.frozen().is_some() {
+            return Err(ReplicaError::NotReady);
+        }
         let event = self.start_term(term);
         let until = self.ports.clock.now().mono + READY_WAIT;
         // Both ends of the wait lead to the same check.
@@ -439,7 +442,10 @@ impl Replica {
 
     fn serves(&self, term: u64) -> bool {
         let leader = self.leader.borrow();
-        leader.term == term && leader.serving && self.handover.successor_in(term).is_none()
+        leader.term == term
+            && leader.serving
+            && self.handover.successor_in(term).is_none()
+            && self.ports.machine.frozen().is_none()
     }
 
     /// Returns the error for a request that cannot be served here, with the probable leader. If this replica was
@@ -486,7 +492,7 @@ impl Replica {
 
     /// Replaces the leader's state by an empty one for `term`, unless it is of this term already. Requests that wait
     /// for the old state fail.
-    fn reset_leader(&self, term: u64) {
+    pub(super) fn reset_leader(&self, term: u64) {
         if self.leader.borrow().term == term {
             return;
         }

@@ -6,8 +6,7 @@
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 
-use super::map::ShardMap;
-use super::split::Split;
+use super::map::{ShardMap, Succession};
 use super::topology::{ShardRecord, Topology};
 use crate::base::id::{NodeId, ShardId};
 
@@ -29,27 +28,32 @@ impl ShardCache {
         self.map.borrow()
     }
 
-    /// Takes over the completed splits and the replicas of a topology. Removes the cached leaders that have no replica.
+    /// Takes over the history and the replicas of a topology. Removes the cached leaders that have no replica.
     pub fn follow(&self, topology: &Topology) {
-        let complete =
-            topology.splits.iter().filter(|split| !topology.shards.contains_key(&split.parent));
-        complete.for_each(|split| self.retire(*split));
-        let holders = |shard: ShardId| topology.shards.get(&shard).map(ShardRecord::holders);
+        topology.history().into_iter().for_each(|succession| self.replace(succession));
+        let holders = |shard: ShardId| {
+            let merge = topology.running_merge().filter(|merge| merge.child == shard);
+            topology
+                .shards
+                .get(&merge.map_or(shard, |merge| merge.parents[0].0))
+                .map(ShardRecord::holders)
+        };
         self.leaders
             .borrow_mut()
             .retain(|shard, leader| holders(*shard).is_none_or(|nodes| nodes.contains(leader)));
         self.map.borrow_mut().set_replicas(|shard| holders(shard).map(Vec::from_iter));
     }
 
-    /// Replaces a retired shard by its children. Its leader is their probable first one.
-    pub fn retire(&self, split: Split) {
-        if self.map().split_of(split.parent).is_some() {
+    /// Replaces retired shards by their children. The leader of a parent is their probable first one.
+    pub fn replace(&self, succession: Succession) {
+        let parents = succession.parents();
+        if self.map().is_retired(parents[0].0) || !self.map.borrow_mut().replace(succession) {
             return;
         }
-        self.map.borrow_mut().retire(split);
         let mut leaders = self.leaders.borrow_mut();
-        if let Some(leader) = leaders.remove(&split.parent) {
-            for child in split.ids() {
+        for (parent, _) in parents {
+            let Some(leader) = leaders.remove(&parent) else { continue };
+            for (child, _) in succession.children() {
                 leaders.entry(child).or_insert(leader);
             }
         }

@@ -4,12 +4,13 @@
 //!
 //! * The intervals of the data shards cover every hash exactly once.
 //! * Rows of system tables belong to `s0`, and `s0` owns nothing else.
-//! * The interval of a shard never changes. A split retires the shard, and creates two new ones.
+//! * The interval of a shard never changes. A split or a merge retires shards, and creates new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
+use super::merge::Merge;
 use super::routing::{IndexRef, Route};
 use super::split::Split;
 use crate::base::id::{Epoch, NodeId, SYSTEM_SHARD, ShardId};
@@ -31,11 +32,46 @@ pub struct ShardDescriptor {
     pub replicas: Vec<NodeId>,
 }
 
+/// A change that replaces shards by new ones.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Succession {
+    /// One shard by two.
+    Split(Split),
+    /// Two shards by one.
+    Merge(Merge),
+}
+
+/// Shards with their hashes, in the order of these.
+pub type Intervals = SmallVec<[(ShardId, HashRange); 2]>;
+
+impl Succession {
+    /// Returns the retired shards.
+    pub fn parents(&self) -> Intervals {
+        match self {
+            Self::Split(split) => smallvec![(split.parent, split.hashes())],
+            Self::Merge(merge) => merge.parents.into(),
+        }
+    }
+
+    /// Returns the new shards.
+    pub fn children(&self) -> Intervals {
+        match self {
+            Self::Split(split) => split.children.into(),
+            Self::Merge(merge) => smallvec![(merge.child, merge.hashes())],
+        }
+    }
+
+    /// Returns the lowest new id. It is above the ids of all earlier shards.
+    pub fn first_child(&self) -> ShardId {
+        self.children()[0].0
+    }
+}
+
 /// The system shard, the data shards in the order of their intervals, and the retired shards.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ShardMap {
     shards: Vec<ShardDescriptor>,
-    retired: BTreeMap<ShardId, Split>,
+    retired: BTreeMap<ShardId, Succession>,
     /// The number of data shards that `init` has created.
     initial: u32,
 }
@@ -60,25 +96,29 @@ impl ShardMap {
         Self { shards, retired: BTreeMap::new(), initial: data_shards }
     }
 
-    /// Replaces a shard by its children, which get its replicas. Does nothing if the shard is not in the map.
-    ///
-    /// # Panics
-    ///
-    /// If the children do not divide the shard's interval.
-    pub fn retire(&mut self, split: Split) {
-        let Some(at) = self.shards.iter().position(|shard| shard.id == split.parent) else {
-            return;
+    /// Replaces shards by their children, which get the replicas of the first one. Returns `false` and does nothing unless
+    /// the parents are neighbours in the map, and the children divide their hashes.
+    pub fn replace(&mut self, succession: Succession) -> bool {
+        let (parents, children) = (succession.parents(), succession.children());
+        let Some(at) = self.shards.iter().position(|shard| shard.id == parents[0].0) else {
+            return false;
         };
-        let ShardDescriptor { hashes, replicas, .. } = self.shards[at].clone();
-        let parts = split.children.map(|(_, hashes)| hashes);
-        assert!(0 < at && hashes.divided(parts[1].first) == Some(parts), "{split:?} of {hashes}");
-        let children = split.children.map(|(id, hashes)| ShardDescriptor {
-            id,
-            hashes,
-            replicas: replicas.clone(),
-        });
-        self.shards.splice(at..=at, children);
-        self.retired.insert(split.parent, split);
+        let present = self.shards[at..].iter().take(parents.len());
+        let has_gap = |pair: &[(ShardId, HashRange)]| {
+            let [(_, low), (_, high)] = [pair[0], pair[1]];
+            HashRange { last: high.last, ..low }.divided(high.first) != Some([low, high])
+        };
+        if at == 0
+            || !present.map(|shard| (shard.id, shard.hashes)).eq(parents.iter().copied())
+            || children.windows(2).any(has_gap)
+        {
+            return false;
+        }
+        let replicas = self.shards[at].replicas.clone();
+        let describe = |(id, hashes)| ShardDescriptor { id, hashes, replicas: replicas.clone() };
+        self.shards.splice(at..at + parents.len(), children.into_iter().map(describe));
+        self.retired.extend(parents.into_iter().map(|(id, _)| (id, succession)));
+        true
     }
 
     /// Replaces the replicas of each shard for which `replicas` returns some.
@@ -103,33 +143,45 @@ impl ShardMap {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
-    /// Returns the split that has retired a shard.
-    pub fn split_of(&self, id: ShardId) -> Option<Split> {
-        self.retired.get(&id).copied()
+    /// Whether a split or a merge has retired a shard.
+    pub fn is_retired(&self, id: ShardId) -> bool {
+        self.retired.contains_key(&id)
     }
 
     /// Returns the hashes of a shard, also of a retired one.
     pub fn hashes(&self, id: ShardId) -> Option<HashRange> {
-        self.split_of(id).map(|split| split.hashes()).or_else(|| Some(self.shard(id)?.hashes))
+        match self.retired.get(&id) {
+            Some(end) => Some(end.parents().into_iter().find(|(parent, _)| *parent == id)?.1),
+            None => Some(self.shard(id)?.hashes),
+        }
     }
 
-    /// Returns the shards that have the rows of a shard now, in the order of the map. An unknown shard is its own
-    /// successor.
+    /// Returns the shards that descend from a retired one, in the order of the map. They have its rows and its state of
+    /// transactions. After a merge and a split, some of them may have none of its hashes.
+    pub fn descendants(&self, id: ShardId) -> Intervals {
+        let (mut open, mut found) = (vec![id], BTreeSet::new());
+        while let Some(parent) = open.pop() {
+            let children = self.retired.get(&parent).into_iter().flat_map(Succession::children);
+            open.extend(children.map(|(child, _)| child).filter(|child| found.insert(*child)));
+        }
+        let present = self.shards.iter().filter(|shard| found.contains(&shard.id));
+        present.map(|shard| (shard.id, shard.hashes)).collect()
+    }
+
+    /// Returns the descendants of a retired shard. Any other shard is its own successor.
     pub fn successors(&self, id: ShardId) -> SmallVec<[ShardId; 1]> {
-        let Some(split) = self.retired.get(&id) else { return SmallVec::from_buf([id]) };
-        let inside = self.shards[1..].iter().filter(|shard| shard.hashes.overlaps(split.hashes()));
-        inside.map(|shard| shard.id).collect()
+        match self.is_retired(id) {
+            true => self.descendants(id).into_iter().map(|(shard, _)| shard).collect(),
+            false => SmallVec::from_buf([id]),
+        }
     }
 
-    /// Whether two shards are the same, or one descends from the other.
+    /// Whether two shards are the same, or one has taken over hashes of the other.
     pub fn are_related(&self, one: ShardId, other: ShardId) -> bool {
-        let contains = |ancestor, id| {
-            id != SYSTEM_SHARD
-                && self.split_of(ancestor).is_some_and(|split| {
-                    self.hashes(id).is_some_and(|hashes| hashes.overlaps(split.hashes()))
-                })
-        };
-        one == other || contains(one, other) || contains(other, one)
+        let hashes = |id| self.hashes(id).filter(|_| id != SYSTEM_SHARD);
+        one == other
+            || (self.is_retired(one) || self.is_retired(other))
+                && hashes(one).zip(hashes(other)).is_some_and(|(one, other)| one.overlaps(other))
     }
 
     /// Returns the shards that may have the rows of a request, in the order of the map.
@@ -163,7 +215,7 @@ mod tests {
     fn split(map: &mut ShardMap, parent: u32, border: u16, child: u32) {
         let [low, high] = map.hashes(ShardId(parent)).unwrap().divided(border).unwrap();
         let children = [(ShardId(child), low), (ShardId(child + 1), high)];
-        map.retire(Split { parent: ShardId(parent), children });
+        assert!(map.replace(Succession::Split(Split { parent: ShardId(parent), children })));
     }
 
     #[test]
@@ -207,12 +259,34 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "of 0 to 65535")]
+    fn only_neighbours_merge_and_all_later_shards_descend_from_both() {
+        let mut map = ShardMap::initial(3, &[NodeId::machine(1)]);
+        let mut merge = |ids: [u32; 2]| {
+            let parents = ids.map(|id| (ShardId(id), map.hashes(ShardId(id)).unwrap()));
+            map.replace(Succession::Merge(Merge { parents, child: ShardId(4) }))
+        };
+        assert_eq!(
+            [[1, 3], [2, 1], [0, 1], [1, 2], [2, 3]].map(&mut merge),
+            [false, false, false, true, false]
+        );
+        split(&mut map, 4, 9, 5);
+        assert_eq!(map.route(place(100), Route::All)[..], [5, 6, 3].map(ShardId));
+        assert_eq!(map.successors(ShardId(2))[..], [5, 6].map(ShardId));
+        assert_eq!(
+            [1, 3, 4, 5, 6].map(|id| map.are_related(ShardId(2), ShardId(id))),
+            [false, false, true, false, true]
+        );
+    }
+
+    #[test]
     fn a_gap_is_refused() {
         let children = [
             (ShardId(2), HashRange { first: 0, last: 5 }),
             (ShardId(3), HashRange { first: 7, last: u16::MAX }),
         ];
-        ShardMap::initial(1, &[]).retire(Split { parent: ShardId(1), children });
+        assert!(
+            !ShardMap::initial(1, &[])
+                .replace(Succession::Split(Split { parent: ShardId(1), children }))
+        );
     }
 }

@@ -5,6 +5,7 @@
 
 pub mod cache;
 pub mod map;
+pub mod merge;
 pub mod placement;
 pub mod routing;
 pub mod split;

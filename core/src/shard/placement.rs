@@ -47,6 +47,8 @@ pub struct Policy {
     pub shard_commits_max: u64,
     /// No shard is split without a command if there are so many data shards.
     pub shards_max: usize,
+    /// Two neighbours merge when they have been small and calm for so long. Zero turns this off.
+    pub merge_after: Duration,
 }
 
 impl Default for Policy {
@@ -59,6 +61,7 @@ impl Default for Policy {
             shard_bytes_max: 1 << 30,
             shard_commits_max: 2_500,
             shards_max: DATA_SHARDS_MAX as usize,
+            merge_after: Duration::from_hours(1),
         }
     }
 }
@@ -129,7 +132,7 @@ struct Planner<'a> {
     /// The number of replicas that each node is receiving.
     arrivals: BTreeMap<NodeId, usize>,
     /// The shards that must not move.
-    splitting: BTreeSet<ShardId>,
+    pinned: BTreeSet<ShardId>,
 }
 
 impl<'a> Planner<'a> {
@@ -138,8 +141,9 @@ impl<'a> Planner<'a> {
         let open = topology.in_state(NodeState::Active).filter(is_open).collect();
         let shards: Vec<ShardId> = topology.shards.keys().copied().collect();
         let (loads, arrivals) = Default::default();
-        let splitting = topology.running_splits().map(|split| split.parent).collect();
-        let mut planner = Self { topology, reports, policy, open, loads, arrivals, splitting };
+        let merging = topology.running_merge().into_iter().flat_map(|merge| merge.ids());
+        let pinned = topology.running_splits().map(|split| split.parent).chain(merging).collect();
+        let mut planner = Self { topology, reports, policy, open, loads, arrivals, pinned };
         shards.into_iter().for_each(|shard| planner.count(shard, true));
         planner
     }
@@ -180,7 +184,7 @@ impl<'a> Planner<'a> {
     fn begin(&mut self, shard: ShardId, to: Replicas) {
         let record = self.record(shard);
         if to == *record.target()
-            || self.splitting.contains(&shard)
+            || self.pinned.contains(&shard)
             || !record.has_majority(|node| self.reports.is_live(node))
         {
             return;
@@ -262,7 +266,7 @@ impl<'a> Planner<'a> {
     fn is_sound(&self, shard: ShardId) -> bool {
         let record = self.record(shard);
         record.moving.is_none()
-            && !self.splitting.contains(&shard)
+            && !self.pinned.contains(&shard)
             && record.settled.voters.iter().all(|node| self.reports.is_live(*node))
     }
 

@@ -16,6 +16,8 @@ use bytes::Bytes;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::map::Succession;
+use super::merge::Merges;
 use super::split::Split;
 use crate::base::codec::{CodecError, from_versioned, to_versioned};
 use crate::base::format::{self, ClusterVersion};
@@ -155,12 +157,16 @@ pub struct Topology {
     pub reserved: (u64, u32),
     /// All splits in the order in which they began. One is in progress while its parent is among the shards.
     pub splits: Vec<Split>,
+    /// The merges.
+    pub merges: Merges,
 }
 
 impl Topology {
     /// Encodes the topology.
     pub fn encode(&self) -> Bytes {
-        let version = format::TOPOLOGY.version - u8::from(self.version < ClusterVersion::SPLITS);
+        let lacking = [ClusterVersion::SPLITS, ClusterVersion::MERGES]
+            .map(|since| u8::from(self.version < since));
+        let version = format::TOPOLOGY.version - lacking.iter().sum::<u8>();
         to_versioned(format::Format { version, ..format::TOPOLOGY }, self)
     }
 
@@ -246,12 +252,25 @@ impl Topology {
         self.splits.iter().filter(|split| self.shards.contains_key(&split.parent))
     }
 
+    /// Returns the complete splits and the decided merges, each after those that have created its parents.
+    pub fn history(&self) -> Vec<Succession> {
+        let splits = self.splits.iter().filter(|split| !self.shards.contains_key(&split.parent));
+        let merges = self.merges.decided.iter().copied().map(Succession::Merge);
+        let mut all: Vec<_> = splits.copied().map(Succession::Split).chain(merges).collect();
+        all.sort_by_key(Succession::first_child);
+        all
+    }
+
+    /// Returns the lowest id above all that were given to a shard.
+    pub(super) fn unused_shard(&self) -> ShardId {
+        let used = self.splits.iter().flat_map(Split::ids).chain(self.shards.keys().copied());
+        ShardId(used.fold(self.merges.last_child, ShardId::max).0 + 1)
+    }
+
     /// Begins the split of a settled shard into these parts. It cannot be cancelled.
     pub fn begin_split(&mut self, parent: ShardId, [low, high]: [HashRange; 2]) -> Split {
-        let used = self.splits.iter().flat_map(Split::ids).chain(self.shards.keys().copied());
-        let ShardId(last) = used.max().unwrap_or_default();
-        let split =
-            Split { parent, children: [(ShardId(last + 1), low), (ShardId(last + 2), high)] };
+        let first = self.unused_shard();
+        let split = Split { parent, children: [(first, low), (ShardId(first.0 + 1), high)] };
         self.splits.push(split);
         split
     }
@@ -264,17 +283,19 @@ impl Topology {
     }
 }
 
-/// The number of fields of a topology. A cluster version without splits lacks the last one.
-const FIELDS: usize = 7;
+/// The number of fields of a topology. Older cluster versions lack the last ones.
+const FIELDS: usize = 8;
 
 impl Serialize for Topology {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { revision, version, factor, nodes, shards, reserved, splits } = self;
-        match *version < ClusterVersion::SPLITS {
-            true => (revision, version, factor, nodes, shards, reserved).serialize(serializer),
-            false => {
-                (revision, version, factor, nodes, shards, reserved, splits).serialize(serializer)
-            }
+        let Self { revision, version, factor, nodes, shards, reserved, splits, merges } = self;
+        if *version < ClusterVersion::SPLITS {
+            (revision, version, factor, nodes, shards, reserved).serialize(serializer)
+        } else if *version < ClusterVersion::MERGES {
+            (revision, version, factor, nodes, shards, reserved, splits).serialize(serializer)
+        } else {
+            (revision, version, factor, nodes, shards, reserved, splits, merges)
+                .serialize(serializer)
         }
     }
 }
@@ -304,6 +325,8 @@ impl<'de> Visitor<'de> for Fields {
         let (factor, nodes) = (next(&mut fields)?, next(&mut fields)?);
         let (shards, reserved) = (next(&mut fields)?, next(&mut fields)?);
         let splits = if version < ClusterVersion::SPLITS { Vec::new() } else { next(&mut fields)? };
-        Ok(Topology { revision, version, factor, nodes, shards, reserved, splits })
+        let merges =
+            if version < ClusterVersion::MERGES { Merges::default() } else { next(&mut fields)? };
+        Ok(Topology { revision, version, factor, nodes, shards, reserved, splits, merges })
     }
 }

@@ -74,7 +74,7 @@ impl TxnError {
             ReplicaError::Unknown => Self::Unknown,
             ReplicaError::DiskFull => Self::DiskFull("a store waits for free space".to_owned()),
             ReplicaError::TooOld => Self::TooOld,
-            ReplicaError::Retired(_) => Self::Retired,
+            ReplicaError::Retired(_) | ReplicaError::Replaced => Self::Retired,
             ReplicaError::NotLeader { .. }
             | ReplicaError::NotReady
             | ReplicaError::Refused(_)

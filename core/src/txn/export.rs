@@ -3,7 +3,7 @@
 //! # Format
 //!
 //! A block is a version byte and a sequence of keys and values, each after its length (varint). A key is the shard of `init`
-//! (4 bytes, big-endian) and the key of a row or an index entry. So a split changes no key. A value is a version (`mvcc::version`). In an
+//! (4 bytes, big-endian) and the key of a row or an index entry. So splits and merges change no key. A value is a version (`mvcc::version`). In an
 //! incremental backup an empty value marks a deleted row. Keys ascend within a block and from block to block.
 
 use bytes::Bytes;
@@ -16,13 +16,14 @@ use super::types::LockWait;
 use crate::base::codec::{CodecError, Reader, put_blob, put_varint, split_version};
 use crate::base::id::SYSTEM_SHARD;
 use crate::base::id::ShardId;
-use crate::base::key::{Key, Span};
+use crate::base::key::{HashRange, Key, Span};
 use crate::base::timestamp::Timestamp;
 use crate::base::{format, limit};
 use crate::mvcc::version;
 use crate::replica::request::StoredVersion;
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
 use crate::shard::routing::IndexRef;
+use crate::storage::garbage::belongs_to;
 
 /// A block ends with the row that reaches this size.
 pub const BLOCK_BYTES: usize = 1 << 20;
@@ -108,7 +109,7 @@ impl Transaction {
         Ok(block)
     }
 
-    /// Returns the first rows of a span in the successors of a shard, in key order, and the rest of the span.
+    /// Returns the first rows of a span with the hashes of a shard, in key order, and the rest of the span.
     async fn stored_rows(
         &self,
         shard: ShardId,
@@ -116,6 +117,7 @@ impl Transaction {
         span: &Span,
     ) -> Result<(Vec<(Key, StoredVersion)>, Option<Span>), TxnError> {
         let (at, txn, shards) = (self.timestamp().await?, self.as_ref(), self.successors([&shard]));
+        let hashes = self.source.router.cache().map().hashes(shard).unwrap_or(HashRange::ALL);
         let (lock, rows_max) = (LockMode::None, (1_024 / shards.len() as u32).max(16));
         let body = |wait| {
             RequestBody::Scan(ScanBody {
@@ -137,7 +139,9 @@ impl Transaction {
                 return Err(unexpected(&response));
             };
             rest = longer(rest, resume, false);
-            all.extend(rows);
+            all.extend(
+                rows.into_iter().filter(|(key, found)| belongs_to(hashes, &key.0, &found.value)),
+            );
             all.retain(|(key, _)| rest.as_ref().is_none_or(|rest| *key < rest.start));
         }
         all.sort_by(|a, b| a.0.cmp(&b.0));

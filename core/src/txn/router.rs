@@ -21,7 +21,8 @@ use crate::replica::request::{
     KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
 };
 use crate::shard::cache::ShardCache;
-use crate::shard::map::FIRST_EPOCH;
+use crate::shard::map::{FIRST_EPOCH, Succession};
+use crate::shard::split::Split;
 use crate::step::StepHandle;
 
 /// Time limit for one attempt. Longer than [`SLICE`], so that a request can wait for a lock.
@@ -122,9 +123,8 @@ impl Router {
         let request = Rc::new(request);
         let mut failures = 0;
         loop {
-            let split = self.cache.map().split_of(shard);
-            if let Some(split) = split {
-                return self.forward(split, &request.body, deadline).await;
+            if self.cache.map().is_retired(shard) {
+                return self.forward(shard, &request.body, deadline).await;
             }
             let now = self.clock.now().mono;
             let Some(to) = self.target(shard, failures) else {
@@ -155,9 +155,8 @@ impl Router {
                 }
                 Err(CallError::NotSent) => self.cache.forget_leader(shard, to),
                 Err(CallError::Refused(ReplicaError::Retired(split)))
-                    if split.parent == shard && self.cache.map().hashes(shard).is_some() =>
+                    if self.follow_split(shard, split) =>
                 {
-                    self.cache.retire(split);
                     continue;
                 }
                 Err(CallError::Refused(error)) => {
@@ -182,18 +181,26 @@ impl Router {
         }
     }
 
+    /// Adds the split in a shard's refusal to the map. Returns whether the map has retired the shard.
+    fn follow_split(&self, shard: ShardId, split: Split) -> bool {
+        if split.parent == shard {
+            self.cache.replace(Succession::Split(split));
+        }
+        self.cache.map().is_retired(shard)
+    }
+
     /// Whether a request may go to the wrong node. Short attempts at the only replica would just add to its load.
     fn must_guess(&self, shard: ShardId) -> bool {
         self.cache.leader(shard).is_none() && 1 < self.cache.replicas(shard).len()
     }
 
-    /// Waits until the map has a shard with replicas, or its split. Another node may have a newer topology.
+    /// Waits until the map has a shard with replicas, or its descendants. Another node may have a newer topology.
     pub(super) async fn await_shard(
         &self,
         shard: ShardId,
         deadline: Mono,
     ) -> Result<(), SendError> {
-        while self.cache.replicas(shard).is_empty() && self.cache.map().split_of(shard).is_none() {
+        while self.cache.replicas(shard).is_empty() && !self.cache.map().is_retired(shard) {
             if deadline <= self.clock.now().mono {
                 return Err(SendError::Unavailable);
             }

@@ -91,7 +91,9 @@ impl Transaction {
                 }
                 Ok(false) => return Err(pushed_too_often()),
                 Err(TxnError::Retired) => rest.extend(
-                    self.children(share.shard)?.map(|child| (share.part_for(child), Some(at))),
+                    self.descendants(share.shard)?
+                        .into_iter()
+                        .map(|child| (share.part_for(child), Some(at))),
                 ),
                 Err(error) => return Err(error),
             }
@@ -283,8 +285,11 @@ impl Transaction {
             };
             match self.append_batch(shard, place, &own, at).await {
                 Ok(is_stored) => refused.extend((!is_stored).then_some(hashes)),
-                Err(TxnError::Retired) => rest
-                    .extend(self.children(shard)?.map(|(child, hashes)| (child, hashes, Some(at)))),
+                Err(TxnError::Retired) => rest.extend(
+                    self.descendants(shard)?
+                        .into_iter()
+                        .map(|(child, own)| (child, own.common(hashes), Some(at))),
+                ),
                 Err(error) => return Err(error),
             }
         }

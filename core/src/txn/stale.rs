@@ -176,9 +176,7 @@ impl Transaction {
                 Some(Err(_)) | None => {}
             }
         }
-        if self.source.lacks_majority()
-            && self.source.router.cache().map().split_of(shard).is_none()
-        {
+        if self.source.lacks_majority() && !self.source.router.cache().map().is_retired(shard) {
             return Err(TxnError::Unavailable(format!(
                 "no replica of {shard} with this state is reachable"
             )));

@@ -1,12 +1,12 @@
-//! Requests for a shard that a split has retired.
+//! Requests for a shard that a split or a merge has retired.
 //!
 //! Read sets, locks, spills and the records of commits keep the ids of retired shards. A request about such state goes to
-//! both children, because each has a copy of it. A request that reads, locks or writes rows fails with
+//! all descendants, because each has a copy of it. A request that reads, locks or writes rows fails with
 //! [`TxnError::Retired`] instead. Its caller has the hashes, and routes it again.
 
 use std::collections::BTreeSet;
 
-use futures_util::future::{LocalBoxFuture, join};
+use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::error::TxnError;
 use super::router::{Repeat, Router, SendError};
@@ -18,9 +18,9 @@ use crate::bug;
 use crate::mvcc::read::packed_within;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{CommitOutcome, IngestBody, RequestBody, ShardResponse, SpillBody};
-use crate::shard::split::Split;
+use crate::shard::map::Intervals;
 
-/// Attempts of one operation. Each one fails only after the map has got a further split.
+/// Attempts of one operation. Each one fails only after the map has changed.
 pub(super) const REROUTES_MAX: usize = 1_024;
 
 type Answer = Result<ShardResponse, SendError>;
@@ -84,22 +84,23 @@ fn combined(low: Answer, high: Answer) -> Answer {
 }
 
 impl Router {
-    /// Sends a request for a retired shard to both its children.
+    /// Sends a request for a retired shard to all its descendants.
     pub(super) fn forward<'a>(
         &'a self,
-        split: Split,
+        shard: ShardId,
         body: &'a RequestBody,
         deadline: Mono,
     ) -> LocalBoxFuture<'a, Answer> {
+        let descendants = self.cache().map().descendants(shard);
         Box::pin(async move {
-            let [low, high] = split.children.map(|(child, hashes)| async move {
-                let part = part_for(body, hashes)
-                    .ok_or(SendError::Refused(ReplicaError::Retired(split)))?;
+            let sent = descendants.into_iter().map(|(child, hashes)| async move {
+                let part =
+                    part_for(body, hashes).ok_or(SendError::Refused(ReplicaError::Replaced))?;
                 self.send(child, part, Repeat::Freely, deadline).await
             });
-            let (low, high) = join(low, high).await;
-            // B98: the answer of one child counts for both.
-            bug!(self.faults, 98, low, combined(low, high))
+            // B98: the answer of one child counts for all.
+            let all = |low: Answer, high: Answer| bug!(self.faults, 98, low, combined(low, high));
+            join_all(sent).await.into_iter().reduce(all).unwrap_or(Err(SendError::Unavailable))
         })
     }
 }
@@ -114,9 +115,9 @@ impl Transaction {
         shards.into_iter().flat_map(|shard| map.successors(*shard)).collect()
     }
 
-    /// Returns the children of a shard whose request has failed with [`TxnError::Retired`].
-    pub(super) fn children(&self, shard: ShardId) -> Result<[(ShardId, HashRange); 2], TxnError> {
-        let split = self.source.router.cache().map().split_of(shard);
-        split.map(|split| split.children).ok_or(TxnError::Retired)
+    /// Returns the descendants of a shard whose request has failed with [`TxnError::Retired`].
+    pub(super) fn descendants(&self, shard: ShardId) -> Result<Intervals, TxnError> {
+        let descendants = self.source.router.cache().map().descendants(shard);
+        if descendants.is_empty() { Err(TxnError::Retired) } else { Ok(descendants) }
     }
 }

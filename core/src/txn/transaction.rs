@@ -432,8 +432,11 @@ impl Transaction {
                     Ok(ShardResponse::Unsearched(spans)) => drop(rest.splice(first.., spans)),
                     Ok(other) => return Err(unexpected(&other)),
                     Err(TxnError::Retired) => {
-                        shards
-                            .extend(self.children(shard)?.map(|(child, _)| (child, rest.clone())));
+                        shards.extend(
+                            self.descendants(shard)?
+                                .into_iter()
+                                .map(|(child, _)| (child, rest.clone())),
+                        );
                         break;
                     }
                     Err(error) => return Err(error),

@@ -9,7 +9,9 @@ use shardforge_core::base::id::{ClusterId, Incarnation, NodeId, ShardId};
 use shardforge_core::base::key::HashRange;
 use shardforge_core::node::identity::ClusterRecord;
 use shardforge_core::raft::{Ballot, ReplicaRecord, StoredMembership};
+use shardforge_core::replica::machine::Freeze;
 use shardforge_core::replica::machine::Retirement;
+use shardforge_core::shard::merge::{Merge, Merges};
 use shardforge_core::shard::split::Split;
 use shardforge_core::shard::topology::{
     Member, NodeRecord, NodeState, Replicas, ShardRecord, Topology,
@@ -18,7 +20,7 @@ use shardforge_core::sql::protocol::ScramVerifier;
 use shardforge_core::storage::log::LogPosition;
 
 use crate::Case;
-use crate::values::{case, membership, versioned};
+use crate::values::{membership, versioned};
 
 fn members() -> BTreeMap<NodeId, Member> {
     let member = |machine: u32| Member {
@@ -62,18 +64,32 @@ pub fn topology() -> Topology {
         shards: [(ShardId(1), ShardRecord { settled: settled.clone(), moving: None })].into(),
         reserved: (5, 4),
         splits: Vec::new(),
+        merges: Default::default(),
     };
     topology.begin_move(ShardId(1), Replicas { voters: settled.all(), ..Replicas::default() });
     topology
 }
 
-/// Version 2 has the splits.
+/// Version 2 has the splits, and version 3 the merges.
 fn topology_of(version: u8) -> Topology {
     let mut topology = topology();
     if 2 <= version {
         (topology.version, topology.splits) = (ClusterVersion::SPLITS, vec![split()]);
     }
+    if 3 <= version {
+        topology.version = ClusterVersion::MERGES;
+        topology.merges = Merges {
+            last_child: ShardId(4),
+            proposed: Some(merge()),
+            decided: vec![merge()],
+            obstacle: "late".to_owned(),
+        };
+    }
     topology
+}
+
+pub fn merge() -> Merge {
+    Merge { parents: split().children, child: ShardId(4) }
 }
 
 pub fn split() -> Split {
@@ -90,7 +106,7 @@ fn replica(version: u8) -> (Ballot, ReplicaRecord) {
     (vote, ReplicaRecord { since: 900, is_removed: true, members, since_term })
 }
 
-pub fn cases() -> [Case; 9] {
+pub fn cases() -> [Case; 10] {
     [
         versioned(format::NODE_ID, NodeId::machine(2)),
         versioned(format::INCARNATION, Incarnation(300)),
@@ -106,7 +122,7 @@ pub fn cases() -> [Case; 9] {
         versioned(format::PEERS, members()),
         Case {
             format: format::TOPOLOGY,
-            encode: Box::new(|| topology_of(2).encode().to_vec()),
+            encode: Box::new(|| topology_of(3).encode().to_vec()),
             check: Box::new(|version, bytes| match Topology::decode(bytes) {
                 Ok(found) if found == topology_of(version) && found.encode() == bytes => Ok(()),
                 other => Err(format!("{other:?}")),
@@ -116,6 +132,14 @@ pub fn cases() -> [Case; 9] {
             format::RETIREMENT,
             Retirement {
                 split: split(),
+                at: LogPosition { term: 3, index: 1_000 },
+                members: membership(),
+            },
+        ),
+        versioned(
+            format::FREEZE,
+            Freeze {
+                merge: merge(),
                 at: LogPosition { term: 3, index: 1_000 },
                 members: membership(),
             },

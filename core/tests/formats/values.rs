@@ -225,6 +225,12 @@ fn command_case() -> Case {
                 .parts
                 .extend((6 <= version).then(|| Part::Topology(cluster::topology().encode())));
             command.parts.extend((7 <= version).then(|| Part::Retire(cluster::split())));
+            command.parts.extend(
+                [Part::Freeze, Part::Thaw]
+                    .iter()
+                    .filter(|_| 8 <= version)
+                    .map(|part| part(cluster::merge())),
+            );
         }
         command
     };

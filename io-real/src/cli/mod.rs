@@ -40,7 +40,7 @@ enum Command {
     /// Change the version or the replication factor of the cluster
     #[command(subcommand)]
     Cluster(topology::ClusterCommand),
-    /// Split a shard
+    /// Split or merge shards
     #[command(subcommand)]
     Shard(topology::ShardCommand),
     /// Make a new cluster of the stopped nodes that are left after the loss of a majority

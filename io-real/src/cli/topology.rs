@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use shardforge_core::base::id::ShardId;
-use shardforge_core::node::admin::SplitShard;
+use shardforge_core::base::key::HashRange;
 use shardforge_core::node::admin::{CancelRemoval, Finalize, OperatorCall, RemoveNode, SetFactor};
+use shardforge_core::node::admin::{MergeShards, SplitShard};
+use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
 
 use super::duration;
@@ -137,11 +139,22 @@ pub(super) enum ShardCommand {
     /// Replace a shard by two, while clients work
     Split {
         /// The shard, such as 1 or s1
-        #[arg(value_parser = |text: &str| text.trim_start_matches('s').parse::<u32>())]
-        shard: u32,
+        #[arg(value_parser = shard_id)]
+        shard: ShardId,
         /// The lowest hash of the second shard, up to 65535 [default: the middle of the shard's hashes]
         #[arg(long, value_name = "HASH")]
         at: Option<u16>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Replace two small shards with adjacent hashes by one, while clients work
+    Merge {
+        /// One shard, such as 2 or s2
+        #[arg(value_parser = shard_id)]
+        shard: ShardId,
+        /// Its neighbour
+        #[arg(value_parser = shard_id)]
+        neighbour: ShardId,
         #[command(flatten)]
         target: Target,
     },
@@ -149,18 +162,40 @@ pub(super) enum ShardCommand {
 
 impl ShardCommand {
     pub(super) fn run(self) -> Exit {
-        let Self::Split { shard, at, target } = self;
-        let describe = |Split { parent, children }| {
-            let [low, high] =
-                children.map(|(id, hashes)| format!("{id}:{}-{}", hashes.first, hashes.last));
-            format!("split shard={parent} into={low},{high}")
-        };
-        target.perform(
-            (SplitShard { shard: ShardId(shard), border: at }, CALL_TIMEOUT),
-            |never| match never {},
-            describe,
-        )
+        let interval =
+            |(id, hashes): (ShardId, HashRange)| format!("{id}:{}-{}", hashes.first, hashes.last);
+        match self {
+            Self::Split { shard, at, target } => {
+                let describe = |Split { parent, children }| {
+                    format!("split shard={parent} into={}", children.map(interval).join(","))
+                };
+                target.perform(
+                    (SplitShard { shard, border: at }, CALL_TIMEOUT),
+                    |never| match never {},
+                    describe,
+                )
+            }
+            Self::Merge { shard, neighbour, target } => {
+                let describe = |merge: Merge| {
+                    let [low, high] = merge.ids();
+                    format!(
+                        "merged shards={low},{high} into={}",
+                        interval((merge.child, merge.hashes()))
+                    )
+                };
+                target.perform(
+                    (MergeShards([shard, neighbour]), CALL_TIMEOUT),
+                    |never| match never {},
+                    describe,
+                )
+            }
+        }
     }
+}
+
+/// Parses a shard as `status` shows it, or only its number.
+fn shard_id(text: &str) -> Result<ShardId, ParseIntError> {
+    text.trim_start_matches('s').parse().map(ShardId)
 }
 
 /// Parses a node as `status` shows it, or only its number.

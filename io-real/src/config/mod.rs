@@ -323,6 +323,7 @@ impl Reading<'_> {
             leaders_follow_clients: self.value("sharding.leaders_follow_clients")?,
             shard_bytes_max: self.value("sharding.max_shard_size")?,
             shard_commits_max: self.value("sharding.max_commits_per_sec")?,
+            merge_after: self.seconds("sharding.merge_after_sec")?,
             ..Policy::default()
         })
     }

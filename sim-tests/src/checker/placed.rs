@@ -45,6 +45,9 @@ fn check_topology(topology: &Topology) -> Result<(), String> {
     if let Some(split) = topology.running_splits().next() {
         return Err(format!("{split:?} is not complete"));
     }
+    if let Some(merge) = topology.running_merge() {
+        return Err(format!("{merge:?} is not complete"));
+    }
     let (nodes, factor) = (topology.members().count(), usize::from(topology.factor));
     for (shard, record) in &topology.shards {
         let (voters, copies) = (record.settled.voters.len(), record.settled.all().len());

@@ -1,4 +1,4 @@
-//! Splits during the faults: by command, by size and by load. Some are followed at once by a crash or a partition.
+//! Splits and merges during the faults: by command, by size and by load. Some are followed at once by a crash or a partition.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const SPLIT_MS: u64 = 500;
 /// The most splits that a cluster begins by itself.
 pub const AUTOMATIC_MAX: u64 = 6;
 
-/// Draws the limits of shards, and adds the operator's splits to a plan. Call it after the number of shards is drawn.
+/// Draws the limits of shards, and adds the operator's splits and merges to a plan. Call it after the number of shards is drawn.
 pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
     let mut rng = Rng::stream(seed, "splits");
     let placement = &mut cluster.config.tuning.placement;
@@ -21,20 +21,37 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
     placement.shard_bytes_max = [5_000, 50_000, 1 << 30][rng.below(3) as usize];
     placement.shard_commits_max = [0, 10, 2_500][rng.below(3) as usize];
     for _ in 0..rng.between(2, 6) {
-        let at = length * rng.below(1_000) as u32 / 1_000;
-        let [hash, border] = [(); 2].map(|()| rng.next_u64() as u16);
-        plan.events.push((at, Fault::Topology(Change::Split(hash, border))));
-        let later = at + Duration::from_micros(rng.below(1_000 * SPLIT_MS));
-        let victim = NodeId::machine(rng.between(1, cluster.nodes.into()) as u32);
-        let time = Duration::from_millis(rng.between(50, 3_000));
-        match rng.below(8) {
-            0 => plan.events.push((later, Fault::Crash(victim, time))),
-            1 => plan.events.push((later, Fault::CrashAll(time / 4))),
-            2 => plan
-                .events
-                .extend([(later, Fault::Partition(vec![victim])), (later + time, Fault::Heal)]),
-            3 => plan.events.push((later, Fault::Pause(victim, time))),
-            _ => {}
-        }
+        add(&mut rng, cluster, plan, length, Change::Split);
+    }
+    let mut rng = Rng::stream(seed, "merges");
+    cluster.config.tuning.placement.merge_after =
+        Duration::from_secs([0, 0, 2][rng.below(3) as usize]);
+    for _ in 0..rng.between(3, 10) {
+        add(&mut rng, cluster, plan, length, |hash, _| Change::Merge(hash));
+    }
+}
+
+/// Adds a change for two random hashes at a random time, and perhaps a fault during it.
+fn add(
+    rng: &mut Rng,
+    cluster: &Cluster,
+    plan: &mut FaultPlan,
+    length: Duration,
+    change: fn(u16, u16) -> Change,
+) {
+    let at = length * rng.below(1_000) as u32 / 1_000;
+    let [hash, border] = [(); 2].map(|()| rng.next_u64() as u16);
+    plan.events.push((at, Fault::Topology(change(hash, border))));
+    let later = at + Duration::from_micros(rng.below(1_000 * SPLIT_MS));
+    let victim = NodeId::machine(rng.between(1, cluster.nodes.into()) as u32);
+    let time = Duration::from_millis(rng.between(50, 3_000));
+    match rng.below(8) {
+        0 => plan.events.push((later, Fault::Crash(victim, time))),
+        1 => plan.events.push((later, Fault::CrashAll(time / 4))),
+        2 => plan
+            .events
+            .extend([(later, Fault::Partition(vec![victim])), (later + time, Fault::Heal)]),
+        3 => plan.events.push((later, Fault::Pause(victim, time))),
+        _ => {}
     }
 }

@@ -12,6 +12,7 @@ mod locks;
 mod lost;
 mod majority;
 mod memory;
+mod merges;
 mod moves;
 mod notify;
 mod partitions;

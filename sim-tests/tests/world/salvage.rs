@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::rng::Rng;
-use shardforge_core::node::admin::{Salvage, SetFactor, SplitShard, TakeInventory};
+use shardforge_core::node::admin::{MergeShards, Salvage, SetFactor, SplitShard, TakeInventory};
 use shardforge_core::node::salvage::{Inventory, Loss, SalvagePlan};
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::trace::Trace;
@@ -102,8 +102,8 @@ fn a_recovery_is_refused_without_need_or_with_an_old_inventory() {
 /// The rows are older than the disaster. So exactly those of the shards without a replica are lost. `SALVAGE_SEEDS` sets
 /// the number of runs.
 #[test]
-fn any_survivors_keep_their_rows_at_any_moment_of_a_split_or_move() {
-    let count = std::env::var("SALVAGE_SEEDS").map_or(8, |count| count.parse().unwrap());
+fn any_survivors_keep_their_rows_at_any_moment_of_a_split_merge_or_move() {
+    let count = std::env::var("SALVAGE_SEEDS").map_or(12, |count| count.parse().unwrap());
     for seed in 0..count {
         let mut rng = Rng::stream(seed, "salvage");
         let nodes = [3, 5][rng.below(2) as usize];
@@ -116,7 +116,11 @@ fn any_survivors_keep_their_rows_at_any_moment_of_a_split_or_move() {
         if rng.chance(0.3) {
             join(world, &[6]);
         }
-        world.operate(n(first), SplitShard { shard: ShardId(1), border: None });
+        if seed % 3 == 2 && 2 < world.topology().shards.len() {
+            world.operate(n(first), MergeShards([1, 2].map(ShardId)));
+        } else {
+            world.operate(n(first), SplitShard { shard: ShardId(1), border: None });
+        }
         world.run_for(Duration::from_millis(rng.below(40).pow(2)));
         strike(world, Fault::Heal);
         let plan = recover(world, &survivors, Duration::from_millis(rng.below(150)));

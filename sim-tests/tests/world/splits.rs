@@ -12,22 +12,22 @@ use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, u
 use crate::filler::strike;
 use crate::puppet::Puppet;
 
-const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE INDEX ON t (n); INSERT INTO t SELECT id, id FROM generate_series(1, 200) id";
-const SUMS: &str = "SELECT count(*), sum(n) FROM t";
+pub(crate) const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE INDEX ON t (n); INSERT INTO t SELECT id, id FROM generate_series(1, 200) id";
+pub(crate) const SUMS: &str = "SELECT count(*), sum(n) FROM t";
 
-fn one_shard(nodes: u32, configure: impl FnOnce(&mut Cluster)) -> World {
+pub(crate) fn one_shard(nodes: u32, configure: impl FnOnce(&mut Cluster)) -> World {
     start(nodes, |cluster| {
         cluster.config.initial_shard_count = 1;
         configure(cluster);
     })
 }
 
-fn data_shards(world: &World) -> Vec<ShardId> {
+pub(crate) fn data_shards(world: &World) -> Vec<ShardId> {
     world.topology().data_shards().map(|(shard, _)| shard).collect()
 }
 
 /// Splits every data shard, so many times.
-fn split_all(world: &mut World, times: usize) {
+pub(crate) fn split_all(world: &mut World, times: usize) {
     for _ in 0..times {
         for shard in data_shards(world) {
             call(world, 1, SplitShard { shard, border: None }).unwrap();

@@ -11,6 +11,7 @@ use super::super::shared::Shared;
 use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
 use super::init::{Init, InitProgress, Initialised};
+use super::merge::MergeShards;
 use super::salvage::{Salvage, TakeInventory};
 use super::split::SplitShard;
 use super::status::{ClusterStatus, GetStatus};
@@ -19,6 +20,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, Token};
 use crate::node::salvage::Inventory;
+use crate::shard::merge::Merge;
 use crate::shard::split::Split;
 
 /// What a call returns: any number of progress reports, then one answer.
@@ -138,6 +140,8 @@ operator_calls! {
     ReserveNumber => NoProgress, u32;
     /// `shardforge shard split`: replaces a shard by two.
     SplitShard => NoProgress, Split;
+    /// `shardforge shard merge`: replaces two shards by one.
+    MergeShards => NoProgress, Merge;
     /// Stops the node after SIGTERM. Not available over the network.
     #[serde(skip)]
     Drain => DrainProgress, ();

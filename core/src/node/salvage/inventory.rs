@@ -15,6 +15,7 @@ use crate::node::wiring::store::OutboxStore;
 use crate::raft::{ApplyEntry, ApplyPayload, Membership, RecoveredLog};
 use crate::replica::command::{Command, Part};
 use crate::replica::machine::Machine;
+use crate::shard::merge::Merge;
 use crate::shard::split::Split;
 use crate::shard::topology::Topology;
 use crate::storage::log::{EntryKind, LogEntry, LogPosition, RecoveredGroup};
@@ -48,6 +49,8 @@ pub(super) struct Remains {
     pub(super) voters: Vec<BTreeSet<NodeId>>,
     /// The split that has retired the shard.
     pub(super) split: Option<Split>,
+    /// The merge for which the shard is frozen.
+    pub(super) merge: Option<Merge>,
     /// The newest commit in the log.
     pub(super) written: Option<Timestamp>,
 }
@@ -160,6 +163,7 @@ pub(in super::super) async fn take_inventory(
             is_whole: !log.suspect && log.record.since <= last.index,
             voters: machine.applied().membership.membership.voters,
             split: machine.retirement().map(|retirement| retirement.split),
+            merge: machine.frozen().map(|freeze| freeze.merge),
             written,
         };
         inventory.replicas.insert(*shard, remains);

@@ -9,8 +9,8 @@ use crate::base::id::{ClusterId, NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::HashRange;
 use crate::base::timestamp::Timestamp;
 use crate::replica::oracle::AHEAD_MS;
-use crate::shard::map::{DATA_SHARDS_MAX, ShardMap};
-use crate::shard::split::Split;
+use crate::shard::map::{DATA_SHARDS_MAX, ShardDescriptor, ShardMap, Succession};
+
 use crate::shard::topology::{NodeState, Replicas, ShardRecord, Topology};
 use crate::storage::log::LogPosition;
 
@@ -60,7 +60,8 @@ struct Survivors<'a> {
     all: BTreeMap<NodeId, &'a Inventory>,
     /// The node with the longest log of the system shard.
     system: NodeId,
-    splits: BTreeMap<ShardId, Split>,
+    /// The splits and merges, by their first child.
+    history: BTreeMap<ShardId, Succession>,
 }
 
 impl SalvagePlan {
@@ -73,11 +74,8 @@ impl SalvagePlan {
         let mut survivors = Survivors::new(inventories)?;
         let system = survivors.all[&survivors.system];
         let first = ShardMap::initial(system.first_shards.clamp(1, DATA_SHARDS_MAX), &[]);
-        let (mut shards, mut topology) = (Vec::new(), system.topology.clone());
-        topology.splits.clear();
-        for shard in first.shards() {
-            survivors.cover(shard.id, shard.hashes, (&mut shards, &mut topology.splits));
-        }
+        let mut topology = system.topology.clone();
+        let shards = survivors.cover(&first, &mut topology);
         if shards.iter().all(|shard| shard.loss == Loss::Nothing) {
             return Err(
                 "these nodes have a majority of every shard, so they need no recovery: start them"
@@ -128,7 +126,7 @@ impl<'a> Survivors<'a> {
             }
         }
         let all = inventories.iter().map(|inventory| (inventory.node, inventory)).collect();
-        let mut survivors = Self { all, system: NodeId::default(), splits: BTreeMap::new() };
+        let mut survivors = Self { all, system: NodeId::default(), history: BTreeMap::new() };
         let system = survivors.longest(SYSTEM_SHARD);
         survivors.system =
             system.ok_or("no replica of the system shard is left: restore a backup")?.0;
@@ -138,12 +136,16 @@ impl<'a> Survivors<'a> {
         {
             return Err(format!("{node} was removed from the cluster before: leave it out"));
         }
-        let retired = inventories
-            .iter()
-            .flat_map(|inventory| inventory.replicas.values())
-            .flat_map(|remains| &remains.split);
-        survivors.splits =
-            topology.splits.iter().chain(retired).map(|split| (split.parent, *split)).collect();
+        let remains = || inventories.iter().flat_map(|inventory| inventory.replicas.values());
+        let splits =
+            topology.splits.iter().copied().chain(remains().filter_map(|remains| remains.split));
+        // A child exists only if its merge was decided.
+        let frozen = remains()
+            .filter_map(|remains| remains.merge)
+            .filter(|merge| survivors.longest(merge.child).is_some());
+        let merges = topology.merges.decided.iter().copied().chain(frozen);
+        let all = splits.map(Succession::Split).chain(merges.map(Succession::Merge));
+        survivors.history = all.map(|succession| (succession.first_child(), succession)).collect();
         Ok(survivors)
     }
 
@@ -155,30 +157,53 @@ impl<'a> Survivors<'a> {
         held.min_by_key(|(_, remains)| Reverse(remains.last))
     }
 
-    /// Adds the shards that continue the hashes of one, and their splits. A parent is only used if a part of its hashes has
-    /// no newer replica. Each split is followed once, so this ends also for a forged inventory.
-    fn cover(
-        &mut self,
-        shard: ShardId,
-        hashes: HashRange,
-        (shards, splits): (&mut Vec<ShardSalvage>, &mut Vec<Split>),
-    ) {
-        let (mut own, known) = (self.salvage(shard, hashes), shards.len());
-        let Some(split) = self.splits.remove(&shard) else { return shards.push(own) };
-        splits.push(split);
-        let earlier = splits.len();
-        for (child, hashes) in split.children {
-            self.cover(child, hashes, (shards, splits));
+    /// Returns the shards that continue those of `init`, and writes their history to a topology. A parent is only used if a part
+    /// of its hashes has no newer replica. Each round removes a part of the history, so this ends also for a forged inventory.
+    fn cover(&mut self, first: &ShardMap, topology: &mut Topology) -> Vec<ShardSalvage> {
+        let mut undone = Vec::new();
+        let (map, mut history) = loop {
+            let mut map = first.clone();
+            let history: Vec<Succession> =
+                self.history.values().copied().filter(|next| map.replace(*next)).collect();
+            let lost = Vec::from_iter(
+                map.shards().iter().filter(|shard| self.longest(shard.id).is_none()),
+            );
+            let helps = |(parent, hashes): (ShardId, HashRange)| {
+                self.longest(parent).is_some()
+                    && lost.iter().any(|shard| shard.hashes.overlaps(hashes))
+            };
+            match history.iter().rfind(|step| step.parents().into_iter().any(helps)) {
+                Some(step) => undone.extend(self.history.remove(&step.first_child())),
+                None => break (map, history),
+            }
+        };
+        undone.retain(|step| step.parents().iter().any(|(parent, _)| map.shard(*parent).is_some()));
+        let salvage = |shard: &ShardDescriptor| {
+            let mut own = self.salvage(shard.id, shard.hashes);
+            let is_revived =
+                undone.iter().flat_map(Succession::parents).any(|(id, _)| id == shard.id);
+            if let Some((_, remains)) = self.longest(shard.id).filter(|_| is_revived) {
+                // The children may have had later writes on the lost nodes.
+                own.loss = Loss::After(remains.written);
+            }
+            own
+        };
+        let shards = map.shards().iter().map(salvage).collect();
+        // A split runs again, and a merge is cancelled.
+        history.extend(undone.into_iter().filter(|step| matches!(step, Succession::Split(_))));
+        history.sort_by_key(Succession::first_child);
+        let Topology { splits, merges, .. } = topology;
+        (*splits, merges.proposed, merges.decided) = Default::default();
+        for step in history {
+            match step {
+                Succession::Split(split) => splits.push(split),
+                Succession::Merge(merge) => {
+                    merges.last_child = merges.last_child.max(merge.child);
+                    merges.decided.push(merge);
+                }
+            }
         }
-        if own.loss != Loss::Everything
-            && shards[known..].iter().any(|child| child.loss == Loss::Everything)
-        {
-            // The split runs again. The children may have had later writes on the lost nodes.
-            own.loss = Loss::After(self.longest(shard).and_then(|(_, remains)| remains.written));
-            shards.truncate(known);
-            splits.truncate(earlier);
-            shards.push(own);
-        }
+        shards
     }
 
     fn salvage(&self, shard: ShardId, hashes: HashRange) -> ShardSalvage {

@@ -106,6 +106,7 @@ impl Consensus for GuardedGroup {
     }
 
     fn lease_valid(&self, now: Mono) -> bool {
+        self.0.note_use(now);
         self.0.lease_valid(now)
     }
 

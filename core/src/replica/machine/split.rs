@@ -92,11 +92,13 @@ impl Machine {
         batch
     }
 
-    /// Undoes the retirement, because no replica of a child is left. Returns the batch to write.
+    /// Undoes a retirement or a freeze, because no replica of a child is left. Returns the batch to write.
     pub fn revive(&self) -> WriteBatch {
         let mut batch = WriteBatch::default();
-        self.state.borrow_mut().retirement = None;
+        let state = &mut *self.state.borrow_mut();
+        (state.retirement, state.freeze) = (None, None);
         batch.delete(Family::Meta, RETIREMENT);
+        batch.delete(Family::Meta, super::merge::FREEZE);
         batch
     }
 

@@ -190,6 +190,10 @@ pub(in crate::replica) struct Spills {
 }
 
 impl Spills {
+    pub(in crate::replica) fn is_empty(&self) -> bool {
+        self.transactions.is_empty()
+    }
+
     pub(in crate::replica) fn states(&self) -> &BatchStates {
         &self.states
     }

@@ -44,6 +44,7 @@ pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
         }
         line.bool("is_moving", record.moving.is_some())
             .bool("is_splitting", topology.split_of(*id).is_some())
+            .bool("is_merging", topology.is_merging(*id))
             .done()
     };
     match source.view.name {

@@ -1,0 +1,58 @@
+//! Merges two shards on the command of an operator.
+//!
+//! The call only proposes the merge in the topology, and then watches. The merge continues also if the called node fails.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::call::{Reply, refused};
+use crate::base::error::SqlError;
+use crate::base::id::ShardId;
+use crate::node::shared::Shared;
+use crate::node::{topology, undersize};
+use crate::shard::merge::Merge;
+
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+/// How long the call waits for the sizes of new shards.
+const MEASURE_WAIT: Duration = Duration::from_secs(5);
+/// How long the call waits in all.
+const WAIT_MAX: Duration = Duration::from_secs(25);
+
+/// Merges two shards with adjacent hashes. The answer follows when the child has replaced them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct MergeShards(pub [ShardId; 2]);
+
+impl MergeShards {
+    pub(super) fn handle(self, shared: &Rc<Shared>, reply: Reply<Self>) {
+        reply.answer_later(shared, async move |shared, _| self.merge(shared).await);
+    }
+
+    async fn merge(self, shared: &Rc<Shared>) -> Result<Merge, SqlError> {
+        let (Self(shards), began) = (self, shared.step.now().mono);
+        let waited = || shared.step.now().mono.since(began);
+        let before = topology::read(shared).await?;
+        let exist = shards.iter().all(|shard| before.shards.contains_key(shard));
+        while exist && undersize::size(shared, shards).is_none() && waited() < MEASURE_WAIT {
+            shared.step.sleep(CHECK_EVERY).await;
+        }
+        let merge =
+            topology::edit(shared, |topology| undersize::propose(shared, topology, shards)).await?;
+        while shared.topology().running_merge() == Some(merge) {
+            if WAIT_MAX <= waited() {
+                let [low, high] = merge.ids();
+                return Err(refused(format!(
+                    "{low} and {high} are still merging; `shardforge status` shows their replicas"
+                )));
+            }
+            shared.step.sleep(CHECK_EVERY).await;
+        }
+        let merges = &shared.topology().merges;
+        if merges.is_decided(merge) {
+            Ok(merge)
+        } else {
+            Err(undersize::cannot_merge(shards, &merges.obstacle))
+        }
+    }
+}

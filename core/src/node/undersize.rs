@@ -1,0 +1,153 @@
+//! Proposes the merge of two neighbours that have been small and calm for long. The leader of the lower one does it.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::admin::refused;
+use super::effect::LogLevel;
+use super::merge::HAS_SPILLS;
+use super::shared::Shared;
+use super::{moves, topology};
+use crate::base::error::SqlError;
+use crate::base::format::ClusterVersion;
+use crate::base::id::{SYSTEM_SHARD, ShardId};
+use crate::base::key::HashRange;
+use crate::base::time::Mono;
+use crate::shard::merge::{MERGED_BYTES_MAX, MERGES_MAX, Merge};
+use crate::shard::topology::Topology;
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// A child has at most one part in so many of the bytes and commits at which it would split again.
+const LIMIT_SHARE: u64 = 4;
+
+/// For each replica of this node: since when it has been small and calm, and its commits at the last check.
+type Calm = BTreeMap<ShardId, (Mono, u64)>;
+
+/// Runs until the node halts.
+pub(super) async fn watch(shared: Rc<Shared>) {
+    let mut calm = Calm::new();
+    loop {
+        shared.step.sleep(CHECK_EVERY).await;
+        calm = measure(&shared, &calm);
+        let Some(shards @ [low, high]) = candidates(&shared, &calm) else { continue };
+        // After a failure, the shards wait for the whole time again.
+        calm.remove(&low);
+        if topology::edit(&shared, |topology| propose(&shared, topology, shards)).await.is_ok() {
+            shared.log(LogLevel::Info, format!("{low} and {high} are small: merging them"));
+        }
+    }
+}
+
+fn bytes_max(shared: &Shared) -> u64 {
+    MERGED_BYTES_MAX.min(shared.tuning.borrow().placement.shard_bytes_max / LIMIT_SHARE)
+}
+
+fn measure(shared: &Shared, before: &Calm) -> Calm {
+    let (now, rate_max) =
+        (shared.step.now().mono, shared.tuning.borrow().placement.shard_commits_max);
+    let commits_max = rate_max.saturating_mul(CHECK_EVERY.as_secs()) / (2 * LIMIT_SHARE);
+    let measured = shared.all_hosts().into_iter().map(|host| {
+        let commits = host.machine.machine.commits();
+        let (since, earlier) = before.get(&host.shard).copied().unwrap_or((now, commits));
+        let is_busy = 0 < rate_max && commits_max < commits.saturating_sub(earlier);
+        let is_small = host.bytes.get().is_some_and(|bytes| bytes <= bytes_max(shared));
+        (host.shard, (if is_small && !is_busy { since } else { now }, commits))
+    });
+    measured.collect()
+}
+
+/// Returns two shards that should merge. The borders of `init` stay. Only the size of a shard without a replica here is known.
+fn candidates(shared: &Shared, calm: &Calm) -> Option<[ShardId; 2]> {
+    let (now, after) = (shared.step.now().mono, shared.tuning.borrow().placement.merge_after);
+    let source = shared.txns.borrow().clone().filter(|_| !after.is_zero())?;
+    let is_calm = |shard| calm.get(&shard).is_none_or(|(since, _)| after <= now.since(*since));
+    let map = source.router().cache().map();
+    let fixed: Vec<u16> = map.first_shards().filter_map(|id| Some(map.hashes(id)?.first)).collect();
+    let pairs = map.shards()[1..].windows(2).filter(|pair| !fixed.contains(&pair[1].hashes.first));
+    pairs.map(|pair| [pair[0].id, pair[1].id]).find(|shards| {
+        shards.iter().copied().all(is_calm)
+            && shared.host(shards[0]).is_some_and(|low| low.replica.is_serving())
+            && size(shared, *shards).is_some_and(|bytes| bytes <= bytes_max(shared))
+            && mergeable(shared, &shared.topology(), *shards).is_ok()
+    })
+}
+
+/// Returns the bytes of two shards, if both are measured. That takes a few seconds after a split or a start.
+pub(super) fn size(shared: &Shared, shards: [ShardId; 2]) -> Option<u64> {
+    let reports = moves::reports(shared);
+    shards.iter().map(|shard| reports.bytes.get(shard)).sum()
+}
+
+/// Proposes the merge of two shards in a topology, unless it runs already.
+///
+/// # Errors
+///
+/// 55000 with the reason if they cannot merge now.
+pub(super) fn propose(
+    shared: &Shared,
+    topology: &mut Topology,
+    shards: [ShardId; 2],
+) -> Result<Merge, SqlError> {
+    let is_same = |merge: &Merge| merge.ids() == shards || merge.ids() == [shards[1], shards[0]];
+    if let Some(merge) = topology.running_merge().filter(is_same) {
+        return Ok(merge);
+    }
+    let parents = mergeable(shared, topology, shards).map_err(|why| cannot_merge(shards, &why))?;
+    Ok(topology.propose_merge(parents))
+}
+
+pub(super) fn cannot_merge([one, other]: [ShardId; 2], why: &str) -> SqlError {
+    refused(format!("cannot merge {one} and {other}: {why}"))
+}
+
+/// Returns two shards in the order of their hashes, or the reason why they cannot merge now.
+fn mergeable(
+    shared: &Shared,
+    topology: &Topology,
+    shards: [ShardId; 2],
+) -> Result<[(ShardId, HashRange); 2], String> {
+    let (source, reports) = (shared.txns.borrow().clone(), moves::reports(shared));
+    let describe = |shard: ShardId| {
+        let hashes = source.as_ref().and_then(|source| source.router().cache().map().hashes(shard));
+        let (record, hashes) =
+            topology.shards.get(&shard).zip(hashes).ok_or(format!("there is no shard {shard}"))?;
+        let holders = record.holders();
+        let silent = holders.iter().find(|node| !reports.is_live(**node));
+        Err(match (silent, holders.intersection(&reports.full).next()) {
+            _ if shard == SYSTEM_SHARD => format!("{shard} is the system shard"),
+            _ if topology.split_of(shard).is_some() => format!("{shard} is being split"),
+            _ if record.moving.is_some() => format!("the replicas of {shard} are moving"),
+            _ if shared.host(shard).is_some_and(|host| host.machine.machine.has_spills()) => {
+                HAS_SPILLS.to_owned()
+            }
+            (Some(node), _) => format!("{node} does not answer"),
+            (_, Some(node)) => format!("the disk of {node} is full"),
+            (None, None) => return Ok((shard, hashes)),
+        })
+    };
+    let mut parents = [describe(shards[0])?, describe(shards[1])?];
+    parents.sort_by_key(|(_, hashes)| hashes.first);
+    let [(_, low), (_, high)] = parents;
+    Err(match (topology.running_merge().map(|merge| merge.ids()), size(shared, shards)) {
+        _ if topology.version < ClusterVersion::MERGES => {
+            "run `shardforge cluster finalize` first".to_owned()
+        }
+        _ if low.last.checked_add(1) != Some(high.first) => {
+            format!("their hashes are not adjacent: {low}, and {high}")
+        }
+        _ if MERGES_MAX <= topology.merges.decided.len() => {
+            format!("a cluster merges at most {MERGES_MAX} times")
+        }
+        (Some([one, other]), _) => format!("{one} and {other} are merging"),
+        (None, None) => "their size is not measured yet".to_owned(),
+        (None, Some(bytes)) if MERGED_BYTES_MAX < bytes => {
+            format!(
+                "they have {} MiB, and the limit is {} MiB",
+                bytes.div_ceil(1 << 20),
+                MERGED_BYTES_MAX >> 20
+            )
+        }
+        (None, Some(_)) => return Ok(parents),
+    })
+}

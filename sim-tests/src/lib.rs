@@ -11,6 +11,7 @@ mod insist;
 pub mod named;
 pub mod page;
 pub mod planted;
+pub mod scale;
 pub mod scenario;
 pub mod speed;
 pub mod workload;

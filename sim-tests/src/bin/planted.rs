@@ -6,6 +6,8 @@
 //! runs `--seeds` seeds without a planted bug.
 //!
 //! `planted --speed [--seeds N] [--base B]` prints how many times faster than real time the simulator runs.
+//!
+//! `planted --scale NODES SHARDS` lets a cluster grow to so many nodes, and prints its replicas and its traffic.
 
 use std::process::ExitCode;
 
@@ -19,7 +21,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "usage: planted --all | --required | --clean | B07 B12 ... \
      [--seeds N] [--base B] [--jobs J] [--deep] [--trace DIR] [--extras none|NAME,...]\n       \
-     planted --speed [--seeds N] [--base B] [--extras none|NAME,...]";
+     planted --speed [--seeds N] [--base B] [--extras none|NAME,...]\n       \
+     planted --scale NODES SHARDS";
 /// The number of seeds for `--speed`, unless `--seeds` is given.
 const SPEED_SEEDS: u64 = 20;
 
@@ -27,6 +30,7 @@ const SPEED_SEEDS: u64 = 20;
 enum Task {
     Hunt(Vec<u16>, Campaign),
     Speed { base: u64, seeds: u64, extras: Extras },
+    Scale([u32; 2]),
 }
 
 fn parse() -> Result<Task, String> {
@@ -55,6 +59,12 @@ fn parse() -> Result<Task, String> {
             }
             "--clean" => campaign.clean = true,
             "--speed" => speed = true,
+            "--scale" => {
+                return Ok(Task::Scale([
+                    number()?.clamp(3, 64) as u32,
+                    number()?.clamp(1, 1_024) as u32,
+                ]));
+            }
             "--deep" => campaign.deep = true,
             "--trace" => campaign.traces = Some(value()?.into()),
             "--seeds" => seeds = Some(number()?),
@@ -105,6 +115,12 @@ fn main() -> ExitCode {
     let (bugs, campaign) = match parse() {
         Ok(Task::Hunt(bugs, campaign)) => (bugs, campaign),
         Ok(Task::Speed { base, seeds, extras }) => return print_speed(base, seeds, &extras),
+        Ok(Task::Scale([nodes, shards])) => {
+            let result = sim_tests::scale::run(nodes, shards, |line| println!("{line}"));
+            return result
+                .inspect_err(|why| eprintln!("{why}"))
+                .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+        }
         Err(message) => {
             eprintln!("{message}");
             return ExitCode::from(2);

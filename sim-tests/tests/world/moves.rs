@@ -1,11 +1,14 @@
 //! Tests of replicas that are copied to another node, after failures that other databases have reported.
 
 use shardforge_core::base::format::ClusterVersion;
+use shardforge_core::base::id::ShardId;
+use shardforge_core::node::admin::SetFactor;
+use shardforge_core::node::message::{PeerMessage, ReplicaOrder};
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Fault, World};
 use sim_tests::checker::converged;
 
-use crate::elastic::{HOUR, SECOND, close, count, join, n, settle, start, until};
+use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
 use crate::filler::strike;
 use crate::puppet::Puppet;
 
@@ -84,4 +87,39 @@ fn an_old_program_starts_with_the_snapshot_of_a_new_one() {
     strike(world, Fault::Crash(n(3), SECOND));
     until(world, "the node does not start", |world| world.hosts()[&n(3)].serving);
     assert_eq!(world.topology().version, ClusterVersion::ELASTIC);
+}
+
+/// rethinkdb/rethinkdb#5289
+#[test]
+fn a_late_order_does_not_revive_a_removed_replica() {
+    let (world, shard) =
+        (&mut start(3, |cluster| cluster.config.initial_shard_count = 1), ShardId(1));
+    let status = |world: &World, node| {
+        let groups = world.hosts()[&node].node.as_ref()?.raft_status();
+        Some(groups.into_iter().find(|(id, _)| *id == shard)?.1)
+    };
+    Puppet::at(world, 1).run(world, "CREATE TABLE t AS SELECT 7");
+    let before = status(world, n(1)).unwrap();
+    let order = ReplicaOrder { shard, term: before.term, membership: before.applied.unwrap() };
+    assert_eq!(call(world, 1, SetFactor(1)), Ok(()));
+    settle(world, 3);
+    let (holder, others): (Vec<_>, Vec<_>) =
+        world.ids().into_iter().partition(|node| status(world, *node).is_some());
+    // Only a leader would remove the replicas again.
+    strike(world, Fault::Crash(holder[0], HOUR));
+    strike(world, Fault::Crash(others[0], SECOND));
+    world.run_for(2 * SECOND);
+    for link in [(others[0], others[1]), (others[1], others[0])] {
+        world.net.delayed.insert(link, vec![PeerMessage::CreateReplica(order).encode()]);
+    }
+    world.run_for(3 * SECOND);
+    assert!(
+        world.net.delayed.is_empty() && others.iter().all(|node| status(world, *node).is_none())
+    );
+}
+
+/// `planted --scale 30 1000` is the long form.
+#[test]
+fn a_cluster_that_grows_by_half_levels_itself_and_stays_still() {
+    assert_eq!(sim_tests::scale::run(6, 16, |line| println!("{line}")), Ok(()));
 }

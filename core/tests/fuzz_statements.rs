@@ -67,6 +67,20 @@ fn drop_owned_keeps_the_privileges_that_another_role_has_granted() {
     assert_eq!(answers[0].error, None);
 }
 
+/// Seed 61928.
+#[test]
+fn a_match_of_a_regular_expression_needs_no_allocation() {
+    let limits = Limits { step_allocations: 100_000, ..Limits::default() };
+    for call in [
+        "regexp_count(#, 'a')",
+        "regexp_instr(#, '(a)', 1, 200000)",
+        "regexp_replace(#, 'a', '', 'g')",
+    ] {
+        let sql = format!("select {}", call.replace('#', "repeat('a', 200000)"));
+        assert_eq!(attack("", &[simple(&sql)], limits).unwrap()[0].error, None, "{sql}");
+    }
+}
+
 /// Returns the first line of the failure of a statement, after a superuser has run `preparation`.
 fn failure(preparation: &str, sql: &str, limits: Limits) -> String {
     let failure = attack(preparation, &[simple(sql)], limits).expect_err(sql);

@@ -87,8 +87,9 @@ pub(super) fn regexp_replace(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
         while let Some(found) = matches.next(search, string)? {
             out.push_str(&string[end..found.start]);
             end = found.end;
-            let groups =
-                if with_groups { search.groups(string, found)? } else { vec![Some(found)] };
+            let whole = [Some(found.clone())];
+            let all = with_groups.then(|| search.groups(string, found)).transpose()?;
+            let groups = all.as_deref().unwrap_or(&whole);
             for part in &template {
                 match part {
                     Part::Text(text) => out.push_str(text),

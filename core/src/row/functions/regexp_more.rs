@@ -6,7 +6,7 @@ use super::regexp::flags_at;
 use super::{Args, Outcome, check_size, text};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
-use crate::row::eval::{EvalContext, Matches, with_regex};
+use crate::row::eval::{EvalContext, Matches, Search, with_regex};
 
 /// Returns an argument that is greater than zero, or 1 if it is missing.
 fn count_at(args: Args<'_>, at: usize, name: &str) -> Result<usize, SqlError> {
@@ -29,7 +29,7 @@ fn byte_of(string: &str, character: usize) -> usize {
 fn visit(
     args: Args<'_>,
     flags: usize,
-    mut visit: impl FnMut(Range<usize>, Vec<Option<Range<usize>>>) -> bool,
+    mut visit: impl FnMut(&mut Search<'_>, Range<usize>) -> Result<bool, SqlError>,
 ) -> Result<(), SqlError> {
     let string = args.str(0)?;
     let flags = flags_at(args, flags)?;
@@ -37,8 +37,7 @@ fn visit(
     with_regex(args.str(1)?, flags.fold, |search| {
         let mut matches = Matches::starting_at(start);
         while let Some(found) = matches.next(search, string)? {
-            let groups = search.groups(string, found.clone())?;
-            if !visit(found, groups) {
+            if !visit(search, found)? {
                 break;
             }
         }
@@ -58,7 +57,7 @@ pub(super) fn count(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
     let mut count = 0;
     visit(args, 3, |_, _| {
         count += 1;
-        true
+        Ok(true)
     })?;
     Ok(Datum::Int4(count))
 }
@@ -69,12 +68,12 @@ fn nth(args: Args<'_>, flags: usize, group: usize) -> Result<Option<Range<usize>
     let group =
         if args.len() <= group { 0 } else { usize::try_from(args.i64(group)?).unwrap_or(0) };
     let mut result = None;
-    visit(args, flags, |_, groups| {
+    visit(args, flags, |search, found| {
         left -= 1;
         if left == 0 {
-            result = groups.get(group).cloned().flatten();
+            result = search.groups(args.str(0)?, found)?.get(group).cloned().flatten();
         }
-        left != 0
+        Ok(left != 0)
     })?;
     Ok(result)
 }

@@ -1,6 +1,6 @@
 //! Proposes the merge of two neighbours that have been small and calm for long. The leader of the lower one does it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::HashRange;
 use crate::base::time::Mono;
 use crate::shard::merge::{MERGED_BYTES_MAX, MERGES_MAX, Merge};
+use crate::shard::placement::NodeReports;
 use crate::shard::topology::Topology;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -63,19 +64,20 @@ fn candidates(shared: &Shared, calm: &Calm) -> Option<[ShardId; 2]> {
     let source = shared.txns.borrow().clone().filter(|_| !after.is_zero())?;
     let is_calm = |shard| calm.get(&shard).is_none_or(|(since, _)| after <= now.since(*since));
     let map = source.router().cache().map();
-    let fixed: Vec<u16> = map.first_shards().filter_map(|id| Some(map.hashes(id)?.first)).collect();
+    let (topology, reports) = (shared.topology(), moves::reports(shared));
+    let fixed: BTreeSet<u16> =
+        map.first_shards().filter_map(|id| Some(map.hashes(id)?.first)).collect();
     let pairs = map.shards()[1..].windows(2).filter(|pair| !fixed.contains(&pair[1].hashes.first));
     pairs.map(|pair| [pair[0].id, pair[1].id]).find(|shards| {
         shards.iter().copied().all(is_calm)
             && shared.host(shards[0]).is_some_and(|low| low.replica.is_serving())
-            && size(shared, *shards).is_some_and(|bytes| bytes <= bytes_max(shared))
-            && mergeable(shared, &shared.topology(), *shards).is_ok()
+            && size(&reports, *shards).is_some_and(|bytes| bytes <= bytes_max(shared))
+            && mergeable(shared, &topology, &reports, *shards).is_ok()
     })
 }
 
 /// Returns the bytes of two shards, if both are measured. That takes a few seconds after a split or a start.
-pub(super) fn size(shared: &Shared, shards: [ShardId; 2]) -> Option<u64> {
-    let reports = moves::reports(shared);
+pub(super) fn size(reports: &NodeReports, shards: [ShardId; 2]) -> Option<u64> {
     shards.iter().map(|shard| reports.bytes.get(shard)).sum()
 }
 
@@ -93,7 +95,8 @@ pub(super) fn propose(
     if let Some(merge) = topology.running_merge().filter(is_same) {
         return Ok(merge);
     }
-    let parents = mergeable(shared, topology, shards).map_err(|why| cannot_merge(shards, &why))?;
+    let parents = mergeable(shared, topology, &moves::reports(shared), shards)
+        .map_err(|why| cannot_merge(shards, &why))?;
     Ok(topology.propose_merge(parents))
 }
 
@@ -105,9 +108,10 @@ pub(super) fn cannot_merge([one, other]: [ShardId; 2], why: &str) -> SqlError {
 fn mergeable(
     shared: &Shared,
     topology: &Topology,
+    reports: &NodeReports,
     shards: [ShardId; 2],
 ) -> Result<[(ShardId, HashRange); 2], String> {
-    let (source, reports) = (shared.txns.borrow().clone(), moves::reports(shared));
+    let source = shared.txns.borrow().clone();
     let describe = |shard: ShardId| {
         let hashes = source.as_ref().and_then(|source| source.router().cache().map().hashes(shard));
         let (record, hashes) =
@@ -129,7 +133,7 @@ fn mergeable(
     let mut parents = [describe(shards[0])?, describe(shards[1])?];
     parents.sort_by_key(|(_, hashes)| hashes.first);
     let [(_, low), (_, high)] = parents;
-    Err(match (topology.running_merge().map(|merge| merge.ids()), size(shared, shards)) {
+    Err(match (topology.running_merge().map(|merge| merge.ids()), size(reports, shards)) {
         _ if topology.version < ClusterVersion::MERGES => {
             "run `shardforge cluster finalize` first".to_owned()
         }

@@ -11,7 +11,7 @@ use super::call::{Reply, refused};
 use crate::base::error::SqlError;
 use crate::base::id::ShardId;
 use crate::node::shared::Shared;
-use crate::node::{topology, undersize};
+use crate::node::{moves, topology, undersize};
 use crate::shard::merge::Merge;
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -34,7 +34,10 @@ impl MergeShards {
         let waited = || shared.step.now().mono.since(began);
         let before = topology::read(shared).await?;
         let exist = shards.iter().all(|shard| before.shards.contains_key(shard));
-        while exist && undersize::size(shared, shards).is_none() && waited() < MEASURE_WAIT {
+        while exist
+            && undersize::size(&moves::reports(shared), shards).is_none()
+            && waited() < MEASURE_WAIT
+        {
             shared.step.sleep(CHECK_EVERY).await;
         }
         let merge =

@@ -354,7 +354,7 @@ fn attack(
     let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
     // With slow flushes a split takes seconds, and one runs at a time. Each further one renews the time limit.
     let progress =
-        |world: &World| (world.topology().splits.len(), world.topology().merges.last_child);
+        |world: &World| (world.topology().splits.len(), world.topology().merges.decided.len());
     for _ in 0..splits::AUTOMATIC_MAX {
         let begun = progress(world);
         let is_done =

@@ -109,10 +109,8 @@ fn settle(world: &mut World) -> Result<(), Violation> {
         let revision = world.topology().revision;
         world.run_for(Duration::from_millis(2_500));
         if !is_placed || revision == world.topology().revision {
-            return placed::check(world);
+            break;
         }
     }
-    // Small shards may still merge, one after the other.
-    wait(world, |world| placed::check(world).is_ok());
     placed::check(world)
 }

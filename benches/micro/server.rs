@@ -78,7 +78,7 @@ impl Server {
             last_written: None,
         };
         server.boot();
-        let leads = |member: &Member| member.node.reads_alone(ShardId(shards), server.now.mono);
+        let leads = |member: &Member| member.node.is_serving(ShardId(shards));
         server.gateway = server.members.iter().position(leads).expect("the shard has a leader");
         server.input(Input::ClientConnected { session: SESSION });
         server.send(vec![ClientRequest::Startup {

@@ -100,13 +100,15 @@ impl RaftGroup {
         self.0.data.borrow().last_quorum_acked.map(|at| at.into_inner().0)
     }
 
-    /// Whether this leader has been quiet, and no quorum has replied since. openraft refuses proposals then.
+    /// Whether this leader has been quiet, and no quorum has replied since. openraft refuses proposals then, unless the leader
+    /// is the sole voter.
     pub(super) fn is_waking(&self, now: Mono) -> bool {
         let (_, since) = self.0.activity.awake.get();
         now.since(since) < self.config().lease()
             && self
                 .confirmed_at()
                 .is_some_and(|at| at < since && self.config().lease() / 2 < now.since(at))
+            && !self.is_sole_voter()
     }
 
     /// Whether this leader has lost its quorum, and must send no heartbeat now.

@@ -75,6 +75,8 @@ fn a_match_of_a_regular_expression_needs_no_allocation() {
         "regexp_count(#, 'a')",
         "regexp_instr(#, '(a)', 1, 200000)",
         "regexp_replace(#, 'a', '', 'g')",
+        r"regexp_replace(#, '(a)', '\1', 'g')",
+        r"regexp_replace(#, '(a?)(a?)a', '\2', 'g')",
     ] {
         let sql = format!("select {}", call.replace('#', "repeat('a', 200000)"));
         assert_eq!(attack("", &[simple(&sql)], limits).unwrap()[0].error, None, "{sql}");

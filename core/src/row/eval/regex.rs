@@ -18,8 +18,9 @@ use std::ops::Range;
 
 use regex_automata::dfa::onepass;
 use regex_automata::hybrid::dfa;
-use regex_automata::nfa::thompson::pikevm::PikeVM;
+use regex_automata::nfa::thompson::pikevm::{self, PikeVM};
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
+use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{Anchored, Input, MatchKind};
 use regex_syntax::hir::{Hir, HirKind};
 
@@ -82,7 +83,11 @@ pub fn with_regex<T>(
         }
         let expression = &mut compiled[0];
         expression.begin_slice();
-        search(&mut Search { expression, allowance: Allowance::begin() })
+        search(&mut Search {
+            expression,
+            allowance: Allowance::begin(),
+            scratch: GroupScratch::default(),
+        })
     })
 }
 
@@ -261,6 +266,24 @@ fn positions(tree: &Hir) -> usize {
 pub struct Search<'a> {
     expression: &'a mut Expression,
     allowance: Allowance,
+    scratch: GroupScratch,
+}
+
+/// The memory for the groups of a match. A text may have millions of matches, so each one uses it again.
+#[derive(Default)]
+struct GroupScratch {
+    one_pass: Option<onepass::Cache>,
+    simulation: Option<(PikeVM, pikevm::Cache)>,
+    /// The start and the end of each group.
+    slots: Vec<Option<NonMaxUsize>>,
+    groups: Vec<Option<Range<usize>>>,
+}
+
+impl GroupScratch {
+    fn clear_slots(&mut self, groups: usize) {
+        self.slots.clear();
+        self.slots.resize(2 * groups, None);
+    }
 }
 
 impl Search<'_> {
@@ -283,7 +306,7 @@ impl Search<'_> {
         self.allowance.spend(units)?;
         match found {
             Ok(found) => Ok(found.map(|found| found.offset())),
-            Err(_) => Ok(self.simulate(input, 1)?.and_then(|slots| slots[1])),
+            Err(_) => Ok(self.simulate(input, 1)?.map(|found| found.end)),
         }
     }
 
@@ -307,10 +330,7 @@ impl Search<'_> {
         match found {
             Ok(Some(start)) => Ok(Some(start.offset()..end)),
             // There is a match, but the automaton has stopped.
-            _ => {
-                let slots = self.simulate(&Input::new(text).range(from..), 1)?;
-                Ok(slots.and_then(|slots| Some(slots[0]?..slots[1]?)))
-            }
+            _ => self.simulate(&Input::new(text).range(from..), 1),
         }
     }
 
@@ -328,48 +348,60 @@ impl Search<'_> {
         &mut self,
         text: &str,
         found: Range<usize>,
-    ) -> Result<Vec<Option<Range<usize>>>, SqlError> {
+    ) -> Result<&[Option<Range<usize>>], SqlError> {
         let count = self.group_count();
         let input = Input::new(text).range(found.clone()).anchored(Anchored::Yes);
-        let slots = match &self.expression.groups {
-            _ if count == 1 => return Ok(vec![Some(found)]),
+        self.scratch.groups.clear();
+        let has_slots = match &self.expression.groups {
+            _ if count == 1 => {
+                self.scratch.groups.push(Some(found));
+                false
+            }
             Some(dfa) => {
                 self.allowance.spend((found.len() / READ_BYTES_PER_UNIT) as u64)?;
-                let mut slots = vec![None; count * 2];
-                let found = dfa.try_search_slots(&mut dfa.create_cache(), &input, &mut slots);
-                found.ok().flatten().map(|_| offsets(slots))
+                self.scratch.clear_slots(count);
+                let cache = self.scratch.one_pass.get_or_insert_with(|| dfa.create_cache());
+                matches!(dfa.try_search_slots(cache, &input, &mut self.scratch.slots), Ok(Some(_)))
             }
-            None => self.simulate(&input, count)?,
+            None => self.simulate(&input, count)?.is_some(),
         };
-        let slots = slots.unwrap_or_default();
-        Ok(slots.chunks_exact(2).map(|pair| Some(pair[0]?..pair[1]?)).collect())
+        if has_slots {
+            self.scratch.groups.extend(self.scratch.slots.chunks_exact(2).map(range_of));
+        }
+        Ok(&self.scratch.groups)
     }
 
-    /// Finds the first match and its groups by simulating the NFA. Returns the start and end of each group.
+    /// Returns the first match, by simulating the NFA. The slots then contain so many of its groups.
     fn simulate(
         &mut self,
         input: &Input<'_>,
         groups: usize,
-    ) -> Result<Option<Vec<Option<usize>>>, SqlError> {
+    ) -> Result<Option<Range<usize>>, SqlError> {
         let units =
             |len: usize| (self.expression.threads.saturating_mul(len) / MOVES_PER_UNIT) as u64;
         // The simulation may have to read the whole text, but it stops after a match.
         self.allowance.check(units(input.get_span().len()))?;
-        let machine = PikeVM::new_from_nfa(self.expression.program.clone());
-        let machine = machine.map_err(|_| too_complex())?;
-        let mut slots = vec![None; groups * 2];
-        let found = machine.search_slots(&mut machine.create_cache(), input, &mut slots);
-        let slots = found.map(|_| offsets(slots));
-        let end = slots.as_ref().and_then(|slots| slots[1]).unwrap_or(input.end());
+        self.scratch.clear_slots(groups);
+        let GroupScratch { simulation, slots, .. } = &mut self.scratch;
+        let (machine, cache) = match simulation {
+            Some(simulation) => simulation,
+            None => {
+                let machine = PikeVM::new_from_nfa(self.expression.program.clone());
+                let machine = machine.map_err(|_| too_complex())?;
+                let cache = machine.create_cache();
+                simulation.insert((machine, cache))
+            }
+        };
+        let found = machine.search_slots(cache, input, slots).and_then(|_| range_of(slots));
+        let end = found.as_ref().map_or(input.end(), |found| found.end);
         self.allowance.spend(units(end - input.start()))?;
-        Ok(slots)
+        Ok(found)
     }
 }
 
-fn offsets(
-    slots: Vec<Option<regex_automata::util::primitives::NonMaxUsize>>,
-) -> Vec<Option<usize>> {
-    slots.into_iter().map(|slot| slot.map(|offset| offset.get())).collect()
+/// Returns the group in the first two slots.
+fn range_of(slots: &[Option<NonMaxUsize>]) -> Option<Range<usize>> {
+    Some(slots[0]?.get()..slots[1]?.get())
 }
 
 /// Iterates over the matches in a text.

@@ -88,8 +88,7 @@ pub(super) fn regexp_replace(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
             out.push_str(&string[end..found.start]);
             end = found.end;
             let whole = [Some(found.clone())];
-            let all = with_groups.then(|| search.groups(string, found)).transpose()?;
-            let groups = all.as_deref().unwrap_or(&whole);
+            let groups = if with_groups { search.groups(string, found)? } else { &whole };
             for part in &template {
                 match part {
                     Part::Text(text) => out.push_str(text),
@@ -176,11 +175,11 @@ pub(super) fn all_groups(args: Args<'_>) -> Result<Vec<Datum>, SqlError> {
 }
 
 /// Returns the text of each group from `first` on. A group that did not take part in the match is null.
-fn captured(string: &str, groups: Vec<Option<Range<usize>>>, first: usize) -> Vec<Datum> {
+fn captured(string: &str, groups: &[Option<Range<usize>>], first: usize) -> Vec<Datum> {
     let text = |range: Option<Range<usize>>| {
         range.map_or(Datum::Null, |range| Datum::text(&string[range]))
     };
-    groups.into_iter().skip(first).map(text).collect()
+    groups.iter().skip(first).cloned().map(text).collect()
 }
 
 pub(super) fn regexp_match(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {

@@ -46,7 +46,7 @@ struct ShardCursor {
 }
 
 /// Returns the rows to request from one of so many shards: the mean and three standard deviations.
-fn share(rows_max: usize, shards: usize) -> usize {
+pub(super) fn share(rows_max: usize, shards: usize) -> usize {
     let mean = rows_max.div_ceil(shards);
     mean + 3 * mean.isqrt() + 1
 }
@@ -61,6 +61,11 @@ impl ScanCursor {
         };
         let shards = shards.iter().map(cursor).collect();
         Self { rest: request.span.clone(), reverse: request.reverse, at, shards }
+    }
+
+    /// Whether the next batch has this span.
+    pub(super) fn continues_with(&self, span: &Span) -> bool {
+        self.rest == *span
     }
 
     /// Removes up to `rows_max` rows before which no shard has unread keys.

@@ -39,6 +39,7 @@ pub mod advisory;
 mod ahead;
 pub(crate) mod block;
 mod buffer;
+mod cached_scan;
 mod catalog;
 mod command;
 mod coordinator;

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::ports::{CallError, ShardCalls};
-use super::types::ScanRequest;
 use crate::base::buggify::Faults;
 use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use crate::base::key::{Key, Span};
@@ -288,22 +287,17 @@ impl Router {
         self.calls.try_read(&KeyRead { shard, reader, key, at })
     }
 
-    /// Scans a span at `at`, passes its rows to `visit` and returns the unread rest. Returns `None` if the leader is
+    /// Scans a span, passes its rows to `visit` and returns the unread rest. Returns `None` if the leader is
     /// on another node or would have to wait.
     pub(super) fn try_scan(
         &self,
-        shard: ShardId,
-        reader: TxnId,
-        at: Timestamp,
-        request: &ScanRequest,
+        read: &SpanRead<'_>,
         visit: &mut dyn FnMut(RowRef<'_>),
     ) -> Option<Option<Span>> {
-        if self.cache.leader(shard) != Some(self.node) {
+        if self.cache.leader(read.shard) != Some(self.node) {
             return None;
         }
-        let ScanRequest { ref span, reverse, rows_max, .. } = *request;
-        let read = SpanRead { shard, reader, span, at, reverse, rows_max };
-        self.calls.try_scan(&read, visit)
+        self.calls.try_scan(read, visit)
     }
 
     fn send_here(&self, request: &ShardRequest) -> Option<Result<ShardResponse, ReplicaError>> {

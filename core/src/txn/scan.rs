@@ -5,14 +5,13 @@ use super::command::ReadPoint;
 use super::error::TxnError;
 use super::statement::{MOVES_MAX, live_row};
 use super::successors::rerouted;
-use super::transaction::{Locked, Phase, Transaction, unexpected};
+use super::transaction::{Locked, Transaction, unexpected};
 use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
 use crate::base::id::ShardId;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
 use crate::base::timestamp::Timestamp;
-use crate::mvcc::version;
-use crate::replica::ranges::RowRef;
+
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
 
 /// The answer of one shard to a scan.
@@ -132,44 +131,6 @@ impl Transaction {
             let covered = request.span.scanned(rest, request.reverse);
             self.state.borrow_mut().reads.note(shard, request.place, covered, at);
         }
-    }
-
-    /// Scans a span without locks and without waiting. Passes the rows to `visit` and returns the unread rest of the
-    /// span.
-    ///
-    /// Returns `None` if it would have to wait, if the rows are in several shards, or if the transaction has written
-    /// in the span. Ignore the rows passed to `visit` then.
-    pub fn try_scan(
-        &self,
-        request: &ScanRequest,
-        command: CommandNumber,
-        visit: &mut dyn FnMut(&[u8]),
-    ) -> Option<Option<Span>> {
-        let ScanRequest { place, route, span, reverse, .. } = request;
-        let router = &self.source.router;
-        let shards = router.cache().map().route(*place, *route);
-        let [shard] = *shards.as_slice() else { return None };
-        let at = {
-            let state = self.state.borrow();
-            let free = state.phase == Phase::Active
-                && !state.buffer.touches(span)
-                && !state.hides(*place, command);
-            Some(state.read_point(command).at).filter(|at| free && *at != Timestamp::ZERO)?
-        };
-        let mut sound = true;
-        let mut show = |row: RowRef<'_>| match version::split(row.value) {
-            Ok((header, row)) if !header.tombstone => visit(row),
-            Ok(_) | Err(_) => sound = false, // `scan` reports the error
-        };
-        let rest = router.try_scan(shard, self.id, at, request, &mut show)?;
-        if !sound {
-            return None;
-        }
-        if !self.options.read_only {
-            let covered = span.scanned(rest.as_ref(), *reverse);
-            self.state.borrow_mut().reads.note(shard, *place, covered, at);
-        }
-        Some(rest.filter(|rest| !rest.is_empty()))
     }
 
     /// Reads the first rows of `span` in a shard. The caller adds them to the read set.

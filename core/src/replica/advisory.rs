@@ -21,6 +21,9 @@ use crate::base::key::Key;
 use crate::base::time::Mono;
 use crate::bug;
 
+/// The beginning of the key of each advisory lock. No table has such keys.
+pub const ADVISORY_PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0advisory";
+
 /// How long a new leader waits for the reports of all nodes.
 const GRACE: Duration = Duration::from_millis(2_000);
 /// How often a waiting request checks whether all nodes have reported.

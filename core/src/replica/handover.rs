@@ -11,9 +11,10 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use super::advisory::ADVISORY_PREFIX;
 use super::lock::{GrantedLocks, LockTable};
 use super::replica::Replica;
-use crate::base::id::{NodeId, SYSTEM_SHARD};
+use crate::base::id::NodeId;
 use crate::bug;
 
 /// How long a leader waits for its proposals. After that its locks are lost.
@@ -57,11 +58,12 @@ impl Replica {
         while !self.proposer.borrow().is_idle() && self.ports.clock.now().mono < until {
             self.ports.clock.sleep(POLL_EVERY).await;
         }
-        // Sessions report their advisory locks to each new leader of the system shard themselves.
-        let is_usable = self.proposer.borrow().is_idle() && self.shard() != SYSTEM_SHARD;
         let leader = self.leader.borrow();
-        let is_usable = is_usable && leader.term == term;
-        Some((term, if is_usable { leader.locks.export() } else { Vec::new() }))
+        let is_usable = self.proposer.borrow().is_idle() && leader.term == term;
+        let mut locks = if is_usable { leader.locks.export() } else { Vec::new() };
+        // Sessions report their advisory locks to each new leader of the system shard themselves.
+        locks.retain(|(_, keys)| !keys.iter().any(|(key, ..)| key.0.starts_with(ADVISORY_PREFIX)));
+        Some((term, locks))
     }
 
     /// Keeps the locks of the leader of `term`, in case this replica leads the next one.

@@ -201,6 +201,11 @@ impl Buffer {
         shares_of(&self.writes, map, limit::COMMIT_PIECE_BYTES)
     }
 
+    /// Returns the table of each write.
+    pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
+        self.writes.values().map(|write| write.place.table)
+    }
+
     /// Raises the descriptor version of the writes to a table, because its shards refuse the old one.
     pub(super) fn raise_version(&mut self, table: TableId, version: u32) {
         let all = self.writes.values_mut().chain(self.replaced.values_mut().flatten());

@@ -94,8 +94,13 @@ impl Transaction {
             return self.commit_reads().await;
         }
         let mut result = rerouted(async || self.commit_shares().await).await;
-        if result == Err(TxnError::LockTimeout) && self.is_unlocked() {
-            result = Box::pin(self.lock_and_commit()).await;
+        if result == Err(TxnError::LockTimeout) {
+            result = match self.is_unlocked() {
+                true => Box::pin(self.lock_and_commit()).await,
+                false => {
+                    Err(TxnError::Serialization("another transaction holds a lock that was lost"))
+                }
+            };
         }
         let result = match result {
             Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
@@ -369,10 +374,15 @@ impl Transaction {
 
     /// Whether the isolation level allows a commit at `at`.
     pub(super) async fn holds_until(&self, at: Timestamp) -> Result<bool, TxnError> {
+        self.check_brief_writes()?;
         if !self.referenced_keys_hold(at).await? {
             return Ok(false);
         }
         if self.options.isolation != Isolation::Serializable {
+            let has_tables = 0 < self.state.borrow().locked_tables.count();
+            if has_tables && !Box::pin(self.locked_tables_hold(at)).await? {
+                return Ok(false);
+            }
             return self.locked_rows_hold(at).await;
         }
         // B21: spans that were read are not validated.

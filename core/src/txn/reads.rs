@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::id::ShardId;
+use crate::base::id::{ShardId, TableId};
 use crate::base::key::Span;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::RefreshSpan;
@@ -63,6 +63,13 @@ impl Reads {
     pub(super) fn remove(&mut self, is_protected: impl Fn(&Span, Timestamp) -> bool) {
         self.pieces.retain(|piece| !is_protected(&piece.span, piece.valid_to));
         self.begin_era();
+    }
+
+    /// Adds the reads of some tables to another set.
+    pub(super) fn copy_to(&self, other: &mut Self, is_selected: impl Fn(TableId) -> bool) {
+        for piece in self.pieces.iter().filter(|piece| is_selected(piece.place.table)) {
+            other.note(piece.shard, piece.place, piece.span.clone(), piece.valid_to);
+        }
     }
 
     /// Adds a read that is valid up to `valid_to`.

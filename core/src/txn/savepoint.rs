@@ -31,6 +31,8 @@ struct Start {
     changes_catalog: bool,
     lock_requests: u64,
     last_locks: LastLocks,
+    /// The number of locked tables.
+    locked_tables: usize,
     /// The length of [`Savepoints::replaced`].
     replaced: usize,
     /// The last batch of spilled writes that were made before the savepoint.
@@ -69,6 +71,12 @@ impl Savepoints {
         self.starts.iter_mut().skip(level).for_each(|start| start.last_batch = at);
     }
 
+    /// Records a granted lock, which a rollback to a later savepoint must keep.
+    pub(super) fn note_token(&mut self, shard: ShardId, token: LockToken) {
+        let last = self.last_locks.entry(shard).or_default();
+        *last = token.max(*last);
+    }
+
     /// Records that a request may take locks.
     pub(super) fn note_lock_request(&mut self) {
         self.lock_requests += 1;
@@ -88,8 +96,7 @@ impl State {
             lock.excludes_writers |= old.excludes_writers;
         }
         let savepoints = &mut self.savepoints;
-        let last = savepoints.last_locks.entry(lock.shard).or_default();
-        *last = lock.token.max(*last);
+        savepoints.note_token(lock.shard, lock.token);
         // A request without a route locks the key in all shards. The lock that counts is that of the shard with the row.
         if lock.seen.is_none()
             && self
@@ -111,13 +118,14 @@ impl State {
 impl Transaction {
     /// Sets a savepoint. The others are addressed by their positions, from 0.
     pub fn set_savepoint(&self) {
-        let State { buffer, savepoints, changes_catalog, spill, .. } =
+        let State { buffer, savepoints, changes_catalog, spill, locked_tables, .. } =
             &mut *self.state.borrow_mut();
         buffer.set_savepoint();
         savepoints.starts.push(Start {
             changes_catalog: *changes_catalog,
             lock_requests: savepoints.lock_requests,
             last_locks: savepoints.last_locks.clone(),
+            locked_tables: locked_tables.count(),
             replaced: savepoints.replaced.len(),
             last_batch: spill.last,
         });
@@ -166,7 +174,8 @@ impl Transaction {
     /// answer, its locks stay until the transaction ends.
     pub async fn release_locks(&self, savepoint: usize) {
         let requests: Vec<(ShardId, LockToken)> = {
-            let State { savepoints, locked, lock_shards, .. } = &mut *self.state.borrow_mut();
+            let State { savepoints, locked, lock_shards, locked_tables, .. } =
+                &mut *self.state.borrow_mut();
             let lock_requests = savepoints.lock_requests;
             let Some(start) = savepoints.starts.get_mut(savepoint) else { return };
             if std::mem::replace(&mut start.lock_requests, lock_requests) == lock_requests {
@@ -176,6 +185,7 @@ impl Transaction {
             let mut last = |shard: &ShardId| {
                 *known.entry(*shard).or_insert_with(|| last_in(&start.last_locks, *shard, &map))
             };
+            locked_tables.truncate(start.locked_tables);
             locked.retain(|_, lock| lock.token <= last(&lock.shard));
             locked.extend(savepoints.replaced.drain(start.replaced..).rev());
             savepoints.last_locks.clone_from(&start.last_locks);

@@ -3,11 +3,17 @@
 //! It takes three steps. First the schema change locks the table in the system shard, where other schema changes of
 //! the table wait. Then it asks every node to close the table, and waits for the transactions that use it. At last it
 //! places a fence at the table's shards. The fence refuses writes of transactions that still use the old descriptor.
+//!
+//! # Invariants
+//!
+//! * A table lock can be lost: with the leader of the system shard, or at a node that restarts or does not answer. So the commit
+//!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
 
 use super::error::TxnError;
+use super::reads::Reads;
 use super::router::SLICE;
 use super::source::TxnSource;
-use super::transaction::Transaction;
+use super::transaction::{State, Transaction, covered};
 use super::types::{Isolation, LockWait};
 use super::waits::Slices;
 use crate::base::border::critical;
@@ -25,6 +31,42 @@ const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, i
 
 fn table_lock_key(table: TableId) -> Key {
     [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
+}
+
+/// Returns the key that is locked for a role.
+fn role_lock_key(oid: u32) -> Key {
+    [&[0; 7][..], &[1], &oid.to_be_bytes()].concat().into()
+}
+
+/// The tables that a transaction has locked against writers, and its reads of them.
+#[derive(Debug, Default)]
+pub(super) struct LockedTables {
+    /// In the order of their locks. The second value is `true` after a fence.
+    tables: Vec<(TableId, bool)>,
+    /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
+    reads: Reads,
+}
+
+impl LockedTables {
+    pub(super) fn count(&self) -> usize {
+        self.tables.len()
+    }
+
+    /// Keeps the reads of the locked tables. Call it before the read set is cleared.
+    pub(super) fn keep(&mut self, reads: &Reads) {
+        if !self.tables.is_empty() {
+            reads.copy_to(&mut self.reads, |table| self.tables.contains(&(table, false)));
+        }
+    }
+
+    /// Removes all tables but the first ones, and their reads.
+    pub(super) fn truncate(&mut self, count: usize) {
+        if count < self.tables.len() {
+            self.tables.truncate(count);
+            let is_locked = |table| self.tables.iter().any(|(own, _)| *own == table);
+            std::mem::take(&mut self.reads).copy_to(&mut self.reads, is_locked);
+        }
+    }
 }
 
 impl TxnSource {
@@ -76,21 +118,20 @@ impl Transaction {
     ///
     /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
     pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
-        let has_waited = match self.queue_for_table(table, LockMode::Shared, LockWait::No).await {
-            Err(TxnError::LockTimeout) => {
-                self.queue_for_table(table, LockMode::Shared, wait).await.map(|()| true)?
-            }
-            other => other.map(|()| false)?,
-        };
+        let has_waited =
+            match self.queue_for(table_lock_key(table), LockMode::Shared, LockWait::No).await {
+                Err(TxnError::LockTimeout) => self
+                    .queue_for(table_lock_key(table), LockMode::Shared, wait)
+                    .await
+                    .map(|()| true)?,
+                other => other.map(|()| false)?,
+            };
         critical(|| self.source.uses.open(table));
         if self.state.borrow().late_tables.contains(&table) {
             return Ok(());
         }
         if !has_waited && self.options.isolation != Isolation::ReadCommitted {
-            let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
-            if now.catalog_version == self.catalog_version() {
-                return Ok(());
-            }
+            return self.follow_catalog().await;
         }
         self.advance(self.read_timestamp()).await.map(|_| ())
     }
@@ -102,6 +143,20 @@ impl Transaction {
     /// [`TxnError`] if earlier reads are not valid at the new timestamp.
     pub async fn renew_timestamp(&self) -> Result<(), TxnError> {
         self.advance(self.read_timestamp()).await.map(|_| ())
+    }
+
+    /// As [`Self::renew_timestamp`], but only if the catalog has changed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::renew_timestamp`].
+    pub async fn follow_catalog(&self) -> Result<(), TxnError> {
+        let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        if now.catalog_version == self.catalog_version() {
+            Ok(())
+        } else {
+            self.renew_timestamp().await
+        }
     }
 
     /// Locks a table until the transaction ends, against other schema changes and against transactions whose use is
@@ -122,10 +177,64 @@ impl Transaction {
             LockWait::Forever => Mono::MAX,
             LockWait::No => clock.now().mono,
         };
-        self.queue_for_table(table, LockMode::Exclusive, wait).await?;
+        self.queue_for(table_lock_key(table), LockMode::Exclusive, wait).await?;
         self.await_users(table, from, until).await?;
         self.await_prepared(table, wait).await?;
-        self.advance(self.read_timestamp()).await.map(|_| ())
+        self.advance(self.read_timestamp()).await?;
+        let tables = &mut self.state.borrow_mut().locked_tables.tables;
+        if tables.iter().all(|(own, _)| *own != table) {
+            tables.push((table, false));
+        }
+        Ok(())
+    }
+
+    /// Locks a role until the transaction ends: exclusively to drop it, and shared to refer to it. Other changes of the role
+    /// do not wait for this lock.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first.
+    pub async fn lock_role(
+        &self,
+        oid: u32,
+        lock: LockMode,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        self.queue_for(role_lock_key(oid), lock, wait).await
+    }
+
+    /// Whether the reads of the locked tables are valid at `to`.
+    pub(super) async fn locked_tables_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
+        let stale = {
+            let State {
+                locked_tables: LockedTables { tables, reads: earlier }, reads, buffer, ..
+            } = &*self.state.borrow();
+            let mut all = Reads::default();
+            earlier.copy_to(&mut all, |_| true);
+            reads.copy_to(&mut all, |table| tables.contains(&(table, false)));
+            all.stale(to, |span, valid_to| covered(buffer, span, valid_to))
+        };
+        for (shard, spans) in stale {
+            if !self.refresh_spans(shard, spans, to).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails if a single statement has written to a table that was locked since. The holder has not waited for the statement,
+    /// and may have read the table already. Call it after the commit has got its timestamp.
+    pub(super) fn check_brief_writes(&self) -> Result<(), TxnError> {
+        let uses = &self.source.uses;
+        let is_late = self.options.autocommit
+            && uses.may_exclude(self.id)
+            && self
+                .state
+                .borrow()
+                .buffer
+                .tables()
+                .any(|table| self.is_closed(table, TableUse::Write));
+        if is_late { Err(TxnError::WrongSchema) } else { Ok(()) }
     }
 
     /// Waits for the transactions of PREPARE TRANSACTION that use a table. No node reports them as users.
@@ -153,14 +262,9 @@ impl Transaction {
         Ok(())
     }
 
-    async fn queue_for_table(
-        &self,
-        table: TableId,
-        lock: LockMode,
-        wait: LockWait,
-    ) -> Result<(), TxnError> {
+    async fn queue_for(&self, key: Key, lock: LockMode, wait: LockWait) -> Result<(), TxnError> {
         let at = self.timestamp().await?;
-        let (txn, keys) = (self.as_ref(), vec![table_lock_key(table)]);
+        let (txn, keys) = (self.as_ref(), vec![key]);
         let body = |wait| {
             let (place, keys) = (TABLE_LOCKS, keys.clone());
             RequestBody::Get(GetBody {
@@ -173,7 +277,13 @@ impl Transaction {
                 wait,
             })
         };
-        self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await.map(|_| ())
+        if let ShardResponse::Versions { tokens, .. } =
+            self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await?
+        {
+            let savepoints = &mut self.state.borrow_mut().savepoints;
+            tokens.into_iter().for_each(|token| savepoints.note_token(SYSTEM_SHARD, token));
+        }
+        Ok(())
     }
 
     /// Closes a table on all nodes and waits for the transactions that use it.
@@ -234,6 +344,9 @@ impl Transaction {
         // A node that the table's lock has not reached may have prepared a transaction since.
         self.await_prepared(place.table, self.lock_wait.get()).await?;
         self.state.borrow_mut().buffer.raise_version(fence.table, fence.version);
-        self.advance(at).await.map(|_| ())
+        self.advance(at).await?;
+        let tables = &mut self.state.borrow_mut().locked_tables.tables;
+        tables.iter_mut().filter(|(own, _)| *own == fence.table).for_each(|own| own.1 = true);
+        Ok(())
     }
 }

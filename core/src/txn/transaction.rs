@@ -15,6 +15,7 @@ use std::rc::Rc;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::ahead::ReadAhead;
+use super::table::LockedTables;
 use smallvec::{SmallVec, smallvec};
 
 use super::buffer::Buffer;
@@ -89,11 +90,7 @@ impl Locked {
     /// Whether another transaction has written the row between this lock and a later one of the same key.
     pub(super) fn was_lost_before(&self, later: &Self) -> bool {
         let is_row = |lock: &Self| lock.seen.is_some_and(|seen| seen != OWN_VERSION);
-        self.excludes_writers
-            && !self.place.is_system()
-            && is_row(self)
-            && is_row(later)
-            && self.seen < later.seen
+        self.excludes_writers && is_row(self) && is_row(later) && self.seen < later.seen
     }
 
     /// Returns the lock in the form in which its shard checks it.
@@ -122,6 +119,7 @@ pub(super) struct State {
     pub(super) first_catalog_version: u64,
     pub(super) changes_catalog: bool,
     pub(super) reads: Reads,
+    pub(super) locked_tables: LockedTables,
     /// The timestamp of the newest locked version, which may be above `at`. The commit timestamp must be above it.
     pub(super) locked_floor: Timestamp,
     pub(super) buffer: Buffer,
@@ -296,7 +294,9 @@ impl Transaction {
         }
         state.catalog_version = grant.catalog_version;
         state.ahead = None;
-        state.reads.clear();
+        let State { locked_tables, reads, .. } = &mut *state;
+        locked_tables.keep(reads);
+        reads.clear();
         grant.first
     }
 
@@ -453,6 +453,7 @@ impl Transaction {
         state.buffer = Buffer::default();
         state.reads.clear();
         state.locked.clear();
+        state.locked_tables = LockedTables::default();
         state.savepoints = Savepoints::default();
         // The shards abort the spilled writes when the transaction has ended.
         state.spill = SpillProgress::default();

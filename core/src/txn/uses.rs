@@ -93,6 +93,11 @@ impl TableUses {
             && closed.get(&table).is_some_and(|closed| closed.by != txn && closed.from <= what)
     }
 
+    /// Whether any table is closed, and no schema change waits for this transaction.
+    pub(super) fn may_exclude(&self, txn: TxnId) -> bool {
+        !self.closed.borrow().is_empty() && !self.uses.borrow().contains_key(&txn.number)
+    }
+
     /// Removes the uses of a transaction that has ended.
     pub(super) fn leave(&self, txn: TxnId) {
         let known = self.uses.borrow_mut().remove(&txn.number).is_some();

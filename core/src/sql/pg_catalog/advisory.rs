@@ -6,17 +6,15 @@
 
 use crate::base::error::SqlError;
 use crate::base::key::Key;
+use crate::replica::advisory::ADVISORY_PREFIX;
 use crate::row::datum::Datum;
 use crate::sql::statement::advisory::AdvisoryCall;
 use crate::sql::statement::context::{ExecContext, Need};
 use crate::txn::advisory::AdvisoryKind;
 
-/// Begins the keys of advisory locks in the lock table of the system shard. No table has such keys.
-const PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0advisory";
-
 /// Returns the lock's key: the database, then one number or two.
 fn key_of(database: u32, args: &[Datum]) -> Key {
-    let mut key = [PREFIX, &database.to_be_bytes()].concat();
+    let mut key = [ADVISORY_PREFIX, &database.to_be_bytes()].concat();
     for arg in args {
         match arg {
             Datum::Int4(number) => key.extend(number.to_be_bytes()),

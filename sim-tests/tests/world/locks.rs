@@ -1,15 +1,19 @@
-//! Tests of row locks that are lost with their leader.
+//! Tests of locks on rows, tables and definitions, also of those that are lost with their leader.
 
 use shardforge_core::base::id::ShardId;
 use shardforge_io_sim::{Fault, World};
 
-use crate::elastic::{SECOND, n, start};
+use crate::elastic::{SECOND, count, n, start, until};
 use crate::filler::strike;
 use crate::puppet::Puppet;
 
 /// Returns two sessions at a node that does not lead, with a table of one row.
 fn sessions() -> (World, [Puppet; 2]) {
-    let mut world = start(3, |cluster| cluster.config.initial_shard_count = 1);
+    sessions_with(1)
+}
+
+fn sessions_with(shards: u32) -> (World, [Puppet; 2]) {
+    let mut world = start(3, |cluster| cluster.config.initial_shard_count = shards);
     let sessions = [3, 3].map(|machine| Puppet::at(&mut world, machine));
     sessions[0].run(&mut world, "CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, n int); INSERT INTO t VALUES (1, 1, 0)");
     sessions.iter().for_each(|session| session.run(&mut world, "SET transaction_retry = off"));
@@ -53,4 +57,152 @@ fn a_newer_version_of_the_same_row_is_no_duplicate() {
     lose_locks(world);
     other.run(world, "UPDATE t SET code = 2 WHERE id = 1");
     assert_eq!(holder.answer(world), "40001");
+}
+
+#[test]
+fn a_change_of_the_catalog_under_a_lost_lock_is_not_overwritten() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED");
+    holder.run(world, "ALTER TABLE t ADD a int");
+    lose_locks(world);
+    other.run(world, "ALTER TABLE t ADD b int");
+    assert_eq!(holder.ask(world, "ALTER TABLE t ADD c int; COMMIT"), "40001");
+    assert_eq!(other.ask(world, "SELECT count(b) FROM t"), "0");
+}
+
+#[test]
+fn the_holder_of_a_lost_table_lock_does_not_lose_rows() {
+    for level in ["READ COMMITTED", "REPEATABLE READ"] {
+        for removal in ["DELETE FROM t", "DROP TABLE t"] {
+            let (mut world, [holder, other]) = sessions();
+            let world = &mut world;
+            holder.run(world, "CREATE TABLE archive (id int)");
+            holder.run(world, &format!("BEGIN ISOLATION LEVEL {level}; LOCK t"));
+            holder.run(world, "INSERT INTO archive SELECT id FROM t");
+            lose_locks(world);
+            other.run(world, "INSERT INTO t VALUES (9, 9, 9)");
+            assert_eq!(
+                holder.ask(world, &format!("{removal}; COMMIT")),
+                "40001",
+                "{level}: {removal}"
+            );
+            assert_eq!(other.ask(world, "SELECT count(*) FROM archive"), "0");
+        }
+    }
+}
+
+#[test]
+fn a_lost_table_lock_is_no_conflict_if_no_other_transaction_has_written() {
+    let (mut world, [holder, _]) = sessions();
+    let world = &mut world;
+    holder.run(
+        world,
+        "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t; UPDATE t SET n = (SELECT max(n) + 1 FROM t)",
+    );
+    lose_locks(world);
+    holder.run(world, "UPDATE t SET n = n + 1; COMMIT");
+}
+
+#[test]
+fn a_table_lock_survives_a_planned_change_of_the_leader() {
+    let mut world =
+        start(3, |cluster| cluster.config.tuning.placement.leaders_follow_clients = true);
+    let world = &mut world;
+    count(world, 3);
+    let [holder, other] = [3, 3].map(|machine| Puppet::at(world, machine));
+    holder.run(world, "CREATE TABLE locked (id int)");
+    holder.run(world, "BEGIN; LOCK locked");
+    assert_eq!(world.leader_of(ShardId(0)), Some(n(1)));
+    [1, 2].into_iter().for_each(|machine| strike(world, Fault::CutClients(n(machine))));
+    until(world, "the leader stays", |world| world.leader_of(ShardId(0)) == Some(n(3)));
+    other.send(world, "INSERT INTO locked VALUES (1)");
+    assert!(other.waits(world));
+    holder.run(world, "COMMIT");
+    assert_eq!(other.answer(world), "");
+}
+
+#[test]
+fn a_rollback_to_a_savepoint_releases_only_later_table_locks() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    holder.run(world, "CREATE TABLE u (id int)");
+    holder.run(
+        world,
+        "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t; SAVEPOINT s; LOCK u; TABLE u; ROLLBACK TO s",
+    );
+    other.run(world, "INSERT INTO u VALUES (1)");
+    other.send(world, "INSERT INTO t VALUES (9, 9, 9)");
+    assert!(other.waits(world));
+    holder.run(world, "COMMIT");
+    assert_eq!(other.answer(world), "");
+}
+
+#[test]
+fn a_commit_in_several_shards_that_finds_a_lost_lock_taken_is_a_conflict() {
+    let (mut world, [holder, other]) = sessions_with(4);
+    let world = &mut world;
+    holder.run(world, "INSERT INTO t SELECT i, i, 0 FROM generate_series(2, 20) i");
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET n = 1");
+    lose_locks(world);
+    other.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET n = 2 WHERE id = 1");
+    assert_eq!(holder.ask(world, "COMMIT"), "40001");
+}
+
+#[test]
+fn a_single_statement_does_not_commit_under_a_later_table_lock() {
+    let (mut world, [holder, blocker]) = sessions();
+    let world = &mut world;
+    let writer = Puppet::at(world, 2);
+    writer.run(world, "SET default_transaction_isolation = 'read committed'");
+    assert_eq!(blocker.ask(world, "BEGIN; SELECT n FROM t WHERE id = 1 FOR UPDATE"), "0");
+    writer.send(world, "UPDATE t SET n = 1 WHERE id = 1");
+    assert!(writer.waits(world));
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK t IN SHARE MODE");
+    assert_eq!(holder.ask(world, "SELECT n FROM t"), "0");
+    blocker.run(world, "COMMIT");
+    assert!(writer.waits(world));
+    assert_eq!(holder.ask(world, "SELECT n FROM t"), "0");
+    holder.run(world, "COMMIT");
+    assert_eq!(writer.answer(world), "");
+}
+
+/// Each answer is that of PostgreSQL 15, except for the type, whose DROP succeeds there.
+#[test]
+fn an_object_is_not_removed_under_a_new_dependent() {
+    for (first, second, expected) in [
+        ("GRANT SELECT ON t TO r", "DROP ROLE r", "2BP01"),
+        ("ALTER TABLE t OWNER TO r", "DROP ROLE r", "2BP01"),
+        ("DROP ROLE r", "ALTER TABLE t OWNER TO r", "42704"),
+        ("CREATE TABLE u (a e)", "DROP TYPE e", "2BP01"),
+        ("CREATE VIEW w AS SELECT code FROM t", "ALTER TABLE t DROP code", "2BP01"),
+        ("CREATE VIEW w AS SELECT code FROM t", "DROP TABLE t", "2BP01"),
+        ("CREATE VIEW w AS TABLE v", "DROP VIEW v", "2BP01"),
+        ("ALTER TABLE t DROP code", "CREATE VIEW w AS SELECT code FROM t", "42703"),
+        ("DROP VIEW v", "CREATE VIEW w AS TABLE v", "42P01"),
+    ] {
+        let (mut world, [holder, other]) = sessions();
+        let world = &mut world;
+        holder.run(
+            world,
+            "CREATE ROLE r; CREATE TYPE e AS ENUM ('a'); CREATE VIEW v AS SELECT 1 AS a",
+        );
+        holder.run(world, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}"));
+        other.send(world, second);
+        assert!(other.waits(world), "{first} and {second}");
+        holder.run(world, "COMMIT");
+        assert_eq!(other.answer(world), expected, "{first} and {second}");
+    }
+}
+
+#[test]
+fn a_view_does_not_lose_its_column_with_a_lock() {
+    let (mut world, [_, other]) = sessions();
+    let world = &mut world;
+    let holder = Puppet::at(world, 2);
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; CREATE VIEW w AS SELECT code FROM t");
+    lose_locks(world);
+    strike(world, Fault::Pause(n(2), 8 * SECOND));
+    other.run(world, "ALTER TABLE t DROP code");
+    assert_ne!(holder.ask(world, "COMMIT"), "");
 }

@@ -98,6 +98,8 @@ pub(crate) struct ExecContext {
     pub(crate) began: Wall,
     /// Changed rows that foreign keys must check at the end of the statement.
     pub(crate) references: RefCell<PendingReferences>,
+    /// The roles that a schema change has named.
+    pub(crate) named_roles: RefCell<Vec<u32>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     /// The settings after the calls of `set_config` in this statement.
     settings: RefCell<SettingsView>,
@@ -142,6 +144,7 @@ impl ExecContext {
             facts,
             began,
             references: RefCell::default(),
+            named_roles: RefCell::default(),
             notices: RefCell::default(),
             settings,
             setting_changes: RefCell::default(),

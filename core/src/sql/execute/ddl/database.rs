@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{drop, lock, names};
 use crate::base::error::{SqlError, sqlstate};
+use crate::replica::request::LockMode;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use crate::sql::catalog::objects::DefaultSetting;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
@@ -192,6 +193,10 @@ pub(super) async fn drop_role(
         }
         return Err(no_role(name));
     };
+    context.open.txn.lock_role(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
+    lock::see_dependents(context).await?;
+    find(&*context.open.catalog().await?)?;
+    context.named_roles.borrow_mut().retain(|oid| *oid != locked.value.oid);
     store::delete(&context.open.txn, &locked).await?;
     remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
         .await?;

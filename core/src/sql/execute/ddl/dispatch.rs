@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::lock;
 use super::{
     alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
     grant, lock_table, materialized, owned, permit, policy, rename, routine, schema, sequence,
@@ -42,6 +43,7 @@ async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<
         Box::pin(context.open.txn.confirm_catalog_locks()).await?;
     }
     let tag = performed?;
+    lock::hold_named_roles(context).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()
     {

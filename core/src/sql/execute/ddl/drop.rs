@@ -70,6 +70,7 @@ pub(super) async fn drop_objects(
         }
         let locked = lock_targets(context, &catalog, &targets).await?;
         // Other transactions may have changed the catalog while this one waited for the locks.
+        lock::see_dependents(context).await?;
         let now = context.open.catalog().await?;
         let is_current = Rc::ptr_eq(&catalog, &now) || {
             let (again, _) = locate(&now)?;

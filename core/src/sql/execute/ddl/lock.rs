@@ -12,6 +12,7 @@
 //!
 //! PostgreSQL's `RangeVarGetRelidExtended`, which looks a name up again after each wait.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::{names, permit};
@@ -19,14 +20,17 @@ use crate::auth::principal::Principal;
 use crate::auth::privilege::{self, Rights};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::TableId;
+use crate::base::key::Span;
 use crate::bug;
+use crate::replica::request::LockMode;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::authorize::Operation;
+use crate::sql::catalog::descriptor::FIRST_USER_OID;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Described, Locked};
+use crate::sql::catalog::store::{self, Described, Locked, SystemTable};
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::ObjectName;
 use crate::sql::statement::context::ExecContext;
@@ -116,6 +120,57 @@ pub(super) async fn bind_against<D: Lockable>(
         }
     }
     Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+/// Moves the transaction to the newest catalog. Call it after the lock of an object whose dependents matter: their creators have
+/// only shared that lock, and have not changed the object.
+pub(super) async fn see_dependents(context: &ExecContext) -> Result<(), SqlError> {
+    context.open.txn.follow_catalog().await?;
+    context.open.renew_catalog(&context.services).await
+}
+
+/// Keeps other transactions from dropping the roles that a statement has named. Fails with 42704 if one has done so.
+pub(super) async fn hold_named_roles(context: &ExecContext) -> Result<(), SqlError> {
+    let named = context.named_roles.take().into_iter();
+    let named: BTreeSet<u32> = named.filter(|oid| FIRST_USER_OID <= *oid).collect();
+    if named.is_empty() {
+        return Ok(());
+    }
+    let (txn, services) = (&context.open.txn, &context.services);
+    for oid in &named {
+        context.tick(LOOKUP_ROWS).await;
+        txn.lock_role(*oid, LockMode::Shared, context.facts.wait).await?;
+    }
+    let (own, newest) =
+        (context.open.catalog().await?, services.catalog.refresh(&services.source).await?);
+    let is_written = |role: &Rc<Principal>| !txn.own_writes(&Span::point(role.key())).is_empty();
+    let exists = |oid: &&u32| {
+        newest.security.roles.get(*oid).is_some()
+            || own.security.roles.get(*oid).is_some_and(is_written)
+    };
+    match named.iter().find(|oid| !exists(oid)) {
+        Some(oid) => Err(SqlError::new(
+            sqlstate::UNDEFINED_OBJECT,
+            format!("role {oid} was concurrently dropped"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Keeps other transactions from changing or dropping a table or a view that a new definition reads. Does nothing for other
+/// objects. The catalog may be newer afterwards.
+pub(super) async fn hold_relation(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let (open, wait) = (&context.open, context.facts.wait);
+    let catalog = open.catalog().await?;
+    let (table, key) = match (catalog.view_by_oid(oid), used_oid(context, oid).await?) {
+        (Some(view), _) => (SystemTable::Views, view.key()),
+        // The use makes schema changes wait. The commit checks the shared lock, in case one has not waited.
+        (None, Some(table)) if !open.is_new(table.id) => (SystemTable::Tables, table.key()),
+        (None, _) => return Ok(()),
+    };
+    open.change_catalog()?;
+    store::share(&open.txn, table, key, wait).await?;
+    open.renew_catalog(&context.services).await
 }
 
 /// Returns the table with this name and records that the transaction uses it until it ends. Waits while a schema

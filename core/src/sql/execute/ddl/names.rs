@@ -102,10 +102,12 @@ pub(super) fn role(
             &context.facts.user
         }));
     }
-    catalog.principal(&name.text).cloned().ok_or_else(|| {
+    let role = catalog.principal(&name.text).cloned().ok_or_else(|| {
         let message = format!("role \"{name}\" does not exist");
         SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
-    })
+    })?;
+    context.named_roles.borrow_mut().push(role.oid);
+    Ok(role)
 }
 
 /// Returns the user-defined type with this name, or `None`.

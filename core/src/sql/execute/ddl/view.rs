@@ -1,7 +1,9 @@
 //! CREATE VIEW and ALTER VIEW.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::lock::BINDS_MAX;
 use super::{lock, names, temporary};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
@@ -16,6 +18,7 @@ use crate::sql::parse::ast::{AlterObject, CreateView, ObjectChange};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::is_temporary;
+use crate::txn::error::TxnError;
 
 pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result<(), SqlError> {
     let name = &create.name.name().text;
@@ -72,20 +75,33 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
     Ok(())
 }
 
-/// Returns the query in the form that the catalog stores.
+/// Returns the query in the form that the catalog stores. Its tables and views cannot change until the transaction ends.
 pub(super) async fn query(
     create: &CreateView,
     is_policy: bool,
     context: &ExecContext,
 ) -> Result<ViewQuery, SqlError> {
-    let facts = PlanFacts::of(context).await?;
     // Positions refer to the text of the query, and the client expects those in the whole statement.
     let moved = |error: SqlError| {
         error.with(|fields| {
             fields.position = fields.position.map(|position| position + create.position - 1)
         })
     };
-    bind::view_query(&create.query, is_policy, Definer::new(&facts, context)).map_err(moved)
+    let mut held = BTreeSet::new();
+    for _ in 0..BINDS_MAX {
+        let facts = PlanFacts::of(context).await?;
+        let query = bind::view_query(&create.query, is_policy, Definer::new(&facts, context))
+            .map_err(moved)?;
+        let mut is_current = true;
+        for used in query.uses.iter().filter(|used| held.insert(used.oid)) {
+            lock::hold_relation(context, used.oid).await?;
+            is_current &= context.open.catalog().await?.version() == facts.catalog.version();
+        }
+        if is_current {
+            return Ok(query);
+        }
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
 }
 
 fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, SqlError> {

@@ -42,7 +42,14 @@ fn a_node_without_a_majority_refuses_writes_and_serves_stale_reads_for_a_limited
         }
         assert_eq!([writer.ask(world, "COMMIT"), strong.ask(world, SUM)], ["25006", "57P03"]);
         assert_eq!(stale.ask(world, SUM), "100");
-        assert_eq!(stale.ask(world, "SELECT n FROM t WHERE id = 7 FOR UPDATE"), "25006");
+        for refused in [
+            "SELECT n FROM t WHERE id = 7 FOR UPDATE",
+            "LISTEN a",
+            "SELECT pg_advisory_lock(1)",
+            "SELECT pg_notify('a', '')",
+        ] {
+            assert_eq!(stale.ask(world, refused), "25006", "{refused}");
+        }
         assert_eq!(Puppet::log_in(world, alone, &[]).1, "57P03");
         let (late, _) = Puppet::log_in(world, alone, STALE);
         assert_eq!(late.ask(world, "BEGIN; SELECT n FROM t WHERE id = 7; COMMIT"), "1");

@@ -17,6 +17,7 @@ use crate::sql::catalog::objects::ViewDescriptor;
 use crate::sql::catalog::snapshot::{PG_CATALOG, Relation};
 use crate::sql::statement::SERVER_VERSION;
 use crate::sql::statement::context::{ExecContext, Need};
+use crate::sql::statement::transaction::write_without_majority;
 
 type Outcome = Result<Datum, SqlError>;
 
@@ -43,10 +44,7 @@ pub(crate) fn call(
             let argument = args.first().cloned().unwrap_or(Datum::Null);
             return context.result_of(|| Need::Maintenance(name.to_owned(), argument));
         }
-        "pg_notify" => {
-            context.open.notifications().borrow_mut().notify(text(0), text(1))?;
-            Datum::text("")
-        }
+        "pg_notify" => notify(context, text(0), text(1))?,
         "pg_listening_channels" => {
             let channels = context.facts.listener.channels();
             let channels = channels.iter().map(|channel| Datum::text(channel));
@@ -430,4 +428,12 @@ fn routine(context: &ExecContext, oid: u32, args: &[Datum]) -> Outcome {
 
 fn is_size(name: &str) -> bool {
     name.ends_with("_size") && !matches!(name, "pg_column_size" | "pg_tablespace_size")
+}
+
+fn notify(context: &ExecContext, channel: &str, payload: &str) -> Result<Datum, SqlError> {
+    if context.services.source.lacks_majority() {
+        return Err(write_without_majority("pg_notify"));
+    }
+    context.open.notifications().borrow_mut().notify(channel, payload)?;
+    Ok(Datum::text(""))
 }

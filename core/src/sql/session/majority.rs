@@ -23,6 +23,7 @@ fn writes(statement: &Statement) -> bool {
         | Statement::Update(_)
         | Statement::Delete(_)
         | Statement::Merge(_)
+        | Statement::Listen(_)
         | Statement::Notify { .. }
         | Statement::PrepareTransaction(_)
         | Statement::FinishPrepared { .. } => true,

@@ -1,6 +1,7 @@
 //! Performs the calls of advisory lock functions, which may have to wait.
 
 use super::context::ExecContext;
+use super::transaction::write_without_majority;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
 use crate::sql::protocol::NoticeSeverity;
@@ -35,6 +36,9 @@ pub(crate) enum AdvisoryCall {
 pub(super) async fn perform(context: &ExecContext, call: AdvisoryCall) -> Result<bool, SqlError> {
     let (locks, open) = (&context.facts.advisory, &context.open);
     match call {
+        AdvisoryCall::Lock { .. } if context.services.source.lacks_majority() => {
+            Err(write_without_majority("a request for an advisory lock"))
+        }
         AdvisoryCall::Lock { key, kind, is_try } => {
             let wait = if is_try { LockWait::No } else { context.facts.wait };
             match locks.lock(&open.txn, key, kind, wait).await {

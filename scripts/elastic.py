@@ -221,6 +221,9 @@ def minority(_scale):
 
 def mistakes(_scale):
     with three_nodes() as (one, _, three):
+        three.stop()
+        alone = ["start", "--single-node", "--data", three.data, "--config", three.file, "--certs", certs(three)]
+        assert "start it with --peer-addr" in command(*alone, "--sql-addr", f"127.0.0.1:{three.port}", code=73)
         destroy(three)
         start(three, "--single-node")
         assert three.process.wait(60) == 77 and "use --join instead of --single-node" in three.log()

@@ -113,6 +113,7 @@ pub(super) fn boot(
         shared.offline.replace(Some(Rc::new(Directory { groups, stores })));
         return Ok(log);
     }
+    check_peer_address(shared, &identity).map_err(HaltReason::DataDirectory)?;
     let groups = replicas::without_removed(shared, groups, &stores);
     replicas::drop_unfinished(shared, &identity, &groups, &stores);
 
@@ -156,6 +157,18 @@ fn check_identity(
         }
     }
     Ok(())
+}
+
+/// Checks that the other members can reach this node. The error is a sentence for the operator.
+fn check_peer_address(shared: &Shared, identity: &Identity) -> Result<(), String> {
+    let others = shared.membership.borrow().peers.len();
+    if identity.cluster.is_none() || others == 0 || !shared.config.peer_addr.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "this node is one of {} members: start it with --peer-addr and the certificates of its cluster",
+        others + 1
+    ))
 }
 
 /// Whether no other node votes in the group of a recovered log.

@@ -281,7 +281,10 @@ fn watch_verdicts(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     let weak = Rc::downgrade(shared);
     host.machine.machine.on_verdict(Rc::new(move |node, incarnation| {
         let Some(shared) = weak.upgrade() else { return };
-        shared.log(LogLevel::Warn, format!("{node} declared dead (incarnation {incarnation})"));
+        // A node that starts applies the verdicts of the past.
+        if shared.serving.get() {
+            shared.log(LogLevel::Warn, format!("{node} declared dead (incarnation {incarnation})"));
+        }
         for host in shared.all_hosts() {
             host.replica.coordinator_dead(node, incarnation);
         }

@@ -48,6 +48,14 @@ struct Waiting {
     frozen_since: Option<Mono>,
 }
 
+/// The state of a proposed merge. The texts are reasons for the operator.
+#[derive(Clone, Copy)]
+enum Readiness {
+    Ready,
+    Impossible(&'static str),
+    Waits(&'static str),
+}
+
 /// Continues the merges, unless a task does so already.
 pub(super) fn check(shared: &Rc<Shared>) {
     if !shared.replicas.are_open.get()
@@ -144,8 +152,9 @@ fn prepare(
         Some(parents) if parents.iter().all(|parent| parent.group.leads().is_some()) => {
             patience = PREPARATION_MAX;
             match freeze(shared, &parents, merge) {
-                Ok(outcome) => return Some(outcome),
-                Err(obstacle) => obstacle,
+                Readiness::Ready => return Some(Ok(())),
+                Readiness::Impossible(obstacle) => return Some(Err(obstacle)),
+                Readiness::Waits(obstacle) => obstacle,
             }
         }
         other => {
@@ -171,24 +180,20 @@ fn gather_leaders(shared: &Rc<Shared>, [low, high]: Parents) {
     }
 }
 
-/// Freezes the parents, which this node leads. Returns the outcome of the merge, or else what it waits for.
-fn freeze(
-    shared: &Shared,
-    parents: &Parents,
-    merge: Merge,
-) -> Result<Result<(), &'static str>, &'static str> {
+/// Freezes the parents, which this node leads.
+fn freeze(shared: &Shared, parents: &Parents, merge: Merge) -> Readiness {
     if let Some([low, high]) = freezes(parents, merge) {
         let is_same = low.members.voters == high.members.voters
             && low.members.members.keys().eq(high.members.members.keys());
-        return Ok(match Machine::can_unite(machines(parents)) {
-            _ if !is_same => Err("their members differ"),
-            false => Err("one of them has an old transaction without an outcome"),
-            true => Ok(()),
-        });
+        return match Machine::can_unite(machines(parents)) {
+            _ if !is_same => Readiness::Impossible("their members differ"),
+            false => Readiness::Impossible("one of them has an old transaction without an outcome"),
+            true => Readiness::Ready,
+        };
     } else if machines(parents).iter().any(|machine| machine.has_spills()) {
-        return Ok(Err(HAS_SPILLS));
+        return Readiness::Impossible(HAS_SPILLS);
     } else if parents.iter().any(|parent| parent.replica.has_inherited_locks()) {
-        return Err(
+        return Readiness::Waits(
             "a transaction holds locks from before their last split or change of the leader",
         );
     }
@@ -201,7 +206,7 @@ fn freeze(
         // The next round tries again.
         shared.step.spawn_detached(async move { drop(replica.freeze(merge, me).await) });
     }
-    Err("they have not stopped in time")
+    Readiness::Waits("they have not stopped in time")
 }
 
 /// Decides or cancels a merge. The other nodes get the topology at once, because clients wait.

@@ -117,9 +117,9 @@ pub(super) fn begin(
     }
     let hashes = divisible_hashes(shared, topology, shard).map_err(refuse)?;
     let border = border.unwrap_or(hashes.first.midpoint(hashes.last).saturating_add(1));
-    let parts = hashes
-        .divided(border)
-        .ok_or_else(|| refuse(format!("it has the hashes {hashes}, and each child needs one")))?;
+    let parts = hashes.divided(border).ok_or_else(|| {
+        refuse(format!("it has the hashes {hashes}, and a second child cannot begin at {border}"))
+    })?;
     Ok(topology.begin_split(shard, parts))
 }
 
@@ -148,7 +148,7 @@ fn divisible_hashes(
             format!("a cluster has at most {DATA_SHARDS_MAX} shards")
         }
         _ if topology.is_merging(shard) => "it is merging".to_owned(),
-        _ if record.moving.is_some() => "its replicas are moving".to_owned(),
+        _ if record.moving.is_some() => "its replicas are moving; try again afterwards".to_owned(),
         _ if !record.has_majority(|node| reports.is_live(node)) => {
             "it has no running majority".to_owned()
         }

@@ -121,7 +121,9 @@ fn mergeable(
         Err(match (silent, holders.intersection(&reports.full).next()) {
             _ if shard == SYSTEM_SHARD => format!("{shard} is the system shard"),
             _ if topology.split_of(shard).is_some() => format!("{shard} is being split"),
-            _ if record.moving.is_some() => format!("the replicas of {shard} are moving"),
+            _ if record.moving.is_some() => {
+                format!("the replicas of {shard} are moving; try again afterwards")
+            }
             _ if shared.host(shard).is_some_and(|host| host.machine.machine.has_spills()) => {
                 HAS_SPILLS.to_owned()
             }

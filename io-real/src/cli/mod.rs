@@ -116,7 +116,7 @@ struct Init {
 #[derive(Args, Debug)]
 struct Status {
     /// Peer address of any node
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7432")]
     peer_addr: String,
     /// Output format
     #[arg(long, value_enum, default_value_t = Format::Table)]

@@ -208,13 +208,18 @@ fn settings_and_alarms(out: &mut String, status: &ClusterStatus) {
 }
 
 pub(super) fn failed(network: &Tcp, error: &AdminError) -> Exit {
-    let may_need_tls = network.0.is_none()
-        && (matches!(error, AdminError::Unreachable(_))
-            || error.to_string().contains("h2 protocol"));
-    fail(
-        Exit::Error,
-        format!("{error}{}", if may_need_tls { " (a node with TLS needs --certs)" } else { "" }),
-    )
+    let text = error.to_string();
+    let is_broken = matches!(error, AdminError::Unreachable(_)) || text.contains("h2 protocol");
+    let hint = match is_broken {
+        true if text.contains("Connection refused") => {
+            " (is this the --peer-addr of a running node?)"
+        }
+        true if network.0.is_none() => {
+            " (a node with TLS needs --certs; or this is no peer address)"
+        }
+        _ => "",
+    };
+    fail(Exit::Error, format!("{text}{hint}"))
 }
 
 #[cfg(test)]

@@ -152,6 +152,10 @@ pub(super) fn node_certificates(settings: &Settings) -> Fallible<Option<Arc<Tls>
                 format!("{} of this node's cluster is missing", usual.authority.display()).into()
             );
         }
+        let own = security_directory(&settings.data).join("certificates/ca.crt");
+        if own.exists() && !usual.authority.exists() {
+            tracing::warn!(old = %own.display(), "a new authority replaces the one that clients have trusted");
+        }
         certificates::provide(&folder, &identity, &own_hosts(settings))?;
         tracing::info!(sslrootcert = %usual.authority.display(), "certificate created");
     }

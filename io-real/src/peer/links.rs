@@ -242,7 +242,10 @@ impl<N: Network> LinkTask<N> {
                 }
             };
             if reason != logged {
-                tracing::warn!(peer = %self.to(), address = self.address, reason, "link is down");
+                // The node at an address of `--join` is not known yet.
+                let peer =
+                    Some(self.to()).filter(|peer| *peer != NodeId(0)).map(tracing::field::display);
+                tracing::warn!(peer, address = self.address, reason, "link is down");
                 logged = reason;
             }
             if !self.lose_queue() {

@@ -30,7 +30,8 @@ pub(super) fn rows(source: &Source<'_>) -> Vec<Row> {
         let voters = i32::try_from(record.settled.voters.len()).unwrap_or(i32::MAX);
         let mut line = of_shard(source, *id).int4("voters", voters);
         let leader = services.source.router().cache().leader(*id);
-        if let Some(leader) = leader.filter(|leader| reports.is_live(*leader)) {
+        let has_majority = record.has_majority(|node| reports.is_live(node));
+        if let Some(leader) = leader.filter(|leader| has_majority && reports.is_live(*leader)) {
             line = line.text("leader", &leader.to_string());
         }
         if let Some(bytes) = reports.bytes.get(id) {

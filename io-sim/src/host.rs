@@ -67,6 +67,8 @@ pub struct Host {
     pub granted: Vec<(ShardId, Ballot)>,
     /// Added to the time that the stores take to install a chunk of a snapshot.
     pub install_time: Duration,
+    /// How often that time was added.
+    pub slow_installs: u64,
     /// Answers to operator requests.
     pub answers: BTreeMap<Token, OperatorEvent>,
     pub(crate) config: CoreConfig,
@@ -111,6 +113,7 @@ impl Host {
             messages_sent: (0, 0),
             granted: Vec::new(),
             install_time: Duration::ZERO,
+            slow_installs: 0,
             answers: BTreeMap::new(),
             last_turn: Turn::default(),
             slowness: 0,

@@ -136,6 +136,7 @@ impl World {
         let flush_time = self.flush_time;
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let slow = slow + if installs { host.install_time } else { Duration::ZERO };
+        host.slow_installs += u64::from(installs && !host.install_time.is_zero());
         let life = host.life;
         if let StorageEffect::Flush(_, store) = effect {
             let written = host.stores.store(store).map_or(0, |store| store.unflushed_count());

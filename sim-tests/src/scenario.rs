@@ -351,10 +351,23 @@ fn attack(
         extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
         judge.hear(unlocked::check(world))?;
     }
+    await_convergence(world);
+    judge.hear(converged::check(world))?;
+    let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
+    let report = report(world, &history.borrow());
+    Ok(Report { summary, ..report })
+}
+
+/// Runs until all replicas are equal and in their places, or until the time is over.
+///
+/// Slow disks stay slow after the faults. A split then takes seconds, one runs at a time, and a snapshot takes up to 2 s for each
+/// chunk. So a further split, merge or slow chunk renews the time limit, a few times.
+fn await_convergence(world: &mut World) {
     let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
-    // With slow flushes a split takes seconds, and one runs at a time. Each further one renews the time limit.
-    let progress =
-        |world: &World| (world.topology().splits.len(), world.topology().merges.decided.len());
+    let progress = |world: &World| {
+        let chunks: u64 = world.hosts().values().map(|host| host.slow_installs).sum();
+        (world.topology().splits.len(), world.topology().merges.decided.len(), chunks)
+    };
     for _ in 0..splits::AUTOMATIC_MAX {
         let begun = progress(world);
         let is_done =
@@ -363,10 +376,6 @@ fn attack(
             break;
         }
     }
-    judge.hear(converged::check(world))?;
-    let summary = observers.map_or(Ok(Vec::new()), |observers| observers.check(run, world))?;
-    let report = report(world, &history.borrow());
-    Ok(Report { summary, ..report })
 }
 
 fn script(

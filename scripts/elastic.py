@@ -295,7 +295,7 @@ def upgrade(scale):
                 wait_ready(node, one)
                 settled(one, 3)
         assert f"n1 supports only version {VERSION - 1}" in operate(two, "cluster", "finalize", code=1)
-        assert "cluster finalize" in operate(two, "shard", "split", 1, code=1)
+        assert "cluster finalize" in operate(two, "shard", "merge", 1, 2, code=1)
         install(one, VERSION)
         until(lambda: "run `shardforge cluster finalize`" in operate(two, "status", code=None))
         wait_ready(one, one)

@@ -196,13 +196,22 @@ fn an_object_is_not_removed_under_a_new_dependent() {
 }
 
 #[test]
-fn a_view_does_not_lose_its_column_with_a_lock() {
+fn a_new_view_does_not_delay_an_index() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; CREATE TABLE u (a int); CREATE VIEW w AS SELECT a, code FROM t, u");
+    other.run(world, "CREATE INDEX ON t (n)");
+    holder.run(world, "COMMIT");
+}
+
+#[test]
+fn a_view_at_a_silent_node_does_not_lose_its_column() {
     let (mut world, [_, other]) = sessions();
     let world = &mut world;
     let holder = Puppet::at(world, 2);
     holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; CREATE VIEW w AS SELECT code FROM t");
-    lose_locks(world);
     strike(world, Fault::Pause(n(2), 8 * SECOND));
     other.run(world, "ALTER TABLE t DROP code");
-    assert_ne!(holder.ask(world, "COMMIT"), "");
+    world.run_for(8 * SECOND);
+    assert_eq!(holder.ask(world, "COMMIT"), "40001");
 }

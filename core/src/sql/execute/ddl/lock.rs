@@ -160,17 +160,19 @@ pub(super) async fn hold_named_roles(context: &ExecContext) -> Result<(), SqlErr
 /// Keeps other transactions from changing or dropping a table or a view that a new definition reads. Does nothing for other
 /// objects. The catalog may be newer afterwards.
 pub(super) async fn hold_relation(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
-    let (open, wait) = (&context.open, context.facts.wait);
-    let catalog = open.catalog().await?;
-    let (table, key) = match (catalog.view_by_oid(oid), used_oid(context, oid).await?) {
-        (Some(view), _) => (SystemTable::Views, view.key()),
-        // The use makes schema changes wait. The commit checks the shared lock, in case one has not waited.
-        (None, Some(table)) if !open.is_new(table.id) => (SystemTable::Tables, table.key()),
-        (None, _) => return Ok(()),
-    };
-    open.change_catalog()?;
-    store::share(&open.txn, table, key, wait).await?;
-    open.renew_catalog(&context.services).await
+    let open = &context.open;
+    if let Some(view) = open.catalog().await?.view_by_oid(oid) {
+        open.change_catalog()?;
+        store::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
+        return open.renew_catalog(&context.services).await;
+    }
+    // A shared lock of a table's descriptor would also make CREATE INDEX wait.
+    let is_committed =
+        |table: &Rc<TableDescriptor>| open.txn.own_writes(&Span::point(table.key())).is_empty();
+    if let Some(table) = used_oid(context, oid).await?.filter(is_committed) {
+        open.note_dependency(open.txn.catalog_version(), table);
+    }
+    Ok(())
 }
 
 /// Returns the table with this name and records that the transaction uses it until it ends. Waits while a schema

@@ -315,11 +315,12 @@ impl LogWriter {
         Outgoing { group, record, number }
     }
 
-    /// Writes the copy of the vote file that is not the last durable one, so that a torn write damages no good
-    /// copy. Returns its number.
+    /// Writes one copy of the vote file, and returns its number. The other copy has no unsynced write, so that a power failure
+    /// leaves it intact.
     fn write_vote_copy(&mut self, writes: &mut Vec<LogWrite>) -> u8 {
         self.generation += 1;
-        let slot = 1 - self.durable_slot;
+        let unsynced = self.in_flight.iter().rev().find_map(|batch| batch.vote_slot);
+        let slot = unsynced.unwrap_or(1 - self.durable_slot);
         let copy = VoteCopy {
             log_id: self.log_id,
             slot,
@@ -438,5 +439,31 @@ impl Resume {
             durable_slot: 1,
             cuts: Vec::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::base::buggify::Faults;
+    use crate::storage::log::recover;
+
+    /// Seed 200005 with `light,splits,shards`.
+    #[test]
+    fn only_one_copy_of_the_vote_file_has_unsynced_writes() {
+        let fresh = recover(&BTreeMap::new(), &[], 7, &Faults::default());
+        let mut writer = LogWriter::resume(fresh.resume, LogConfig::default());
+        let vote = |writer: &mut LogWriter| {
+            let plan = writer.append(vec![(ShardId(1), LogRecord::Vote(Bytes::from_static(b"v")))]);
+            (plan.ticket, plan.writes[0].file)
+        };
+        let (first, second) = (vote(&mut writer), vote(&mut writer));
+        writer.persisted(Mono::ZERO, first.0);
+        let third = vote(&mut writer);
+        assert_eq!([second.1, third.1], [first.1; 2]);
+        writer.persisted(Mono::ZERO, third.0);
+        assert_ne!(vote(&mut writer).1, third.1);
     }
 }

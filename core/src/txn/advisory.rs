@@ -2,12 +2,13 @@
 //! has each lock once, and excludes other sessions.
 //!
 //! If that leader changes, the node reports the locks of all its sessions to the new one
-//! ([`TxnSource::report_advisory_locks`]). Before a transaction with writes commits, its session makes sure that it
-//! still has its locks ([`AdvisoryLocks::confirm`]). They are lost if the node was cut off for too long.
+//! ([`TxnSource::report_advisory_locks`]). They are lost if the node was cut off for too long.
 //!
 //! # Invariants
 //!
 //! * A session sends one request at a time. Each describes the locks as they are when it is sent.
+//! * A commit confirms the locks after each of its timestamps was granted. So the next holder reads above that timestamp: it
+//!   finds the writes, or pushes them to a timestamp for which the locks are confirmed again.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -373,12 +374,21 @@ impl AdvisoryLocks {
         self.lose();
     }
 
+    /// Makes the commit of a transaction fail with [`TxnError::Unavailable`] if the session has lost its locks.
+    pub fn guard_commit(self: &Rc<Self>, txn: &Transaction) {
+        let locks = Rc::clone(self);
+        txn.state.borrow_mut().advisory_check = Some(Rc::new(move || {
+            let locks = Rc::clone(&locks);
+            Box::pin(async move { locks.confirm().await })
+        }));
+    }
+
     /// Makes sure that the leader still has the session's locks.
     ///
     /// # Errors
     ///
     /// [`TxnError::Unavailable`] if it has not, or if it does not answer.
-    pub async fn confirm(self: &Rc<Self>) -> Result<(), TxnError> {
+    pub(super) async fn confirm(self: &Rc<Self>) -> Result<(), TxnError> {
         for _ in 0..RELEASES_MAX {
             match self.send(TxnRef::default(), None, None).await? {
                 AdvisoryResult::Done => return Ok(()),

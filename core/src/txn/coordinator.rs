@@ -372,9 +372,19 @@ impl Transaction {
         Ok(grant.first)
     }
 
-    /// Whether the isolation level allows a commit at `at`.
+    /// Whether the isolation level and the locks allow a commit at `at`, which must have been granted before the call.
     pub(super) async fn holds_until(&self, at: Timestamp) -> Result<bool, TxnError> {
         self.check_brief_writes()?;
+        // B109: the advisory locks are confirmed only for the first timestamp.
+        let advisory_check = bug!(
+            self.source.config.faults,
+            109,
+            self.state.borrow_mut().advisory_check.take(),
+            self.state.borrow().advisory_check.clone()
+        );
+        if let Some(check) = advisory_check {
+            check().await?;
+        }
         if !self.referenced_keys_hold(at).await? {
             return Ok(false);
         }

@@ -163,6 +163,37 @@ impl Reads {
     }
 }
 
+/// The tables that a transaction has locked against writers, and its reads of them.
+#[derive(Debug, Default)]
+pub(super) struct LockedTables {
+    /// In the order of their locks. The second value is `true` after a fence.
+    pub(super) tables: Vec<(TableId, bool)>,
+    /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
+    pub(super) reads: Reads,
+}
+
+impl LockedTables {
+    pub(super) fn count(&self) -> usize {
+        self.tables.len()
+    }
+
+    /// Keeps the reads of the locked tables. Call it before the read set is cleared.
+    pub(super) fn keep(&mut self, reads: &Reads) {
+        if !self.tables.is_empty() {
+            reads.copy_to(&mut self.reads, |table| self.tables.contains(&(table, false)));
+        }
+    }
+
+    /// Removes all tables but the first ones, and their reads.
+    pub(super) fn truncate(&mut self, count: usize) {
+        if count < self.tables.len() {
+            self.tables.truncate(count);
+            let is_locked = |table| self.tables.iter().any(|(own, _)| *own == table);
+            std::mem::take(&mut self.reads).copy_to(&mut self.reads, is_locked);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

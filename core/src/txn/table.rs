@@ -10,7 +10,7 @@
 //!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
 
 use super::error::TxnError;
-use super::reads::Reads;
+use super::reads::{LockedTables, Reads};
 use super::router::SLICE;
 use super::source::TxnSource;
 use super::transaction::{State, Transaction, covered};
@@ -36,37 +36,6 @@ fn table_lock_key(table: TableId) -> Key {
 /// Returns the key that is locked for a role.
 fn role_lock_key(oid: u32) -> Key {
     [&[0; 7][..], &[1], &oid.to_be_bytes()].concat().into()
-}
-
-/// The tables that a transaction has locked against writers, and its reads of them.
-#[derive(Debug, Default)]
-pub(super) struct LockedTables {
-    /// In the order of their locks. The second value is `true` after a fence.
-    tables: Vec<(TableId, bool)>,
-    /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
-    reads: Reads,
-}
-
-impl LockedTables {
-    pub(super) fn count(&self) -> usize {
-        self.tables.len()
-    }
-
-    /// Keeps the reads of the locked tables. Call it before the read set is cleared.
-    pub(super) fn keep(&mut self, reads: &Reads) {
-        if !self.tables.is_empty() {
-            reads.copy_to(&mut self.reads, |table| self.tables.contains(&(table, false)));
-        }
-    }
-
-    /// Removes all tables but the first ones, and their reads.
-    pub(super) fn truncate(&mut self, count: usize) {
-        if count < self.tables.len() {
-            self.tables.truncate(count);
-            let is_locked = |table| self.tables.iter().any(|(own, _)| *own == table);
-            std::mem::take(&mut self.reads).copy_to(&mut self.reads, is_locked);
-        }
-    }
 }
 
 impl TxnSource {

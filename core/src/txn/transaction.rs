@@ -14,15 +14,15 @@ use std::rc::Rc;
 
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
-use super::ahead::ReadAhead;
-use super::table::LockedTables;
 use smallvec::{SmallVec, smallvec};
+
+use super::ahead::ReadAhead;
 
 use super::buffer::Buffer;
 use super::edits::RowEdit;
 use super::error::TxnError;
 use super::merged_scan::ScanCursor;
-use super::reads::Reads;
+use super::reads::{LockedTables, Reads};
 use super::references::Purpose;
 use super::router::Repeat;
 use super::savepoint::Savepoints;
@@ -46,6 +46,9 @@ use crate::storage::provisional::OWN_VERSION;
 /// The error at REPEATABLE READ for a row that cannot be locked.
 pub(super) const CHANGED_SINCE_SNAPSHOT: TxnError =
     TxnError::Serialization("a row changed after the snapshot of the transaction");
+
+/// A check that a commit repeats for each of its timestamps. An error ends the commit.
+pub(super) type CommitCheck = Rc<dyn Fn() -> LocalBoxFuture<'static, Result<(), TxnError>>>;
 
 /// The phase of a transaction.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -120,6 +123,8 @@ pub(super) struct State {
     pub(super) changes_catalog: bool,
     pub(super) reads: Reads,
     pub(super) locked_tables: LockedTables,
+    /// Confirms the advisory locks of the session.
+    pub(super) advisory_check: Option<CommitCheck>,
     /// The timestamp of the newest locked version, which may be above `at`. The commit timestamp must be above it.
     pub(super) locked_floor: Timestamp,
     pub(super) buffer: Buffer,

@@ -1,7 +1,10 @@
 //! Tests of locks on rows, tables and definitions, also of those that are lost with their leader.
 
+use std::time::Duration;
+
+use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::ShardId;
-use shardforge_io_sim::{Fault, World};
+use shardforge_io_sim::{Fault, FaultPlan, World};
 
 use crate::elastic::{SECOND, count, n, start, until};
 use crate::filler::strike;
@@ -214,4 +217,35 @@ fn a_view_at_a_silent_node_does_not_lose_its_column() {
     other.run(world, "ALTER TABLE t DROP code");
     world.run_for(8 * SECOND);
     assert_eq!(holder.ask(world, "COMMIT"), "40001");
+}
+
+/// Returns how often a commit under an advisory lock succeeds although the next holder has not seen it. The node of the
+/// commit is paused at each of its steps.
+fn commits_after_the_next_holder(bug: Option<u16>) -> usize {
+    let is_missed = |pause_after_us: &u64| {
+        let mut world = start(3, |cluster| cluster.faults = Faults::with_bug(bug));
+        let world = &mut world;
+        let [holder, other] = [2, 1].map(|machine| Puppet::at(world, machine));
+        other.run(world, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)");
+        holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED");
+        holder.ask(world, "SELECT pg_advisory_xact_lock(1); UPDATE t SET n = 1 WHERE id = 1");
+        other.send(world, "SELECT pg_advisory_lock(1)");
+        let mut plan = FaultPlan::none();
+        plan.events.push((Duration::from_micros(*pause_after_us), Fault::Pause(n(2), 2 * SECOND)));
+        world.schedule(&plan);
+        holder.send(world, "COMMIT");
+        assert_eq!(other.answer(world), "");
+        let seen = other.ask(world, "SELECT n FROM t WHERE id = 1");
+        holder.answer(world);
+        world.run_for(3 * SECOND);
+        seen != other.ask(world, "SELECT n FROM t WHERE id = 1")
+    };
+    (0..3_000).step_by(150).filter(is_missed).count()
+}
+
+/// Seed 54000219.
+#[test]
+fn a_commit_does_not_outlast_its_advisory_lock() {
+    assert_eq!(commits_after_the_next_holder(None), 0);
+    assert_ne!(commits_after_the_next_holder(Some(109)), 0, "no pause hits the commit");
 }

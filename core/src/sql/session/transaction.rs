@@ -173,15 +173,10 @@ impl Transactions {
         services: &Services,
         open: &OpenTransaction,
     ) -> Result<(), SqlError> {
-        let confirmed =
-            if open.txn.has_writes() { self.activity.advisory.confirm().await } else { Ok(()) };
-        let result = match confirmed {
-            Ok(()) => open.commit(services).await,
-            Err(error) => {
-                open.abort(services).await;
-                Err(error.into())
-            }
-        };
+        if open.txn.has_writes() {
+            self.activity.advisory.guard_commit(&open.txn);
+        }
+        let result = open.commit(services).await;
         self.activity.advisory.end_transaction().await;
         result
     }

@@ -66,7 +66,7 @@ def settled(asked, count, absent=()):
         held = [replica["node"] for shard in status["shards"][1:] for replica in shard["replicas"]]
         counts = [held.count(node["id"]) for node in status["nodes"] if node["id"] not in absent]
         return (len(status["nodes"]) == count and all(node["state"] == "active" for node in status["nodes"])
-                and all(shard["leader"] and not shard["moving_to"] and not shard["is_splitting"] for shard in status["shards"])
+                and all(shard["leader"] and not shard["moving_to"] and shard.get("resizing", "no") == "no" for shard in status["shards"])
                 and sum(counts) == len(held) == 3 * len(status["shards"][1:]) and max(counts) - min(counts) <= 2)
 
     return until(lambda: holds() or time.sleep(0.2), limit=600)

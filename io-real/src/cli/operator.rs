@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-use shardforge_core::node::admin::{ClusterStatus, GetStatus, Init, Initialised};
+use shardforge_core::node::admin::{ClusterStatus, GetStatus, Init, Initialised, Resizing};
 use shardforge_core::raft::TransferStatus;
 
 use super::exit::{Exit, fail};
@@ -136,11 +136,15 @@ fn shard_table(out: &mut String, status: &ClusterStatus) {
     rows(out, &shards);
 }
 
-/// Appends a line for each running move or split, and one if the cluster can be finalized.
+/// Appends a line for each running move, split or merge, and one if the cluster can be finalized.
 fn moves(out: &mut String, status: &ClusterStatus) {
     let mut lines = Vec::new();
     for shard in &status.shards {
-        lines.extend(shard.is_splitting.then(|| format!("{} is splitting", shard.id)));
+        match shard.resizing {
+            Resizing::No => {}
+            Resizing::Split => lines.push(format!("{} is splitting", shard.id)),
+            Resizing::Merge => lines.push(format!("{} is merging", shard.id)),
+        }
         let Some(to) = &shard.moving_to else { continue };
         let nodes: Vec<String> = to.all().iter().map(ToString::to_string).collect();
         let mib = shard.bytes.unwrap_or(0).div_ceil(1 << 20);
@@ -244,7 +248,7 @@ mod tests {
             }],
             shards: vec![ShardStatus {
                 id: ShardId(0),
-                is_splitting: true,
+                resizing: Resizing::Split,
                 leader: None,
                 term: 3,
                 replicas: vec![ReplicaStatus {
@@ -269,6 +273,7 @@ mod tests {
         assert_eq!(value["nodes"][0]["id"], 1);
         assert_eq!(value["nodes"][0]["live"], true);
         assert_eq!(value["shards"][0]["leader"], serde_json::Value::Null);
+        assert_eq!(value["shards"][0]["resizing"], "split");
         assert_eq!(value["shards"][0]["replicas"][0]["node"], 1);
         assert_eq!(value["shards"][0]["replicas"][0]["applied_index"], 8);
         assert_eq!(value["shards"][0]["replicas"][0]["snapshot"]["left_bytes"], 1);

@@ -27,4 +27,4 @@ pub use remove::{CancelRemoval, RemovalProgress, RemoveNode};
 pub use salvage::{Salvage, TakeInventory};
 pub use split::SplitShard;
 pub(super) use status::known_status;
-pub use status::{ClusterStatus, GetStatus, NodeStatus, ReplicaStatus, ShardStatus};
+pub use status::{ClusterStatus, GetStatus, NodeStatus, ReplicaStatus, Resizing, ShardStatus};

@@ -81,8 +81,8 @@ pub struct NodeStatus {
 pub struct ShardStatus {
     /// The shard's id.
     pub id: ShardId,
-    /// Whether its split has begun. Programs of cluster version 2 send an epoch of 1 in this place.
-    pub is_splitting: bool,
+    /// Its split or merge, if one has begun. Programs of cluster version 2 send an epoch of 1 in this place.
+    pub resizing: Resizing,
     /// Its leader. `None` if there is none, or if it or a majority of the replicas is not live.
     pub leader: Option<NodeId>,
     /// The leader's term.
@@ -93,6 +93,19 @@ pub struct ShardStatus {
     pub bytes: Option<u64>,
     /// The replicas that it is moving to.
     pub moving_to: Option<Replicas>,
+}
+
+/// A running change of a shard's hashes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Resizing {
+    /// There is none.
+    #[default]
+    No,
+    /// Two shards replace it.
+    Split,
+    /// One shard replaces it and a neighbour.
+    Merge,
 }
 
 /// The state of one replica of a shard.
@@ -220,7 +233,7 @@ fn shard_status(host: &ShardHost) -> ShardStatus {
     });
     ShardStatus {
         id: host.shard,
-        is_splitting: false,
+
         leader: raft.leader,
         term: raft.term,
         replicas: replicas.collect(),
@@ -277,7 +290,11 @@ fn show_losses(status: &mut ClusterStatus, topology: &Topology) {
             let replicas = record.holders().into_iter().map(unknown).collect();
             ShardStatus { id, replicas, ..ShardStatus::default() }
         });
-        shard.is_splitting = topology.split_of(id).is_some();
+        shard.resizing = match topology.split_of(id) {
+            Some(_) => Resizing::Split,
+            None if topology.is_merging(id) => Resizing::Merge,
+            None => Resizing::No,
+        };
         shard.moving_to = record.moving.as_ref().map(|moving| moving.to.clone());
         let has_majority = record.has_majority(|node| is_live(&node));
         shard.leader = shard.leader.filter(|leader| has_majority && is_live(leader));

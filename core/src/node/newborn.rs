@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::host::{self, ShardHost};
 use super::shared::Shared;
 use crate::base::id::{NodeId, ShardId};
+use crate::bug;
 use crate::raft::{Ballot, Membership, RecoveredLog, ReplicaRecord, StoredMembership};
 use crate::storage::log::LogRecord;
 
@@ -32,7 +33,9 @@ pub(super) async fn open(
     members.membership.members.values_mut().for_each(|member| member.address.clear());
     let record = ReplicaRecord { members: Some(members), ..ReplicaRecord::default() };
     // Without the purge, a damaged store would be rebuilt from the empty log. The vote file may be durable before the log.
-    shared.persist(child, vec![LogRecord::GroupRemoved, LogRecord::Purge { up_to: at }]).await;
+    // B107: the log of a child seems complete.
+    let purge = bug!(shared.config.faults, 107, None, Some(LogRecord::Purge { up_to: at }));
+    shared.persist(child, [LogRecord::GroupRemoved].into_iter().chain(purge).collect()).await;
     shared.persist(child, vec![LogRecord::Vote(record.with_vote(vote))]).await;
     let log =
         RecoveredLog { vote: Some(vote), purged: Some(at), record, ..RecoveredLog::default() };

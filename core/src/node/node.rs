@@ -26,6 +26,7 @@ use crate::base::limit;
 use crate::base::rng::Rng;
 use crate::base::time::{Deadline, Mono, Now};
 use crate::raft::RaftStatus;
+use crate::replica::replica::Replica;
 use crate::shard::topology::Topology;
 use crate::step::Stepper;
 use crate::storage::log::{AppendPlan, LogRecord, LogWriter};
@@ -165,6 +166,11 @@ impl Node {
     /// Whether a replica leads its shard and serves requests, for the simulator's checks.
     pub fn is_serving(&self, shard: ShardId) -> bool {
         self.shared.host(shard).is_some_and(|host| host.replica.is_serving())
+    }
+
+    /// Returns the replica of a shard, for the simulator's checks.
+    pub fn replica(&self, shard: ShardId) -> Option<Rc<Replica>> {
+        self.shared.host(shard).map(|host| Rc::clone(&host.replica))
     }
 
     /// Whether the store of a shard waits for a repair.

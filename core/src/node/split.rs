@@ -23,13 +23,11 @@ use super::wiring::store::OutboxStore;
 use super::{newborn, replicas, topology};
 use crate::base::id::ShardId;
 use crate::base::key::HashRange;
-use crate::shard::map::Succession;
-
+use crate::bug;
 use crate::replica::machine::Retirement;
 use crate::replica::ports::StoreHandle;
-
+use crate::shard::map::Succession;
 use crate::shard::topology::Topology;
-
 use crate::storage::port::{StorageEffect, StorageError};
 
 /// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
@@ -88,8 +86,17 @@ async fn advance(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
 }
 
 async fn create_children(shared: &Rc<Shared>, parent: &ShardHost, retirement: &Retirement) {
-    let is_missing =
-        |child: ShardId| shared.host(child).is_none() && !shared.replicas.is_removed(child);
+    let is_missing = |child: ShardId| {
+        let own = shared.host(child);
+        // B106: after a restart, the split overwrites a child.
+        let own = bug!(
+            shared.config.faults,
+            106,
+            own.filter(|host| host.group.config().newborn.is_some()),
+            own
+        );
+        own.is_none() && !shared.replicas.is_removed(child)
+    };
     let has_work = retirement.split.ids().into_iter().any(is_missing)
         && retirement.members.members.contains_key(&shared.me());
     if has_work && parent.store.condition.generation().is_some() {

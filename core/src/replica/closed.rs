@@ -76,15 +76,20 @@ impl Replica {
     }
 
     /// Returns the newest closed timestamp whose entries are applied.
-    pub(super) fn closed_timestamp(&self) -> Option<Timestamp> {
+    pub fn closed_timestamp(&self) -> Option<Timestamp> {
         let (ClosedTimestamps { reached, next }, applied) =
             (self.closed.get(), self.applied_index());
         [next, reached].into_iter().find(|(_, index)| *index <= applied).map(|(at, _)| at)
     }
 
+    /// Returns the timestamp below which this replica refuses commits, for the simulator's checks. `None` unless it serves.
+    pub fn commit_floor(&self) -> Option<Timestamp> {
+        self.is_serving().then(|| self.leader.borrow().commit_floor())
+    }
+
     /// Returns the timestamps at which this replica serves stale reads. There may be none.
     pub fn readable(&self) -> RangeInclusive<Timestamp> {
-        let oldest = self.ports.machine.with_intents(|intents| intents.oldest_prepared());
+        let oldest = self.ports.machine.oldest_prepared();
         // B102: a follower ignores intents.
         let decided =
             bug!(self.config.faults, 102, None, oldest).map_or(Timestamp::MAX, Timestamp::previous);

@@ -171,6 +171,11 @@ impl Machine {
         self.state.borrow().applied.position
     }
 
+    /// Returns the lowest timestamp of the intents without an outcome.
+    pub fn oldest_prepared(&self) -> Option<Timestamp> {
+        self.state.borrow().intents.oldest_prepared()
+    }
+
     /// Returns the limit up to which the oracle may grant timestamps.
     pub fn oracle_limit(&self) -> Timestamp {
         self.state.borrow().limit

@@ -45,9 +45,13 @@ impl Replica {
 
     /// Whether this leader has locks that another one has granted. A merge would lose them.
     pub fn has_inherited_locks(&self) -> bool {
-        let leader = self.leader.borrow();
-        let mut locks = leader.locks.export().into_iter().flat_map(|(_, locks)| locks);
-        locks.any(|(_, _, token)| token.term != leader.term)
+        self.oldest_lock_term().is_some_and(|term| term != self.leader.borrow().term)
+    }
+
+    /// Returns the lowest term in which one of the present locks was granted.
+    pub fn oldest_lock_term(&self) -> Option<u64> {
+        let locks = self.leader.borrow().locks.export().into_iter().flat_map(|(_, locks)| locks);
+        locks.map(|(_, _, token)| token.term).min()
     }
 
     /// Takes over the volatile state of two frozen replicas, and ends their waiting requests. This new replica of their

@@ -131,6 +131,13 @@ pub(super) struct Leader {
     pub(super) commits: CommitSample,
 }
 
+impl Leader {
+    /// Returns the lowest timestamp at which any transaction may commit.
+    pub(super) fn commit_floor(&self) -> Timestamp {
+        self.tscache.low_water().max(self.closed.max(self.promised).next())
+    }
+}
+
 /// A replica of one shard.
 pub struct Replica {
     me: Weak<Self>,
@@ -541,7 +548,14 @@ impl Replica {
                 self.ports.cluster.timestamp().await.ok()
             );
             // B24: reads at the former leader do not restrict writes.
-            bug!(self.config.faults, 24, Some(Timestamp::ZERO), fresh)
+            let fresh = bug!(self.config.faults, 24, Some(Timestamp::ZERO), fresh);
+            // B105: reads at the parent do not restrict the writes of a child.
+            bug!(
+                self.config.faults,
+                105,
+                self.ports.machine.inherited_hashes().map(|_| Timestamp::ZERO).or(fresh),
+                fresh
+            )
         };
         if low_water.is_none() {
             let until = self.ports.clock.now().mono + RETRY_PAUSE;

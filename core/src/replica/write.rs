@@ -419,8 +419,7 @@ impl Replica {
             return Ok(Some(outcome));
         }
         let (leader, txn, at) = (self.leader.borrow(), body.txn.id, body.at);
-        let mut floor =
-            at.max(leader.tscache.low_water()).max(leader.closed.max(leader.promised).next());
+        let mut floor = at.max(leader.commit_floor());
         for (write, newest) in body.writes.iter().zip(newest) {
             let read = leader.tscache.newest_read(&write.key, txn);
             // B23: one of four read-write conflicts is ignored.

@@ -79,14 +79,11 @@ impl Machine {
         batch.put(Family::Meta, APPLIED, to_versioned(format::APPLIED_POSITION, &retirement.at));
         batch.put(Family::Meta, MEMBERSHIP, retirement.first_members().to_bytes());
         batch.put(Family::Meta, HASHES, to_versioned(format::HASHES, &(hashes, true)));
-        // B95: a child lacks the intents. B96: it lacks the fences.
-        let lost: Option<&[u8]> = bug!(
-            self.faults,
-            95,
-            Some(super::PREPARED),
-            bug!(self.faults, 96, Some(super::FENCE), None)
-        );
-        batch.ops.extend(lost.map(|prefix| {
+        // B95: a child lacks the intents. B96: it lacks the fences. B108: it lacks the spilled transactions.
+        let lost: &[&[u8]] = bug!(self.faults, 95, &[super::PREPARED], &[]);
+        let lost: &[&[u8]] = bug!(self.faults, 96, &[super::FENCE], lost);
+        let lost: &[&[u8]] = bug!(self.faults, 108, &[b"spill/", b"batch/"], lost);
+        batch.ops.extend(lost.iter().map(|prefix| {
             WriteOp::DeleteRange(Family::Meta, Span::prefix(prefix.to_vec().into()))
         }));
         batch

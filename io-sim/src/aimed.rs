@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_core::base::rng::Rng;
+use shardforge_core::node::admin::SplitShard;
 use shardforge_core::replica::command::{Command, Part};
 use shardforge_core::sql::catalog::store::SystemTable;
 use shardforge_core::storage::log::{LogRecord, LogWrite, batch_records};
@@ -55,6 +56,8 @@ pub enum Blow {
     Pause,
     /// All other machines lose power.
     CrashOthers,
+    /// The node is cut off, and an operator splits the shard of the step.
+    Split,
 }
 
 /// A failure of one node at a chosen step of the next transaction that has this step.
@@ -77,6 +80,8 @@ impl StrikeStep {
     pub const OF_SCHEMA: [Self; 3] = [Self::Fence, Self::Fill, Self::Publish];
     /// The steps of a commit.
     pub const OF_COMMIT: [Self; 3] = [Self::Prepare, Self::Settle, Self::Spill];
+    /// The steps after which a coordinator needs an answer from a data shard.
+    const OF_DATA: [Self; 3] = [Self::Commit, Self::Prepare, Self::Spill];
 
     /// Returns the node that coordinates the transaction, if the log entry's part names it. The outer `None` means that the
     /// part belongs to another step.
@@ -116,6 +121,15 @@ impl AimedStrike {
             down: Duration::from_millis(rng.between(10, 3_000)),
         }
     }
+
+    /// Draws a split in the middle of a transaction, which its gateway misses.
+    pub fn split(rng: &mut Rng) -> Self {
+        Self {
+            target: StrikeTarget::Gateway,
+            blow: Blow::Split,
+            ..Self::draw(rng, StrikeStep::OF_DATA)
+        }
+    }
 }
 
 impl World {
@@ -133,10 +147,13 @@ impl World {
         self.aimed_strike = None;
         let target = match strike.target {
             StrikeTarget::Gateway => gateway.or_else(|| self.leader_of(shard)),
-            StrikeTarget::ShardLeader => self.leader_of(shard.max(ShardId(1))),
+            StrikeTarget::ShardLeader => {
+                let shard = self.present(shard.max(ShardId(1)));
+                self.leader_of(shard)
+            }
             StrikeTarget::Oracle => self.leader_of(SYSTEM_SHARD),
         };
-        let Some(target) = target else { return };
+        let Some(target) = target.map(|id| NodeId::machine(id.machine_number())) else { return };
         let fault = match strike.blow {
             Blow::Crash => Fault::Crash(target, strike.down),
             Blow::CrashOthers => Fault::Outage(
@@ -145,6 +162,11 @@ impl World {
             ),
             Blow::Kill => Fault::Kill(target, strike.down),
             Blow::Pause => Fault::Pause(target, strike.down),
+            Blow::Split => {
+                self.ask_any(SplitShard { shard, border: None });
+                self.after(strike.delay + strike.down, Event::Fault(Fault::Heal));
+                Fault::Partition(vec![target])
+            }
         };
         self.after(strike.delay, Event::Fault(fault));
     }

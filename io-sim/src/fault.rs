@@ -87,6 +87,22 @@ pub enum Fault {
     Topology(Change),
 }
 
+impl Fault {
+    /// Returns the shard that the fault aims at.
+    pub(crate) fn shard_mut(&mut self) -> Option<&mut ShardId> {
+        match self {
+            Self::CrashLeader(shard, _)
+            | Self::KillFollowers(shard, _)
+            | Self::CutAndKillFollowers(shard, ..)
+            | Self::PauseLeader(shard, _)
+            | Self::IsolateLeader(shard)
+            | Self::LateReplies(shard, _)
+            | Self::Ail(_, Ailment::Store(shard, _)) => Some(shard),
+            _ => None,
+        }
+    }
+}
+
 /// Stages of [`Fault::LoneHolder`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LoneHolder {
@@ -184,6 +200,8 @@ pub enum FaultClass {
     Gray,
     /// The configuration changes, sometimes to an invalid one.
     Reload,
+    /// Orders for replicas come again after later ones, and planned changes of the leader fail.
+    Orders,
 }
 
 impl FaultClass {
@@ -211,7 +229,8 @@ impl FaultClass {
     /// Classes of faults that last for the whole safety phase.
     pub const WEATHER: [Self; 4] = [Self::Loss, Self::Duplication, Self::Tail, Self::Drift];
     /// Classes that [`FaultPlan::add_extra`] draws.
-    pub const EXTRA: [Self; 11] = [
+    pub const EXTRA: [Self; 12] = [
+        Self::Orders,
         Self::DiskFull,
         Self::DamagedStore,
         Self::Gray,
@@ -381,6 +400,7 @@ fn draw_one(rng: &mut Rng, nodes: &[NodeId], victim: NodeId, class: FaultClass) 
         | FaultClass::DamagedStore
         | FaultClass::Gray
         | FaultClass::Reload
+        | FaultClass::Orders
         | FaultClass::SlowInstall => Fault::Heal, // drawn elsewhere
     }
 }

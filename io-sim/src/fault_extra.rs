@@ -46,6 +46,10 @@ impl FaultPlan {
         if let Some(nodes) = three.filter(|_| !damages && rng.chance(CLASS_ON)) {
             self.add_lone_holder(&mut rng, nodes, length);
         }
+        if Rng::stream(seed, "orders").chance(0.5) {
+            self.weather.disturbs_orders = true;
+            self.classes.push(FaultClass::Orders);
+        }
         self.add_late_replies(seed, length);
         self.add_stranded_commit(seed, length);
         self.add_ailments(seed, nodes, length);

@@ -16,6 +16,7 @@ mod fault_extra;
 pub mod film;
 pub mod host;
 pub mod net;
+mod orders;
 mod perform;
 pub mod shadow;
 mod strike;

@@ -20,11 +20,20 @@ pub struct Weather {
     pub tail: f64,
     /// Probability that a frame is delayed by seconds, longer than most timeouts of its sender.
     pub late: f64,
+    /// Whether orders for replicas come again after later ones, and planned changes of the leader fail.
+    pub disturbs_orders: bool,
 }
 
 impl Default for Weather {
     fn default() -> Self {
-        Self { latency_us: 200, loss: 0.0, duplication: 0.0, tail: 0.0, late: 0.0 }
+        Self {
+            latency_us: 200,
+            loss: 0.0,
+            duplication: 0.0,
+            tail: 0.0,
+            late: 0.0,
+            disturbs_orders: false,
+        }
     }
 }
 

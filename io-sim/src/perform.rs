@@ -91,6 +91,9 @@ impl World {
     }
 
     fn send_frame(&mut self, from: NodeId, to: NodeId, mut frame: PeerFrame) {
+        if self.net.weather.disturbs_orders {
+            frame.messages.retain(|message| self.disturb_order(from, to, message));
+        }
         frame.messages.extend(self.net.delayed.remove(&(from, to)).into_iter().flatten());
         if let Some(host) = self.hosts.get_mut(&from) {
             host.note_grants(&frame);

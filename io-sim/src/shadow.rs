@@ -35,8 +35,16 @@ struct Group {
 #[derive(Clone, Debug, Default)]
 pub struct Shadow {
     groups: BTreeMap<ShardId, Group>,
+    /// The last state of each removed replica.
+    removed: Vec<(ShardId, Group)>,
     journal: Vec<Durable>,
     purges: u64,
+}
+
+impl Group {
+    fn holds(&self, index: u64, term: u64) -> bool {
+        Some(index) <= self.purged || self.entries.get(&index) == Some(&term)
+    }
 }
 
 impl Shadow {
@@ -73,7 +81,7 @@ impl Shadow {
                     group.vote = Some(ballot);
                 }
             }
-            LogRecord::GroupRemoved => *group = Group::default(),
+            LogRecord::GroupRemoved => self.removed.push((shard, std::mem::take(group))),
             LogRecord::NodeMeta { .. } | LogRecord::Suspect { .. } | LogRecord::Trusted => {}
         }
     }
@@ -81,9 +89,13 @@ impl Shadow {
     /// Returns whether the entry survives a power failure, either in the log or in a flushed state that covers
     /// it.
     pub fn holds(&self, shard: ShardId, index: u64, term: u64) -> bool {
-        self.groups.get(&shard).is_some_and(|group| {
-            Some(index) <= group.purged || group.entries.get(&index) == Some(&term)
-        })
+        self.groups.get(&shard).is_some_and(|group| group.holds(index, term))
+    }
+
+    /// As [`Self::holds`], but replicas that the node has removed count too. Their last acknowledgement may still be on its way.
+    pub fn has_held(&self, shard: ShardId, index: u64, term: u64) -> bool {
+        self.holds(shard, index, term)
+            || self.removed.iter().any(|(of, group)| *of == shard && group.holds(index, term))
     }
 
     /// Returns the number of purges. It changes whenever [`Self::purged`] does.

@@ -106,12 +106,22 @@ impl World {
     }
 
     /// Sends a request to a random node that serves. Its answer does not matter.
-    fn ask_any(&mut self, request: impl Into<OperatorRequest>) {
+    pub(crate) fn ask_any(&mut self, request: impl Into<OperatorRequest>) {
         let serving = self.hosts.values().filter(|host| host.serving);
         let serving: Vec<NodeId> = serving.map(|host| host.id).collect();
         if let Some(id) = self.net_rng.pick(&serving).copied() {
             self.operate(id, request);
         }
+    }
+
+    /// Returns a shard, or a random data shard if it was split or merged.
+    pub(crate) fn present(&mut self, shard: ShardId) -> ShardId {
+        let topology = self.topology();
+        if topology.shards.contains_key(&shard) {
+            return shard;
+        }
+        let all: Vec<ShardId> = topology.data_shards().map(|(shard, _)| shard).collect();
+        self.net_rng.pick(&all).copied().unwrap_or(shard)
     }
 
     fn shard_of(&self, hash: u16) -> Option<(ShardId, HashRange)> {

@@ -9,6 +9,7 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::{ClusterId, NodeId, SessionId, ShardId, Token};
 use shardforge_core::base::map::stable_hash;
@@ -29,6 +30,7 @@ use crate::fault::{Fault, FaultPlan};
 use crate::film::Film;
 use crate::host::{Host, SYNC_TIME};
 use crate::net::Net;
+use crate::orders::Orders;
 use crate::strike::AckCrash;
 use crate::trace::Trace;
 use crate::turn::draw_slowness;
@@ -63,6 +65,8 @@ impl Cluster {
 /// A scheduled event. The number after a node's id is the incarnation that the event belongs to.
 pub(crate) enum Event {
     Frame(NodeId, PeerFrame),
+    /// The next frame from the first node to the second one also carries this old message.
+    LateMessage(NodeId, NodeId, Bytes),
     Synced(NodeId, u64),
     Storage(NodeId, u64, StorageEvent),
     /// The flush of this effect ends. It covers the given number of batches.
@@ -145,6 +149,7 @@ pub struct World {
     /// Added to the time of every flush.
     pub(crate) flush_time: Duration,
     pub(crate) late_rng: Rng,
+    pub(crate) orders: Orders,
     /// See [`World::divide_messages`].
     pub(crate) packet_rng: Option<Rng>,
     /// See [`Cluster::real_times`].
@@ -206,6 +211,7 @@ impl World {
             aimed_strike: None,
             flush_time: Duration::ZERO,
             late_rng: Rng::stream(seed, "late frames"),
+            orders: Orders::new(),
             packet_rng: None,
             real_times: cluster.real_times,
             panics_are_crashes: false,
@@ -398,6 +404,9 @@ impl World {
                 self.trace.note_often(self.now, numbers, what);
                 self.input(to, Input::PeerMessageReceived(frame));
             }
+            Event::LateMessage(from, to, message) => {
+                self.net.delayed.entry((from, to)).or_default().push(message);
+            }
             Event::Synced(id, life) => self.synced(id, life),
             Event::Storage(id, life, event) if self.is_current(id, life) => {
                 self.input(id, Input::StorageCompleted(event));
@@ -533,7 +542,10 @@ impl World {
         self.after(down, Event::Restart(id));
     }
 
-    pub(crate) fn strike(&mut self, fault: Fault) {
+    pub(crate) fn strike(&mut self, mut fault: Fault) {
+        if let Some(shard) = fault.shard_mut() {
+            *shard = self.present(*shard);
+        }
         self.fault_count += u64::from(!matches!(fault, Fault::Heal));
         self.note(format_args!("fault: {fault}"));
         match fault {

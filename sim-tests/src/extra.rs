@@ -35,7 +35,7 @@ use crate::workload::schema::{self, Builder, Writer};
 use crate::workload::stale::Historian;
 use crate::workload::two_phase::Janitor;
 use crate::workload::upserts::{self, Upserter};
-use crate::workload::{analytics, roles};
+use crate::workload::{analytics, orphans, roles};
 
 /// An extra workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -80,6 +80,8 @@ pub enum Extra {
     Splits,
     /// Stale reads of the standard tables.
     Stale,
+    /// No clients of its own. All clients make long pauses, so that groups become quiet and a run is cheap.
+    Light,
 }
 
 /// The extra workloads and faults of a run.
@@ -138,12 +140,20 @@ pub struct Setting {
     pub stop: Rc<RefCell<bool>>,
     /// Set when the faults have ended.
     pub healed: Rc<RefCell<bool>>,
+    /// Whether clients make long pauses between their transactions.
+    pub is_light: bool,
 }
 
 impl Setting {
     /// Creates the state of a new run.
     pub fn new(seed: u64) -> Self {
-        Self { seed, history: Rc::default(), stop: Rc::default(), healed: Rc::default() }
+        Self {
+            seed,
+            history: Rc::default(),
+            stop: Rc::default(),
+            healed: Rc::default(),
+            is_light: false,
+        }
     }
 
     /// Creates a client that runs a workload until `stop` is set.
@@ -154,7 +164,8 @@ impl Setting {
         stop: &Rc<RefCell<bool>>,
     ) -> Box<dyn ClientScript> {
         let history = Rc::clone(&self.history);
-        Box::new(Driver::new(self.seed, client, work, history, Rc::clone(stop)))
+        let driver = Driver::new(self.seed, client, work, history, Rc::clone(stop));
+        Box::new(if self.is_light { driver.with_long_pauses() } else { driver })
     }
 
     fn clients<W: Work + Default + 'static>(
@@ -177,7 +188,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -198,6 +209,7 @@ impl Extra {
         Self::Topology,
         Self::Splits,
         Self::Stale,
+        Self::Light,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -220,6 +232,7 @@ impl Extra {
             Self::Topology => Some("topology"),
             Self::Splits => Some("splits of shards"),
             Self::Stale => Some("stale reads"),
+            Self::Light => Some("light load"),
         }
     }
 
@@ -227,7 +240,7 @@ impl Extra {
     fn probability(self) -> f64 {
         match self {
             Self::Schema | Self::Shards => 0.5,
-            Self::Topology => 0.2,
+            Self::Topology | Self::Light => 0.2,
             Self::Splits | Self::Stale => 0.3,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
@@ -256,12 +269,13 @@ impl Extra {
             | Self::Shards
             | Self::Topology
             | Self::Splits
+            | Self::Light
             | Self::Stale => Vec::new(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
             Self::Notify => notify::schema(),
             Self::Upserts => upserts::schema(),
-            Self::References => references::schema(),
+            Self::References => [references::schema(), orphans::schema()].concat(),
             Self::Routines => routines::schema(),
             Self::Roles => roles::schema(),
             Self::Analytics => analytics::schema(),
@@ -308,7 +322,7 @@ impl Extra {
             Self::Analytics => setting.clients::<Analyst>(first, 4),
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
             Self::Stale => setting.clients::<Historian>(first, 3),
-            Self::Shards | Self::Topology | Self::Splits => Vec::new(),
+            Self::Shards | Self::Topology | Self::Splits | Self::Light => Vec::new(),
             Self::Savepoints => {
                 let writer = |n| Writer::new(n, savepoints::TABLES);
                 let work = |n| Reverter::new(setting.seed, n, writer(n));
@@ -330,7 +344,15 @@ impl Extra {
                 (first..first + 5).map(|n| setting.client(n, Upserter::new(n), stop)).collect()
             }
             Self::References => {
-                (first..first + 5).map(|n| setting.client(n, Relative::new(n), stop)).collect()
+                let (remover, adopter) = orphans::pair();
+                let slow = [
+                    setting.client(first + 5, remover, stop),
+                    setting.client(first + 6, adopter, stop),
+                ];
+                (first..first + 5)
+                    .map(|n| setting.client(n, Relative::new(n), stop))
+                    .chain(slow)
+                    .collect()
             }
             Self::Routines => {
                 (first..first + 5).map(|n| setting.client(n, Treasurer::new(n), stop)).collect()
@@ -371,7 +393,8 @@ impl Extra {
                 judge.hear(upserts_check::check(&history.upserts, &counters, &owners))
             }
             Self::References => {
-                let last = insist(world, &[references::orphans()])?;
+                let mut last = insist(world, &[references::orphans()])?;
+                last.extend(insist(world, &[orphans::AUDIT.to_owned()])?);
                 judge.admit(
                     history.orphans.is_empty() && last.is_empty(),
                     Oracle::References,
@@ -387,7 +410,7 @@ impl Extra {
             Self::Analytics => check_audits(judge, world, history, analytics::audits()),
             Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
             Self::Routines => check_routines(judge, world, history),
-            Self::Shards | Self::TwoPhase | Self::Topology | Self::Splits => Ok(()),
+            Self::Shards | Self::TwoPhase | Self::Topology | Self::Splits | Self::Light => Ok(()),
         }
     }
 }

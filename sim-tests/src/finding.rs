@@ -33,6 +33,12 @@ pub enum Oracle {
     Recovery,
     /// No replica serves reads without a quorum after another one has become leader.
     Lease,
+    /// A shard of a split or a merge begins with the whole state of its parents.
+    Inheritance,
+    /// A leader has no lock that an earlier leader has lacked.
+    InheritedLocks,
+    /// No transaction can still commit at a timestamp at which a replica serves stale reads.
+    ClosedTimestamps,
     /// Replicas that have applied the same index hold the same data.
     ReplicaChecksums,
     /// After the faults have ended, all replicas reach the same applied index.
@@ -53,7 +59,7 @@ pub enum Oracle {
     Fences,
     /// A sequence returns no number twice.
     UniqueNumbers,
-    /// No two sessions hold an advisory lock at the same time.
+    /// No two sessions commit under the same advisory lock or table lock at the same time.
     AdvisoryLocks,
     /// Notifications come once, from committed transactions, and in the same order for all listeners.
     Notifications,
@@ -77,7 +83,7 @@ pub enum Oracle {
 
 impl Oracle {
     /// All checkers, in the order of the tables.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 35] = [
         Self::Contract,
         Self::ElectionSafety,
         Self::LeaderCompleteness,
@@ -91,6 +97,9 @@ impl Oracle {
         Self::DurableVote,
         Self::Recovery,
         Self::Lease,
+        Self::Inheritance,
+        Self::InheritedLocks,
+        Self::ClosedTimestamps,
         Self::ReplicaChecksums,
         Self::Convergence,
         Self::StrictSerializability,

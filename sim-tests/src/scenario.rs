@@ -18,14 +18,14 @@ use shardforge_io_sim::{ClientScript, Cluster, FaultClass, FaultPlan, Rows, Worl
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
-use crate::checker::{bank, converged, predicate, serial, unlocked};
+use crate::checker::{bank, converged, predicate, retained, serial, unlocked};
 use crate::extra::{Extra, Extras, Setting};
 use crate::finding::{Judge, Oracle, Violation};
 use crate::history::History;
 use crate::insist::{insist, wait};
 use crate::named::Named;
 use crate::workload::bank::Teller;
-use crate::workload::driver::{Driver, Work};
+
 use crate::workload::list_append::Appender;
 use crate::workload::slots::Booker;
 use crate::workload::splits;
@@ -314,7 +314,7 @@ fn attack(
     for extra in &extras {
         insist(world, &extra.schema())?;
     }
-    let setting = Setting::new(run.seed);
+    let setting = Setting { is_light: extras.contains(&Extra::Light), ..Setting::new(run.seed) };
     let Setting { history, stop, .. } = &setting;
     let managed = |client, script| -> Box<dyn ClientScript> {
         match extras.contains(&Extra::TwoPhase) {
@@ -323,7 +323,7 @@ fn attack(
         }
     };
     for client in (0..CLIENTS).filter(|_| is_standard) {
-        world.add_client(managed(client, script(run.seed, client, history, stop)));
+        world.add_client(managed(client, script(&setting, client)));
     }
     for extra in &extras {
         for (number, client) in (CLIENTS..).zip(extra.clients(&setting)) {
@@ -350,6 +350,9 @@ fn attack(
         check_clients(judge, world, &history.borrow())?;
         extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
         judge.hear(unlocked::check(world))?;
+    }
+    if changes_topology(run) {
+        judge.hear(retained::check(world))?;
     }
     await_convergence(world);
     judge.hear(converged::check(world))?;
@@ -378,27 +381,13 @@ fn await_convergence(world: &mut World) {
     }
 }
 
-fn script(
-    seed: u64,
-    client: usize,
-    history: &Rc<RefCell<History>>,
-    stop: &Rc<RefCell<bool>>,
-) -> Box<dyn ClientScript> {
-    fn boxed<W: Work + 'static>(
-        seed: u64,
-        client: usize,
-        work: W,
-        history: &Rc<RefCell<History>>,
-        stop: &Rc<RefCell<bool>>,
-    ) -> Box<dyn ClientScript> {
-        Box::new(Driver::new(seed, client, work, Rc::clone(history), Rc::clone(stop)))
-    }
+fn script(setting: &Setting, client: usize) -> Box<dyn ClientScript> {
     if client < TELLERS {
-        boxed(seed, client, Teller::new(client), history, stop)
+        setting.client(client, Teller::new(client), &setting.stop)
     } else if client < TELLERS + BOOKERS {
-        boxed(seed, client, Booker::new(client), history, stop)
+        setting.client(client, Booker::new(client), &setting.stop)
     } else {
-        boxed(seed, client, Appender::new(seed, client), history, stop)
+        setting.client(client, Appender::new(setting.seed, client), &setting.stop)
     }
 }
 

@@ -62,7 +62,7 @@ pub fn check(world: &World) -> Result<(), Violation> {
     })
 }
 
-fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes)> {
+pub(super) fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes)> {
     let span = Span { start: Key::MIN, end: Key::from(vec![0xff]) };
     match answer(
         store,
@@ -74,7 +74,7 @@ fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes)> {
 }
 
 /// Checks that the store of a child has no row outside its interval.
-fn check_trimmed(shard: ShardId, store: &MemoryStore) -> Result<(), (Oracle, String)> {
+pub(super) fn check_trimmed(shard: ShardId, store: &MemoryStore) -> Result<(), (Oracle, String)> {
     let machine = Machine::load(shard, &pairs_of(store, Family::Meta), Faults::default());
     let machine = machine.map_err(|error| (Oracle::ReplicaChecksums, error.to_string()))?;
     let Some(hashes) = machine.inherited_hashes() else { return Ok(()) };

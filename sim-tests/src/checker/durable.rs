@@ -145,7 +145,7 @@ impl DurableOracle {
             let destroyed = host.destroyed.iter().map(|(node, shadow)| (*node, shadow));
             destroyed.chain([(host.member, host.disk.shadow())])
         });
-        let holders = logs.filter(|(_, shadow)| shadow.holds(shard, index, term));
+        let holders = logs.filter(|(_, shadow)| shadow.has_held(shard, index, term));
         let holders: BTreeSet<NodeId> = holders.map(|(node, _)| node).collect();
         let is_durable = members.iter().any(|members| members.is_quorum(&holders));
         judge.expect(is_durable, Oracle::DurableCommit, || {

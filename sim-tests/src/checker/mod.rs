@@ -2,8 +2,11 @@
 
 pub mod bank;
 pub mod busy;
+pub mod closed;
 pub mod converged;
 pub mod durable;
+pub mod handover;
+pub mod inheritance;
 pub mod lease;
 pub mod locks;
 pub mod notify;
@@ -12,6 +15,7 @@ pub mod placed;
 pub mod predicate;
 pub mod purged;
 pub mod raft;
+pub mod retained;
 pub mod serial;
 pub mod tables;
 pub mod unlocked;

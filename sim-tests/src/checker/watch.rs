@@ -6,12 +6,17 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::raft::RaftStatus;
 use shardforge_io_sim::host::Host;
 
-use super::busy;
+use super::closed::ClosedOracle;
 use super::durable::DurableOracle;
+use super::handover::HandoverOracle;
 use super::lease::LeaseOracle;
 use super::purged::PurgeOracle;
 use super::raft::RaftOracle;
+use super::{busy, inheritance};
 use crate::finding::{Judge, Oracle};
+
+/// Closed timestamps rise without a change in Raft. So all replicas of a node are checked once in so many inputs.
+const CLOSED_EVERY: u64 = 100;
 
 /// The checkers that run after each input.
 #[derive(Debug)]
@@ -23,6 +28,9 @@ pub struct Watch {
     durable: DurableOracle,
     lease: LeaseOracle,
     purge: PurgeOracle,
+    closed: ClosedOracle,
+    handover: HandoverOracle,
+    inputs: u64,
     /// The last incarnation and status of each replica.
     seen: BTreeMap<(ShardId, NodeId), (u64, RaftStatus)>,
 }
@@ -37,6 +45,9 @@ impl Watch {
             durable: DurableOracle::default(),
             lease: LeaseOracle::default(),
             purge: PurgeOracle::default(),
+            closed: ClosedOracle::default(),
+            handover: HandoverOracle::default(),
+            inputs: 0,
             seen: BTreeMap::new(),
         }
     }
@@ -55,13 +66,14 @@ impl Watch {
         };
         for (shard, status) in node.raft_changes(seen) {
             let mut old = self.seen.get(&(shard, host.member));
+            if old.is_none() {
+                inheritance::check(&self.judge, host, shard, &status);
+            }
             // The node has removed its replica and created another one.
             if let Some((_, old)) = old.take_if(|(_, old)| old.since != status.since) {
-                self.judge.expect(old.term <= status.term, Oracle::Monotony, || {
-                    format!(
-                        "{id} had term {} in {shard}, its new replica {}",
-                        old.term, status.term
-                    )
+                let [before, after] = [old, &status].map(|status| (status.term, status.since));
+                self.judge.expect(before.0 <= after.0 && before.1 < after.1, Oracle::Monotony, || {
+                    format!("{id} had term and membership {before:?} in {shard}, its new replica {after:?}")
                 });
             }
             let committed = self.raft.committed(shard);
@@ -80,7 +92,19 @@ impl Watch {
                 self.durable.committed(&self.judge, hosts, (shard, members), entry);
             }
             self.lease.check(&self.judge, hosts, id, shard, &status);
+            if let Some(replica) = node.replica(shard) {
+                self.closed.check(&self.judge, node, &replica, status.term);
+                self.handover.check(&self.judge, id, &replica, status.term);
+            }
             self.seen.insert((shard, host.member), (host.life, status));
+        }
+        self.inputs += 1;
+        if self.inputs.is_multiple_of(CLOSED_EVERY) {
+            for (shard, status) in node.raft_status() {
+                if let Some(replica) = node.replica(shard) {
+                    self.closed.check(&self.judge, node, &replica, status.term);
+                }
+            }
         }
     }
 }

@@ -115,6 +115,14 @@ impl<W: Work> Driver<W> {
         }
     }
 
+    /// Makes the longest pause between two transactions 0.2 to 2 seconds, unless it is longer already.
+    #[must_use]
+    pub fn with_long_pauses(mut self) -> Self {
+        let drawn_us = [200_000, 600_000, 2_000_000][self.rng.below(3) as usize];
+        self.pause_us = self.pause_us.max(drawn_us);
+        self
+    }
+
     fn begin(&mut self, now: Mono) -> Next {
         self.began = now;
         self.single = self.work.begin(&mut self.rng);

@@ -11,6 +11,7 @@ pub mod list_append;
 pub mod locks;
 pub mod notify;
 pub mod numbers;
+pub mod orphans;
 pub mod references;
 pub mod roles;
 pub mod routines;

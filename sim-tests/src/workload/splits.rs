@@ -1,9 +1,11 @@
 //! Splits and merges during the faults: by command, by size and by load. Some are followed at once by a crash or a partition.
+//! Others begin in the middle of a commit.
 
 use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
+use shardforge_io_sim::aimed::AimedStrike;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan};
 
@@ -22,6 +24,10 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
     placement.shard_commits_max = [0, 10, 2_500][rng.below(3) as usize];
     for _ in 0..rng.between(2, 6) {
         add(&mut rng, cluster, plan, length, Change::Split);
+    }
+    for _ in 0..rng.below(4) {
+        let at = length * rng.below(1_000) as u32 / 1_000;
+        plan.events.push((at, Fault::AimedStrike(AimedStrike::split(&mut rng))));
     }
     let mut rng = Rng::stream(seed, "merges");
     cluster.config.tuning.placement.merge_after =

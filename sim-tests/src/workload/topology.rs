@@ -29,20 +29,28 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         leaders_follow_clients: rng.chance(0.5),
         ..Policy::default()
     };
+    cluster.config.tuning.snapshot_bytes_per_s = [200 << 10, 32 << 20][rng.below(2) as usize];
     let mut at = Duration::ZERO;
-    let mut add = |rng: &mut Rng, pause_ms: u64, change| {
+    let mut add = |rng: &mut Rng, pause_ms: u64, fault| {
         at += Duration::from_millis(rng.below(pause_ms));
-        plan.events.push((at, Fault::Topology(change)));
+        plan.events.push((at, fault));
         at < length
     };
     if rng.chance(0.25) {
         cluster.config.version_max = ClusterVersion::FIXED;
+        let finalize = || Fault::Topology(Change::Finalize);
         for machine in (1..=cluster.nodes).map(NodeId::machine) {
-            add(&mut rng, 1_000, Change::Install(machine, ClusterVersion::NEWEST));
-            add(&mut rng, 1_000, Change::Finalize);
+            // The last old program is silent while the operator tries to finalize.
+            if machine == NodeId::machine(cluster.nodes) && rng.chance(0.5) {
+                add(&mut rng, 1, Fault::Pause(machine, Duration::from_secs(2)));
+                (0..8).for_each(|_| _ = add(&mut rng, 800, finalize()));
+            }
+            add(&mut rng, 1_000, Fault::Topology(Change::Install(machine, ClusterVersion::NEWEST)));
+            add(&mut rng, 1_000, finalize());
         }
-        add(&mut rng, 1_000, Change::Finalize);
+        add(&mut rng, 1_000, finalize());
     }
+    let mut add = |rng: &mut Rng, pause_ms, change| add(rng, pause_ms, Fault::Topology(change));
     let (mut count, zones) = (cluster.nodes, rng.below(3));
     loop {
         let any = NodeId::machine(rng.between(1, count.into()) as u32);

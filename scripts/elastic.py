@@ -5,8 +5,9 @@
 
 grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses its disk and returns, one dies; two are removed
 split      one shard on three nodes is split by command; its parts merge again if they are small
+leaders    the load begins at a node that leads nothing, and the leaders follow it
 minority   two of three nodes stop, and the third one is read-only
-mistakes   a new cluster at the address of a member, and a directory of another cluster, are refused
+mistakes   the copy of a running node, a new node or cluster at the address of a member, and a directory of another cluster are refused
 recover    three of five nodes are lost, and the other two become a new cluster
 upgrade    three nodes get the next cluster version one at a time; one goes back in between
 
@@ -23,7 +24,7 @@ import threading
 import time
 
 sys.dont_write_bytecode = True
-from nodes import BIN, command, prepared, until
+from nodes import BIN, command, free_port, prepared, until
 
 SETTINGS = "cluster.dead_after_sec = 5\n"
 VERSION = 4
@@ -200,6 +201,17 @@ def split(scale):
         load.check()
 
 
+def leaders(scale):
+    with three_nodes() as nodes:
+        load = Load(nodes, scale)
+        for node in nodes[2], nodes[1]:
+            load.first = node
+            with load.phase(f"the leaders move to n{node.number}"):
+                others = f"select count(*) from shardforge_shards where leader is distinct from 'n{node.number}'"
+                until(lambda: sql(node, others) == "0" or time.sleep(0.5))
+        load.check()
+
+
 def minority(_scale):
     def run(level, text, code=0):
         login = f"{address(nodes[2])} options='-c consistency_level={level}'"
@@ -220,13 +232,27 @@ def minority(_scale):
 
 
 def mistakes(_scale):
-    with three_nodes() as (one, _, three):
+    with three_nodes() as (one, two, three):
+        three.stop()
+        copy = shutil.copytree(three.data, three.data.with_name("copy"))
+        three.start()
+        wait_ready(three, one)
+        elsewhere = [f"--{name}-addr=127.0.0.1:{free_port()}" for name in ("sql", "peer")]
+        for _ in range(2):
+            refusal = command("start", "--data", copy, "--config", three.file, *three.flags, *elsewhere, code=73)
+            assert f"n3 is running at {three.peer}" in refusal
+        two.stop()
+        two.peer = f"127.0.0.1:{free_port()}"
+        two.start()
+        wait_ready(two, one)
         three.stop()
         alone = ["start", "--single-node", "--data", three.data, "--config", three.file, "--certs", certs(three)]
         assert "start it with --peer-addr" in command(*alone, "--sql-addr", f"127.0.0.1:{three.port}", code=73)
         destroy(three)
-        start(three, "--single-node")
-        assert three.process.wait(60) == 77 and "use --join instead of --single-node" in three.log()
+        for count, flags in enumerate((["--join", one.peer, "--node-id", "9"], ["--single-node"])):
+            shutil.rmtree(three.data, ignore_errors=True)
+            start(three, *flags)
+            assert three.process.wait(60) == 77 and count < three.log().count("start with --node-id 3 and --join")
         operate(one, "cluster", "set-factor", 1)
         operate(one, "node", "remove", 3)
         time.sleep(1)
@@ -308,7 +334,7 @@ def upgrade(scale):
 
 
 def main():
-    experiments = {it.__name__: it for it in (grow, split, minority, mistakes, recover, upgrade)}
+    experiments = {it.__name__: it for it in (grow, split, leaders, minority, mistakes, recover, upgrade)}
     if len(sys.argv) < 2 or sys.argv[1] not in experiments:
         sys.exit(__doc__)
     experiments[sys.argv[1]](int(sys.argv[2]) if sys.argv[2:] else 20)

@@ -57,7 +57,7 @@ done
 leads=
 for _ in $(seq 50); do
     status=$("$server" status --peer-addr 127.0.0.1:27521 --format json || true)
-    leads=$(tr -d ' \n' <<< "$status" | sed -n 's/.*"epoch":[0-9]*,"id":1,"leader":\([1-3]\).*/\1/p')
+    leads=$(tr -d ' \n' <<< "$status" | sed -n 's/.*"id":1,"leader":\([1-3]\).*/\1/p')
     [ -z "$leads" ] || break
     sleep 0.2
 done

@@ -26,6 +26,7 @@ use super::replicas::{self, LocalReplicas};
 use super::salvage::Directory;
 use super::shared::Shared;
 use super::topology;
+use super::twin;
 use super::wiring::calls::{NodeCalls, PendingCalls};
 use super::wiring::pace::Pace;
 use crate::base::codec::to_versioned;
@@ -211,6 +212,7 @@ fn log_verdict(shared: &Shared, verdict: &Verdict) {
 }
 
 async fn start(shared: Rc<Shared>, groups: RecoveredGroups) {
+    twin::search(&shared).await;
     shared.publish_addresses();
     duties::start(&shared);
     let cluster = shared.membership.borrow().cluster.clone();

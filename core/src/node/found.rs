@@ -57,12 +57,15 @@ pub(super) async fn check_join(shared: &Shared) {
 }
 
 /// Handles a frame of another cluster than this node's. Halts a node that was started with the wrong data directory,
-/// or that is about to create a second cluster at the address of a member.
+/// or that is about to create a second cluster or a second member at the address of a member.
 pub(super) fn handle_stranger(shared: &Shared, frame: &PeerFrame) {
     let (PeerFrame { from, to, cluster, .. }, membership) = (frame, shared.membership.borrow());
     if membership.cluster.is_none() {
-        if *to != NodeId::default() && shared.config.single_node && membership.accepting.is_none() {
-            shared.halt(HaltReason::Excluded(format!("this address belongs to {to} of cluster {cluster}: use --join instead of --single-node")));
+        if *to != NodeId::default() && membership.accepting.is_none() {
+            let number = to.machine_number();
+            shared.halt(HaltReason::Excluded(format!(
+                "this address belongs to {to} of cluster {cluster}: to replace it, empty the data directory and start with --node-id {number} and --join"
+            )));
         }
         return;
     }

@@ -21,6 +21,7 @@ use crate::raft::{
 use crate::recovery::health::ReplicaHealth;
 use crate::replica::machine::Machine;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
+use crate::shard::topology::NodeState;
 use crate::txn::source::TxnSource;
 
 use crate::step::Mutex;
@@ -281,8 +282,10 @@ fn watch_verdicts(shared: &Rc<Shared>, host: &Rc<ShardHost>) {
     let weak = Rc::downgrade(shared);
     host.machine.machine.on_verdict(Rc::new(move |node, incarnation| {
         let Some(shared) = weak.upgrade() else { return };
-        // A node that starts applies the verdicts of the past.
-        if shared.serving.get() {
+        // A node that starts or joins applies the verdicts of the past.
+        let is_member =
+            shared.topology().state(node).is_none_or(|state| state < NodeState::Stopping);
+        if shared.serving.get() && is_member {
             shared.log(LogLevel::Warn, format!("{node} declared dead (incarnation {incarnation})"));
         }
         for host in shared.all_hosts() {

@@ -69,6 +69,8 @@ pub(super) struct Membership {
     pub(super) directory: u64,
     /// Since when the cluster refuses to admit this node.
     pub(super) refused_since: Option<Mono>,
+    /// The stored peer address of this member if it has got another one, until `twin` has asked it.
+    pub(super) former_address: Option<String>,
     /// The addresses that are stored.
     stored: BTreeMap<NodeId, Member>,
     version_max: ClusterVersion,
@@ -96,9 +98,14 @@ impl Membership {
                 peers.insert(*id, peer);
             }
         }
+        let former_address =
+            identity.peers.get(&me).map(|own| own.peer_addr.clone()).filter(|former| {
+                !peers.is_empty() && !former.is_empty() && *former != my_member.peer_addr
+            });
         Self {
             me,
             my_member,
+            former_address,
             cluster: identity.cluster.clone(),
             accepting: None,
             peers,

@@ -58,6 +58,7 @@ mod sessions;
 mod shared;
 mod split;
 mod topology;
+mod twin;
 mod undersize;
 mod window;
 mod wiring;

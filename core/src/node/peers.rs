@@ -7,7 +7,7 @@ use super::effect::LogLevel;
 use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
-use super::{admin, found, join, leaders, merge, quiet, repair, replicas, topology};
+use super::{admin, found, join, leaders, merge, quiet, repair, replicas, topology, twin};
 use crate::base::format::PEER_MESSAGE;
 use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
 use crate::recovery::health::HealthReport;
@@ -24,18 +24,22 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         let message = format!("{from} uses peer protocol {protocol}, this node {ours}");
         return shared.log(LogLevel::Warn, message);
     }
+    if shared.membership.borrow().former_address.is_some() {
+        return twin::receive(shared, &frame);
+    }
     let ours = shared.membership.borrow().cluster_id();
+    let is_for_another_machine =
+        to != NodeId::default() && to.machine_number() != shared.me().machine_number();
     if cluster != ours
         && cluster != ClusterId::default()
-        && (ours != ClusterId::default() || shared.config.single_node)
+        && (ours != ClusterId::default() || shared.config.single_node || is_for_another_machine)
     {
         return found::handle_stranger(shared, &frame);
     }
-    if to != NodeId::default() && to != shared.me() {
-        if to.machine_number() == shared.me().machine_number() {
-            return; // for the node that this one has replaced
-        }
+    if is_for_another_machine {
         return shared.log(LogLevel::Warn, format!("{from} sent a frame for {to} to this node"));
+    } else if to != NodeId::default() && to != shared.me() {
+        return; // for the node that this one has replaced
     }
     let hello_only = cluster != ours || ours == ClusterId::default() || number == 0;
 

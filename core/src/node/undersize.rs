@@ -112,10 +112,23 @@ fn mergeable(
     shards: [ShardId; 2],
 ) -> Result<[(ShardId, HashRange); 2], String> {
     let source = shared.txns.borrow().clone();
+    let hashes =
+        |shard| source.as_ref().and_then(|source| source.router().cache().map().hashes(shard));
+    // No waiting removes this obstacle, so it is reported first.
+    if let [Some(one), Some(other)] = shards.map(hashes)
+        && !shards.contains(&SYSTEM_SHARD)
+        && [(one, other), (other, one)]
+            .iter()
+            .all(|(low, high)| low.last.checked_add(1) != Some(high.first))
+    {
+        return Err(format!("their hashes are not adjacent: {one}, and {other}"));
+    }
     let describe = |shard: ShardId| {
-        let hashes = source.as_ref().and_then(|source| source.router().cache().map().hashes(shard));
-        let (record, hashes) =
-            topology.shards.get(&shard).zip(hashes).ok_or(format!("there is no shard {shard}"))?;
+        let (record, hashes) = topology
+            .shards
+            .get(&shard)
+            .zip(hashes(shard))
+            .ok_or(format!("there is no shard {shard}"))?;
         let holders = record.holders();
         let silent = holders.iter().find(|node| !reports.is_live(**node));
         Err(match (silent, holders.intersection(&reports.full).next()) {
@@ -134,14 +147,11 @@ fn mergeable(
     };
     let mut parents = [describe(shards[0])?, describe(shards[1])?];
     parents.sort_by_key(|(_, hashes)| hashes.first);
-    let [(_, low), (_, high)] = parents;
     Err(match (topology.running_merge().map(|merge| merge.ids()), size(reports, shards)) {
         _ if topology.version < ClusterVersion::MERGES => {
             "run `shardforge cluster finalize` first".to_owned()
         }
-        _ if low.last.checked_add(1) != Some(high.first) => {
-            format!("their hashes are not adjacent: {low}, and {high}")
-        }
+
         _ if MERGES_MAX <= topology.merges.decided.len() => {
             format!("a cluster merges at most {MERGES_MAX} times")
         }

@@ -64,6 +64,12 @@ pub(super) fn status(network: &Tcp, address: &str, print: fn(&ClusterStatus) -> 
         Ok(Err(error)) => failed(network, &error),
         Ok(Ok(status)) => {
             print!("{}", print(&status));
+            if status.shards.is_empty() {
+                return fail(
+                    Exit::Unhealthy,
+                    format!("{address} does not belong to a cluster yet"),
+                );
+            }
             let leaderless = status.shards.iter().any(|shard| shard.leader.is_none());
             if leaderless { Exit::Unhealthy } else { Exit::Ok }
         }
@@ -151,6 +157,7 @@ fn moves(out: &mut String, status: &ClusterStatus) {
         lines.push(format!("{} ({mib} MiB) is moving to {}", shard.id, nodes.join(", ")));
     }
     if let Some(Some(supported)) = status.nodes.iter().map(|node| node.version_max).min()
+        && !status.shards.is_empty()
         && status.cluster_version < supported
     {
         lines.push(format!(
@@ -219,7 +226,7 @@ pub(super) fn failed(network: &Tcp, error: &AdminError) -> Exit {
             " (is this the --peer-addr of a running node?)"
         }
         true if network.0.is_none() => {
-            " (a node with TLS needs --certs; or this is no peer address)"
+            " (a node with TLS needs --certs; or this is no peer address; or the node has stopped, and `status` at another one shows the outcome)"
         }
         _ => "",
     };

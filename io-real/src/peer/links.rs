@@ -218,6 +218,11 @@ impl<N: Network> LinkTask<N> {
         NodeId(self.to.load(Ordering::Relaxed))
     }
 
+    /// Returns the node for the log. That of an address of `--join` is not known yet.
+    fn peer(&self) -> Option<impl tracing::Value> {
+        Some(self.to()).filter(|peer| *peer != NodeId(0)).map(tracing::field::display)
+    }
+
     async fn run(self) {
         let mut pause = PAUSE_MIN;
         let mut logged = String::new();
@@ -226,7 +231,7 @@ impl<N: Network> LinkTask<N> {
                 Ok(answers) => {
                     pause = PAUSE_MIN;
                     logged.clear();
-                    tracing::info!(peer = %self.to(), address = self.address, "link is up");
+                    tracing::info!(peer = self.peer(), address = self.address, "link is up");
                     self.metrics.peer_links.inc();
                     let end = Self::end_of(answers).await;
                     self.metrics.peer_links.dec();
@@ -241,15 +246,12 @@ impl<N: Network> LinkTask<N> {
                     reason
                 }
             };
-            if reason != logged {
-                // The node at an address of `--join` is not known yet.
-                let peer =
-                    Some(self.to()).filter(|peer| *peer != NodeId(0)).map(tracing::field::display);
-                tracing::warn!(peer, address = self.address, reason, "link is down");
-                logged = reason;
-            }
             if !self.lose_queue() {
                 return;
+            }
+            if reason != logged {
+                tracing::warn!(peer = self.peer(), address = self.address, reason, "link is down");
+                logged = reason;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX.max(pause));

@@ -208,7 +208,9 @@ impl v1::peer_server::Peer for PeerService {
         // The response stream has one item, the status that ends the call. Frames are received while it is awaited.
         let receiving = async move {
             let status = receive(request.into_inner(), sender, &identity, &inlet).await;
-            tracing::warn!(peer = name, reason = status.message(), "peer stream closed");
+            if status.code() != tonic::Code::Cancelled {
+                tracing::warn!(peer = name, reason = status.message(), "peer stream closed");
+            }
             Err(status)
         };
         Ok(Response::new(Box::pin(stream::once(receiving))))

@@ -41,6 +41,9 @@ fn a_node_without_a_majority_refuses_writes_and_serves_stale_reads_for_a_limited
             }
         }
         assert_eq!([writer.ask(world, "COMMIT"), strong.ask(world, SUM)], ["25006", "57P03"]);
+        let show = "SHOW replication.max_staleness_sec";
+        assert_eq!(strong.ask(world, show), "57P03");
+        assert_ne!(stale.ask(world, show), "57P03");
         assert_eq!(stale.ask(world, SUM), "100");
         for refused in [
             "SELECT n FROM t WHERE id = 7 FOR UPDATE",

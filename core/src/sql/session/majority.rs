@@ -66,6 +66,15 @@ impl Session {
         }
     }
 
+    /// Checks that the session may use the roles of [`Self::last_catalog`] without a majority. Fails with 57P03 otherwise.
+    pub(super) async fn accept_stale_roles(&self) -> Result<(), SqlError> {
+        let stale = self.stale_catalog().await.filter(|_| self.default_modes().allows_stale);
+        match stale.is_some_and(|stale| stale.version() <= self.last_catalog().version()) {
+            true => Ok(()),
+            false => Err(no_majority()),
+        }
+    }
+
     /// Returns the catalog for a login without a majority, if this node has a recent state. A password may have been
     /// changed since.
     pub(super) async fn stale_catalog(&self) -> Option<Rc<Catalog>> {

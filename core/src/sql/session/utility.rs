@@ -93,6 +93,7 @@ impl Session {
                 open.renew_authority(services).await?;
                 open.catalog().await.map(drop)
             }
+            None if services.source.lacks_majority() => self.accept_stale_roles().await,
             None => Ok(services.catalog.refresh(&services.source).await.map(drop)?),
         }
     }

@@ -21,6 +21,7 @@ use crate::scenario::{CLIENTS, id};
 use crate::workload::analytics::Analyst;
 use crate::workload::backups::Archivist;
 use crate::workload::bulk::{self, Sweeper};
+use crate::workload::dependents::Definer;
 use crate::workload::driver::{Driver, Work};
 use crate::workload::heavy::{self, Auditor, Cruncher};
 use crate::workload::large::{self, Keeper};
@@ -82,6 +83,8 @@ pub enum Extra {
     Stale,
     /// No clients of its own. All clients make long pauses, so that groups become quiet and a run is cheap.
     Light,
+    /// Objects are dropped while new definitions refer to them.
+    Dependents,
 }
 
 /// The extra workloads and faults of a run.
@@ -173,7 +176,15 @@ impl Setting {
         first: usize,
         count: usize,
     ) -> Vec<Box<dyn ClientScript>> {
-        (first..first + count).map(|n| self.client(n, W::default(), &self.stop)).collect()
+        self.numbered(first, (0..count).map(|_| W::default()))
+    }
+
+    fn numbered<W: Work + 'static>(
+        &self,
+        first: usize,
+        works: impl IntoIterator<Item = W>,
+    ) -> Vec<Box<dyn ClientScript>> {
+        (first..).zip(works).map(|(n, work)| self.client(n, work, &self.stop)).collect()
     }
 }
 
@@ -188,7 +199,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -210,6 +221,7 @@ impl Extra {
         Self::Splits,
         Self::Stale,
         Self::Light,
+        Self::Dependents,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -233,6 +245,7 @@ impl Extra {
             Self::Splits => Some("splits of shards"),
             Self::Stale => Some("stale reads"),
             Self::Light => Some("light load"),
+            Self::Dependents => Some("dependent objects"),
         }
     }
 
@@ -240,7 +253,7 @@ impl Extra {
     fn probability(self) -> f64 {
         match self {
             Self::Schema | Self::Shards => 0.5,
-            Self::Topology | Self::Light => 0.2,
+            Self::Topology | Self::Light | Self::Dependents => 0.2,
             Self::Splits | Self::Stale => 0.3,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
@@ -270,6 +283,7 @@ impl Extra {
             | Self::Topology
             | Self::Splits
             | Self::Light
+            | Self::Dependents
             | Self::Stale => Vec::new(),
             Self::Savepoints => savepoints::schema(),
             Self::Locks => vec![locks::schema()],
@@ -319,6 +333,7 @@ impl Extra {
                 vec![Box::new(Janitor { history, stop, rounds_left: 40 })]
             }
             Self::Roles => setting.clients::<Tenant>(first, 3),
+            Self::Dependents => setting.numbered(first, Definer::pair(setting.seed)),
             Self::Analytics => setting.clients::<Analyst>(first, 4),
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
             Self::Stale => setting.clients::<Historian>(first, 3),
@@ -340,9 +355,7 @@ impl Extra {
                 let listeners = (first + CALLERS..first + CALLERS + LISTENERS).map(listener);
                 (first..first + CALLERS).map(caller).chain(listeners).collect()
             }
-            Self::Upserts => {
-                (first..first + 5).map(|n| setting.client(n, Upserter::new(n), stop)).collect()
-            }
+            Self::Upserts => setting.numbered(first, (first..first + 5).map(Upserter::new)),
             Self::References => {
                 let (remover, adopter) = orphans::pair();
                 let slow = [
@@ -354,9 +367,7 @@ impl Extra {
                     .chain(slow)
                     .collect()
             }
-            Self::Routines => {
-                (first..first + 5).map(|n| setting.client(n, Treasurer::new(n), stop)).collect()
-            }
+            Self::Routines => setting.numbered(first, (first..first + 5).map(Treasurer::new)),
         }
     }
 
@@ -401,7 +412,7 @@ impl Extra {
                     || format!("{}; at the end {last:?}", history.orphans.join("; ")),
                 )
             }
-            Self::Roles | Self::Heavy | Self::Stale => {
+            Self::Roles | Self::Heavy | Self::Stale | Self::Dependents => {
                 judge.admit(history.wrong_answers.is_empty(), Oracle::Answers, || {
                     history.wrong_answers.join("; ")
                 })

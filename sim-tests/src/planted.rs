@@ -107,6 +107,7 @@ pub const BUGS: &[Bug] = &[
     may(107, "a child can be rebuilt from its log"),
     may(108, "a child lacks the spilled transactions of its parent"),
     may(109, "advisory locks are confirmed only for the first timestamp of a commit"),
+    may(110, "a schema change commits although its locks were lost"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -366,6 +366,9 @@ impl Transaction {
         } else {
             oracle.grant(floor, deadline).await?
         };
+        if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
+            return Err(TxnError::Serialization("the catalog changed after locks were lost"));
+        }
         if !self.holds_until(grant.first).await? {
             return Err(TxnError::Serialization("a row that was read changed"));
         }

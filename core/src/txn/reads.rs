@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::base::id::{ShardId, TableId};
 use crate::base::key::Span;
 use crate::base::timestamp::Timestamp;
-use crate::replica::request::RefreshSpan;
+use crate::replica::request::{LockToken, RefreshSpan};
 use crate::shard::routing::IndexRef;
 
 use super::types::ReadMark;
@@ -170,6 +170,18 @@ pub(super) struct LockedTables {
     pub(super) tables: Vec<(TableId, bool)>,
     /// The reads of earlier statements, which READ COMMITTED has removed from the read set.
     pub(super) reads: Reads,
+    pub(super) definitions: Option<Box<DefinitionLock>>,
+}
+
+/// The lock that a transaction takes before its first schema change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DefinitionLock {
+    pub(super) token: LockToken,
+    /// The timestamp of the transaction at that time, and its version of the catalog.
+    pub(super) from: Timestamp,
+    pub(super) version: u64,
+    /// Returns the keys of the catalog.
+    pub(super) spans: fn() -> Vec<(IndexRef, Span)>,
 }
 
 impl LockedTables {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::error::TxnError;
 use super::router::Repeat;
 use super::transaction::{Locked, State, Transaction};
-use crate::base::id::ShardId;
+use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::Key;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{LockToken, RequestBody};
@@ -186,6 +186,7 @@ impl Transaction {
                 *known.entry(*shard).or_insert_with(|| last_in(&start.last_locks, *shard, &map))
             };
             locked_tables.truncate(start.locked_tables);
+            locked_tables.definitions.take_if(|lock| last(&SYSTEM_SHARD) < lock.token);
             locked.retain(|_, lock| lock.token <= last(&lock.shard));
             locked.extend(savepoints.replaced.drain(start.replaced..).rev());
             savepoints.last_locks.clone_from(&start.last_locks);

@@ -10,31 +10,36 @@
 //!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
 
 use super::error::TxnError;
-use super::reads::{LockedTables, Reads};
+use super::reads::{DefinitionLock, LockedTables, Reads};
 use super::router::SLICE;
 use super::source::TxnSource;
-use super::transaction::{State, Transaction, covered};
+use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{Isolation, LockWait};
 use super::waits::Slices;
 use crate::base::border::critical;
 use crate::base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
-use crate::base::key::Key;
+use crate::base::key::{Key, Span};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
+use crate::bug;
 use crate::replica::request::{
-    CloseBody, FenceBody, GetBody, LockMode, RequestBody, ShardResponse, TableUse, Wait,
+    CloseBody, FenceBody, GetBody, Grant, LockMode, LockToken, RefreshSpan, RequestBody,
+    ShardResponse, TableUse, Wait,
 };
 use crate::shard::routing::{IndexRef, Route};
 
 /// Table locks are locks of keys in the system shard. No table has these keys.
 const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, index: IndexId(0) };
 
+/// No object has this OID. All schema changes share its lock.
+const NO_OBJECT: u32 = 0;
+
 fn table_lock_key(table: TableId) -> Key {
     [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
 }
 
-/// Returns the key that is locked for a role.
-fn role_lock_key(oid: u32) -> Key {
+/// Returns the key that is locked for an object of the catalog.
+fn object_lock_key(oid: u32) -> Key {
     [&[0; 7][..], &[1], &oid.to_be_bytes()].concat().into()
 }
 
@@ -157,26 +162,66 @@ impl Transaction {
         Ok(())
     }
 
-    /// Locks a role until the transaction ends: exclusively to drop it, and shared to refer to it. Other changes of the role
-    /// do not wait for this lock.
+    /// Locks an OID until the transaction ends: exclusively to drop its object, and shared to refer to it.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if the wait is over first.
-    pub async fn lock_role(
+    pub async fn lock_object(
         &self,
         oid: u32,
         lock: LockMode,
         wait: LockWait,
     ) -> Result<(), TxnError> {
-        self.queue_for(role_lock_key(oid), lock, wait).await
+        self.queue_for(object_lock_key(oid), lock, wait).await
+    }
+
+    /// Call this before the locks of a schema change. If one of them is lost, the commit checks that no other transaction
+    /// has written to `spans` of the system shard.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the system shard does not answer.
+    pub(crate) async fn begin_definitions(
+        &self,
+        spans: fn() -> Vec<(IndexRef, Span)>,
+    ) -> Result<(), TxnError> {
+        if self.state.borrow().locked_tables.definitions.is_none() {
+            let (from, version) = (self.timestamp().await?, self.catalog_version());
+            let token = self.share_common_lock().await?;
+            self.state.borrow_mut().locked_tables.definitions =
+                Some(Box::new(DefinitionLock { token, from, version, spans }));
+        }
+        Ok(())
+    }
+
+    /// Whether the schema changes have kept their locks until a grant, or the catalog is unchanged up to it.
+    pub(super) async fn definitions_hold(&self, grant: &Grant) -> Result<bool, TxnError> {
+        let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
+        // B110: a schema change commits although its locks were lost.
+        let first = bug!(self.source.config.faults, 110, None, first);
+        let Some(DefinitionLock { token, from, version, spans }) = first else { return Ok(true) };
+        if version == grant.catalog_version || token == self.share_common_lock().await? {
+            return Ok(true);
+        }
+        let spans = spans().into_iter().map(|(place, span)| RefreshSpan { place, span, from });
+        self.refresh_spans(SYSTEM_SHARD, spans.collect(), grant.first).await
+    }
+
+    /// Returns the same token for as long as the system shard keeps the locks of this transaction.
+    async fn share_common_lock(&self) -> Result<LockToken, TxnError> {
+        let key = object_lock_key(NO_OBJECT);
+        self.lock_at(self.read_timestamp(), key, LockMode::Shared, LockWait::No).await
     }
 
     /// Whether the reads of the locked tables are valid at `to`.
     pub(super) async fn locked_tables_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
         let stale = {
             let State {
-                locked_tables: LockedTables { tables, reads: earlier }, reads, buffer, ..
+                locked_tables: LockedTables { tables, reads: earlier, .. },
+                reads,
+                buffer,
+                ..
             } = &*self.state.borrow();
             let mut all = Reads::default();
             earlier.copy_to(&mut all, |_| true);
@@ -232,7 +277,16 @@ impl Transaction {
     }
 
     async fn queue_for(&self, key: Key, lock: LockMode, wait: LockWait) -> Result<(), TxnError> {
-        let at = self.timestamp().await?;
+        self.lock_at(self.timestamp().await?, key, lock, wait).await.map(drop)
+    }
+
+    async fn lock_at(
+        &self,
+        at: Timestamp,
+        key: Key,
+        lock: LockMode,
+        wait: LockWait,
+    ) -> Result<LockToken, TxnError> {
         let (txn, keys) = (self.as_ref(), vec![key]);
         let body = |wait| {
             let (place, keys) = (TABLE_LOCKS, keys.clone());
@@ -246,13 +300,13 @@ impl Transaction {
                 wait,
             })
         };
-        if let ShardResponse::Versions { tokens, .. } =
-            self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await?
-        {
-            let savepoints = &mut self.state.borrow_mut().savepoints;
-            tokens.into_iter().for_each(|token| savepoints.note_token(SYSTEM_SHARD, token));
+        match self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await? {
+            ShardResponse::Versions { tokens, .. } if tokens.len() == 1 => {
+                self.state.borrow_mut().savepoints.note_token(SYSTEM_SHARD, tokens[0]);
+                Ok(tokens[0])
+            }
+            other => Err(unexpected(&other)),
         }
-        Ok(())
     }
 
     /// Closes a table on all nodes and waits for the transactions that use it.

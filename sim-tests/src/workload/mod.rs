@@ -4,6 +4,7 @@ pub mod analytics;
 pub mod backups;
 pub mod bank;
 pub mod bulk;
+pub mod dependents;
 pub mod driver;
 pub mod heavy;
 pub mod large;

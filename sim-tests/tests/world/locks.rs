@@ -198,6 +198,73 @@ fn an_object_is_not_removed_under_a_new_dependent() {
     }
 }
 
+const OBJECTS: &str = "CREATE ROLE r; GRANT CREATE ON SCHEMA public TO PUBLIC; CREATE TYPE e AS ENUM ('a'); \
+    CREATE VIEW v AS SELECT 1 AS a; CREATE SCHEMA s; CREATE SEQUENCE q; \
+    CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'";
+
+/// A new reference, and the removal of its object.
+const REFERENCES: [[&str; 2]; 13] = [
+    ["ALTER TABLE t OWNER TO r", "DROP ROLE r"],
+    ["SET ROLE r; CREATE TABLE u (a int)", "DROP ROLE r"],
+    ["SET ROLE r; CREATE TABLE u AS SELECT 1 AS a", "DROP ROLE r"],
+    ["CREATE TABLE u (a e)", "DROP TYPE e"],
+    ["CREATE TABLE s.u (a int)", "DROP SCHEMA s"],
+    ["CREATE TABLE u (a int DEFAULT nextval('q'))", "DROP SEQUENCE q"],
+    ["CREATE TABLE u (a int CHECK (0 < f(a)))", "DROP FUNCTION f"],
+    ["CREATE INDEX ON t (f(n))", "DROP FUNCTION f"],
+    ["CREATE VIEW w AS SELECT f(1)", "DROP FUNCTION f"],
+    ["CREATE VIEW w AS SELECT 'a'::e", "DROP TYPE e"],
+    ["CREATE VIEW w AS TABLE v", "DROP VIEW v"],
+    ["CREATE VIEW w AS SELECT code FROM t", "ALTER TABLE t DROP code"],
+    ["CREATE FUNCTION g(t) RETURNS int LANGUAGE sql AS 'SELECT 1'", "DROP TABLE t"],
+];
+
+/// Returns the pairs of [`REFERENCES`], in both orders, of which not exactly one statement commits.
+fn unordered_references(loses_locks: bool) -> Vec<String> {
+    let race = |[first, second]: [&str; 2]| {
+        let (mut world, [holder, other]) = sessions();
+        let world = &mut world;
+        holder.run(world, OBJECTS);
+        holder.run(world, &format!("BEGIN ISOLATION LEVEL READ COMMITTED; {first}"));
+        if loses_locks {
+            lose_locks(world);
+        }
+        other.send(world, second);
+        world.run_for(SECOND);
+        let answers = [holder.ask(world, "COMMIT"), other.answer(world)];
+        (answers[0].is_empty() == answers[1].is_empty())
+            .then(|| format!("{first} and {second}: {answers:?}"))
+    };
+    REFERENCES.into_iter().flat_map(|[a, b]| [[a, b], [b, a]]).filter_map(race).collect()
+}
+
+#[test]
+fn a_reference_and_the_removal_of_its_object_exclude_each_other() {
+    assert_eq!(unordered_references(false), [""; 0]);
+}
+
+#[test]
+fn a_failover_does_not_let_a_reference_outlive_its_object() {
+    assert_eq!(unordered_references(true), [""; 0]);
+}
+
+#[test]
+fn a_schema_change_survives_a_failover_or_an_unrelated_change() {
+    for loses_locks in [false, true] {
+        let (mut world, [holder, other]) = sessions();
+        let world = &mut world;
+        holder.run(
+            world,
+            "BEGIN; SAVEPOINT s; CREATE ROLE r; ROLLBACK TO s; CREATE VIEW w AS TABLE t",
+        );
+        match loses_locks {
+            true => lose_locks(world),
+            false => other.run(world, "CREATE TABLE u (a int)"),
+        }
+        assert_eq!(holder.ask(world, "COMMIT; SELECT code FROM w"), "1");
+    }
+}
+
 #[test]
 fn a_new_view_does_not_delay_an_index() {
     let (mut world, [holder, other]) = sessions();

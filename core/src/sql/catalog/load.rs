@@ -18,7 +18,7 @@ use super::objects::{
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
 use super::snapshot::{Catalog, Relation, UserType};
-use super::store::{self, Described, SystemTable};
+use super::store::{self, Described, SystemTable, TABLES};
 use crate::auth::principal::Principal;
 use crate::base::codec::CodecError;
 use crate::base::key::{Key, Span};
@@ -31,21 +31,6 @@ use crate::row::types::DataType;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 
-/// The system tables of a snapshot. Most objects depend only on those of earlier tables.
-const TABLES: [SystemTable; 12] = [
-    SystemTable::Databases,
-    SystemTable::Principals,
-    SystemTable::Protections,
-    SystemTable::Schemas,
-    SystemTable::Types,
-    SystemTable::Tables,
-    SystemTable::Sequences,
-    SystemTable::Views,
-    SystemTable::Comments,
-    SystemTable::Extensions,
-    SystemTable::Routines,
-    SystemTable::DefaultSettings,
-];
 /// A change reaches the objects that depend on it through at most so many others.
 const ROUNDS_MAX: usize = 256;
 

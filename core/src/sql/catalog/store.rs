@@ -69,7 +69,28 @@ pub enum SystemTable {
     Statistics = 17,
 }
 
+/// The system tables of a snapshot. Most objects depend only on those of earlier tables.
+pub(super) const TABLES: [SystemTable; 12] = [
+    SystemTable::Databases,
+    SystemTable::Principals,
+    SystemTable::Protections,
+    SystemTable::Schemas,
+    SystemTable::Types,
+    SystemTable::Tables,
+    SystemTable::Sequences,
+    SystemTable::Views,
+    SystemTable::Comments,
+    SystemTable::Extensions,
+    SystemTable::Routines,
+    SystemTable::DefaultSettings,
+];
+
 impl SystemTable {
+    /// Returns the keys of all tables of a snapshot.
+    pub(crate) fn definitions() -> Vec<(IndexRef, Span)> {
+        TABLES.iter().map(|table| (table.place(), table.span())).collect()
+    }
+
     /// How requests address the table.
     pub fn place(self) -> IndexRef {
         IndexRef { table: TableId(self as u32), version: 1, index: IndexId(0) }

@@ -98,8 +98,8 @@ pub(crate) struct ExecContext {
     pub(crate) began: Wall,
     /// Changed rows that foreign keys must check at the end of the statement.
     pub(crate) references: RefCell<PendingReferences>,
-    /// The roles that a schema change has named.
-    pub(crate) named_roles: RefCell<Vec<u32>>,
+    /// The OIDs of the roles and other objects to which a schema change refers.
+    pub(crate) named_objects: RefCell<Vec<u32>>,
     notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
     /// The settings after the calls of `set_config` in this statement.
     settings: RefCell<SettingsView>,
@@ -144,7 +144,7 @@ impl ExecContext {
             facts,
             began,
             references: RefCell::default(),
-            named_roles: RefCell::default(),
+            named_objects: RefCell::default(),
             notices: RefCell::default(),
             settings,
             setting_changes: RefCell::default(),

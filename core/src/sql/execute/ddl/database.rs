@@ -193,10 +193,9 @@ pub(super) async fn drop_role(
         }
         return Err(no_role(name));
     };
-    context.open.txn.lock_role(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
+    context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
     lock::see_dependents(context).await?;
     find(&*context.open.catalog().await?)?;
-    context.named_roles.borrow_mut().retain(|oid| *oid != locked.value.oid);
     store::delete(&context.open.txn, &locked).await?;
     remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
         .await?;

@@ -36,11 +36,13 @@ pub(super) fn resolve(
         table.filter(|table| table.oid != 0 && facts.catalog.table_by_oid(table.oid).is_none());
     let literals = NewTable { table, context };
     // Positions refer to the text of the expression, and the client expects those in the whole statement.
-    define(&source.text, kind, Definer::new(&facts, &literals)).map_err(|error| {
+    let defined = define(&source.text, kind, Definer::new(&facts, &literals)).map_err(|error| {
         error.with(|fields| {
             fields.position = fields.position.map(|position| position + source.position - 1)
         })
-    })
+    })?;
+    context.named_objects.borrow_mut().extend(defined.0.uses());
+    Ok(defined)
 }
 
 /// Reads the literals of a table that is being created. Its own name is not in the catalog yet.

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::lock;
+use super::hold;
 use super::{
     alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
     grant, lock_table, materialized, owned, permit, policy, rename, routine, schema, sequence,
@@ -12,6 +12,7 @@ use super::{names, partition};
 use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
+use crate::sql::catalog::store::SystemTable;
 use crate::sql::execute::analyze::analyze;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::routine::anonymous;
@@ -43,7 +44,10 @@ async fn authorized(statement: &Statement, context: &Rc<ExecContext>) -> Result<
         Box::pin(context.open.txn.confirm_catalog_locks()).await?;
     }
     let tag = performed?;
-    lock::hold_named_roles(context).await?;
+    if statement.properties().tag.starts_with("CREATE") {
+        context.named_objects.borrow_mut().push(context.facts.user.oid); // the owner
+    }
+    hold::named_objects(context, &before).await?;
     if before.version() != context.open.txn.catalog_version()
         && !context.authority(&before).is_superuser()
     {
@@ -86,7 +90,11 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
             lock_table::lock_tables(lock, context).await?;
             return Ok(tag.to_owned());
         }
-        _ => context.open.check_writable(tag)?, // all others write
+        // All others write.
+        _ => {
+            context.open.check_writable(tag)?;
+            context.open.txn.begin_definitions(SystemTable::definitions).await?;
+        }
     }
     if partition::is_inherited(statement, context).await? {
         return Ok(tag.to_owned());

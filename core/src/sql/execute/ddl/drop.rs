@@ -7,9 +7,10 @@ use std::rc::Rc;
 
 use super::change::TableChange;
 use super::depend::{self, Object, Target};
-use super::lock::BINDS_MAX;
+use super::lock::{BINDS_MAX, LOOKUP_ROWS};
 use super::{alter, comment, database, extension, foreign_key, lock, names, schema};
 use crate::base::error::{SqlError, sqlstate};
+use crate::replica::request::LockMode;
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
@@ -67,6 +68,15 @@ pub(super) async fn drop_objects(
         let targets = depend::targets(&catalog, database, &roots);
         if !cascade {
             depend::report(context, &catalog, &targets, false)?;
+        }
+        for target in &targets {
+            // A table gets this lock after the wait for its users.
+            if let Object::Relation(oid) | Object::Type(oid) | Object::Routine(oid) = target.object
+                && catalog.table_by_oid(oid).is_none()
+            {
+                context.tick(LOOKUP_ROWS).await;
+                context.open.txn.lock_object(oid, LockMode::Exclusive, context.facts.wait).await?;
+            }
         }
         let locked = lock_targets(context, &catalog, &targets).await?;
         // Other transactions may have changed the catalog while this one waited for the locks.

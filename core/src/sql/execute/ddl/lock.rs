@@ -12,25 +12,21 @@
 //!
 //! PostgreSQL's `RangeVarGetRelidExtended`, which looks a name up again after each wait.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::{names, permit};
 use crate::auth::principal::Principal;
 use crate::auth::privilege::{self, Rights};
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::TableId;
-use crate::base::key::Span;
 use crate::bug;
 use crate::replica::request::LockMode;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::authorize::Operation;
-use crate::sql::catalog::descriptor::FIRST_USER_OID;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Described, Locked, SystemTable};
+use crate::sql::catalog::store::{self, Described, Locked};
 use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::ObjectName;
 use crate::sql::statement::context::ExecContext;
@@ -45,7 +41,7 @@ pub(super) const LOOKUP_ROWS: usize = 250;
 /// An object that a schema change can lock.
 pub(super) trait Lockable: Described {
     /// Returns the table to lock against its users, if the object is one.
-    fn table(&self) -> Option<TableId> {
+    fn table(&self) -> Option<&TableDescriptor> {
         None
     }
 
@@ -56,8 +52,8 @@ pub(super) trait Lockable: Described {
 }
 
 impl Lockable for TableDescriptor {
-    fn table(&self) -> Option<TableId> {
-        Some(self.id)
+    fn table(&self) -> Option<&TableDescriptor> {
+        Some(self)
     }
 
     fn is_stored(&self) -> bool {
@@ -97,14 +93,18 @@ pub(super) async fn bind_against<D: Lockable>(
             return Err(SqlError::unsupported("this change of a partition")
                 .hint("Change the partitioned table."));
         }
-        if found.table().is_some_and(|table| context.nesting.tables.borrow().contains(&table)) {
+        if found.table().is_some_and(|table| context.nesting.tables.borrow().contains(&table.id)) {
             let message =
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
         open.change_catalog()?;
-        if let Some(table) = found.table().filter(|table| !open.is_new(*table)) {
-            open.txn.lock_table(table, from, wait).await?;
+        if let Some(table) = found.table().filter(|table| !open.is_new(table.id)) {
+            open.txn.lock_table(table.id, from, wait).await?;
+            if from == TableUse::Read {
+                open.txn.lock_object(table.oid, LockMode::Exclusive, wait).await?;
+                open.txn.follow_catalog().await?;
+            }
         }
         let locked = store::lock::<D>(&open.txn, found.key(), wait).await?;
         // B62: changes by another transaction before the lock was granted are overwritten.
@@ -127,52 +127,6 @@ pub(super) async fn bind_against<D: Lockable>(
 pub(super) async fn see_dependents(context: &ExecContext) -> Result<(), SqlError> {
     context.open.txn.follow_catalog().await?;
     context.open.renew_catalog(&context.services).await
-}
-
-/// Keeps other transactions from dropping the roles that a statement has named. Fails with 42704 if one has done so.
-pub(super) async fn hold_named_roles(context: &ExecContext) -> Result<(), SqlError> {
-    let named = context.named_roles.take().into_iter();
-    let named: BTreeSet<u32> = named.filter(|oid| FIRST_USER_OID <= *oid).collect();
-    if named.is_empty() {
-        return Ok(());
-    }
-    let (txn, services) = (&context.open.txn, &context.services);
-    for oid in &named {
-        context.tick(LOOKUP_ROWS).await;
-        txn.lock_role(*oid, LockMode::Shared, context.facts.wait).await?;
-    }
-    let (own, newest) =
-        (context.open.catalog().await?, services.catalog.refresh(&services.source).await?);
-    let is_written = |role: &Rc<Principal>| !txn.own_writes(&Span::point(role.key())).is_empty();
-    let exists = |oid: &&u32| {
-        newest.security.roles.get(*oid).is_some()
-            || own.security.roles.get(*oid).is_some_and(is_written)
-    };
-    match named.iter().find(|oid| !exists(oid)) {
-        Some(oid) => Err(SqlError::new(
-            sqlstate::UNDEFINED_OBJECT,
-            format!("role {oid} was concurrently dropped"),
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Keeps other transactions from changing or dropping a table or a view that a new definition reads. Does nothing for other
-/// objects. The catalog may be newer afterwards.
-pub(super) async fn hold_relation(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
-    let open = &context.open;
-    if let Some(view) = open.catalog().await?.view_by_oid(oid) {
-        open.change_catalog()?;
-        store::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
-        return open.renew_catalog(&context.services).await;
-    }
-    // A shared lock of a table's descriptor would also make CREATE INDEX wait.
-    let is_committed =
-        |table: &Rc<TableDescriptor>| open.txn.own_writes(&Span::point(table.key())).is_empty();
-    if let Some(table) = used_oid(context, oid).await?.filter(is_committed) {
-        open.note_dependency(open.txn.catalog_version(), table);
-    }
-    Ok(())
 }
 
 /// Returns the table with this name and records that the transaction uses it until it ends. Waits while a schema

@@ -23,6 +23,7 @@ mod extension;
 pub(super) mod fill;
 mod foreign_key;
 mod grant;
+mod hold;
 mod index;
 mod like;
 mod lock;

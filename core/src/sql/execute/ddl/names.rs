@@ -106,7 +106,7 @@ pub(super) fn role(
         let message = format!("role \"{name}\" does not exist");
         SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
     })?;
-    context.named_roles.borrow_mut().push(role.oid);
+    context.named_objects.borrow_mut().push(role.oid);
     Ok(role)
 }
 

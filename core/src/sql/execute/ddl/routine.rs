@@ -39,6 +39,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
     };
     let types = parameters.iter().map(|own| own.domain.or(own.ty.user_oid()));
     for used in types.chain([domain.or(returns.user_oid())]) {
+        context.named_objects.borrow_mut().extend(used);
         // The row type of a table has no descriptor of its own.
         names::hold_type(context, used.filter(|oid| facts.catalog.type_by_oid(*oid).is_some()))
             .await?;

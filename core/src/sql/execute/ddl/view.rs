@@ -94,10 +94,11 @@ pub(super) async fn query(
             .map_err(moved)?;
         let mut is_current = true;
         for used in query.uses.iter().filter(|used| held.insert(used.oid)) {
-            lock::hold_relation(context, used.oid).await?;
+            super::hold::relation(context, used.oid).await?;
             is_current &= context.open.catalog().await?.version() == facts.catalog.version();
         }
         if is_current {
+            context.named_objects.borrow_mut().extend(query.query.uses());
             return Ok(query);
         }
     }

@@ -13,10 +13,8 @@ use futures_util::future::{Either, select};
 use super::OpenTransaction;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::{Authority, Operation};
-use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::statement::services::Services;
-use crate::txn::error::TxnError;
 
 /// What a transaction keeps about privileges.
 #[derive(Default)]
@@ -36,8 +34,6 @@ struct UsedAuthority {
     roles: BTreeSet<u32>,
     /// The role, the operation and the object.
     operations: BTreeSet<(u32, Operation, u32)>,
-    /// The tables that new definitions read, each with the version of the catalog that had it.
-    tables: Vec<(u64, Rc<TableDescriptor>)>,
     /// A change may take access away from others.
     restricts: bool,
 }
@@ -135,9 +131,9 @@ impl OpenTransaction {
     ) {
         let mut used = self.authority.used.borrow_mut();
         let used = used.get_or_insert_with(|| {
-            let (roles, operations, tables) = Default::default();
+            let (roles, operations) = Default::default();
             let first = Rc::clone(catalog);
-            Box::new(UsedAuthority { first, database, roles, operations, tables, restricts })
+            Box::new(UsedAuthority { first, database, roles, operations, restricts })
         });
         used.roles.insert(role);
         used.restricts |= restricts;
@@ -150,16 +146,8 @@ impl OpenTransaction {
         }
     }
 
-    /// Records that a new definition reads a table, as a version of the catalog has committed it. A schema change waits for the
-    /// use of the table, but not at a node that does not answer. So the commit compares the columns.
-    pub(crate) fn note_dependency(&self, version: u64, table: Rc<TableDescriptor>) {
-        if let Some(used) = &mut *self.authority.used.borrow_mut() {
-            used.tables.push((version, table));
-        }
-    }
-
-    /// Fails with 42501 if a role has lost a privilege with which it has changed the catalog, and with 40001 if a table of a
-    /// new definition has changed. Otherwise returns whether the changes may take access away from others.
+    /// Fails with 42501 if a role has lost a privilege with which it has changed the catalog. Otherwise returns whether the
+    /// changes may take access away from others.
     pub(super) async fn confirm_authority(&self, services: &Services) -> Result<bool, SqlError> {
         let Some(used) = self.authority.used.take() else { return Ok(false) };
         let (first, database) = (used.first.present(), used.database);
@@ -177,13 +165,6 @@ impl OpenTransaction {
             let message =
                 "permission denied to commit: the role has lost privileges during the transaction";
             return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
-        }
-        let has_changed = |(version, table): &(u64, Rc<TableDescriptor>)| {
-            *version < now.version()
-                && now.table_by_oid(table.oid).is_none_or(|now| now.columns != table.columns)
-        };
-        if used.tables.iter().any(has_changed) {
-            return Err(TxnError::Serialization("a table of a new definition was changed").into());
         }
         Ok(used.restricts)
     }

@@ -117,7 +117,7 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     let last = shared.replicas.tombstones.borrow().get(&shard).copied();
     // B88: a tombstone does not keep the vote.
     let last = bug!(shared.config.faults, 88, None::<(Ballot, u64)>, last);
-    let is_late = last.is_some_and(|(vote, since)| term < vote.term || membership.index <= since);
+    let is_late = last.is_some_and(|(_, since)| membership.index <= since);
     let topology = shared.topology();
     // The replica of the parent is about to create this one, without a transfer of its rows.
     let is_expected = topology.history().iter().any(|succession| {
@@ -130,7 +130,9 @@ pub(super) fn create(shared: &Rc<Shared>, leader: NodeId, order: ReplicaOrder) {
     }
     let shared = Rc::clone(shared);
     shared.step.clone().spawn_detached(async move {
-        let ballot = Ballot { term, node: leader, committed: true };
+        // The removed replica may have begun an election that the leader has not noticed. Its reply then ends the leader's term.
+        let kept = last.map(|(vote, _)| vote).filter(|vote| term < vote.term);
+        let ballot = kept.unwrap_or(Ballot { term, node: leader, committed: true });
         let since_term =
             if topology.version < ClusterVersion::MERGES { 0 } else { membership.term };
         let record =

@@ -1,9 +1,10 @@
 //! Tests of replicas that are copied to another node, after failures that other databases have reported.
 
 use shardforge_core::base::format::ClusterVersion;
-use shardforge_core::base::id::ShardId;
+use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::node::admin::SetFactor;
 use shardforge_core::node::message::{PeerMessage, ReplicaOrder};
+use shardforge_core::raft::RaftStatus;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Fault, World};
 use sim_tests::checker::converged;
@@ -89,15 +90,42 @@ fn an_old_program_starts_with_the_snapshot_of_a_new_one() {
     assert_eq!(world.topology().version, ClusterVersion::ELASTIC);
 }
 
+/// Returns the state of a node's replica of the only data shard.
+fn status(world: &World, node: NodeId) -> Option<RaftStatus> {
+    let groups = world.hosts()[&node].node.as_ref()?.raft_status();
+    Some(groups.into_iter().find(|(id, _)| *id == ShardId(1))?.1)
+}
+
+/// Seed 61001127. There the replica had begun an election just before its removal.
+#[test]
+fn a_replica_returns_to_a_node_whose_last_vote_is_above_the_term_of_the_leader() {
+    let world = &mut start(3, |cluster| cluster.config.initial_shard_count = 1);
+    assert_eq!(call(world, 1, SetFactor(1)), Ok(()));
+    settle(world, 3);
+    let (holder, others): (Vec<_>, Vec<_>) =
+        world.ids().into_iter().partition(|node| status(world, *node).is_some());
+    let leader = status(world, holder[0]).unwrap();
+    let (shard, term, mut membership) = (ShardId(1), leader.term + 5, leader.applied.unwrap());
+    for order in [PeerMessage::CreateReplica, PeerMessage::RemoveReplica] {
+        membership.index += 1;
+        let message = order(ReplicaOrder { shard, term, membership }).encode();
+        world.net.delayed.insert((others[0], others[1]), vec![message]);
+        world.run_for(SECOND);
+    }
+    assert!(status(world, others[1]).is_none());
+    let session = Puppet::at(world, 1);
+    session.run(world, "CREATE TABLE t (a int)");
+    (0..3).for_each(|_| session.run(world, "INSERT INTO t VALUES (1)"));
+    assert_eq!(call(world, 1, SetFactor(3)), Ok(()));
+    settle(world, 3);
+    assert!(term < status(world, others[1]).unwrap().term);
+}
+
 /// rethinkdb/rethinkdb#5289
 #[test]
 fn a_late_order_does_not_revive_a_removed_replica() {
     let (world, shard) =
         (&mut start(3, |cluster| cluster.config.initial_shard_count = 1), ShardId(1));
-    let status = |world: &World, node| {
-        let groups = world.hosts()[&node].node.as_ref()?.raft_status();
-        Some(groups.into_iter().find(|(id, _)| *id == shard)?.1)
-    };
     Puppet::at(world, 1).run(world, "CREATE TABLE t AS SELECT 7");
     let before = status(world, n(1)).unwrap();
     let order = ReplicaOrder { shard, term: before.term, membership: before.applied.unwrap() };

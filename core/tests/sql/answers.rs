@@ -47,6 +47,11 @@ fn conversions_defaults_and_actions_store_the_right_values() {
     run(include_str!("../slt/stored_values.slt"));
 }
 
+#[test]
+fn a_view_keeps_the_keys_and_fields_that_it_needs() {
+    run(include_str!("../slt/view_dependencies.slt"));
+}
+
 /// The parser gets an expression within a definition or within MERGE in pieces of growing length.
 #[test]
 fn an_embedded_expression_is_read_to_its_end() {

@@ -203,7 +203,9 @@ const OBJECTS: &str = "CREATE ROLE r; GRANT CREATE ON SCHEMA public TO PUBLIC; C
     CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'";
 
 /// A new reference, and the removal of its object.
-const REFERENCES: [[&str; 2]; 13] = [
+const REFERENCES: [[&str; 2]; 15] = [
+    ["CREATE VIEW w AS SELECT n FROM t GROUP BY id", "ALTER TABLE t DROP CONSTRAINT t_pkey"],
+    ["CREATE VIEW w AS SELECT (NULL::t).n", "ALTER TABLE t DROP n"],
     ["ALTER TABLE t OWNER TO r", "DROP ROLE r"],
     ["SET ROLE r; CREATE TABLE u (a int)", "DROP ROLE r"],
     ["SET ROLE r; CREATE TABLE u AS SELECT 1 AS a", "DROP ROLE r"],
@@ -263,6 +265,32 @@ fn a_schema_change_survives_a_failover_or_an_unrelated_change() {
         }
         assert_eq!(holder.ask(world, "COMMIT; SELECT code FROM w"), "1");
     }
+}
+
+#[test]
+fn a_new_sequence_is_dropped_with_the_table_that_owns_it() {
+    let (create, drop) = ("CREATE SEQUENCE q OWNED BY t.n", "DROP TABLE t");
+    for (first, second, expected) in [(create, drop, ""), (drop, create, "42P01")] {
+        let (mut world, [holder, other]) = sessions();
+        let world = &mut world;
+        holder.run(world, &format!("BEGIN; {first}"));
+        other.send(world, second);
+        assert!(other.waits(world), "{second}");
+        holder.run(world, "COMMIT");
+        assert_eq!(other.answer(world), expected);
+        assert_eq!(other.ask(world, "SELECT nextval('q')"), "42P01");
+    }
+}
+
+#[test]
+fn a_new_column_does_not_delay_a_new_label() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    holder.run(world, OBJECTS);
+    holder.run(world, "BEGIN; CREATE TABLE u (a e); INSERT INTO u VALUES ('a')");
+    other.run(world, "ALTER TYPE e ADD VALUE 'b' BEFORE 'a'");
+    holder.run(world, "COMMIT");
+    assert_eq!(other.ask(world, "INSERT INTO u VALUES ('b'); SELECT min(a) FROM u"), "b");
 }
 
 #[test]

@@ -259,9 +259,10 @@ impl Binder<'_> {
         let (scope, named) = (std::mem::take(&mut level.scope), std::mem::take(&mut level.named));
         let mut used: Vec<usize> = exprs.iter().flat_map(|expr| expr.columns()).collect();
         used.extend(level.exprs().into_iter().flat_map(|expr| expr.columns()));
-        if grouping.sets.is_empty() {
-            add_dependent_columns(&scope, &mut grouping.keys, &used);
-        }
+        let keyed_tables = match grouping.sets.is_empty() {
+            true => add_dependent_columns(&scope, &mut grouping.keys, &used),
+            false => Vec::new(),
+        };
         let number = grouping.keys.len() + aggregates.len();
         let groupings = std::mem::take(&mut level.groupings);
         let groupings = groupings.iter().map(|call| grouping_value(call, &grouping, number));
@@ -275,6 +276,7 @@ impl Binder<'_> {
             regroup.convert(expr)?;
         }
         (level.scope, level.named) = (scope, named);
+        self.views.note_primary_keys(keyed_tables);
         let GroupKeys { mut keys, sets } = grouping;
         keys.splice(..computed.len(), computed);
         Ok(LogicalPlan::Aggregate { input: Box::new(input), keys, aggregates, sets })
@@ -282,7 +284,9 @@ impl Binder<'_> {
 }
 
 /// Adds the columns in `used` as keys if the whole primary key of their table is grouped by: they depend on it.
-fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) {
+/// Returns the OIDs of these tables.
+fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) -> Vec<u32> {
+    let mut tables = Vec::new();
     for (table, primary) in primary_keys(scope) {
         let covered = primary.iter().all(|column| keys.contains(&Expr::Column(*column)));
         if !covered || primary.is_empty() {
@@ -292,9 +296,11 @@ fn add_dependent_columns(scope: &Scope, keys: &mut Vec<Expr>, used: &[usize]) {
             let key = Expr::Column(column.index);
             if used.contains(&column.index) && !keys.contains(&key) {
                 keys.push(key);
+                tables.push(column.table_oid);
             }
         }
     }
+    tables
 }
 
 /// Converts expressions over the input of a grouping to expressions over its result.

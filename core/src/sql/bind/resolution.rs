@@ -242,6 +242,7 @@ impl<'a> Binder<'a> {
             && let Some(at) = table.ordinal(name)
         {
             resolved.fields.insert((row.oid, name.to_owned()), table.columns[at].id);
+            self.views.note_field(row.oid, table.columns[at].id);
         }
         row.fields.iter().position(|(own, _)| own == name)
     }

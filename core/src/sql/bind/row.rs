@@ -94,10 +94,10 @@ impl Binder<'_> {
         field: &Name,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let value = self.expr(operand)?;
         if field.text.is_empty() {
-            return Ok(value);
+            return self.expr(operand);
         }
+        let value = self.operand_of_field(operand)?;
         let DataType::Row(ty) = &value.ty else {
             let message = format!(
                 "column notation .{field} applied to type {}, which is not a composite type",

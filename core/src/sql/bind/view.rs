@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
 use std::rc::Rc;
 
+use super::binder::Typed;
 use super::binder::{Binder, BoundQuery};
 use super::from::locking_all;
 use super::names::Relation;
@@ -21,10 +22,11 @@ use super::table::relation_scope;
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
+use crate::row::eval::Expr;
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
 use crate::sql::catalog::stored::StoredSql;
-use crate::sql::parse::ast::{ObjectName, Query, Statement, TableAlias};
+use crate::sql::parse::ast::{self, ObjectName, Query, Statement, TableAlias};
 use crate::sql::parse::{self, TableMention};
 use crate::sql::plan::{Field, LogicalPlan, RowLock};
 
@@ -54,6 +56,26 @@ struct Mentions {
     tables: BTreeMap<u32, (TableMention, ViewTable)>,
     /// Columns of relations: (oid, number of the column from 1).
     columns: BTreeSet<(u32, i16)>,
+    /// Columns that are read as fields of a table's row type.
+    fields: BTreeSet<ViewUse>,
+    /// The tables on whose primary keys a GROUP BY relies.
+    keyed: BTreeSet<u32>,
+}
+
+impl ViewState {
+    /// Records that a GROUP BY of a new view relies on the primary keys of tables.
+    pub(super) fn note_primary_keys(&mut self, tables: Vec<u32>) {
+        if let Some(mentions) = &mut self.mentions {
+            mentions.keyed.extend(tables);
+        }
+    }
+
+    /// Records that a new view reads a field of a table's row type, by the id of the column.
+    pub(super) fn note_field(&mut self, oid: u32, column: u16) {
+        if let Some(mentions) = &mut self.mentions {
+            mentions.fields.insert(ViewUse { oid, column: Some(column) });
+        }
+    }
 }
 
 /// The query of a new view.
@@ -88,14 +110,20 @@ pub(crate) fn view_query(
         let message = "there is no parameter $1";
         return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
     }
-    let Mentions { tables, columns } = take(&mut binder.views.mentions).unwrap_or_default();
+    let Mentions { tables, columns, fields: mut uses, keyed } =
+        take(&mut binder.views.mentions).unwrap_or_default();
     let (mentions, tables): (Vec<_>, Vec<_>) = tables.into_values().unzip();
     let mut query = StoredSql::from(text);
     binder.resolver.finish(&mut query);
     let ends = parse::table_ends(text, &mentions)?.into_iter().enumerate();
     query.resolved.tables = mentions.iter().map(|own| own.name.position()).zip(ends).collect();
     let whole = |oid| ViewUse { oid, column: None };
-    let mut uses: BTreeSet<ViewUse> = query.uses().map(whole).collect();
+    uses.extend(query.uses().map(whole));
+    for oid in keyed {
+        if let Some(Relation::Table(table)) = names.relation_by_oid(oid) {
+            uses.extend(table.primary().map(|key| whole(key.oid)));
+        }
+    }
     uses.extend(tables.iter().map(|table| whole(table.oid)));
     for (oid, number) in columns {
         // Columns of subqueries in FROM have the numbers of the tables' columns too.
@@ -247,6 +275,20 @@ impl Binder<'_> {
         };
         let mention = TableMention { name: name.clone(), alias: alias.cloned() };
         mentions.tables.insert(name.position(), (mention, table));
+    }
+
+    /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.
+    pub(super) fn operand_of_field(&mut self, operand: &ast::Expr) -> Result<Typed, SqlError> {
+        let earlier = self.views.mentions.as_mut().map(|mentions| take(&mut mentions.columns));
+        let value = self.expr(operand);
+        if let (Some(mentions), Some(earlier)) = (&mut self.views.mentions, earlier) {
+            let mut own = std::mem::replace(&mut mentions.columns, earlier);
+            if let Ok(Typed { expr: Expr::Row { ty, is_whole: true, .. }, .. }) = &value {
+                own.retain(|(table, _)| *table != ty.oid);
+            }
+            mentions.columns.extend(own);
+        }
+        value
     }
 
     /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.

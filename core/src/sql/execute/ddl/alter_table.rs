@@ -287,13 +287,22 @@ async fn drop_constraint(
     }
     let mut indexes = change.new.indexes.iter();
     if let Some(at) = indexes.position(|index| index.constraint && is_it(&index.name)) {
-        let keys = change.references_to(None, Some(change.new.indexes[at].oid)).await?;
-        if !keys.is_empty() && !cascade {
-            let what = format!("constraint {name} on table {}", change.new.name);
-            return Err(foreign_key::depended_on(&what, &format!("index {name}"), &keys));
+        let (oid, catalog) = (change.new.indexes[at].oid, change.context.open.catalog().await?);
+        let keys = change.references_to(None, Some(oid)).await?;
+        let views = catalog.queries(change.new.database);
+        let views: Vec<_> = views.filter(|view| names::is_used_by(view, oid)).collect();
+        let what = format!("constraint {name} on table {}", change.new.name);
+        let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
+        let of_views = views.iter().map(|view| (format!("view {}", view.name), what.clone()));
+        let dependents: Vec<_> = of_keys.chain(of_views).collect();
+        if !dependents.is_empty() && !cascade {
+            return Err(foreign_key::depended_on(&what, dependents));
         }
-        for key in &keys {
-            notice(change.context, format!("drop cascades to {}", foreign_key::shown(key)));
+        for (dependent, _) in dependents {
+            notice(change.context, format!("drop cascades to {dependent}"));
+        }
+        for view in views {
+            drop::remove_all(change.context, &[Object::Relation(view.oid)]).await?;
         }
         change.remove_references(&keys).await?;
         return change.remove_index(at).await;

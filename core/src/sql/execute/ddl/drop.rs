@@ -446,7 +446,8 @@ async fn remove_index(context: &ExecContext, name: &ObjectName) -> Result<bool, 
                 .collect();
             if !needing.is_empty() {
                 let what = format!("index {}", index.name);
-                return Err(foreign_key::depended_on(&what, &what, &needing));
+                let keys = needing.iter().map(|key| (foreign_key::shown(key), what.clone()));
+                return Err(foreign_key::depended_on(&what, keys));
             }
             Ok(Some(Rc::clone(table)))
         }

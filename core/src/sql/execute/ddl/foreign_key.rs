@@ -306,9 +306,13 @@ pub(super) async fn validate(
 
 /// Returns the error for an object on which foreign keys depend. `what` is the object, and `index` the index that they
 /// need.
-pub(super) fn depended_on(what: &str, index: &str, keys: &[Reference]) -> SqlError {
-    let lines: Vec<String> =
-        keys.iter().map(|key| format!("{} depends on {index}", shown(key))).collect();
+/// Each pair has a dependent object, and the part on which it depends.
+pub(super) fn depended_on(
+    what: &str,
+    dependents: impl IntoIterator<Item = (String, String)>,
+) -> SqlError {
+    let lines = dependents.into_iter().map(|(own, part)| format!("{own} depends on {part}"));
+    let lines: Vec<String> = lines.collect();
     let message = format!("cannot drop {what} because other objects depend on it");
     SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .detail(lines.join("\n"))

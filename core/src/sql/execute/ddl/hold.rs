@@ -11,7 +11,7 @@ use super::lock::{LOOKUP_ROWS, see_dependents, used_oid};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::{Key, Span};
 use crate::replica::request::LockMode;
-use crate::sql::catalog::descriptor::FIRST_USER_OID;
+use crate::sql::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::catalog::store::{self, Described, SystemTable};
 use crate::sql::statement::context::ExecContext;
@@ -60,7 +60,11 @@ pub(super) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
     // A schema change does not wait for the uses at a node that is silent or has restarted.
     open.txn.lock_object(table.oid, LockMode::Shared, context.facts.wait).await?;
     let newest = services.catalog.refresh(&services.source).await?;
-    if newest.table_by_oid(table.oid).is_none_or(|now| now.columns != table.columns) {
+    let key = |table: &Rc<TableDescriptor>| table.primary().map(|key| key.oid);
+    let is_same = |now: &Rc<TableDescriptor>| {
+        (&now.schema, &now.columns, key(now)) == (&table.schema, &table.columns, key(&table))
+    };
+    if !newest.table_by_oid(table.oid).is_some_and(is_same) {
         see_dependents(context).await?;
     }
     Ok(())

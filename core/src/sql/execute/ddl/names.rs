@@ -11,7 +11,6 @@ use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 pub(super) use crate::sql::catalog::security::kind_of;
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
-use crate::sql::catalog::store::Described;
 use crate::sql::catalog::store::{self, SystemTable, relation_key, schema_key};
 use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{Name, ObjectName};
@@ -368,7 +367,7 @@ pub(super) fn skip_or_fail(
     Ok(())
 }
 
-/// Prevents that another transaction drops a user-defined type. Fails with 42704 if one has done so.
+/// Authorizes the use of a user-defined type, and names it for its lock. Fails with 42704 if it was dropped.
 pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result<(), SqlError> {
     let (open, Some(oid)) = (&context.open, oid) else { return Ok(()) };
     if let Some(ty) = open.catalog().await?.type_by_oid(oid) {
@@ -378,9 +377,7 @@ pub(super) async fn hold_type(context: &ExecContext, oid: Option<u32>) -> Result
             Operation::Whole(privilege::USAGE),
             ty.descriptor.definition.oid,
         )?;
-        store::share(&open.txn, SystemTable::Types, ty.descriptor.key(), context.facts.wait)
-            .await?;
-        open.renew_catalog(&context.services).await?;
+        context.named_objects.borrow_mut().push(ty.descriptor.definition.oid);
     }
     open.catalog().await?.type_by_oid(oid).map(drop).ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))

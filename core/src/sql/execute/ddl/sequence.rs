@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{lock, names};
+use super::{hold, lock, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::SequenceDescriptor;
@@ -31,7 +31,7 @@ pub(super) async fn create(create: &CreateSequence, context: &ExecContext) -> Re
     let mut made = with_defaults(context, oid, &schema, name, &DataType::Int8);
     apply(&create.options, &mut made, true, context).await?;
     if let Some(owner) = &create.options.owned_by {
-        made.owned_by = owner_column(owner.as_ref(), &schema, context, &catalog)?;
+        made.owned_by = owner_column(owner.as_ref(), &schema, context).await?;
     }
     names::hold_schema(context, &schema).await?;
     write(context, &made).await?;
@@ -142,7 +142,7 @@ pub(super) async fn change(
             let detail = format!("Sequence \"{}\" is linked to table \"{}\".", new.name, table);
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
         }
-        new.owned_by = owner_column(owner.as_ref(), &new.schema, context, &catalog)?;
+        new.owned_by = owner_column(owner.as_ref(), &new.schema, context).await?;
     }
     // The nodes drop the values that they have reserved.
     new.sets = new.sets.wrapping_add(1);
@@ -173,12 +173,11 @@ pub(super) fn identity_owner(catalog: &Catalog, sequence: &SequenceDescriptor) -
     column.generated.is_some().then(|| table.name.clone())
 }
 
-/// Returns the column in `OWNED BY`, or `None` for `NONE`.
-fn owner_column(
+/// Returns the column in `OWNED BY`, or `None` for `NONE`. Its table cannot change until the transaction ends.
+async fn owner_column(
     name: Option<&ObjectName>,
     schema: &str,
     context: &ExecContext,
-    catalog: &Catalog,
 ) -> Result<Option<(u32, u16)>, SqlError> {
     let Some(name) = name else { return Ok(None) };
     let Some((column, table)) = name.parts.split_last().filter(|(_, table)| !table.is_empty())
@@ -186,7 +185,11 @@ fn owner_column(
         return Err(SqlError::new(sqlstate::SYNTAX_ERROR, "invalid OWNED BY option")
             .hint("Specify OWNED BY table.column or OWNED BY NONE."));
     };
-    let table = names::table(context, catalog, &ObjectName { parts: table.to_vec() })?;
+    let name = ObjectName { parts: table.to_vec() };
+    let oid = names::table(context, &*context.open.catalog().await?, &name)?.oid;
+    hold::relation(context, oid).await?;
+    let catalog = context.open.catalog().await?;
+    let table = catalog.table_by_oid(oid).ok_or_else(|| names::undefined(&name))?;
     if table.schema != schema {
         let message = "sequence must be in same schema as table it is linked to";
         return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));

@@ -3,15 +3,17 @@
 
     SHARDFORGE_BIN=… scripts/elastic.py NAME [SCALE]
 
-grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses its disk and returns, one dies; two are removed
+grow       1, 3 and 5 nodes; one shard splits until it is level; a node loses its disk and returns, one dies;
+           the others are upgraded one at a time; two are removed
 split      one shard on three nodes is split by command; its parts merge again if they are small
+large      a shard with SCALE times 50 MB of random bytes is split
 leaders    the load begins at a node that leads nothing, and the leaders follow it
-minority   two of three nodes stop, and the third one is read-only
+minority   two of three nodes stop, and the third one is read-only; its stale backup is restored
 mistakes   the copy of a running node, a new node or cluster at the address of a member, and a directory of another cluster are refused
 recover    three of five nodes are lost, and the other two become a new cluster
 upgrade    three nodes get the next cluster version one at a time; one goes back in between
 
-SCALE is that of pgbench: 100,000 accounts each.
+SCALE is that of pgbench: 100,000 accounts each. `grow` begins with the program SHARDFORGE_OLD_BIN if that is set.
 """
 
 import contextlib
@@ -24,7 +26,7 @@ import threading
 import time
 
 sys.dont_write_bytecode = True
-from nodes import BIN, command, free_port, prepared, until
+from nodes import BIN, cluster, command, free_port, prepared, until
 
 SETTINGS = "cluster.dead_after_sec = 5\n"
 VERSION = 4
@@ -84,6 +86,7 @@ class Load:
         self.threads = [threading.Thread(target=self.insert, args=[node], daemon=True) for node in nodes]
         for thread in self.threads:
             thread.start()
+        until(lambda: self.acknowledged)
 
     def insert(self, node):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
@@ -133,8 +136,11 @@ def destroy(node):
 
 
 def grow(scale):
-    with prepared(5, SETTINGS) as nodes:
+    cap = f"cluster.max_version = {VERSION - 1}\n"
+    with prepared(5, SETTINGS + cap) as nodes:
         one, two, three, four, five = nodes
+        for node in nodes:
+            node.program = os.environ.get("SHARDFORGE_OLD_BIN", BIN)
         start(one, "--single-node")
         wait_ready(one, one)
         load = Load(nodes, scale)
@@ -162,8 +168,18 @@ def grow(scale):
         with load.phase("a node dies", is_planned=False):
             destroy(four)
             settled(one, 5, absent=[4])
+        for node in two, three, five, one:
+            load.first = two if node is one else one
+            with load.phase(f"n{node.number} is upgraded"):
+                node.stop()
+                node.file.write_text(node.file.read_text().replace(cap, ""))
+                node.program = BIN
+                node.start()
+                wait_ready(node, one)
+                settled(one, 5, absent=[4])
         with load.phase("5 to 3 nodes"):
             assert "removed node=n4" in operate(one, "node", "remove", 4)
+            assert f"version={VERSION}" in operate(one, "cluster", "finalize")
             assert "removed node=n5" in operate(five, "node", "remove", 5)
             assert five.process.wait(60) == 77
             settled(one, 3)
@@ -173,12 +189,12 @@ def grow(scale):
 
 
 @contextlib.contextmanager
-def three_nodes():
-    with prepared(3, "") as nodes:
+def three_nodes(settings=""):
+    with prepared(3, settings) as nodes:
         start(nodes[0], "--single-node")
         wait_ready(nodes[0], nodes[0])
         for node in nodes[1:]:
-            start(node, "--join", nodes[0].peer, "--node-id", str(node.number))
+            start(node, "--join", nodes[0].peer, "--node-id", str(node.number), "--zone", f"z{node.number}")
         settled(nodes[0], 3)
         yield nodes
 
@@ -198,6 +214,20 @@ def split(scale):
                     assert f"into={child}" in operate(nodes[1], "shard", "merge", *shards)
                     time.sleep(2)
         assert sql(nodes[2], "select count(*) from pgbench_accounts") == str(100_000 * scale)
+        load.check()
+
+
+def large(scale):
+    with three_nodes('sharding.max_shard_size = "100GB"\n') as nodes:
+        sql(nodes[0], "create table ballast (id int primary key, filler bytea)")
+        filler = " || ".join(["gen_random_bytes(1000)"] * 4)
+        for first in range(0, 12_500 * scale, 2_500):
+            sql(nodes[0], f"insert into ballast select g, {filler} from generate_series({first + 1}, {first + 2_500}) g")
+        load = Load(nodes, 1)
+        with load.phase(f"{50 * scale} MB split"):
+            operate(nodes[1], "shard", "split", 1)
+            time.sleep(10)
+        assert sql(nodes[2], "select count(*) from ballast") == str(12_500 * scale)
         load.check()
 
 
@@ -226,6 +256,15 @@ def minority(_scale):
         until(lambda: "no majority" in run("strong", "select 1", code=None))
         assert run("bounded_staleness", "select a from t") == "7"
         assert "25006" in run("bounded_staleness", "insert into t values (8)", code=1)
+        login = f"{address(nodes[2])} options='-c consistency_level=bounded_staleness'"
+        assert "FROM stdin;\n7\n" in command(login, program="pg_dump")
+        backups = nodes[2].data.with_name("backups")
+        backup = ["backup", "full", backups, "--url", nodes[2].url, "--certs", certs(nodes[2])]
+        assert "no majority" in command(*backup, code=1)
+        command(*backup, "--stale")
+        with cluster(1) as (fresh,):
+            command("restore", backups, "--url", fresh.url)
+            assert fresh.sql("select a from t") == "7"
         nodes[0].start()
         until(lambda: run("strong", "insert into t values (9) returning a", code=None) == "9")
         assert sql(nodes[2], "select count(*) from t where a = 8") == "0"
@@ -243,8 +282,10 @@ def mistakes(_scale):
             assert f"n3 is running at {three.peer}" in refusal
         two.stop()
         two.peer = f"127.0.0.1:{free_port()}"
-        two.start()
+        start(two, "--join", one.peer)
         wait_ready(two, one)
+        until(lambda: two.peer in operate(one, "status", code=None))
+        assert sql(one, "select count(*) from shardforge_nodes where zone = 'z2'") == "1"
         three.stop()
         alone = ["start", "--single-node", "--data", three.data, "--config", three.file, "--certs", certs(three)]
         assert "start it with --peer-addr" in command(*alone, "--sql-addr", f"127.0.0.1:{three.port}", code=73)
@@ -264,7 +305,20 @@ def mistakes(_scale):
         assert three.process.wait(60) == 77 and "join with an empty directory" in three.log()
 
 
+def lose_shards():
+    """With a factor of 1, the survivor lacks some shards."""
+    with cluster(2, "sharding.initial_shard_count = 4\nreplication.factor = 1\n") as nodes:
+        until(lambda: nodes[0].sql("select count(distinct leader) = 2 and not bool_or(is_moving) from shardforge_shards") == "t")
+        time.sleep(1)
+        for node in nodes:
+            node.stop()
+        apply = ["recover", "apply", "--data", nodes[0].data]
+        assert "nothing was changed" in command(*apply, code=1)
+        assert "ALL ROWS" in command(*apply, "--lose-shards")
+
+
 def recover(_scale):
+    lose_shards()
     with prepared(5, "sharding.initial_shard_count = 2\n") as nodes:
         one, two, three, *_ = nodes
         for node in nodes:
@@ -283,6 +337,7 @@ def recover(_scale):
         files = [node.data.with_suffix(".json") for node in (two, three)]
         for node, file in zip((two, three), files):
             file.write_text(subprocess.check_output([BIN, "recover", "inventory", "--data", node.data], text=True))
+        assert "lack the inventory of n2" in command("recover", "plan", "--data", two.data, files[1], code=1)
         plan = command("recover", "plan", "--data", two.data, *files)
         assert "removed for ever: n1, n4, n5" in plan and "ALL ROWS" not in plan, plan
         for node in two, three:
@@ -334,7 +389,7 @@ def upgrade(scale):
 
 
 def main():
-    experiments = {it.__name__: it for it in (grow, split, leaders, minority, mistakes, recover, upgrade)}
+    experiments = {it.__name__: it for it in (grow, split, large, leaders, minority, mistakes, recover, upgrade)}
     if len(sys.argv) < 2 or sys.argv[1] not in experiments:
         sys.exit(__doc__)
     experiments[sys.argv[1]](int(sys.argv[2]) if sys.argv[2:] else 20)

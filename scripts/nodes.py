@@ -45,12 +45,12 @@ class Node:
         self.number, self.port, self.peer = number, free_port(), f"127.0.0.1:{free_port()}"
         self.data, self.file, self.errors = (folder / f"n{number}{end}" for end in ("", ".toml", ".log"))
         self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
-        self.flags, self.process = [], None
+        self.program, self.flags, self.process = BIN, [], None
 
     def start(self):
         flags = ["--data", self.data, "--config", self.file, "--sql-addr", f"127.0.0.1:{self.port}", *self.flags]
         with self.errors.open("a") as log:
-            self.process = subprocess.Popen([BIN, "start", "--peer-addr", self.peer, *flags], stdout=log, stderr=log)
+            self.process = subprocess.Popen([self.program, "start", "--peer-addr", self.peer, *flags], stdout=log, stderr=log)
 
     def stop(self, signal=15):
         if self.process:

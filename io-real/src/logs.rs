@@ -7,9 +7,8 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 /// Log levels of libraries. openraft warns about each message that an unreachable node does not answer: forty lines a
-/// second. sqlparser logs literals.
-const QUIET: &str =
-    "sqlparser=off,openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn";
+/// second. It logs an error for a call to a replica that was just removed. sqlparser logs literals.
+const QUIET: &str = "sqlparser=off,openraft=error,openraft::raft::raft_inner=off,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn";
 
 /// Starts logging. Later calls have no effect.
 ///

@@ -117,11 +117,15 @@ fn admit(
         None => Some(NodeId::machine(machine)),
     };
     let id = id.ok_or_else(|| refused(format!("the number {machine} was used too often")))?;
+    let mut record = NodeRecord { state: NodeState::Joining, ..record.clone() };
     for node in replaced {
+        if record.zone.is_empty() {
+            record.zone.clone_from(&topology.nodes[&node].zone);
+        }
         let state = topology.state(node).unwrap_or_default();
         topology.set_state(node, state.max(NodeState::Leaving));
     }
-    topology.nodes.insert(id, NodeRecord { state: NodeState::Joining, ..record.clone() });
+    topology.nodes.insert(id, record);
     Ok(id)
 }
 

@@ -140,7 +140,7 @@ fn divisible_hashes(
     let why = match record.holders().into_iter().find(|node| reports.full.contains(node)) {
         _ if shard == SYSTEM_SHARD => "it is the system shard".to_owned(),
         _ if topology.version < ClusterVersion::SPLITS => {
-            "run `shardforge cluster finalize` first".to_owned()
+            super::topology::needs_version(ClusterVersion::SPLITS)
         }
         _ if DATA_SHARDS_MAX as usize
             <= topology.data_shards().count() + topology.running_splits().count() =>

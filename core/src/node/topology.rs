@@ -148,11 +148,20 @@ pub(super) async fn edit<T>(
     Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "the topology changes too often"))
 }
 
-/// Writes this node's addresses and zone to a topology.
+/// Returns the reason for refusing an operation of a later cluster version.
+pub(super) fn needs_version(version: ClusterVersion) -> String {
+    format!(
+        "it needs cluster version {version}: upgrade all nodes, then run `shardforge cluster finalize`"
+    )
+}
+
+/// Writes this node's addresses and zone to a topology. A node that starts without a zone keeps its former one.
 pub(super) fn describe(shared: &Shared, topology: &mut Topology) {
     if let Some(record) = topology.nodes.get_mut(&shared.me()) {
         record.member.clone_from(&shared.membership.borrow().my_member);
-        record.zone.clone_from(&shared.config.zone);
+        if !shared.config.zone.is_empty() {
+            record.zone.clone_from(&shared.config.zone);
+        }
     }
 }
 

@@ -149,7 +149,7 @@ fn mergeable(
     parents.sort_by_key(|(_, hashes)| hashes.first);
     Err(match (topology.running_merge().map(|merge| merge.ids()), size(reports, shards)) {
         _ if topology.version < ClusterVersion::MERGES => {
-            "run `shardforge cluster finalize` first".to_owned()
+            super::topology::needs_version(ClusterVersion::MERGES)
         }
 
         _ if MERGES_MAX <= topology.merges.decided.len() => {

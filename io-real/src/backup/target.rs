@@ -29,6 +29,8 @@ use crate::security::{Fallible, sha256};
 pub const CHAIN_MAX: usize = 100;
 /// Files that are written or verified at the same time.
 pub const FILES_AT_ONCE: usize = 8;
+/// Backups that a message names.
+const LISTED_MAX: usize = 10;
 const FILE_BYTES_MAX: usize = 128 << 20;
 
 /// Describes one backup.
@@ -163,19 +165,34 @@ impl Target {
             folders
                 .extend(self.store.list_with_delimiter(Some(&kind.into())).await?.common_prefixes);
         }
-        folders.retain(|folder| {
-            name.is_none_or(|name| folder.as_ref() == name || folder.filename() == Some(name))
-        });
         folders.sort_by(|one, other| other.filename().cmp(&one.filename()));
-        for folder in folders {
-            match self.store.head(&format!("{folder}/manifest").into()).await {
-                Err(object_store::Error::NotFound { .. }) => {
-                    eprintln!("shardforge: {folder} has no manifest and is ignored")
-                }
-                found => return Ok(found.map(|_| folder.to_string())?),
+        for folder in folders.iter().filter(|folder| {
+            name.is_none_or(|name| folder.as_ref() == name || folder.filename() == Some(name))
+        }) {
+            if self.has(folder.as_ref()).await? {
+                return Ok(folder.to_string());
             }
+            eprintln!("shardforge: {folder} has no manifest and is ignored");
         }
-        Err("no complete backup was found".into())
+        let newest: Vec<&str> = folders.iter().take(LISTED_MAX).map(AsRef::as_ref).collect();
+        Err(match name.filter(|_| !newest.is_empty()) {
+            Some(name) => format!(
+                "{name} is no complete backup; the newest folders are {}",
+                newest.join(", ")
+            )
+            .into(),
+            None => {
+                "no complete backup was found: name the target of `shardforge backup full`".into()
+            }
+        })
+    }
+
+    /// Whether a folder has a complete backup.
+    pub async fn has(&self, folder: &str) -> Fallible<bool> {
+        match self.store.head(&format!("{folder}/manifest").into()).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            found => Ok(found.map(|_| true)?),
+        }
     }
 
     /// The named or the newest backup, followed by those that it continues.
@@ -184,6 +201,9 @@ impl Target {
         while let Some(folder) = next {
             if CHAIN_MAX <= chain.len() {
                 return Err(format!("{folder} has too many successors").into());
+            }
+            if !self.has(&folder).await? {
+                return Err(format!("{folder}/manifest is missing, and later backups need it: choose an earlier one with --backup").into());
             }
             let manifest = self.manifest(&folder).await?;
             next = manifest.base.clone();

@@ -110,6 +110,9 @@ pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fall
     let snapshot: String =
         client.query_one("SELECT pg_export_snapshot()", &[]).await?.try_get(0)?;
     let at = Timestamp(u64::from_str_radix(&snapshot, 16)?);
+    if let Some(newer) = base.first().filter(|base| snapshot <= base.snapshot) {
+        return Err(format!("{} already has this state or a later one", newer.folder).into());
+    }
     let time = jiff::Timestamp::from_millisecond(at.unix_ms().cast_signed())?
         .strftime("%Y%m%dT%H%M%S%.3fZ");
     let folder = format!(
@@ -117,6 +120,10 @@ pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fall
         if base.is_empty() { "full" } else { "incremental" },
         at.logical()
     );
+    // Two stale backups can have the same timestamp.
+    if target.has(&folder).await? {
+        return Err(format!("{folder} already has this state").into());
+    }
     let manifest = Manifest {
         folder,
         base: base.first().map(|base| base.folder.clone()),

@@ -29,7 +29,12 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// Opens a session that reads the newest state, whatever the node's default is.
     async fn connect(&self, database: Option<&str>) -> Fallible<Client> {
+        self.connect_with(database, "strong").await
+    }
+
+    async fn connect_with(&self, database: Option<&str>, consistency: &str) -> Fallible<Client> {
         let mode = std::env::var("PGSSLMODE").unwrap_or_default();
         let is_wanted = |word| {
             self.url.contains(&format!("sslmode={word}"))
@@ -45,7 +50,9 @@ impl Cluster {
         if let Some(database) = database {
             config.dbname(database);
         }
-        config.connect_timeout(Duration::from_secs(10)).options(OPTIONS);
+        config
+            .connect_timeout(Duration::from_secs(10))
+            .options(format!("{OPTIONS} -c consistency_level={consistency}"));
         let network = self
             .certificates
             .network(&format!("client/{}", config.get_user().unwrap_or("postgres")))?;
@@ -114,13 +121,17 @@ pub(super) struct Backup {
     /// Allows a backup without --key-file of a node that encrypts its files.
     #[arg(long, conflicts_with = "key_file")]
     unencrypted: bool,
+    /// Reads a consistent state of some seconds ago. That also works without a majority.
+    #[arg(long)]
+    stale: bool,
 }
 
 impl Backup {
     pub(super) fn run(self) -> Exit {
         perform(async {
+            let consistency = if self.stale { "bounded_staleness" } else { "strong" };
             let (client, target) = (
-                self.cluster.connect(None).await?,
+                self.cluster.connect_with(None, consistency).await?,
                 Target::open(&self.target, true, self.key_file.as_deref())?,
             );
             let key_path: String =

@@ -134,7 +134,8 @@ fn shard_table(out: &mut String, status: &ClusterStatus) {
                 replica.role.clone(),
                 replica.match_index.to_string(),
                 replica.applied_index.to_string(),
-                replica.lag_entries.to_string(),
+                // Only a leader has the positions of the others.
+                shard.leader.map_or("?".to_owned(), |_| replica.lag_entries.to_string()),
                 replica.snapshot.map(progress).unwrap_or_default(),
             ]);
         }

@@ -16,6 +16,11 @@ use crate::driver::{Door, call};
 /// The inventory of a node with 1,024 replicas has less than a megabyte.
 const INVENTORY_BYTES_MAX: u64 = 16 << 20;
 
+const OTHER_CLUSTER: &str = "the directory belongs to another cluster than the inventories: \
+    if it was recovered with other files, begin again with its copy";
+const LOSES_SHARDS: &str = "nothing was changed, because shards would lose all rows: \
+    add the inventories of the other survivors, or use --lose-shards";
+
 /// The nodes that are left.
 #[derive(Debug, Args)]
 pub(super) struct Left {
@@ -33,7 +38,13 @@ pub(super) enum RecoverCommand {
     /// Print what a recovery may lose
     Plan(Left),
     /// Print the plan, and change the data directory; all other nodes are removed for ever
-    Apply(Left),
+    Apply {
+        #[command(flatten)]
+        left: Left,
+        /// Continue although some shards have no surviving replica, and lose all their rows
+        #[arg(long)]
+        lose_shards: bool,
+    },
 }
 
 impl RecoverCommand {
@@ -41,7 +52,7 @@ impl RecoverCommand {
         let node = match self {
             Self::Inventory(node)
             | Self::Plan(Left { node, .. })
-            | Self::Apply(Left { node, .. }) => node,
+            | Self::Apply { left: Left { node, .. }, .. } => node,
         };
         offline::run(node, async |door| match self.perform(door).await {
             Ok(()) => Exit::Ok,
@@ -51,18 +62,28 @@ impl RecoverCommand {
 
     async fn perform(&self, door: &dyn Door) -> Result<(), String> {
         let own = *ask(door, TakeInventory).await?;
-        let (Self::Plan(left) | Self::Apply(left)) = self else {
+        let (Self::Plan(left) | Self::Apply { left, .. }) = self else {
             println!("{}", serde_json::to_string(&own).map_err(|error| error.to_string())?);
             return Ok(());
         };
         let mut all =
             left.inventories.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
+        let (node, cluster) = (own.node, own.cluster);
         if all.is_empty() {
             all.push(own);
         }
         let plan = SalvagePlan::of(&all)?;
+        let Some(listed) = all.iter().find(|listed| listed.node == node) else {
+            return Err(format!("the files lack the inventory of {node}, whose directory this is"));
+        };
+        if ![listed.cluster, plan.cluster].contains(&cluster) {
+            return Err(OTHER_CLUSTER.to_owned());
+        }
         print(&plan);
-        if let Self::Apply(_) = self {
+        if let Self::Apply { lose_shards, .. } = self {
+            if !lose_shards && plan.shards.iter().any(|shard| shard.loss == Loss::Everything) {
+                return Err(LOSES_SHARDS.to_owned());
+            }
             ask(door, Salvage(all)).await?;
             println!("shardforge recovered cluster={}", plan.cluster);
         }

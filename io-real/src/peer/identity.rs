@@ -26,7 +26,7 @@ pub enum Stranger {
         theirs: u32,
     },
     /// The sender belongs to another cluster.
-    #[error("{from} belongs to cluster {theirs}, this node belongs to {ours}")]
+    #[error("{from} belongs to cluster {theirs}, and the node that it calls to {ours}")]
     Cluster {
         /// The sender.
         from: NodeId,

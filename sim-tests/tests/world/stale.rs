@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use shardforge_core::sql::statement::server::ConfiguredKey;
 use shardforge_io_sim::{Fault, World};
 
 use crate::elastic::{SECOND, n, start};
@@ -13,7 +14,11 @@ const SUM: &str = "SELECT sum(n) FROM t";
 
 /// Returns a cluster whose stale state has a table with a sum of 100.
 fn filled(nodes: u32) -> World {
-    let mut world = start(nodes, |cluster| cluster.config.tuning.sql.staleness_max = 30 * SECOND);
+    let mut world = start(nodes, |cluster| {
+        let (name, value) = ("replication.max_staleness_sec".to_owned(), "30".to_owned());
+        cluster.config.tuning.sql.keys.push(ConfiguredKey { name, value, ..Default::default() });
+        cluster.config.tuning.sql.staleness_max = 30 * SECOND;
+    });
     let table = "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT id, 1 FROM generate_series(1, 100) id";
     Puppet::at(&mut world, 1).run(&mut world, table);
     world.run_for(10 * SECOND);
@@ -43,8 +48,10 @@ fn a_node_without_a_majority_refuses_writes_and_serves_stale_reads_for_a_limited
         assert_eq!([writer.ask(world, "COMMIT"), strong.ask(world, SUM)], ["25006", "57P03"]);
         let show = "SHOW replication.max_staleness_sec";
         assert_eq!(strong.ask(world, show), "57P03");
-        assert_ne!(stale.ask(world, show), "57P03");
+        assert_eq!(stale.ask(world, show), "30");
         assert_eq!(stale.ask(world, SUM), "100");
+        let dump = format!("BEGIN; LOCK t IN ACCESS SHARE MODE; {SUM}");
+        assert_eq!([stale.ask(world, &dump), stale.ask(world, "COMMIT")], ["100", ""]);
         for refused in [
             "SELECT n FROM t WHERE id = 7 FOR UPDATE",
             "LISTEN a",

@@ -28,6 +28,10 @@ impl Finalize {
 
     fn apply(&self, shared: &Shared, topology: &mut Topology) -> Result<ClusterVersion, SqlError> {
         let (newest, health) = (shared.config.version_max, shared.recovery.health.borrow());
+        if let Some(number) = self.without.iter().find(|number| topology.named(**number).is_none())
+        {
+            return Err(refused(format!("the cluster has no node {number}")));
+        }
         if newest <= topology.version {
             return Ok(topology.version);
         }
@@ -36,6 +40,9 @@ impl Finalize {
         for (node, state) in others.map(|(node, record)| (node, record.state)).collect::<Vec<_>>() {
             match health.peer(node).map(|report| report.version_max) {
                 Some(version) if newest <= version => {}
+                Some(_) if self.without.contains(&node.machine_number()) => {
+                    obstacles.push(format!("{node} is running: upgrade or remove it"));
+                }
                 Some(version) => obstacles.push(format!("{node} supports only version {version}")),
                 None if self.without.contains(&node.machine_number()) => {
                     topology.set_state(node, state.max(NodeState::Leaving));

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::session::Session;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::parse::ast::{Runner, Statement};
+use crate::sql::parse::ast::{Runner, Statement, TableLockMode};
 use crate::sql::statement::transaction::write_without_majority;
 
 /// Returns the error for a read or a login without a majority.
@@ -28,6 +28,7 @@ fn writes(statement: &Statement) -> bool {
         | Statement::PrepareTransaction(_)
         | Statement::FinishPrepared { .. } => true,
         Statement::Query(query) => query.changes_rows(),
+        Statement::Lock(lock) => lock.mode != TableLockMode::AccessShare,
         Statement::Copy(copy) => copy.from_stdin,
         other => other.properties().runner == Runner::Schema,
     }

@@ -164,7 +164,8 @@ async fn used(
         context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
-        if open.txn.use_table(table.id, what) {
+        // A closed timestamp precedes the schema change, and the wait would need a majority.
+        if open.txn.use_table(table.id, what) || open.txn.is_stale() {
             return Ok(Some(catalog.storage_of(table)));
         }
         open.txn.await_table(table.id, wait).await?;

@@ -162,7 +162,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Locks an OID until the transaction ends: exclusively to drop its object, and shared to refer to it.
+    /// Locks an OID until the transaction ends. From the weakest to the strongest, the modes name, read, change and drop its object.
     ///
     /// # Errors
     ///

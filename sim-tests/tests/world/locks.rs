@@ -200,10 +200,16 @@ fn an_object_is_not_removed_under_a_new_dependent() {
 
 const OBJECTS: &str = "CREATE ROLE r; GRANT CREATE ON SCHEMA public TO PUBLIC; CREATE TYPE e AS ENUM ('a'); \
     CREATE VIEW v AS SELECT 1 AS a; CREATE SCHEMA s; CREATE SEQUENCE q; \
+    CREATE TABLE p (a int) PARTITION BY LIST (a); CREATE TABLE p1 PARTITION OF p DEFAULT; \
+    CREATE TABLE owner (a serial, b int); CREATE VIEW of_b AS SELECT b FROM owner; \
     CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'";
 
 /// A new reference, and the removal of its object.
-const REFERENCES: [[&str; 2]; 15] = [
+const REFERENCES: [[&str; 2]; 19] = [
+    ["CREATE TABLE u (a regclass DEFAULT 'p1')", "DROP TABLE p1"],
+    ["CREATE VIEW w AS SELECT 't'::regclass", "DROP TABLE t"],
+    ["CREATE VIEW w AS SELECT 'v'::regclass", "DROP VIEW v"],
+    ["CREATE TABLE u (a int DEFAULT nextval('owner_a_seq'))", "ALTER TABLE owner DROP a"],
     ["CREATE VIEW w AS SELECT n FROM t GROUP BY id", "ALTER TABLE t DROP CONSTRAINT t_pkey"],
     ["CREATE VIEW w AS SELECT (NULL::t).n", "ALTER TABLE t DROP n"],
     ["ALTER TABLE t OWNER TO r", "DROP ROLE r"],
@@ -279,6 +285,34 @@ fn a_new_sequence_is_dropped_with_the_table_that_owns_it() {
         holder.run(world, "COMMIT");
         assert_eq!(other.answer(world), expected);
         assert_eq!(other.ask(world, "SELECT nextval('q')"), "42P01");
+    }
+}
+
+#[test]
+fn a_definition_that_only_names_a_table_does_not_delay_its_changes() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    holder.run(
+        world,
+        "BEGIN; CREATE TABLE u (a regclass DEFAULT 't'); CREATE VIEW w AS SELECT 't'::regclass; \
+         CREATE FUNCTION g(t) RETURNS int LANGUAGE sql AS 'SELECT 1'",
+    );
+    other.run(world, "SET lock_timeout = 500; ALTER TABLE t ADD a int; TRUNCATE t");
+    holder.run(world, "COMMIT");
+}
+
+#[test]
+fn a_cascade_from_a_column_reaches_a_view_that_it_has_waited_for() {
+    for query in ["TABLE of_b", "SELECT 'of_b'::regclass"] {
+        let (mut world, [holder, other]) = sessions();
+        let world = &mut world;
+        holder.run(world, OBJECTS);
+        holder.run(world, &format!("BEGIN; CREATE VIEW w AS {query}"));
+        other.send(world, "ALTER TABLE owner DROP b CASCADE");
+        assert!(other.waits(world), "{query}");
+        holder.run(world, "COMMIT");
+        assert_eq!(other.answer(world), "");
+        assert_eq!(other.ask(world, "SELECT count(*) FROM pg_class WHERE relname = 'w'"), "0");
     }
 }
 

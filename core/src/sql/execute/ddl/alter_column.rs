@@ -6,7 +6,7 @@ use super::change::{TableChange, owned_sequences};
 use super::create_table::Draft;
 use super::definition::resolve_again;
 use super::domain::default_of;
-use super::{default, drop, foreign_key, lock, sequence};
+use super::{default, foreign_key, lock, sequence};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::eval::Expr;
@@ -79,7 +79,7 @@ pub(super) async fn alter(
                     *if_exists,
                 );
             }
-            drop_sequences(change, &column).await?;
+            change.remove_sequences(ordinal, false).await?;
             let column = &mut change.new.columns[ordinal];
             (column.generated, column.default) = (None, None);
         }
@@ -102,17 +102,6 @@ fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlE
         return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
     }
     change.new.columns[ordinal].nullable = true;
-    Ok(())
-}
-
-async fn drop_sequences(
-    change: &TableChange<'_>,
-    column: &ColumnDescriptor,
-) -> Result<(), SqlError> {
-    let catalog = change.context.open.catalog().await?;
-    for sequence in owned_sequences(&catalog, change.new.oid, column.id) {
-        drop::remove_sequence(change.context, sequence.oid).await?;
-    }
     Ok(())
 }
 

@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use super::change::{TableChange, owned_sequences};
 use super::create_table::{self, Draft};
-use super::depend::Object;
 use super::{alter_column, drop, foreign_key, lock, names, sequence};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::IndexDescriptor;
@@ -157,7 +156,7 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
     }
 }
 
-fn notice(context: &ExecContext, message: String) {
+pub(super) fn notice(context: &ExecContext, message: String) {
     context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
 }
 
@@ -258,9 +257,12 @@ pub(super) async fn drop_column(
         }
     }
     for view in views {
-        drop::remove_all(change.context, &[Object::Relation(view.oid)]).await?;
+        drop::cascade_to_view(change.context, view.oid).await?;
     }
     change.remove_references(&keys).await?;
+    for at in others.iter().chain([&ordinal]) {
+        change.remove_sequences(*at, cascade).await?;
+    }
     // The last column first, so that the other ordinals remain valid.
     others.push(ordinal);
     others.sort_unstable();
@@ -302,7 +304,7 @@ async fn drop_constraint(
             notice(change.context, format!("drop cascades to {dependent}"));
         }
         for view in views {
-            drop::remove_all(change.context, &[Object::Relation(view.oid)]).await?;
+            drop::cascade_to_view(change.context, view.oid).await?;
         }
         change.remove_references(&keys).await?;
         return change.remove_index(at).await;

@@ -15,7 +15,7 @@ use super::check::used_columns;
 use super::create_table::{self, Draft, KeyDraft};
 use super::fill::{self, Filling};
 use super::foreign_key::{self, ReferenceDraft};
-use super::{alter, drop, lock, names};
+use super::{alter, depend, drop, lock, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{IndexId, TableId};
 use crate::row::codec::encode_field;
@@ -259,7 +259,65 @@ impl<'a> TableChange<'a> {
         Ok(())
     }
 
-    /// Removes a column with its constraints, indexes and sequences.
+    /// Removes the sequences of a column. Fails with 2BP01 if something else uses one, unless `cascade` is set.
+    pub(super) async fn remove_sequences(
+        &mut self,
+        ordinal: usize,
+        cascade: bool,
+    ) -> Result<(), SqlError> {
+        let (context, table, database) = (self.context, self.new.oid, self.new.database);
+        let (id, catalog) = (self.new.columns[ordinal].id, context.open.catalog().await?);
+        for sequence in owned_sequences(&catalog, table, id) {
+            drop::exclude_references(context, &[sequence.oid]).await?;
+            lock::see_dependents(context).await?;
+            let others = |catalog: &Catalog| {
+                let mut users = depend::users(catalog, database, sequence.oid);
+                users.retain(|user| user.table() != Some(table));
+                users
+            };
+            let now = context.open.catalog().await?;
+            let mut users = self.remove_uses(sequence.oid, id);
+            users
+                .extend(others(&now).into_iter().map(|user| depend::describe(context, &now, user)));
+            if !users.is_empty() && !cascade {
+                let what =
+                    format!("column {} of table {}", self.new.columns[ordinal].name, self.new.name);
+                let users =
+                    users.into_iter().map(|user| (user, format!("sequence {}", sequence.name)));
+                return Err(foreign_key::depended_on(&what, users));
+            }
+            for user in users {
+                super::alter_table::notice(context, format!("drop cascades to {user}"));
+            }
+            let locate = |catalog: &Catalog| Ok((others(catalog), Vec::new()));
+            Box::pin(drop::drop_objects(&locate, true, context)).await?;
+            drop::remove_sequence(context, sequence.oid).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the defaults, checks and triggers that name an object, except for the default of one column.
+    /// Returns their descriptions.
+    fn remove_uses(&mut self, oid: u32, except: u16) -> Vec<String> {
+        let new = &mut self.new;
+        let parts: Vec<u32> =
+            new.parts().filter(|(.., uses)| uses.contains(&oid)).map(|part| part.0).collect();
+        let (table, mut removed) = (&new.name, Vec::new());
+        for column in
+            new.columns.iter_mut().filter(|column| column.id != except && !column.is_computed())
+        {
+            if column.default.take_if(|default| default.uses().any(|used| used == oid)).is_some() {
+                removed.push(format!("default value for column {} of table {table}", column.name));
+            }
+        }
+        let checks = new.checks.extract_if(.., |own| parts.contains(&own.oid));
+        removed.extend(checks.map(|own| format!("constraint {} on table {table}", own.name)));
+        let triggers = new.triggers.extract_if(.., |own| parts.contains(&own.oid));
+        removed.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
+        removed
+    }
+
+    /// Removes a column with its constraints and indexes.
     pub(super) async fn remove_column(&mut self, ordinal: usize) -> Result<(), SqlError> {
         while let Some(at) = self
             .new
@@ -274,10 +332,6 @@ impl<'a> TableChange<'a> {
         self.not_null.remove(&column.id);
         self.new.checks.retain(|check| !check.columns.contains(&column.id));
         self.new.foreign_keys.retain(|key| !key.columns.contains(&column.id));
-        let catalog = self.context.open.catalog().await?;
-        for sequence in owned_sequences(&catalog, self.new.oid, column.id) {
-            drop::remove_sequence(self.context, sequence.oid).await?;
-        }
         let later = |at: &mut u16| *at -= u16::from(ordinal < usize::from(*at));
         self.new.shard_key.iter_mut().for_each(later);
         let keys = self.new.indexes.iter_mut().flat_map(|index| &mut index.columns);

@@ -207,6 +207,12 @@ impl<'a> Draft<'a> {
             ColumnConstraintKind::Null => {}
             ColumnConstraintKind::NotNull => described.nullable = false,
             ColumnConstraintKind::Default(expr) => {
+                // A default may name the sequence of an earlier column, which must be in the catalog then.
+                let is_named = |own: &mut SequenceDescriptor| expr.text.contains(&own.name);
+                for named in Vec::from_iter(self.sequences.extract_if(.., is_named)) {
+                    sequence::write(self.context, &named).await?;
+                    self.context.open.catalog_changed();
+                }
                 described.default = default::of_column(expr, described, self.context).await?;
             }
             ColumnConstraintKind::PrimaryKey => {

@@ -40,6 +40,25 @@ pub(super) enum Object {
 }
 
 impl Object {
+    /// Returns the OID by which definitions name the object.
+    pub(super) fn oid(self) -> Option<u32> {
+        match self {
+            Self::Relation(oid) | Self::Type(oid) | Self::Routine(oid) => Some(oid),
+            _ => None,
+        }
+    }
+
+    /// Returns the OID of the table that the object is a part of.
+    pub(super) fn table(self) -> Option<u32> {
+        match self {
+            Self::Column(table, _)
+            | Self::Default(table, _)
+            | Self::ForeignKey(table, _)
+            | Self::Part(table, _) => Some(table),
+            _ => None,
+        }
+    }
+
     /// The order in which PostgreSQL finds dependent objects is the reverse of this one.
     fn order(self) -> (u32, u16) {
         match self {
@@ -74,14 +93,16 @@ pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec
     let mut found = search.found;
     let tables: Vec<Object> = found.iter().map(|target| target.object).collect();
     // The columns of a removed table are removed with it.
-    found.retain(|target| match target.object {
-        Object::Column(table, _)
-        | Object::Default(table, _)
-        | Object::ForeignKey(table, _)
-        | Object::Part(table, _) => !tables.contains(&Object::Relation(table)),
-        _ => true,
+    found.retain(|target| {
+        target.object.table().is_none_or(|oid| !tables.contains(&Object::Relation(oid)))
     });
     found
+}
+
+/// Returns the objects whose definitions name an object.
+pub(super) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
+    let search = Search { catalog, database, found: Vec::new(), open: Vec::new() };
+    search.users_of(oid).into_iter().map(|(object, _)| object).collect()
 }
 
 struct Search<'a> {

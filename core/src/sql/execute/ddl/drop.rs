@@ -69,16 +69,13 @@ pub(super) async fn drop_objects(
         if !cascade {
             depend::report(context, &catalog, &targets, false)?;
         }
-        for target in &targets {
-            // A table gets this lock after the wait for its users.
-            if let Object::Relation(oid) | Object::Type(oid) | Object::Routine(oid) = target.object
-                && catalog.table_by_oid(oid).is_none()
-            {
-                context.tick(LOOKUP_ROWS).await;
-                context.open.txn.lock_object(oid, LockMode::Exclusive, context.facts.wait).await?;
-            }
-        }
+        // A table gets the lock of its OID after the wait for its users.
+        let oids = targets.iter().filter_map(|target| target.object.oid());
+        let (tables, others): (Vec<_>, _) =
+            oids.partition(|oid| catalog.table_by_oid(*oid).is_some());
+        exclude_references(context, &others).await?;
         let locked = lock_targets(context, &catalog, &targets).await?;
+        exclude_references(context, &tables).await?;
         // Other transactions may have changed the catalog while this one waited for the locks.
         lock::see_dependents(context).await?;
         let now = context.open.catalog().await?;
@@ -105,8 +102,32 @@ pub(super) async fn drop_objects(
     Err(TxnError::Serialization("other transactions changed the object too often").into())
 }
 
-/// Removes objects and all that depend on them, without a message. No other session uses them.
-pub(super) async fn remove_all(context: &ExecContext, roots: &[Object]) -> Result<(), SqlError> {
+/// Waits for the new definitions that name these objects, and keeps further ones waiting.
+pub(super) async fn exclude_references(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<(), SqlError> {
+    for oid in oids {
+        context.tick(LOOKUP_ROWS).await;
+        context.open.txn.lock_object(*oid, LockMode::Exclusive, context.facts.wait).await?;
+    }
+    Ok(())
+}
+
+/// Drops a view and all that depends on it, if it still exists.
+pub(super) async fn cascade_to_view(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let locate = |catalog: &Catalog| {
+        let found = catalog.relation_by_oid(oid).map(|_| Object::Relation(oid));
+        Ok((found.into_iter().collect(), Vec::new()))
+    };
+    Box::pin(drop_objects(&locate, true, context)).await
+}
+
+/// Removes temporary objects and all that depend on them, without a message. No other session uses them.
+pub(super) async fn remove_temporary(
+    context: &ExecContext,
+    roots: &[Object],
+) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     let targets = depend::targets(&catalog, context.facts.database.oid, roots);
     for held in lock_targets(context, &catalog, &targets).await?.iter().flatten() {

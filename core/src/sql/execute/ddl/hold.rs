@@ -1,7 +1,7 @@
 //! Keeps the objects that a new definition refers to until its transaction ends.
 //!
-//! The definition shares the lock of each object's OID, and DROP takes that lock exclusively. Other changes of the object
-//! do not wait for it, except for those that close a table. The commit fails if the locks were lost and the catalog has changed
+//! Each OID has a lock. A definition that names an object excludes only its DROP. One that reads a table also excludes
+//! the changes that close the table. The commit fails if the locks were lost and the catalog has changed
 //! (`docs/decisions/0470-locks-of-definitions.md`).
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub(super) async fn named_objects(context: &ExecContext, before: &Catalog) -> Re
     let (txn, services) = (&context.open.txn, &context.services);
     for oid in &named {
         context.tick(LOOKUP_ROWS).await;
-        txn.lock_object(*oid, LockMode::Shared, context.facts.wait).await?;
+        txn.lock_object(*oid, LockMode::KeyShared, context.facts.wait).await?;
     }
     let (own, newest) =
         (context.open.catalog().await?, services.catalog.refresh(&services.source).await?);

@@ -102,7 +102,7 @@ pub(super) async fn bind_against<D: Lockable>(
         if let Some(table) = found.table().filter(|table| !open.is_new(table.id)) {
             open.txn.lock_table(table.id, from, wait).await?;
             if from == TableUse::Read {
-                open.txn.lock_object(table.oid, LockMode::Exclusive, wait).await?;
+                open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;
                 open.txn.follow_catalog().await?;
             }
         }

@@ -48,7 +48,7 @@ pub(super) async fn schema_for(
 pub(crate) async fn clear_schema(context: &ExecContext, name: &str) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
     match catalog.schema(context.facts.database.oid, name) {
-        Some(schema) => drop::remove_all(context, &[Object::Schema(schema.oid)]).await,
+        Some(schema) => drop::remove_temporary(context, &[Object::Schema(schema.oid)]).await,
         None => Ok(()),
     }
 }
@@ -78,7 +78,7 @@ pub(crate) async fn end_transaction(
                 }
                 truncate::empty(*oid, context).await?;
             }
-            OnCommit::Drop => drop::remove_all(context, &[Object::Relation(*oid)]).await?,
+            OnCommit::Drop => drop::remove_temporary(context, &[Object::Relation(*oid)]).await?,
         }
     }
     Ok(())

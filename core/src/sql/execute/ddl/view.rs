@@ -93,8 +93,11 @@ pub(super) async fn query(
         let query = bind::view_query(&create.query, is_policy, Definer::new(&facts, context))
             .map_err(moved)?;
         let mut is_current = true;
-        for used in query.uses.iter().filter(|used| held.insert(used.oid)) {
-            super::hold::relation(context, used.oid).await?;
+        let of_columns =
+            query.uses.iter().filter(|used| used.column.is_some()).map(|used| used.oid);
+        let read = query.tables.iter().map(|table| table.oid).chain(of_columns);
+        for oid in read.filter(|oid| held.insert(*oid)) {
+            super::hold::relation(context, oid).await?;
             is_current &= context.open.catalog().await?.version() == facts.catalog.version();
         }
         if is_current {

@@ -28,8 +28,10 @@ import time
 sys.dont_write_bytecode = True
 from nodes import BIN, cluster, command, free_port, prepared, until
 
+# The last version without merges.
+OLD_VERSION = 3
 SETTINGS = "cluster.dead_after_sec = 5\n"
-VERSION = 4
+VERSION = 5
 PSQL = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1"]
 
 
@@ -365,17 +367,17 @@ def upgrade(scale):
 
         one, two, three = nodes
         for node in nodes:
-            install(node, VERSION - 1)
+            install(node, OLD_VERSION)
         until((certs(one) / "client-postgres.crt").exists)
         operate(one, "init")
         wait_ready(one, one)
         load = Load(nodes, scale)
         with load.phase("two nodes are upgraded, and one goes back"):
-            for node, version in (two, VERSION), (three, VERSION), (two, VERSION - 1), (two, VERSION):
+            for node, version in (two, VERSION), (three, VERSION), (two, OLD_VERSION), (two, VERSION):
                 install(node, version)
                 wait_ready(node, one)
                 settled(one, 3)
-        assert f"n1 supports only version {VERSION - 1}" in operate(two, "cluster", "finalize", code=1)
+        assert f"n1 supports only version {OLD_VERSION}" in operate(two, "cluster", "finalize", code=1)
         assert "cluster finalize" in operate(two, "shard", "merge", 1, 2, code=1)
         install(one, VERSION)
         until(lambda: "run `shardforge cluster finalize`" in operate(two, "status", code=None))
@@ -384,8 +386,8 @@ def upgrade(scale):
         start(four, *joined)
         settled(one, 4)
         load.check()
-        install(three, VERSION - 1)
-        assert three.process.wait(60) == 73 and f"supports only up to {VERSION - 1}" in three.log()
+        install(three, OLD_VERSION)
+        assert three.process.wait(60) == 73 and f"supports only up to {OLD_VERSION}" in three.log()
 
 
 def main():

@@ -45,6 +45,7 @@ class Node:
         self.number, self.port, self.peer = number, free_port(), f"127.0.0.1:{free_port()}"
         self.data, self.file, self.errors = (folder / f"n{number}{end}" for end in ("", ".toml", ".log"))
         self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
+        self.api = f"127.0.0.1:{free_port()}"
         self.program, self.flags, self.process = BIN, [], None
 
     def start(self):

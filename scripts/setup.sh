@@ -46,6 +46,7 @@ has_libclang() {
     compgen -G "/usr/lib/llvm-*/lib/libclang*.so*" >/dev/null &&
         compgen -G "/usr/lib/llvm-*/lib/clang/*/include/stddef.h" >/dev/null
 }
+has_module() { /usr/bin/python3 -c "import $1" 2>/dev/null; }
 has_postgres() { compgen -G "/usr/lib/postgresql/*/bin/postgres" >/dev/null; }
 has_pgbench() { has pgbench || compgen -G "/usr/lib/postgresql/*/bin/pgbench" >/dev/null; }
 
@@ -67,6 +68,11 @@ test|has ip|iproute2|network namespaces for partitions of real processes
 test|has unshare|util-linux|private mounts for tests with full and failing disks
 test|has pgrep|procps|finds the processes that a test has started
 test|has python3|python3|runs drivers of the end-to-end scripts
+test|has curl|curl|calls the HTTP API
+test|has_module grpc|python3-grpcio|a client of the API
+test|has_module google.protobuf|python3-protobuf|a client of the API
+test|has_module msgpack|python3-msgpack|a client of the API
+test|has_module lz4|python3-lz4|a client of the API
 "
 
 missing=()

@@ -80,7 +80,7 @@ impl Server {
         server.boot();
         let leads = |member: &Member| member.node.is_serving(ShardId(shards));
         server.gateway = server.members.iter().position(leads).expect("the shard has a leader");
-        server.input(Input::ClientConnected { session: SESSION });
+        server.input(Input::ClientConnected { origin: Default::default(), session: SESSION });
         server.send(vec![ClientRequest::Startup {
             user: "postgres".to_owned(),
             database: "postgres".to_owned(),

@@ -8,7 +8,7 @@
 //! this. The layers, highest first:
 //!
 //! ```text
-//! 7 node · 5 sql · 4 txn · 3 replica · 2 raft mvcc shard auth row · 1 step storage · 0 base
+//! 7 node · 6 api · 5 sql · 4 txn · 3 replica · 2 raft mvcc shard auth row · 1 step storage · 0 base
 //! ```
 //!
 //! # Path of a statement
@@ -85,7 +85,7 @@
 //!                 inputs.extend(stores.perform(effect).map(Input::StorageCompleted));
 //!             }
 //!             Effect::ServiceChanged(true) => {
-//!                 inputs.push_back(Input::ClientConnected { session });
+//!                 inputs.push_back(Input::ClientConnected { session, origin: Default::default() });
 //!                 let request = requests.pop_front().unwrap();
 //!                 inputs.push_back(Input::ClientRequested { session, request });
 //!             }
@@ -110,6 +110,7 @@
 #![recursion_limit = "256"]
 #![forbid(unsafe_code)]
 
+pub mod api;
 pub mod auth;
 pub mod base;
 pub mod mvcc;

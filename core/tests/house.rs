@@ -36,6 +36,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("replica", 3),
     ("txn", 4),
     ("sql", 5),
+    ("api", 6),
     ("node", 7),
 ];
 
@@ -313,7 +314,14 @@ fn the_core_keeps_the_rules() {
 fn the_other_crates_keep_their_files_short() {
     let workspace = workspace();
     let mut violations = Vec::new();
-    for folder in ["proto/src", "io-real/src", "io-sim/src", "io-sim/madsim/src", "sim-tests/src"] {
+    for folder in [
+        "proto/src",
+        "io-real/src",
+        "io-real/client/src",
+        "io-sim/src",
+        "io-sim/madsim/src",
+        "sim-tests/src",
+    ] {
         let mut files = Vec::new();
         rust_files(&workspace.join(folder), &mut files);
         for path in files {

@@ -165,7 +165,7 @@ impl MeasuredNode {
     fn connect(&mut self) -> SessionId {
         let session = SessionId(self.connections.len() as u64 + 1);
         self.connections.insert(session, Connection::default());
-        self.inputs.push_back(Input::ClientConnected { session });
+        self.inputs.push_back(Input::ClientConnected { session, origin: Default::default() });
         session
     }
 

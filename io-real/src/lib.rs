@@ -1,7 +1,7 @@
 //! ShardForge's production I/O: sockets, files, clocks, threads and the command line around the core.
 //!
 //! - [`driver`] runs the event loop: it passes one input to the core and performs all effects.
-//! - [`front`] serves PostgreSQL clients and HTTP, [`peer`] serves other nodes and operators.
+//! - [`front`] serves PostgreSQL clients and metrics, [`api`] gRPC and HTTP, and [`peer`] other nodes and operators.
 //! - [`shell`] connects the listeners to a driver. [`ports`] defines the traits between them.
 //! - [`security`] has TLS, the audit log and the encryption of files.
 //! - [`config`] and [`cli`] read the configuration and the command line.
@@ -12,6 +12,7 @@
 // Only `rocks::encrypted` may use it.
 #![deny(unsafe_code)]
 
+pub mod api;
 #[cfg(feature = "rocksdb")]
 pub mod backup;
 #[cfg(feature = "rocksdb")]

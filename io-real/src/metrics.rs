@@ -128,6 +128,7 @@ impl Metrics {
             Counted::Alarms(family, change) => {
                 _ = self.alarms.get_or_create(&[("family", family.name())]).inc_by(change)
             }
+            Counted::FailedLogin => _ = self.logins_failed.inc(),
             Counted::Action(name) => {
                 _ = self.recovery_actions.get_or_create(&[("action", name)]).inc()
             }

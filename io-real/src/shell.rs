@@ -10,9 +10,11 @@ use std::time::Duration;
 use shardforge_core::node::admin::Drain;
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::Input;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use crate::api::{self, ApiSettings, Gateway};
 use crate::clock::Clock;
 use crate::driver::{Cell, Door, Driver, call};
 use crate::front::pgwire::Admission;
@@ -46,6 +48,8 @@ pub struct Ports<L> {
     pub peer: Option<L>,
     /// For metrics and health.
     pub http: Option<L>,
+    /// For gRPC and HTTP, with the runtime that serves it.
+    pub api: Option<(L, ApiSettings, Handle)>,
 }
 
 /// Further settings of a running node.
@@ -73,7 +77,7 @@ pub async fn run<Net: Network, N, S, L>(
     identity: Arc<Identity>,
     ports: Ports<Net::Listener>,
     parts: Parts<N, S, L>,
-    (completions, mut completed): (Completions, mpsc::UnboundedReceiver<Input>),
+    (completions, completed): (Completions, mpsc::UnboundedReceiver<Input>),
     setting: Setting,
     on_serving: impl Fn() + 'static,
 ) -> HaltReason
@@ -110,27 +114,21 @@ where
         let serving = door.serving();
         tokio::spawn(http::serve(listener, metrics.registry(), serving, until(end.clone())));
     }
+    let api = ports.api.map(|(listener, settings, runtime)| {
+        let states = [door.serving(), setting.stop.clone()];
+        let (gateway, errands) =
+            Gateway::new((settings, setting.admission.clone()), metrics.registry(), states);
+        (
+            tokio::task::spawn_local(Rc::clone(&driver).run_errands(errands)),
+            runtime.spawn(api::serve(listener, gateway, end)),
+        )
+    });
     let clients =
         pgwire::serve(ports.sql, Rc::clone(&door), setting.admission, setting.stop.clone());
     tokio::task::spawn_local(clients);
     tokio::task::spawn_local(announce(door.serving(), on_serving));
-    let watch = tokio::task::spawn_local(watch_thread());
-    let gathering = Rc::clone(&driver);
-    let gathering = tokio::task::spawn_local(async move { gathering.hand_over().await });
-
-    let drained = drain(Rc::clone(&door), setting.stop, setting.drain_timeout);
-    // Run in a task of its own, so that wakes stay in the runtime's queue. Wakes of the future that is passed to
-    // `block_on` go through epoll.
-    let running = Rc::clone(&driver);
-    let mut running =
-        tokio::task::spawn_local(async move { running.run(parts.boot, &mut completed).await });
-    let reason = tokio::select! {
-        ended = &mut running => ended.unwrap_or_else(|e| HaltReason::Invariant(e.to_string())),
-        reason = drained => reason,
-    };
-    running.abort();
-    watch.abort();
-    gathering.abort();
+    let drained = drain(door, setting.stop, setting.drain_timeout);
+    let reason = drive(&driver, parts.boot, completed, drained).await;
     // This fails only if no listener is left to stop.
     let _ = ended.send(true);
     match reason {
@@ -140,8 +138,41 @@ where
             driver.close_clients();
         }
     }
+    if let Some((errands, port)) = api {
+        errands.abort();
+        // After a halt the other ports must close at once, so that nodes and clients turn elsewhere.
+        if matches!(reason, HaltReason::Drained | HaltReason::Excluded(_)) {
+            let _ = port.await;
+        }
+    }
     // Let the tasks send the last replies before the runtime ends.
     tokio::task::yield_now().await;
+    reason
+}
+
+/// Boots the node, and runs it until it halts or `drained` completes.
+async fn drive<N: CoreNode + 'static, S: Stores + 'static, L: LogDisk + 'static>(
+    driver: &Rc<Driver<N, S, L>>,
+    boot: Input,
+    mut completed: mpsc::UnboundedReceiver<Input>,
+    drained: impl Future<Output = HaltReason>,
+) -> HaltReason {
+    let watch = tokio::task::spawn_local(watch_thread());
+    let gathering = Rc::clone(driver);
+    let gathering = tokio::task::spawn_local(async move { gathering.hand_over().await });
+
+    // Run in a task of its own, so that wakes stay in the runtime's queue. Wakes of the future that is passed to
+    // `block_on` go through epoll.
+    let running = Rc::clone(driver);
+    let mut running =
+        tokio::task::spawn_local(async move { running.run(boot, &mut completed).await });
+    let reason = tokio::select! {
+        ended = &mut running => ended.unwrap_or_else(|e| HaltReason::Invariant(e.to_string())),
+        reason = drained => reason,
+    };
+    running.abort();
+    watch.abort();
+    gathering.abort();
     reason
 }
 

@@ -75,7 +75,7 @@ impl World {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.sessions.insert(session, number);
         }
-        self.input(id, Input::ClientConnected { session });
+        self.input(id, Input::ClientConnected { session, origin: Default::default() });
         let request = ClientRequest::Startup {
             user: "postgres".to_owned(),
             database: "postgres".to_owned(),
@@ -176,7 +176,7 @@ impl World {
         }
         self.next_session += 1;
         let session = SessionId(self.next_session);
-        self.input(id, Input::ClientConnected { session });
+        self.input(id, Input::ClientConnected { session, origin: Default::default() });
         self.request(id, session, ClientRequest::Cancel { process, secret });
     }
 

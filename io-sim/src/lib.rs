@@ -7,6 +7,7 @@
 
 pub mod ailment;
 pub mod aimed;
+pub mod callers;
 pub mod client;
 mod clients;
 pub mod clock;

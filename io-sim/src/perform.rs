@@ -74,6 +74,7 @@ impl World {
                     host.answers.insert(token, event);
                 }
             }
+            Effect::AnswerApi(token, event) => self.answer_caller(token, *event),
             Effect::ServiceChanged(serving) => {
                 self.note(format_args!("{id} serving={serving}"));
                 if let Some(host) = self.hosts.get_mut(&id) {

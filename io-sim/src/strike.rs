@@ -29,6 +29,54 @@ pub(crate) struct AckCrash {
 }
 
 impl World {
+    pub(crate) fn strike(&mut self, mut fault: Fault) {
+        if let Some(shard) = fault.shard_mut() {
+            *shard = self.present(*shard);
+        }
+        self.fault_count += u64::from(!matches!(fault, Fault::Heal));
+        self.note(format_args!("fault: {fault}"));
+        match fault {
+            Fault::Crash(id, down) => {
+                self.crash(id);
+                self.restart_after(id, down);
+            }
+            Fault::CrashAll(down) => {
+                for id in self.ids() {
+                    self.crash(id);
+                    self.restart_after(id, down);
+                }
+            }
+            Fault::Pause(id, time) => {
+                let until = self.now + time;
+                let Some(host) = self.hosts.get_mut(&id).filter(|host| host.is_up()) else {
+                    return;
+                };
+                host.paused_until = Some(until);
+                let life = host.life;
+                self.after(time, Event::Resume(id, life));
+            }
+            Fault::Partition(side) => {
+                let all = self.ids();
+                self.net.partition(&all, &side);
+            }
+            Fault::OneWay(from, to) => self.net.cut(from, to),
+            Fault::CutClients(id) => self.net.cut_clients(id),
+            Fault::SlowDisk(id, time) => {
+                if let Some(host) = self.hosts.get_mut(&id) {
+                    host.sync_time = time;
+                }
+            }
+            Fault::FailSync(id) => {
+                if let Some(host) = self.hosts.get_mut(&id) {
+                    host.sync_fails = true;
+                }
+            }
+            Fault::Heal => self.net.heal(),
+            Fault::Compact(id) => self.compact(id),
+            other => self.strike_more(other),
+        }
+    }
+
     /// Injects the faults that [`World::strike`] does not handle itself.
     pub(crate) fn strike_more(&mut self, fault: Fault) {
         match fault {

@@ -24,6 +24,7 @@ use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
 use crate::ailment::Ailment;
 use crate::aimed::AimedStrike;
+use crate::callers::{CallerEvent, Callers};
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
 use crate::fault::{Fault, FaultPlan};
@@ -85,6 +86,7 @@ pub(crate) enum Event {
     Patience(usize, u64),
     ClientWakes(usize, u64),
     Cancel(usize, u64),
+    Api(CallerEvent),
 }
 
 /// An event with its time, ordered by time and then by scheduling order.
@@ -132,6 +134,7 @@ pub struct World {
     queue: BinaryHeap<Reverse<Planned>>,
     pub(crate) hosts: BTreeMap<NodeId, Host>,
     pub(crate) clients: Vec<Client>,
+    pub(crate) callers: Callers,
     pub(crate) next_session: u64,
     next_token: u64,
     /// The network between nodes and to clients.
@@ -199,6 +202,7 @@ impl World {
             queue: BinaryHeap::new(),
             hosts,
             clients: Vec::new(),
+            callers: Callers::default(),
             next_session: 0,
             next_token: 0,
             net: Net::default(),
@@ -267,7 +271,7 @@ impl World {
 
     /// Returns whether every client script has finished.
     pub fn clients_done(&self) -> bool {
-        self.clients.iter().all(|client| client.link == Link::Done)
+        self.clients.iter().all(|client| client.link == Link::Done) && self.callers.are_done()
     }
 
     /// Schedules the faults of a plan, counted from now, and applies its network conditions and store times.
@@ -433,6 +437,7 @@ impl World {
             }
             Event::Replies(id, session, replies) => self.replies(id, session, replies),
             Event::Closed(id, session) => self.closed(id, session),
+            Event::Api(event) => self.caller_event(event),
             Event::Connect(client) => self.connect(client),
             Event::Patience(client, turn) => self.out_of_patience(client, turn),
             Event::Cancel(client, turn) => self.cancel(client, turn),
@@ -452,7 +457,7 @@ impl World {
         }
     }
 
-    fn is_current(&self, id: NodeId, life: u64) -> bool {
+    pub(crate) fn is_current(&self, id: NodeId, life: u64) -> bool {
         self.hosts.get(&id).is_some_and(|host| host.is_up() && host.life == life)
     }
 
@@ -516,6 +521,7 @@ impl World {
         for session in sessions {
             self.after(Duration::from_micros(200), Event::Closed(id, session));
         }
+        self.break_calls(id);
         self.after(Duration::from_secs(1), Event::Restart(id));
     }
 
@@ -540,53 +546,5 @@ impl World {
             host.down_until = self.now + down;
         }
         self.after(down, Event::Restart(id));
-    }
-
-    pub(crate) fn strike(&mut self, mut fault: Fault) {
-        if let Some(shard) = fault.shard_mut() {
-            *shard = self.present(*shard);
-        }
-        self.fault_count += u64::from(!matches!(fault, Fault::Heal));
-        self.note(format_args!("fault: {fault}"));
-        match fault {
-            Fault::Crash(id, down) => {
-                self.crash(id);
-                self.restart_after(id, down);
-            }
-            Fault::CrashAll(down) => {
-                for id in self.ids() {
-                    self.crash(id);
-                    self.restart_after(id, down);
-                }
-            }
-            Fault::Pause(id, time) => {
-                let until = self.now + time;
-                let Some(host) = self.hosts.get_mut(&id).filter(|host| host.is_up()) else {
-                    return;
-                };
-                host.paused_until = Some(until);
-                let life = host.life;
-                self.after(time, Event::Resume(id, life));
-            }
-            Fault::Partition(side) => {
-                let all = self.ids();
-                self.net.partition(&all, &side);
-            }
-            Fault::OneWay(from, to) => self.net.cut(from, to),
-            Fault::CutClients(id) => self.net.cut_clients(id),
-            Fault::SlowDisk(id, time) => {
-                if let Some(host) = self.hosts.get_mut(&id) {
-                    host.sync_time = time;
-                }
-            }
-            Fault::FailSync(id) => {
-                if let Some(host) = self.hosts.get_mut(&id) {
-                    host.sync_fails = true;
-                }
-            }
-            Fault::Heal => self.net.heal(),
-            Fault::Compact(id) => self.compact(id),
-            other => self.strike_more(other),
-        }
     }
 }

@@ -1,10 +1,13 @@
 //! Functions called by the fuzz targets. Each asserts what must hold for any input.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use prost::Message;
 use shardforge_core::base::limit;
 use shardforge_core::node::message::PeerMessage;
 
+use crate::api::encoding::{Compression, Encoding};
+use crate::api::error::codes;
+use crate::api::{neon, request};
 use crate::pgwire::{Decoder, Frontend, ProtocolError};
 use crate::{peer, v1};
 
@@ -18,6 +21,25 @@ pub fn pgwire_frame(data: &[u8]) {
     let whole = conversation(data, data.len().max(1), authenticated);
     let pieces = conversation(data, usize::from(head >> 1) + 1, authenticated);
     assert_eq!(whole, pieces, "the pieces of a message are decoded to another result");
+}
+
+/// Decodes the body of a call in each encoding, also after each decompression. An error must blame the caller.
+pub fn api_request(data: &[u8]) {
+    const BYTES_MAX: usize = 1 << 16;
+    let plain = [Compression::Gzip, Compression::Lz4].map(|it| it.decompress(data, BYTES_MAX));
+    assert!(plain.iter().flatten().all(|body| body.len() <= BYTES_MAX));
+    for body in plain.into_iter().flatten().chain([Bytes::copy_from_slice(data)]) {
+        let calls = Encoding::ALL.into_iter().flat_map(|encoding| {
+            [
+                encoding.decode(body.clone()).and_then(request::query),
+                encoding.decode(body.clone()).and_then(request::batch),
+                encoding.decode(body.clone()).and_then(request::page),
+            ]
+        });
+        for error in calls.filter_map(Result::err).chain(neon::decode(&body).err()) {
+            assert!(matches!(codes(&error).1, 400 | 413), "{error}");
+        }
+    }
 }
 
 fn conversation(

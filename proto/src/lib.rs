@@ -1,9 +1,10 @@
 //! Layer 8: converts the core's types to bytes on the wire and back. No I/O and no clock.
 //!
 //! - [`pgwire`]: the server's side of the PostgreSQL protocol, version 3
+//! - [`api`]: the messages of gRPC and HTTP
 //! - [`peer`]: frames between nodes
 //! - [`admin`]: calls from operators to a node
-//! - [`v1`]: the generated protocol buffers and gRPC stubs for `peer` and `admin`
+//! - [`v1`]: the generated protocol buffers and gRPC stubs
 //! - [`fuzz`]: the functions of the fuzz targets, which ordinary tests call, too
 //!
 //! # Invariants
@@ -14,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin;
+pub mod api;
 pub mod fuzz;
 pub mod peer;
 pub mod pgwire;

@@ -14,7 +14,7 @@ use shardforge_core::raft::message::{
 use shardforge_core::replica::error::ReplicaError;
 use shardforge_core::shard::topology::Member;
 use shardforge_core::storage::log::{EntryKind, LogEntry, LogPosition};
-use shardforge_proto::fuzz::{peer_frame, pgwire_frame};
+use shardforge_proto::fuzz::{api_request, peer_frame, pgwire_frame};
 use shardforge_proto::peer;
 
 use crate::replay::{hold, replay};
@@ -27,6 +27,11 @@ fn pgwire_frame_corpus() {
 #[test]
 fn peer_frame_corpus() {
     assert!(4 < replay("peer_frame", peer_frame));
+}
+
+#[test]
+fn api_request_corpus() {
+    assert!(5 < replay("api_request", api_request));
 }
 
 fn frame(messages: &[PeerMessage]) -> Vec<u8> {

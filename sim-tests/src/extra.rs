@@ -36,7 +36,7 @@ use crate::workload::schema::{self, Builder, Writer};
 use crate::workload::stale::Historian;
 use crate::workload::two_phase::Janitor;
 use crate::workload::upserts::{self, Upserter};
-use crate::workload::{analytics, orphans, roles};
+use crate::workload::{analytics, api, orphans, roles};
 
 /// An extra workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -85,6 +85,8 @@ pub enum Extra {
     Light,
     /// Objects are dropped while new definitions refer to them.
     Dependents,
+    /// Half of the standard clients use the API, and others send batches through it.
+    Api,
 }
 
 /// The extra workloads and faults of a run.
@@ -199,7 +201,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -222,6 +224,7 @@ impl Extra {
         Self::Stale,
         Self::Light,
         Self::Dependents,
+        Self::Api,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -246,6 +249,7 @@ impl Extra {
             Self::Stale => Some("stale reads"),
             Self::Light => Some("light load"),
             Self::Dependents => Some("dependent objects"),
+            Self::Api => Some("api"),
         }
     }
 
@@ -254,7 +258,7 @@ impl Extra {
         match self {
             Self::Schema | Self::Shards => 0.5,
             Self::Topology | Self::Light | Self::Dependents => 0.2,
-            Self::Splits | Self::Stale => 0.3,
+            Self::Splits | Self::Stale | Self::Api => 0.3,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
@@ -291,6 +295,7 @@ impl Extra {
             Self::Upserts => upserts::schema(),
             Self::References => [references::schema(), orphans::schema()].concat(),
             Self::Routines => routines::schema(),
+            Self::Api => vec![api::SCHEMA.to_owned()],
             Self::Roles => roles::schema(),
             Self::Analytics => analytics::schema(),
         }
@@ -336,6 +341,7 @@ impl Extra {
             Self::Dependents => setting.numbered(first, Definer::pair(setting.seed)),
             Self::Analytics => setting.clients::<Analyst>(first, 4),
             Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
+            Self::Api => setting.numbered(first, (first..first + 3).map(api::Poster::new)),
             Self::Stale => setting.clients::<Historian>(first, 3),
             Self::Shards | Self::Topology | Self::Splits | Self::Light => Vec::new(),
             Self::Savepoints => {
@@ -418,6 +424,8 @@ impl Extra {
                 })
             }
             Self::Spills => check_audits(judge, world, history, bulk::WAYS.map(bulk::audit)),
+            Self::Api => check_audits(judge, world, history, [api::AUDIT.to_owned()])
+                .and_then(|()| judge.hear(api::check_idle(world))),
             Self::Analytics => check_audits(judge, world, history, analytics::audits()),
             Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
             Self::Routines => check_routines(judge, world, history),

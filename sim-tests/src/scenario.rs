@@ -24,6 +24,7 @@ use crate::finding::{Judge, Oracle, Violation};
 use crate::history::History;
 use crate::insist::{insist, wait};
 use crate::named::Named;
+use crate::workload::api::{self, OverApi};
 use crate::workload::bank::Teller;
 
 use crate::workload::list_append::Appender;
@@ -210,6 +211,7 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     cluster.config.log_keep_entries = [5, 50, 1_000][log.below(3) as usize];
     cluster.config.tuning.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
     cluster.config.tuning.sql.prepared_transactions_max = 20_000;
+    cluster.config.tuning.sql.api_idle_timeout = api::idle_timeout(run.seed);
     // In some runs, old row versions are removed soon.
     let mut versions = Rng::stream(run.seed, "old versions");
     if versions.chance(0.4) {
@@ -292,6 +294,30 @@ fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan)
     plan.events.retain(|_| positions.next().is_some_and(|at| !run.skipped.contains(&at)));
 }
 
+fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, is_standard: bool) {
+    let managed = |client, script| -> Box<dyn ClientScript> {
+        match extras.contains(&Extra::TwoPhase) {
+            true => Box::new(Manager::new(setting, client, script)),
+            false => script,
+        }
+    };
+    for client in (0..CLIENTS).filter(|_| is_standard) {
+        match extras.contains(&Extra::Api) && client % 2 == 1 {
+            true => world.add_caller(OverApi::boxed(setting, client, script(setting, client))),
+            false => world.add_client(managed(client, script(setting, client))),
+        }
+    }
+    for extra in extras {
+        for (number, client) in (CLIENTS..).zip(extra.clients(setting)) {
+            match extra {
+                Extra::Api => world.add_caller(OverApi::boxed(setting, number, client)),
+                Extra::References => world.add_client(managed(number, client)),
+                _ => world.add_client(client),
+            }
+        }
+    }
+}
+
 fn attack(
     run: &Run,
     judge: &Judge,
@@ -316,24 +342,7 @@ fn attack(
     }
     let setting = Setting { is_light: extras.contains(&Extra::Light), ..Setting::new(run.seed) };
     let Setting { history, stop, .. } = &setting;
-    let managed = |client, script| -> Box<dyn ClientScript> {
-        match extras.contains(&Extra::TwoPhase) {
-            true => Box::new(Manager::new(&setting, client, script)),
-            false => script,
-        }
-    };
-    for client in (0..CLIENTS).filter(|_| is_standard) {
-        world.add_client(managed(client, script(&setting, client)));
-    }
-    for extra in &extras {
-        for (number, client) in (CLIENTS..).zip(extra.clients(&setting)) {
-            world.add_client(if *extra == Extra::References {
-                managed(number, client)
-            } else {
-                client
-            });
-        }
-    }
+    add_clients(world, &setting, &extras, is_standard);
     let observers = Observers::start(run, world, &setting)?;
     world.schedule(plan);
     world.run_for(run.named.as_ref().map_or(SAFETY_PHASE + plan.extra_length, Named::length));

@@ -3,6 +3,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -76,23 +77,49 @@ pub fn to_text(verifier: &Verifier) -> String {
     format!("SCRAM-SHA-256${}:{salt}${stored}:{server}", verifier.iterations)
 }
 
-fn keyed(key: &[u8]) -> Hmac<Sha256> {
+pub(super) fn keyed(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
 }
 
-/// Computes the verifier of a password. It takes some milliseconds, so `pause` is awaited after each iteration.
-pub async fn derive(password: &str, salt: Bytes, pause: impl AsyncFn()) -> Verifier {
+/// ClientKey. It is sufficient to log in.
+pub(crate) type ClientKey = [u8; KEY_BYTES];
+
+impl Verifier {
+    /// Whether a key is that of the password. A comparison of hashes need not take constant time.
+    pub(super) fn accepts(&self, key: &ClientKey) -> bool {
+        Sha256::digest(key)[..] == self.stored_key[..]
+    }
+
+    /// Returns the key of a password, or `None` if the password is wrong. It takes some milliseconds.
+    pub(crate) fn key_of(&self, password: &str) -> Option<ClientKey> {
+        let [key, _] = keys(password, &self.salt, self.iterations, async || ()).now_or_never()?;
+        self.accepts(&key).then_some(key)
+    }
+}
+
+/// Returns ClientKey and ServerKey.
+async fn keys(
+    password: &str,
+    salt: &[u8],
+    iterations: u32,
+    pause: impl AsyncFn(),
+) -> [ClientKey; 2] {
     let key = keyed(stringprep::saslprep(password).as_deref().unwrap_or(password).as_bytes());
     let mut last =
-        key.clone().chain_update(&salt).chain_update(1_u32.to_be_bytes()).finalize().into_bytes();
+        key.clone().chain_update(salt).chain_update(1_u32.to_be_bytes()).finalize().into_bytes();
     let mut salted = last;
-    for _ in 1..ITERATIONS {
+    for _ in 1..iterations {
         last = key.clone().chain_update(last).finalize().into_bytes();
         salted.iter_mut().zip(last).for_each(|(sum, byte)| *sum ^= byte);
         pause().await;
     }
-    let [client, server] = ["Client Key", "Server Key"]
-        .map(|name| keyed(&salted).chain_update(name).finalize().into_bytes());
+    ["Client Key", "Server Key"]
+        .map(|name| keyed(&salted).chain_update(name).finalize().into_bytes().into())
+}
+
+/// Computes the verifier of a password. It takes some milliseconds, so `pause` is awaited after each iteration.
+pub async fn derive(password: &str, salt: Bytes, pause: impl AsyncFn()) -> Verifier {
+    let [client, server] = keys(password, &salt, ITERATIONS, pause).await;
     Verifier {
         salt,
         iterations: ITERATIONS,

@@ -34,8 +34,10 @@ impl ClusterVersion {
     /// Shards merge, and idle groups are quiet. Adds [`FREEZE`], version 2 of [`REPLICA`], version 3 of [`TOPOLOGY`] and
     /// version 8 of [`COMMAND`].
     pub const MERGES: Self = Self(4);
+    /// Nodes ask each other for their API addresses.
+    pub const API: Self = Self(5);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::MERGES;
+    pub const NEWEST: Self = Self::API;
 }
 
 impl std::fmt::Display for ClusterVersion {

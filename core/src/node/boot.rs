@@ -64,6 +64,7 @@ pub(super) fn shared(me: NodeId, config: CoreConfig, seed: Seed, step: StepHandl
         hosts: RefCell::default(),
         calls: PendingCalls::default(),
         status_requests: Questions::default(),
+        address_requests: Questions::default(),
         session_requests: Questions::default(),
         txns: RefCell::default(),
         instance: RefCell::default(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::auth::origin::TlsRule;
 use crate::base::buggify::Faults;
 use crate::base::format::ClusterVersion;
 use crate::base::limit;
@@ -18,6 +19,10 @@ pub struct CoreConfig {
     pub peer_addr: String,
     /// This node's address for SQL clients, which `status` shows.
     pub sql_addr: String,
+    /// Its address for gRPC and HTTP. Empty if it has none.
+    pub api_addr: String,
+    /// The clients that must use TLS.
+    pub tls_rule: TlsRule,
     /// Peer addresses of all initial nodes, including this one, or of some members of a running cluster.
     pub join: Vec<String>,
     /// Whether to create a cluster of one node if the data directory is empty.
@@ -82,6 +87,8 @@ impl Default for CoreConfig {
         Self {
             peer_addr: String::new(),
             sql_addr: String::new(),
+            api_addr: String::new(),
+            tls_rule: TlsRule::Never,
             join: Vec::new(),
             single_node: false,
             founding_wait: Duration::ZERO,

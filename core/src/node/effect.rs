@@ -2,6 +2,7 @@
 
 use super::admin::OperatorEvent;
 use super::input::PeerFrame;
+use crate::api::message::ApiEvent;
 use crate::auth::audit::AuditRecord;
 use crate::base::id::{NodeId, SessionId, Token};
 use crate::recovery::error::ErrorFamily;
@@ -75,6 +76,8 @@ pub enum Effect {
         /// The event.
         event: OperatorEvent,
     },
+    /// Returns an event of the API call with this token.
+    AnswerApi(Token, Box<ApiEvent>),
     /// The node begins (`true`) or stops (`false`) to accept SQL.
     ServiceChanged(bool),
     /// Writes a message to the program's log. It contains no secrets.
@@ -110,6 +113,8 @@ pub enum LogLevel {
 pub enum Counted {
     /// A client has received an error.
     ClientError(ErrorFamily),
+    /// A login has failed.
+    FailedLogin,
     /// The number of open alarms has changed by this much.
     Alarms(ErrorFamily, i64),
     /// A recovery action of this name has begun.

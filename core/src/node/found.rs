@@ -184,6 +184,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         node: shared.me(),
         incarnation: shared.incarnation.get(),
         insecure: shared.config.insecure,
+        tls_rule: shared.config.tls_rule,
         secret: shared.config.secret,
         cluster_secret: record.id.0 as u64,
         seed,

@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 use super::admin::OperatorRequest;
 use super::config::Tuning;
+use crate::api::message::ApiRequest;
+use crate::auth::origin::ClientOrigin;
 use crate::base::id::{ClusterId, Incarnation, NodeId, SessionId, ShardId, Token};
 use crate::recovery::health::DiskSpace;
 use crate::sql::protocol::ClientRequest;
@@ -57,6 +59,8 @@ pub enum Input {
     ClientConnected {
         /// The new session. Its id was not used before in this incarnation.
         session: SessionId,
+        /// Its connection.
+        origin: ClientOrigin,
     },
     /// A client has sent a request.
     ClientRequested {
@@ -84,6 +88,12 @@ pub enum Input {
         /// The client's session.
         session: SessionId,
     },
+    /// A call of the API has arrived. No running call has its token.
+    ApiRequested(Token, Box<ApiRequest>),
+    /// The caller has taken one event of its call.
+    ApiDrained(Token),
+    /// The caller does not wait for the answer any more.
+    ApiAbandoned(Token),
     /// A store has completed an operation.
     StorageCompleted(StorageEvent),
     /// All log appends up to this one are durable.

@@ -157,6 +157,13 @@ pub enum PeerMessage {
     Interrupt(InterruptOrder),
     /// The sender is the quiet leader of these shards in these terms. This needs [`ClusterVersion::MERGES`].
     Quiet(Vec<(ShardId, u64)>),
+    /// Requests the API address of the receiver. This and its answer need [`ClusterVersion::API`].
+    AddressWanted {
+        /// Number of the request, unique for the sender.
+        id: u64,
+    },
+    /// The answer to `AddressWanted`, with the number of the request.
+    AddressKnown(u64, String),
 }
 
 impl PeerMessage {

@@ -15,10 +15,11 @@ use super::config::{CoreConfig, Seed};
 use super::effect::{Effect, HaltReason};
 use super::input::Input;
 use super::outbox::OnDurable;
-use super::sessions::Sessions;
+use super::sessions::{Sessions, api_server};
 use super::shared::Shared;
 use super::{boot, monitor};
 use super::{frame, peers};
+use crate::api::server::ApiServer;
 use crate::base::id::SYSTEM_SHARD;
 use crate::base::id::{NodeId, SessionId, ShardId};
 use crate::base::key::HashRange;
@@ -43,6 +44,7 @@ pub struct Node {
     /// Functions to call when the log append with this ticket is durable, ordered by ticket.
     waiters: Vec<(u64, Vec<OnDurable>)>,
     sessions: Sessions,
+    api: Rc<ApiServer>,
     seed: Seed,
     /// Whether tasks are ready to run that the last step did not reach.
     more: bool,
@@ -93,6 +95,7 @@ impl Node {
         let shared = boot::shared(id, config, seed, stepper.handle().clone());
         Self {
             sessions: Sessions::new(Rc::clone(&shared)),
+            api: api_server(shared.outbox.clone()),
             shared,
             stepper,
             log: None,
@@ -234,7 +237,12 @@ impl Node {
             Input::PeerMessageFailed(node) => {
                 self.stepper.enter(|| peers::unreachable(&shared, node));
             }
-            Input::ClientConnected { session } => self.sessions.connect(session),
+            Input::ClientConnected { session, origin } => self.sessions.connect(session, origin),
+            Input::ApiRequested(token, request) => {
+                self.api.request(shared.instance.borrow().clone(), token, *request)
+            }
+            Input::ApiDrained(token) => self.api.drained(token),
+            Input::ApiAbandoned(token) => self.api.abandon(token),
             Input::ClientRequested { session, request } => self.sessions.request(session, request),
             Input::ClientPipelined { session, requests } => {
                 requests.into_iter().for_each(|request| self.sessions.request(session, request));

@@ -152,6 +152,10 @@ fn dispatch(shared: &Rc<Shared>, from: NodeId, incarnation: Incarnation, message
             shared.send(from, &PeerMessage::StatusKnown { id, status });
         }
         PeerMessage::StatusKnown { id, status } => shared.status_requests.answered(id, status),
+        PeerMessage::AddressWanted { id } => {
+            shared.send(from, &PeerMessage::AddressKnown(id, shared.config.api_addr.clone()))
+        }
+        PeerMessage::AddressKnown(id, at) => shared.address_requests.answered(id, (from, at)),
         PeerMessage::Quiet(terms) => quiet::receive(shared, from, &terms),
         PeerMessage::Closed(report) => closing::receive(shared, from, *report),
         PeerMessage::SessionsWanted { id } => {

@@ -10,12 +10,16 @@ use futures_util::future::LocalBoxFuture;
 use super::effect::{Counted, Effect};
 use super::outbox::Outbox;
 use super::shared::Shared;
+use crate::api::message::ApiEvent;
+use crate::api::server::ApiServer;
+use crate::auth::origin::ClientOrigin;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::SessionId;
 use crate::base::limit;
 use crate::recovery::error::ErrorFamily;
 use crate::sql::protocol::{ClientReply, ClientRequest};
 use crate::sql::session::SessionHandle;
+use crate::sql::session::instance::Entrance;
 use crate::sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
 
 /// Flow control of one client.
@@ -36,7 +40,7 @@ struct Sink {
 
 impl ReplySink for Sink {
     fn send(&self, replies: Vec<ClientReply>) {
-        let bytes: usize = replies.iter().map(reply_bytes).sum();
+        let bytes: usize = replies.iter().map(ClientReply::size_bytes).sum();
         self.flow.unsent.set(self.flow.unsent.get() + bytes);
         for reply in &replies {
             if let ClientReply::Error(error) | ClientReply::Fatal(error) = reply {
@@ -66,16 +70,14 @@ impl ReplySink for Sink {
     }
 }
 
-/// Returns the approximate size of a reply in the PostgreSQL protocol. Replies without rows count as 64 bytes.
-fn reply_bytes(reply: &ClientReply) -> usize {
-    match reply {
-        ClientReply::DataRows(rows) => rows.bytes.len() + 5 * rows.ends.len(),
-        ClientReply::CopyData(rows) => rows.iter().map(|row| row.len() + 5).sum(),
-        ClientReply::Notification { notification, .. } => {
-            16 + notification.channel.len() + notification.payload.len()
+/// Creates the API, whose events go to the outbox.
+pub(super) fn api_server(outbox: Outbox) -> Rc<ApiServer> {
+    ApiServer::new(move |token, event| {
+        if let ApiEvent::Answer(Err(error)) = &event {
+            outbox.push(Effect::Count(Counted::ClientError(ErrorFamily::of(error.state))));
         }
-        _ => 64, // the other replies are small
-    }
+        outbox.push(Effect::AnswerApi(token, Box::new(event)));
+    })
 }
 
 /// All SQL clients of a node.
@@ -91,7 +93,7 @@ impl Sessions {
 
     /// Creates a session for a new client. Refuses the client if there are too many, or if the node does not run SQL
     /// yet.
-    pub(super) fn connect(&mut self, session: SessionId) {
+    pub(super) fn connect(&mut self, session: SessionId, origin: ClientOrigin) {
         let refusal = if limit::CONNECTIONS_MAX <= self.clients.len() {
             Some((sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
         } else if self.shared.instance.borrow().is_none() {
@@ -109,7 +111,7 @@ impl Sessions {
         let flow = Rc::new(Flow::default());
         let outbox = self.shared.outbox.clone();
         let sink = Rc::new(Sink { outbox, session, flow: Rc::clone(&flow) });
-        let (handle, task) = instance.connect(session, sink);
+        let (handle, task) = instance.connect(Entrance::Connection(origin), sink);
         self.shared.step.spawn_detached(task);
         self.clients.insert(session, (handle, flow));
     }

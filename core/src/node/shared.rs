@@ -48,6 +48,7 @@ pub(super) struct Shared {
     pub(super) calls: PendingCalls,
     pub(super) status_requests: Questions<ClusterStatus>,
     pub(super) session_requests: Questions<Vec<SessionView>>,
+    pub(super) address_requests: Questions<(NodeId, String)>,
     /// Creates transactions. `None` until this node belongs to a cluster.
     pub(super) txns: RefCell<Option<Rc<TxnSource>>>,
     pub(super) instance: RefCell<Option<Rc<Instance>>>,

@@ -33,6 +33,8 @@ pub enum ClientRequest {
     },
     /// Sent by the server after a successful SCRAM exchange with the session's verifier.
     Authenticated,
+    /// Sent by the server after a failed one.
+    AuthenticationFailed,
     /// A simple query with one or more statements.
     Query(String),
     /// Parse: creates a prepared statement.
@@ -162,8 +164,8 @@ pub struct ScramVerifier {
 /// A message to a client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ClientReply {
-    /// The server must perform the SCRAM exchange with this verifier. It then sends `Authenticated`, or refuses the
-    /// client with 28P01. Unknown roles get a mock verifier that matches no password.
+    /// The server must perform the SCRAM exchange with this verifier. It then sends `Authenticated` or
+    /// `AuthenticationFailed`. Unknown roles get a mock verifier that matches no password.
     AuthenticationScram(ScramVerifier),
     /// The client is authenticated.
     AuthenticationOk,
@@ -219,4 +221,19 @@ pub enum ClientReply {
     CopyData(Vec<Bytes>),
     /// The end of the data of COPY.
     CopyDone,
+}
+
+impl ClientReply {
+    /// Returns its approximate size in the PostgreSQL protocol. Replies without rows count as 64 bytes.
+    #[inline]
+    pub(crate) fn size_bytes(&self) -> usize {
+        match self {
+            Self::DataRows(rows) => rows.bytes.len() + 5 * rows.ends.len(),
+            Self::CopyData(rows) => rows.iter().map(|row| row.len() + 5).sum(),
+            Self::Notification { notification, .. } => {
+                16 + notification.channel.len() + notification.payload.len()
+            }
+            _ => 64, // the other replies are small
+        }
+    }
 }

@@ -176,6 +176,8 @@ pub(super) struct LockedTables {
 /// The lock that a transaction takes before its first schema change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DefinitionLock {
+    /// The only version of the catalog into which the transaction may commit.
+    pub(super) required: Option<u64>,
     pub(super) token: LockToken,
     /// The timestamp of the transaction at that time, and its version of the catalog.
     pub(super) from: Timestamp,

@@ -190,9 +190,16 @@ impl Transaction {
             let (from, version) = (self.timestamp().await?, self.catalog_version());
             let token = self.share_common_lock().await?;
             self.state.borrow_mut().locked_tables.definitions =
-                Some(Box::new(DefinitionLock { token, from, version, spans }));
+                Some(Box::new(DefinitionLock { required: None, token, from, version, spans }));
         }
         Ok(())
+    }
+
+    /// Lets the schema changes so far commit only if the catalog still has this version.
+    pub(crate) fn require_catalog(&self, version: u64) {
+        if let Some(first) = &mut self.state.borrow_mut().locked_tables.definitions {
+            first.required = Some(version);
+        }
     }
 
     /// Whether the schema changes have kept their locks until a grant, or the catalog is unchanged up to it.
@@ -200,7 +207,12 @@ impl Transaction {
         let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
         // B110: a schema change commits although its locks were lost.
         let first = bug!(self.source.config.faults, 110, None, first);
-        let Some(DefinitionLock { token, from, version, spans }) = first else { return Ok(true) };
+        let Some(DefinitionLock { required, token, from, version, spans }) = first else {
+            return Ok(true);
+        };
+        if let Some(required) = required {
+            return Ok(required == grant.catalog_version);
+        }
         if version == grant.catalog_version || token == self.share_common_lock().await? {
             return Ok(true);
         }

@@ -188,7 +188,9 @@ impl World {
         let received = Rc::new(Received::default());
         let session = SessionId(self.clients.len() as u64 + 1);
         self.clients.insert(session, Rc::clone(&received));
-        self.inputs.borrow_mut().push_back(Input::ClientConnected { session });
+        self.inputs
+            .borrow_mut()
+            .push_back(Input::ClientConnected { session, origin: Default::default() });
         self.run();
         Client { session, inputs: Rc::clone(&self.inputs), received }
     }

@@ -2,6 +2,7 @@
 
 mod data;
 mod exit;
+mod listen;
 mod number;
 mod offline;
 mod operator;
@@ -84,6 +85,9 @@ pub struct Start {
     /// Address for metrics and health checks, or `off` [default: 127.0.0.1:9090]
     #[arg(long, value_name = "ADDR")]
     pub http_addr: Option<String>,
+    /// Address for gRPC and the HTTP API, or `off` [default: 127.0.0.1:8432]
+    #[arg(long, value_name = "ADDR")]
+    pub api_addr: Option<String>,
     /// Peer addresses of some members, or of all first nodes of a new cluster, including this one
     #[arg(long, value_name = "P1,P2,P3", value_delimiter = ',')]
     pub join: Vec<String>,

@@ -112,14 +112,17 @@ impl AuditCommand {
 /// The names of this machine, for a new certificate.
 fn own_hosts(settings: &Settings) -> Vec<String> {
     let system = rustix::system::uname();
-    let addresses =
-        [&settings.sql_addr].into_iter().chain(&settings.advertise_addr).chain(&settings.peer_addr);
+    let addresses = [&settings.sql_addr]
+        .into_iter()
+        .chain(&settings.advertise_addr)
+        .chain(&settings.peer_addr)
+        .chain(&settings.api_addr);
     let hosts = addresses
         .map(|address| host_of(address))
         .chain(["localhost", "127.0.0.1", "::1"])
         .chain(system.nodename().to_str());
     let mut hosts: Vec<_> = hosts
-        .filter(|host| host.is_ascii() && !["", "0.0.0.0", "::"].contains(host))
+        .filter(|host| host.is_ascii() && !["", "0.0.0.0", "::", "off"].contains(host))
         .map(String::from)
         .collect();
     hosts.sort();

@@ -1,11 +1,11 @@
 //! The command `start`: reads the configuration, opens files and listeners, runs the node and returns the exit code.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use shardforge_core::auth::origin::TlsRule;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
 use shardforge_core::base::stack;
@@ -13,10 +13,10 @@ use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::{DiskImage, Input};
 use shardforge_core::node::{CoreConfig, Node, Seed};
 use shardforge_core::sql::protocol::ScramVerifier;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::exit::{Exit, fail};
+use super::listen::{Addresses, bind};
 use super::{Start, number};
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Complaint, Layer, Places, Settings};
@@ -27,14 +27,14 @@ use crate::logs;
 use crate::metrics::Metrics;
 use crate::password;
 use crate::peer::Identity;
-use crate::ports::{Completions, Listener, Network};
+use crate::ports::Completions;
 use crate::real::log_input;
 use crate::rocks::{RocksConfig, RocksStores};
 use crate::security::audit::AuditLog;
 use crate::security::encryption::DataKeys;
 use crate::security::tls::Tls;
 use crate::security::{Security, psql_line};
-use crate::shell::{self, Parts, Ports, Setting};
+use crate::shell::{self, Parts, Setting};
 use crate::tcp::Tcp;
 
 /// How long `--single-node` listens at its peer address before it creates a cluster. Members connect twice in this time.
@@ -98,6 +98,7 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
         ("--sql-addr", "cluster.bind_address", &flags.sql_addr),
         ("--peer-addr", "network.peer_address", &flags.peer_addr),
         ("--http-addr", "monitoring.http_address", &flags.http_addr),
+        ("--api-addr", "network.api_address", &flags.api_addr),
     ] {
         if let Some(value) = value {
             layer.set_flag(flag, key, value)?;
@@ -142,6 +143,7 @@ fn check_addresses(settings: &Settings, insecure: bool) -> Result<(), Complaint>
         ("--sql-addr", Some(&settings.sql_addr)),
         ("--peer-addr", settings.peer_addr.as_ref()),
         ("--http-addr", settings.http_addr.as_ref()),
+        ("--api-addr", settings.api_addr.as_ref().filter(|address| *address != "off")),
     ];
     for (flag, address) in ports {
         let Some(address) = address else { continue };
@@ -212,14 +214,14 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     let (files, image, keys) = read_disk(&directory, settings)?;
     let metrics = Metrics::default();
     let (tls, audit) = protect(settings, &metrics)?;
-    let admission = admission(settings, tls.clone(), audit.clone());
+    let admission = admission(settings, tls.clone());
     let ports = bind(settings).await?;
     let addresses = Addresses::of(&ports, settings);
     let (superuser, password_file) = superuser(flags, &directory.security(), &image)?;
     let first_start = image.segments.is_empty();
 
     let (completions, completed) = Completions::channel();
-    watch_surroundings(flags, settings, &completions, &metrics, &admission)
+    watch_surroundings(flags, settings, &completions, &metrics, (tls.clone(), audit.clone()))
         .map_err(|error| Failure(Exit::Error, format!("cannot start: {error}")))?;
     let reports = completions.clone();
     let report = move |report| reports.send(log_input(report));
@@ -354,6 +356,14 @@ fn core_config(
         secret,
         peer_addr: addresses.peer.clone().unwrap_or_default(),
         sql_addr: settings.advertise_addr.clone().unwrap_or_else(|| addresses.sql.clone()),
+        api_addr: addresses.advertised_api(settings),
+        tls_rule: match &settings.security {
+            security if !security.tls_enabled => TlsRule::Never,
+            security if security.tls_on_loopback || security.client_auth_required => {
+                TlsRule::Always
+            }
+            _ => TlsRule::Remote,
+        },
         join: settings.join.clone(),
         single_node: flags.single_node,
         founding_wait: if settings.peer_addr.is_some() { FOUNDING_WAIT } else { Duration::ZERO },
@@ -378,80 +388,6 @@ pub(super) fn seed() -> Seed {
     let mut bytes = [0; 8];
     scram::random(&mut bytes);
     Seed(u64::from_be_bytes(bytes))
-}
-
-/// The bound addresses, for the line on stdout and for other nodes.
-#[derive(Clone)]
-struct Addresses {
-    sql: String,
-    peer: Option<String>,
-    http: Option<String>,
-}
-
-impl Addresses {
-    fn of(ports: &Ports<TcpListener>, settings: &Settings) -> Self {
-        let bound = |listener: &TcpListener| Listener::local_addr(listener).ok();
-        let peer = ports.peer.as_ref().and_then(bound).map(|bound| {
-            // Peers compare addresses as texts, so use the configured one. Only port 0 is replaced by the bound port.
-            match &settings.peer_addr {
-                Some(configured) if !configured.ends_with(":0") => configured.clone(),
-                _ => bound,
-            }
-        });
-        Self {
-            sql: bound(&ports.sql).unwrap_or_else(|| settings.sql_addr.clone()),
-            peer,
-            http: ports.http.as_ref().and_then(bound),
-        }
-    }
-
-    /// Prints the line that announces the node on stdout.
-    fn announce(&self, node: NodeId) {
-        let off = || "off".to_owned();
-        let line = format!(
-            "shardforge ready sql={} http={} peer={} node={} pid={}\n",
-            self.sql,
-            self.http.clone().unwrap_or_else(off),
-            self.peer.clone().unwrap_or_else(off),
-            node.machine_number(),
-            std::process::id()
-        );
-        let mut stdout = std::io::stdout().lock();
-        // Ignore errors: stdout may be closed, and the node serves anyway.
-        let _ = stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush());
-    }
-}
-
-async fn bind(settings: &Settings) -> Result<Ports<TcpListener>, Failure> {
-    let refused = |name: &str, address: &str, error: std::io::Error| {
-        Failure(Exit::Error, format!("cannot listen on {address} for {name}: {error}"))
-    };
-    let sql = Tcp(None)
-        .listen(&settings.sql_addr)
-        .await
-        .map_err(|error| refused("SQL", &settings.sql_addr, error))?;
-    crate::tcp::keep_alive(&sql, settings.keep_alive)
-        .map_err(|error| refused("SQL", &settings.sql_addr, error))?;
-    let peer = match &settings.peer_addr {
-        Some(address) => Some(
-            Tcp(None).listen(address).await.map_err(|error| refused("peers", address, error))?,
-        ),
-        None => None,
-    };
-    let http = match &settings.http_addr {
-        None => None,
-        Some(address) => match Tcp(None).listen(address).await {
-            Ok(listener) => Some(listener),
-            Err(error) if settings.http_addr_explicit => {
-                return Err(refused("HTTP", address, error));
-            }
-            Err(error) => {
-                tracing::warn!(address, %error, "metrics are off: the default HTTP port is in use");
-                None
-            }
-        },
-    };
-    Ok(Ports { sql, peer, http })
 }
 
 /// Handles SIGTERM and SIGINT. The first signal drains the node, the second ends the process at once.
@@ -484,7 +420,7 @@ pub(super) fn raise_file_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-fn admission(settings: &Settings, tls: Option<Arc<Tls>>, audit: AuditLog) -> Admission {
+fn admission(settings: &Settings, tls: Option<Arc<Tls>>) -> Admission {
     raise_file_limit();
     let descriptors = getrlimit(Resource::Nofile)
         .current
@@ -493,9 +429,6 @@ fn admission(settings: &Settings, tls: Option<Arc<Tls>>, audit: AuditLog) -> Adm
     let for_clients = descriptors - DESCRIPTORS_RESERVED.min(descriptors / 2);
     Admission {
         tls,
-        audit,
-        tls_on_loopback: settings.security.tls_on_loopback
-            || settings.security.client_auth_required,
         login_timeout: settings.tuning.sql.login_timeout,
         message_bytes_max: settings.message_bytes_max,
         ..Admission::of(limit::CONNECTIONS_MAX.min(for_clients))
@@ -508,7 +441,7 @@ fn watch_surroundings(
     settings: &Settings,
     node: &Completions,
     metrics: &Metrics,
-    admission: &Admission,
+    (tls, audit): (Option<Arc<Tls>>, AuditLog),
 ) -> std::io::Result<()> {
     let (to, gauge) = (node.clone(), metrics.disk_available.clone());
     watch_space(settings.data.clone(), move |space| {
@@ -516,11 +449,7 @@ fn watch_surroundings(
         to.send(Input::SpaceMeasured(space));
     })?;
     let (places, flags) = (Places::of_process(flags.config.clone()), flags.clone());
-    let (tls, data, key_file) = (
-        admission.tls.clone(),
-        settings.data.clone(),
-        settings.security.encryption_key_path.clone(),
-    );
+    let (data, key_file) = (settings.data.clone(), settings.security.encryption_key_path.clone());
     if let Some(tls) = tls.clone() {
         tls.watch(metrics.certificate_expiry.clone())?;
     }
@@ -535,11 +464,5 @@ fn watch_surroundings(
         }
         Ok(settings)
     };
-    config::reload::watch(
-        &places,
-        settings.tuning.clone(),
-        load,
-        node.clone(),
-        admission.audit.clone(),
-    )
+    config::reload::watch(&places, settings.tuning.clone(), load, node.clone(), audit)
 }

@@ -20,6 +20,8 @@ use shardforge_core::node::config::Tuning;
 use shardforge_core::shard::placement::Policy;
 use shardforge_core::sql::statement::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
+use crate::api::ApiSettings;
+
 pub use layer::{Complaint, Layer, expand_home};
 
 /// The merged configuration of a node.
@@ -41,6 +43,10 @@ pub struct Settings {
     pub http_addr: Option<String>,
     /// Whether the HTTP address was configured. If not, a port in use is only a warning.
     pub http_addr_explicit: bool,
+    /// Listen address for gRPC and HTTP, or `off`. If it is not configured, a port in use is only a warning.
+    pub api_addr: Option<String>,
+    /// The other settings of that port.
+    pub api: ApiSettings,
     /// Peer addresses of all initial nodes.
     pub join: Vec<String>,
     /// The shortest election timeout.
@@ -221,15 +227,16 @@ impl Reading<'_> {
         self.config.get(key).map_err(unforeseen)
     }
 
+    fn list(&self, key: &str) -> Result<Vec<String>, Complaint> {
+        self.optional(self.config.get(key)).map(Option::unwrap_or_default)
+    }
+
     fn seconds(&self, key: &str) -> Result<Duration, Complaint> {
         self.value(key).map(Duration::from_secs)
     }
 
     fn settings(&self) -> Result<Settings, Complaint> {
         let data = expand_home(&self.value::<String>("cluster.data_directory")?, self.home);
-        let join = self.optional(self.config.get_array("cluster.cluster_members"))?;
-        let join = join.unwrap_or_default().into_iter();
-        let join: Result<Vec<String>, ConfigError> = join.map(|item| item.into_string()).collect();
         let peer_addr = self.text("network.peer_address")?;
         let (http_addr, http_addr_explicit) = self.http()?;
         let (election_timeout_ms, heartbeat_interval_ms) = self.timings()?;
@@ -248,7 +255,15 @@ impl Reading<'_> {
             peer_addr: peer_addr.filter(|address| address != "off"),
             http_addr,
             http_addr_explicit,
-            join: join.map_err(unforeseen)?,
+            api_addr: self.text("network.api_address")?,
+            api: ApiSettings {
+                origins: self.list("network.api_origins")?,
+                hosts: self.list("network.api_hosts")?,
+                compression: self
+                    .value::<bool>("network.enable_compression")?
+                    .then_some(self.value("network.compression_level")?),
+            },
+            join: self.list("cluster.cluster_members")?,
 
             election_timeout_ms,
             heartbeat_interval_ms,
@@ -386,6 +401,7 @@ impl Reading<'_> {
                 statement_timeout: self.seconds("sql.query_timeout_sec")?,
                 plans_max: self.value("sql.statement_cache_size")?,
                 login_timeout: self.seconds("network.connection_timeout_sec")?,
+                api_idle_timeout: self.seconds("network.api_idle_timeout_sec")?,
                 keys: schema::KEYS.iter().map(describe).collect(),
             },
         };

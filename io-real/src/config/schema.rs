@@ -54,7 +54,6 @@ const fn key(path: &'static str, kind: Kind, default: &'static str, change: Chan
     Key { path, kind, default, change }
 }
 
-const NO_COMPRESSION: Change = Change::Refused("messages are not compressed in this version");
 const LEASES: Change = Change::Refused("the read leases of leaders depend on it");
 
 const DURABILITY: Change =
@@ -81,12 +80,16 @@ pub const KEYS: &[Key] = &[
     key("cluster.dead_after_sec", Kind::Integer(2, 31_536_000), "300", Change::AtOnce),
     key("cluster.max_version", Kind::Integer(1, ClusterVersion::NEWEST.0 as i64), "", Change::AtRestart),
     key("network.peer_address", ANY, "", Change::AtRestart),
+    key("network.api_address", ANY, "", Change::AtRestart),
+    key("network.api_origins", Kind::List, "", Change::AtRestart),
+    key("network.api_hosts", Kind::List, "", Change::AtRestart),
+    key("network.api_idle_timeout_sec", Kind::Integer(1, 86_400), "30", Change::AtOnce),
     key("network.max_connections", Kind::Integer(1, 20_000), "1000", Change::AtOnce),
     key("network.connection_timeout_sec", Kind::Integer(1, 600), "10", Change::AtRestart),
     key("network.keep_alive_interval_sec", Kind::Integer(0, 32_767), "60", Change::AtRestart),
     key("network.max_message_size", Kind::Bytes(MIB, 16 * MIB), "16MB", Change::AtRestart),
-    key("network.enable_compression", Kind::Flag, "false", NO_COMPRESSION),
-    key("network.compression_level", Kind::Integer(0, 22), "0", NO_COMPRESSION),
+    key("network.enable_compression", Kind::Flag, "false", Change::AtRestart),
+    key("network.compression_level", Kind::Integer(0, 9), "6", Change::AtRestart),
     key("raft.election_timeout_ms", Kind::Integer(50, 600_000), "200", Change::AtRestart),
     key("raft.heartbeat_interval_ms", Kind::Integer(5, 200_000), "50", Change::AtRestart),
     key("raft.max_log_entries", Kind::Integer(100, MANY), "100000", Change::AtOnce),

@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use shardforge_core::api::message::ApiEvent;
 use shardforge_core::base::id::{NodeId, SessionId, Token};
 use shardforge_core::base::map::FixedMap;
 use shardforge_core::base::time::Mono;
@@ -61,6 +62,7 @@ struct EffectHandler<S, L> {
     peers: Box<dyn PeerSender>,
     sessions: Sessions,
     operators: FixedMap<Token, mpsc::UnboundedSender<OperatorEvent>>,
+    callers: FixedMap<Token, mpsc::UnboundedSender<ApiEvent>>,
     serving: watch::Sender<bool>,
     /// Writes not yet passed to the log. The ticket covers all writes up to it.
     appends: Option<(u64, Vec<LogWrite>)>,
@@ -89,6 +91,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             peers,
             sessions: Sessions::new(metrics.clone()),
             operators: FixedMap::default(),
+            callers: FixedMap::default(),
             serving: watch::Sender::new(false),
             appends: None,
             stored: VecDeque::new(),
@@ -225,6 +228,17 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         self.handler.operators.insert(token, asker);
     }
 
+    /// Registers a call of the API, so that its events can be delivered.
+    pub(super) fn expect_events(&mut self, token: Token, caller: mpsc::UnboundedSender<ApiEvent>) {
+        self.handler.callers.insert(token, caller);
+    }
+
+    /// Closes all client connections, and ends the calls of the API without an answer.
+    pub(super) fn close_clients(&mut self) {
+        self.handler.sessions.close_all();
+        self.handler.callers.clear();
+    }
+
     /// Whether the node accepts SQL. The receiver also signals changes.
     pub(super) fn serving(&self) -> watch::Receiver<bool> {
         self.handler.serving.subscribe()
@@ -238,7 +252,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
     /// Flushes pending output, then closes clients, log and stores.
     pub(super) fn close(&mut self) {
         self.handler.hand_over();
-        self.handler.sessions.close_all();
+        self.close_clients();
         self.handler.log.close();
         self.handler.stores.close();
     }
@@ -298,14 +312,10 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
             Effect::AnswerClient { session, replies } => self.sessions.answer(session, &replies),
             Effect::CloseClient { session } => self.sessions.close(session),
             Effect::AnswerOperator { token, event } => {
-                let is_answer = event.is_answer();
-                if let Some(asker) = self.operators.get(&token) {
-                    // This fails if the caller no longer waits.
-                    let _ = asker.send(event);
-                }
-                if is_answer {
-                    self.operators.remove(&token);
-                }
+                deliver(&mut self.operators, token, event.is_answer(), event);
+            }
+            Effect::AnswerApi(token, event) => {
+                deliver(&mut self.callers, token, matches!(*event, ApiEvent::Answer(_)), *event);
             }
             Effect::ServiceChanged(serving) => {
                 self.metrics.serving.set(i64::from(serving));
@@ -319,6 +329,21 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
             Effect::Count(event) => self.metrics.count(event),
             Effect::Halt(reason) => self.halted = Some(reason),
         }
+    }
+}
+
+fn deliver<E>(
+    waiting: &mut FixedMap<Token, mpsc::UnboundedSender<E>>,
+    token: Token,
+    is_last: bool,
+    event: E,
+) {
+    if let Some(caller) = waiting.get(&token) {
+        // This fails if the caller no longer waits.
+        let _ = caller.send(event);
+    }
+    if is_last {
+        waiting.remove(&token);
     }
 }
 

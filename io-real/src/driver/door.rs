@@ -5,6 +5,7 @@ use std::cell::{Cell as Slot, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::base::error::SqlError;
 use shardforge_core::base::id::{SessionId, Token};
 use shardforge_core::base::time::Mono;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 
 use super::cell::Cell;
 use super::linger::{LOOKS, Linger};
+use crate::api::Errand;
 use crate::front::Connection;
 use crate::metrics::Metrics;
 use crate::ports::{CoreNode, LogDisk, Stores};
@@ -28,7 +30,7 @@ pub trait Door {
     /// Passes an input to the node and performs its effects before it returns.
     fn give(&self, input: Input);
     /// Registers a new client connection.
-    fn open_session(&self, connection: Rc<Connection>) -> SessionId;
+    fn open_session(&self, connection: Rc<Connection>, origin: ClientOrigin) -> SessionId;
     /// Removes a closed client connection.
     fn close_session(&self, session: SessionId);
     /// Whether to read from a client. If not, check again a little later.
@@ -135,6 +137,22 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Driver<N, S, L> {
         }
     }
 
+    /// Performs what the API port requests, until the port has ended.
+    pub(crate) async fn run_errands(self: Rc<Self>, mut errands: mpsc::UnboundedReceiver<Errand>) {
+        while let Some(errand) = errands.recv().await {
+            match errand {
+                // The log writes of calls that have arrived together share one sync.
+                Errand::Call(token, request, events) => self.run_on_cell(|cell| {
+                    cell.expect_events(token, events);
+                    cell.turn(Input::ApiRequested(token, request));
+                }),
+                // This fails if the caller no longer waits.
+                Errand::Operate(request, events) => _ = events.send(self.ask(request)),
+                Errand::Give(input) => self.give(input),
+            }
+        }
+    }
+
     fn finish(&self) {
         self.run_on_cell(|cell| {
             if cell.finish() {
@@ -197,7 +215,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Driver<N, S, L> {
 
     /// Sends the remaining replies and closes all client connections.
     pub fn close_clients(&self) {
-        self.run_on_cell(|cell| cell.sessions().close_all());
+        self.run_on_cell(Cell::close_clients);
     }
 
     /// Flushes pending output, then closes clients, log and stores.
@@ -250,11 +268,11 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Door for Driver<N, S, L> {
         });
     }
 
-    fn open_session(&self, connection: Rc<Connection>) -> SessionId {
+    fn open_session(&self, connection: Rc<Connection>, origin: ClientOrigin) -> SessionId {
         let session = SessionId(self.next_session.get() + 1);
         self.next_session.set(session.0);
         self.cell.borrow_mut().sessions().insert(session, connection);
-        self.give(Input::ClientConnected { session });
+        self.give(Input::ClientConnected { session, origin });
         session
     }
 

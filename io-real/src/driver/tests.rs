@@ -272,7 +272,9 @@ fn consecutive_turns_share_an_append_and_clients_get_replies_afterwards() {
         let mut clients = Vec::new();
         for _ in 0..2 {
             let (here, client) = duplex(1 << 10);
-            world.driver.open_session(Rc::new(Connection::new(Box::new(Pipe(here)))));
+            world
+                .driver
+                .open_session(Rc::new(Connection::new(Box::new(Pipe(here)))), Default::default());
             clients.push(client);
         }
         for session in [SessionId(1), SessionId(2)] {
@@ -305,7 +307,7 @@ fn row() -> ClientReply {
 fn only_a_session_that_streams_rows_gets_client_drained() {
     local(async {
         let world = world(|input| match input {
-            Input::ClientConnected { session } => {
+            Input::ClientConnected { session, .. } => {
                 vec![Effect::AnswerClient { session: *session, replies: vec![row()] }]
             }
             Input::ClientDrained { session, unsent_bytes: 0 } => vec![Effect::AnswerClient {
@@ -316,7 +318,7 @@ fn only_a_session_that_streams_rows_gets_client_drained() {
         });
         let (here, mut client) = duplex(1 << 10);
         let connection = Rc::new(Connection::new(Box::new(Pipe(here))));
-        let session = world.driver.open_session(connection);
+        let session = world.driver.open_session(connection, Default::default());
         assert_eq!(session, SessionId(1));
         assert_eq!(world.names(), ["ClientConnected", "ClientDrained"]);
         let mut sent = [0; 24];

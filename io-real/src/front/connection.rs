@@ -35,6 +35,9 @@ pub enum Login {
     Undecided,
     /// The client must authenticate with SCRAM.
     Scram(ScramVerifier),
+    /// Its proof is right. This last message of SCRAM is only sent if the session accepts the login, because it would confirm
+    /// a guess after too many failures.
+    Proved(Vec<u8>),
     /// The client is logged in.
     Done,
 }

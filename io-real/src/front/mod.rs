@@ -12,3 +12,4 @@ pub use sessions::Sessions;
 
 #[cfg(test)]
 mod tests;
+pub(crate) use admission::TLS_RECORD;

@@ -15,7 +15,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use shardforge_core::base::error::{SqlError, SqlState, sqlstate};
+use shardforge_core::auth::origin::ClientOrigin;
+use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::SessionId;
 use shardforge_core::node::input::Input;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
@@ -27,6 +28,7 @@ pub use super::admission::Admission;
 use super::admission::Negotiated;
 use super::connection::{Connection, Event, Login};
 use super::scram::{Scram, Step};
+use crate::config::is_loopback;
 use crate::driver::Door;
 use crate::ports::{AnyStream, ByteStream, Listener};
 use crate::security::tls::Handshake;
@@ -159,7 +161,6 @@ impl Client {
 
     async fn run(mut self, deadline: Instant) {
         if self.log_in(deadline).await {
-            self.audit("login", if self.handshake.is_some() { "TLS" } else { "no TLS" });
             self.converse().await;
         }
         // The session has ended, or the connection is broken.
@@ -188,12 +189,9 @@ impl Client {
                     return true;
                 }
                 Login::Scram(verifier) if self.scram.is_none() => {
-                    if self.authenticate(verifier) {
-                        continue;
-                    }
-                    return false;
+                    self.ask_for_proof(verifier);
                 }
-                Login::Scram(_) | Login::Undecided => {}
+                Login::Scram(_) | Login::Proved(_) | Login::Undecided => {}
             }
             // While the session checks the start-up packet or the proof, no message may be decoded.
             let undecided = self.session.is_some() && self.scram.is_none();
@@ -239,9 +237,6 @@ impl Client {
                 if let ClientRequest::Startup { user, .. } = &request {
                     self.user.clone_from(user);
                 }
-                if self.handshake.is_none() && self.admission.requires_tls(&self.name) {
-                    return self.fail_login(sqlstate::INVALID_AUTHORIZATION, "TLS is required");
-                }
                 self.open_session();
                 self.request(request);
                 true
@@ -252,72 +247,30 @@ impl Client {
         }
     }
 
-    fn audit(&self, event: &'static str, detail: &str) {
-        self.admission.audit.note(event, &self.user, &self.name, detail);
-    }
-
-    /// Refuses the client, and returns false.
-    fn fail_login(&mut self, state: SqlState, reason: &str) -> bool {
-        self.door.metrics().logins_failed.inc();
-        let mut failures = self.admission.failures.borrow_mut();
-        if !failures.are_too_many(&self.user, &self.name) {
-            failures.count(&self.user, &self.name);
-            self.audit("login failed", reason);
-        }
-        drop(failures);
-        self.refuse(SqlError::new(state, format!("{reason} for user \"{}\"", self.user)));
-        false
-    }
-
-    /// Checks the client's certificate, or asks for its password. Returns whether the login goes on.
-    fn authenticate(&mut self, verifier: ScramVerifier) -> bool {
-        let Handshake { binding, identity } =
-            self.handshake.as_mut().map(std::mem::take).unwrap_or_default();
-        match identity {
-            Some(identity) if identity.strip_prefix("client/") == Some(&self.user) => {
-                self.connection.set_login(Login::Undecided);
-                self.request(ClientRequest::Authenticated);
-            }
-            Some(_) => {
-                return self.fail_login(
-                    sqlstate::INVALID_AUTHORIZATION,
-                    "certificate authentication failed",
-                );
-            }
-            None => {
-                self.connection.append(|out| pgwire::sasl_offer(binding.is_some(), out));
-                self.connection.flush();
-                self.scram.insert(Scram::new(verifier)).binding = binding;
-            }
-        }
-        true
+    fn ask_for_proof(&mut self, verifier: ScramVerifier) {
+        let binding = self.handshake.as_mut().and_then(|handshake| handshake.binding.take());
+        self.connection.append(|out| pgwire::sasl_offer(binding.is_some(), out));
+        self.connection.flush();
+        self.scram.insert(Scram::new(verifier)).binding = binding;
     }
 
     /// Handles a SCRAM message. Returns whether the login goes on.
     fn take_proof(&mut self, message: &[u8]) -> bool {
-        if self.admission.failures.borrow_mut().are_too_many(&self.user, &self.name) {
-            return self.fail_login(
-                sqlstate::INVALID_AUTHORIZATION,
-                "too many failed logins in this minute",
-            );
-        }
         let Some(scram) = &mut self.scram else { return false };
-        match scram.handle(message) {
+        let (login, result) = match scram.handle(message) {
             Ok(Step::Continue(data)) => {
                 self.connection.append(|out| pgwire::sasl_continue(&data, out));
                 self.connection.flush();
-                true
+                return true;
             }
-            Ok(Step::Final(data)) => {
-                self.connection.append(|out| pgwire::sasl_final(&data, out));
-                // As after the start-up packet, nothing is read until the session has answered.
-                self.scram = None;
-                self.connection.set_login(Login::Undecided);
-                self.request(ClientRequest::Authenticated);
-                true
-            }
-            Err(refused) => self.fail_login(sqlstate::INVALID_PASSWORD, &refused.to_string()),
-        }
+            Ok(Step::Final(data)) => (Login::Proved(data), ClientRequest::Authenticated),
+            Err(_) => (Login::Undecided, ClientRequest::AuthenticationFailed),
+        };
+        // As after the start-up packet, nothing is read until the session has answered.
+        self.scram = None;
+        self.connection.set_login(login);
+        self.request(result);
+        true
     }
 
     /// Passes requests to the session until it has ended or the connection is broken.
@@ -425,7 +378,13 @@ impl Client {
     }
 
     fn open_session(&mut self) {
-        let id = self.door.open_session(Rc::clone(&self.connection));
+        let origin = ClientOrigin {
+            address: self.name.clone(),
+            is_local: is_loopback(&self.name),
+            has_tls: self.handshake.is_some(),
+            identity: self.handshake.as_ref().and_then(|handshake| handshake.identity.clone()),
+        };
+        let id = self.door.open_session(Rc::clone(&self.connection), origin);
         self.session = Some(OpenSession { door: Rc::clone(&self.door), id });
     }
 

@@ -83,7 +83,12 @@ impl Sessions {
                     // The connection's task chooses the mechanisms.
                     continue;
                 }
-                ClientReply::AuthenticationOk => session.connection.set_login(Login::Done),
+                ClientReply::AuthenticationOk => {
+                    if let Login::Proved(last) = session.connection.login() {
+                        session.connection.append(|out| pgwire::sasl_final(&last, out));
+                    }
+                    session.connection.set_login(Login::Done);
+                }
                 ClientReply::ReadyForQuery(_) => session.streaming = false,
                 ClientReply::DataRows(_)
                 | ClientReply::CopyData(_)

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use shardforge_core::auth::origin::ClientOrigin;
 use shardforge_core::base::id::SessionId;
 use shardforge_core::node::admin::{OperatorEvent, OperatorRequest};
 use shardforge_core::node::input::Input;
@@ -63,7 +64,7 @@ impl Door for Scripted {
         }
         self.requests.borrow_mut().extend(requests);
     }
-    fn open_session(&self, connection: Rc<Connection>) -> SessionId {
+    fn open_session(&self, connection: Rc<Connection>, _: ClientOrigin) -> SessionId {
         self.sessions.borrow_mut().insert(SESSION, connection);
         SESSION
     }

@@ -96,6 +96,7 @@ struct Credentials {
     texts: [String; 3],
     own: Certified,
     sql: Arc<ServerConfig>,
+    api: Arc<ServerConfig>,
     peers: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     binding: Option<Arc<ScramServerAuth>>,
@@ -148,6 +149,8 @@ impl Credentials {
             SQL_PROTOCOL,
             if files.client_auth { verifier } else { WebPkiClientVerifier::no_client_auth() },
         )?;
+        let mut api = Arc::clone(&sql);
+        Arc::make_mut(&mut api).alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
@@ -156,7 +159,7 @@ impl Credentials {
         let mut scram = ScramServerAuth::new();
         let binding =
             scram.configure_certificate(certificate.as_bytes()).ok().map(|()| Arc::new(scram));
-        Ok(Self { texts, own, sql, peers, client: Arc::new(client), binding })
+        Ok(Self { texts, own, sql, api, peers, client: Arc::new(client), binding })
     }
 }
 
@@ -327,6 +330,24 @@ impl Tls {
             Box::new(TlsStream::from(stream)),
             Handshake { binding: credentials.binding.clone(), identity },
         ))
+    }
+
+    /// Performs the handshake on the API port. Returns the client's certificate if one is required.
+    pub async fn accept_caller(
+        self: &Arc<Self>,
+        stream: AnyStream,
+    ) -> Fallible<(AnyStream, Option<Verified>)> {
+        let generation = self.generation.load(Ordering::Acquire);
+        let stream = TlsAcceptor::from(Arc::clone(&self.current().api))
+            .accept(stream)
+            .await
+            .map_err(explained)?;
+        let caller = self
+            .files
+            .client_auth
+            .then(|| self.verified(stream.get_ref().1, generation))
+            .transpose()?;
+        Ok((Box::new(TlsStream::from(stream)), caller))
     }
 
     /// Performs the handshake on the peer port.

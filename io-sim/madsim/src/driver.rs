@@ -85,6 +85,7 @@ fn perform(world: &Rc<World>, machine: &Rc<Machine>, life: &Rc<Life>, effect: Ef
         Effect::AnswerOperator { token, event } => {
             machine.answers.borrow_mut().insert(token, event);
         }
+        Effect::AnswerApi(..) => {} // no client of this world uses the API
         Effect::ServiceChanged(serving) => {
             world.note(format_args!("{id} serving={serving}"));
             machine.serving.set(serving);

@@ -257,7 +257,7 @@ impl World {
         let session = SessionId(self.next_session.get());
         let connection = Rc::new(Connection::new(node, session, machine.lives.get()));
         machine.connections.borrow_mut().insert(session, Rc::clone(&connection));
-        machine.tell(Input::ClientConnected { session });
+        machine.tell(Input::ClientConnected { session, origin: Default::default() });
         Some(connection)
     }
 

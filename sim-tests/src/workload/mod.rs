@@ -1,6 +1,7 @@
 //! Workloads: the transactions that simulated clients run.
 
 pub mod analytics;
+pub mod api;
 pub mod backups;
 pub mod bank;
 pub mod bulk;

@@ -76,6 +76,7 @@ async fn node(number: u32, host: &'static str, seed: u64) -> turmoil::Result {
         sql: Simulated.listen(&format!("0.0.0.0:{SQL_PORT}")).await?,
         peer: Some(Simulated.listen(&format!("0.0.0.0:{PEER_PORT}")).await?),
         http: None,
+        api: None,
     };
     let config = CoreConfig {
         peer_addr: format!("{host}:{PEER_PORT}"),

@@ -11,11 +11,13 @@ use super::super::shared::Shared;
 use super::compact::Compact;
 use super::drain::{Drain, DrainProgress};
 use super::init::{Init, InitProgress, Initialised};
+use super::layout::{ClusterLayout, GetLayout, GetPulse, Pulse};
 use super::merge::MergeShards;
 use super::salvage::{Salvage, TakeInventory};
 use super::split::SplitShard;
 use super::status::{ClusterStatus, GetStatus};
 use super::{CancelRemoval, Finalize, RemovalProgress, RemoveNode, ReserveNumber, SetFactor};
+use crate::api::message::Clearance;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::format::ClusterVersion;
 use crate::base::id::{NodeId, Token};
@@ -142,6 +144,12 @@ operator_calls! {
     SplitShard => NoProgress, Split;
     /// `shardforge shard merge`: replaces two shards by one.
     MergeShards => NoProgress, Merge;
+    /// The heartbeat of the API. Not available on the peer port.
+    #[serde(skip)]
+    GetPulse => NoProgress, Pulse;
+    /// The topology and the shard map of the API. Not available on the peer port.
+    #[serde(skip)]
+    GetLayout => NoProgress, Box<ClusterLayout>;
     /// Stops the node after SIGTERM. Not available over the network.
     #[serde(skip)]
     Drain => DrainProgress, ();
@@ -154,6 +162,18 @@ operator_calls! {
     /// `shardforge recover apply`: changes its data directory. Not available over the network.
     #[serde(skip)]
     Salvage => NoProgress, ();
+}
+
+impl OperatorRequest {
+    /// Returns what a caller of the API needs for this call. `None` if it needs no login.
+    pub fn clearance(&self) -> Option<Clearance> {
+        match self {
+            Self::GetPulse(_) => None,
+            Self::GetLayout(_) => Some(Clearance::Any),
+            Self::GetStatus(_) => Some(Clearance::Monitor),
+            _ => Some(Clearance::Superuser), // the others change the cluster
+        }
+    }
 }
 
 /// Returns the events of one call to its caller.

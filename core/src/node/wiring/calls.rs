@@ -23,7 +23,7 @@ use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::Span;
 use crate::base::time::Mono;
 use crate::node::closing;
-use crate::node::effect::Effect;
+use crate::node::effect::{Counted, Effect, LogLevel};
 use crate::node::membership::Peer;
 use crate::node::moves;
 use crate::node::{boot, scrub};
@@ -319,6 +319,17 @@ impl NodeServices for NodeCalls {
     fn audit(&self, record: AuditRecord) {
         if let Some(shared) = self.0.upgrade() {
             shared.outbox.push(Effect::Audit(Box::new(record)));
+        }
+    }
+
+    fn login_failed(&self, record: Option<AuditRecord>) {
+        let Some(shared) = self.0.upgrade() else { return };
+        shared.outbox.push(Effect::Count(Counted::FailedLogin));
+        if let Some(record) = record {
+            let AuditRecord { user, place, detail, .. } = &record;
+            shared
+                .log(LogLevel::Warn, format!("client {place} refused: {detail} for user {user:?}"));
+            self.audit(record);
         }
     }
 

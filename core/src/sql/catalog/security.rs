@@ -24,7 +24,7 @@ pub(crate) const READ_ALL_STATS: u32 = 3375;
 pub(crate) const SIGNAL_BACKEND: u32 = 4200;
 pub(super) const READ_ALL_DATA: u32 = 6181;
 pub(super) const WRITE_ALL_DATA: u32 = 6182;
-const MONITOR: u32 = 3373;
+pub(crate) const MONITOR: u32 = 3373;
 
 /// Roles that every cluster has. They are not stored.
 const PREDEFINED_ROLES: &[(u32, &str)] = &[

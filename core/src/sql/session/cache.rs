@@ -1,4 +1,5 @@
 //! Plan cache for the simple query protocol. Its key is the statement's text without the literals.
+//! Calls of the API use it too, because their sessions end too soon to keep a plan.
 //!
 //! All sessions of a node share the cache. An entry belongs to one database and search path, and its plan to one
 //! version of the catalog (`Planned`).
@@ -7,7 +8,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::extended::RESULT_CHANGED;
-use super::prepared::Prepared;
+use super::prepared::{Prepared, Work};
 use super::run::Request;
 use super::session::Session;
 use crate::base::error::SqlError;
@@ -15,7 +16,7 @@ use crate::base::map::FixedMap;
 use crate::row::datum::Datum;
 use crate::row::numeric::Numeric;
 use crate::row::types::DataType;
-use crate::sql::parse::ast::Runner;
+use crate::sql::parse::ast::{Runner, Statement};
 use crate::sql::parse::{self, NormalizedText, TextLiteral, TextLiteralKind};
 
 /// A statement with a larger plan is not cached.
@@ -125,6 +126,35 @@ impl Session {
         );
     }
 
+    /// Prepares a statement of the API, or takes it from the cache.
+    pub(super) async fn prepare_for_call(&mut self, sql: &str) -> Result<Rc<Prepared>, SqlError> {
+        let is_shared = self.transactions.open.as_ref().is_none_or(|open| !open.has_own_catalog());
+        let (database, path, version) =
+            (self.database.oid, self.search_path(), self.last_catalog().version());
+        // The types of parameters and the names of columns belong to one catalog.
+        let key = format!("\0{database} {} {version} {sql}", self.role().oid);
+        if let Some(entry) = self.instance.plans.borrow().entries.get(&key)
+            && let Some(prepared) =
+                entry.prepared.as_ref().filter(|_| is_shared && entry.path == path)
+        {
+            return Ok(Rc::clone(prepared));
+        }
+        let prepared = Rc::new(self.prepare(sql, &[]).await?);
+        prepared.statement.as_deref().map_or(Ok(()), check_for_call)?;
+        if let Work::Planned(plan) = &prepared.work
+            && plan.borrow().as_ref().is_some_and(|plan| plan.catalog_version == version)
+            && prepared.size_bytes() <= PLAN_BYTES_MAX
+        {
+            let entry = Entry { database, path, prepared: Some(Rc::clone(&prepared)) };
+            self.instance.plans.borrow_mut().put(
+                key,
+                entry,
+                self.services.server.borrow().plans_max,
+            );
+        }
+        Ok(prepared)
+    }
+
     fn prepare_normalized(&self, sql: &str, text: &NormalizedText) -> Option<Rc<Prepared>> {
         let parsed = parse::parse_one(text.statement()).ok().flatten()?;
         let statement = Rc::new(parsed.statement);
@@ -147,6 +177,22 @@ impl Session {
         prepared.keep_plan(plan);
         Some(Rc::new(prepared))
     }
+}
+
+/// Refuses the statements that would break the transaction of a call, or that need a connection.
+fn check_for_call(statement: &Statement) -> Result<(), SqlError> {
+    let hint = match statement {
+        Statement::Begin { .. }
+        | Statement::Commit { .. }
+        | Statement::Rollback { .. }
+        | Statement::PrepareTransaction(_) => {
+            "Send a batch, or use the calls that begin and end a transaction."
+        }
+        Statement::Copy(_) | Statement::Listen(_) => "Use a PostgreSQL connection.",
+        _ => return Ok(()),
+    };
+    Err(SqlError::unsupported(format!("{} in a call of the API", statement.properties().tag))
+        .hint(hint))
 }
 
 fn type_of(kind: TextLiteralKind) -> Option<DataType> {

@@ -94,13 +94,18 @@ impl Session {
             return Err(SqlError::new(sqlstate::DUPLICATE_PREPARED_STATEMENT, message));
         }
         self.begin_running(&sql);
-        let prepared = self.prepare(&sql, &types).await?;
-        self.add_prepared(name, prepared, false)?;
+        if self.is_of_call {
+            let prepared = Box::pin(self.prepare_for_call(&sql)).await?;
+            self.statements.insert(name, prepared);
+        } else {
+            let prepared = self.prepare(&sql, &types).await?;
+            self.add_prepared(name, prepared, false)?;
+        }
         self.replies.push(ClientReply::ParseComplete);
         Ok(())
     }
 
-    async fn prepare(&mut self, sql: &str, types: &[u32]) -> Result<Prepared, SqlError> {
+    pub(super) async fn prepare(&mut self, sql: &str, types: &[u32]) -> Result<Prepared, SqlError> {
         let text: Rc<str> = Rc::from(sql);
         let Some(parsed) = self.parsed(sql, parse::parse_one).await? else {
             let work = Work::Empty;

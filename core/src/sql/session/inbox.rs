@@ -74,7 +74,7 @@ impl SessionHandle {
         self.0.bytes.get() < BYTES_WANTED
     }
 
-    pub(super) fn cancel(&self) {
+    pub(crate) fn cancel(&self) {
         if self.0.running.get() {
             self.0.cancelled.set(true);
             self.0.wake();

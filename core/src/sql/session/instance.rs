@@ -7,11 +7,12 @@ use std::rc::Rc;
 
 use super::cache::PlanCache;
 use super::inbox::{Inbox, SessionHandle};
+use super::login::{Identified, Logins};
 use super::ports::ReplySink;
 use super::session::Session;
+use crate::auth::origin::ClientOrigin;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::NodeId;
-use crate::base::id::SessionId;
 use crate::base::limit;
 use crate::sql::execute::analyze::keep_statistics;
 use crate::sql::protocol::ClientRequest;
@@ -35,9 +36,18 @@ pub(crate) fn is_process_of(process: u32, node: NodeId) -> bool {
 pub struct Instance {
     pub(crate) services: Rc<Services>,
     pub(super) plans: RefCell<PlanCache>,
+    pub(super) logins: Logins,
     refusal: watch::Sender<Option<SqlError>>,
     connected: RefCell<BTreeMap<u32, Connected>>,
     next_process: Cell<u32>,
+}
+
+/// How a client reaches its session.
+pub(crate) enum Entrance {
+    /// By PostgreSQL's protocol. The client has yet to log in.
+    Connection(ClientOrigin),
+    /// By a call of the API.
+    Call(Identified),
 }
 
 /// A connected session that can be cancelled.
@@ -65,6 +75,7 @@ impl Instance {
         Rc::new(Self {
             services: Rc::new(Services::new(config, source, clock)),
             plans: RefCell::default(),
+            logins: Logins::new(),
             refusal: watch::channel(Some(starting)).0,
             connected: RefCell::default(),
             next_process: Cell::new(1),
@@ -94,14 +105,14 @@ impl Instance {
     }
 
     /// Creates the session of a new client. Returns its handle and its task.
-    pub fn connect(
+    pub(crate) fn connect(
         self: &Rc<Self>,
-        id: SessionId,
+        entrance: Entrance,
         sink: Rc<dyn ReplySink>,
     ) -> (SessionHandle, impl Future<Output = ()> + 'static) {
         let handle = SessionHandle(Rc::new(Inbox::default()));
-        let session = Session::new(Rc::clone(self), id, handle.clone(), sink);
-        (handle, session.run())
+        let session = Session::new(Rc::clone(self), handle.clone(), sink);
+        (handle, session.run(Box::new(entrance)))
     }
 
     /// Interrupts a session of this node. Does nothing if the proof is wrong.

@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use super::instance::Instance;
 use super::session::Session;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::snapshot::Catalog;
@@ -69,13 +70,16 @@ impl Session {
 
     /// Checks that the session may use the roles of [`Self::last_catalog`] without a majority. Fails with 57P03 otherwise.
     pub(super) async fn accept_stale_roles(&self) -> Result<(), SqlError> {
-        let stale = self.stale_catalog().await.filter(|_| self.default_modes().allows_stale);
+        let stale =
+            self.instance.stale_catalog().await.filter(|_| self.default_modes().allows_stale);
         match stale.is_some_and(|stale| stale.version() <= self.last_catalog().version()) {
             true => Ok(()),
             false => Err(no_majority()),
         }
     }
+}
 
+impl Instance {
     /// Returns the catalog for a login without a majority, if this node has a recent state. A password may have been
     /// changed since.
     pub(super) async fn stale_catalog(&self) -> Option<Rc<Catalog>> {

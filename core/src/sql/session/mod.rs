@@ -12,6 +12,7 @@ mod declared;
 mod extended;
 mod inbox;
 pub mod instance;
+pub(crate) mod login;
 pub(crate) mod majority;
 mod memory;
 mod modes;

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use super::inbox::{Inbox, SessionHandle, Signal};
-use super::instance::Instance;
+use super::instance::{Entrance, Instance};
 use super::notify::too_slow;
 use super::ports::ReplySink;
 use super::prepared::{Portal, Prepared};
@@ -16,7 +16,6 @@ use super::replies::Replies;
 use super::transaction::{Block, Transactions};
 use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::SessionId;
 use crate::base::time::Mono;
 use crate::row::eval::SessionInfo;
 use crate::sql::catalog::descriptor::DatabaseDescriptor;
@@ -71,8 +70,8 @@ impl Expiry {
 pub(crate) struct Session {
     pub(super) instance: Rc<Instance>,
     pub(super) services: Rc<Services>,
-    #[expect(dead_code, reason = "pg_stat_activity shows the process number instead")]
-    pub(super) id: SessionId,
+    /// Whether the session belongs to the API. Statements of the caller then arrive only with Parse.
+    pub(super) is_of_call: bool,
     pub(super) handle: SessionHandle,
     pub(super) inbox: Rc<Inbox>,
     pub(super) replies: Replies,
@@ -102,7 +101,6 @@ pub(crate) struct Session {
 impl Session {
     pub(super) fn new(
         instance: Rc<Instance>,
-        id: SessionId,
         handle: SessionHandle,
         sink: Rc<dyn ReplySink>,
     ) -> Self {
@@ -117,7 +115,7 @@ impl Session {
         Self {
             services: Rc::clone(&instance.services),
             instance,
-            id,
+            is_of_call: false,
             handle,
             inbox,
             replies: Replies::new(sink),
@@ -143,9 +141,9 @@ impl Session {
     }
 
     /// Runs the session until it ends.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, entrance: Box<Entrance>) {
         let (services, sink) = (Rc::clone(&self.services), self.replies.sink());
-        let served = services.contained(pin!(self.start_and_serve())).await;
+        let served = services.contained(pin!(self.start_and_serve(entrance))).await;
         let end = served.unwrap_or_else(|| {
             self.instance.plans.take();
             self.replies.recover(sink);
@@ -171,8 +169,8 @@ impl Session {
         self.replies.close();
     }
 
-    async fn start_and_serve(&mut self) -> End {
-        if let Err(end) = self.start_up().await {
+    async fn start_and_serve(&mut self, entrance: Box<Entrance>) -> End {
+        if let Err(end) = self.start_up(*entrance).await {
             return end;
         }
         loop {
@@ -315,9 +313,9 @@ impl Session {
                 Ok(())
             }
             ClientRequest::Terminate => Err(End::Quietly),
-            ClientRequest::Startup { .. } | ClientRequest::Authenticated => {
-                Err(violation("unexpected start-up message"))
-            }
+            ClientRequest::Startup { .. }
+            | ClientRequest::Authenticated
+            | ClientRequest::AuthenticationFailed => Err(violation("unexpected start-up message")),
             ClientRequest::Cancel { .. } => Err(End::Quietly),
             ClientRequest::ProtocolViolation(what) => Err(violation(&what)),
         }

@@ -1,35 +1,35 @@
 //! Start of a session: authentication, and the messages before the first query.
 
-use std::pin::pin;
 use std::rc::Rc;
 
-use futures_util::future::{Either, select};
+use futures_util::FutureExt;
 
 use super::inbox::Signal;
+use super::instance::Entrance;
+use super::login::{LoginAttempt, LoginCatalog};
 use super::majority::no_majority;
 use super::session::{End, Flow, Session, violation};
+use crate::auth::origin::ClientOrigin;
 use crate::auth::principal::Principal;
-use crate::auth::{privilege, scram};
+use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::{Authority, Operation};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::protocol::{ClientReply, ClientRequest, ScramVerifier};
-use crate::sql::statement::settings::role::authorize_change;
-use crate::sql::statement::wire::moment_micros;
 
 impl Session {
     /// Runs the start-up from the first message to the first ReadyForQuery.
-    pub(super) async fn start_up(&mut self) -> Flow {
+    pub(super) async fn start_up(&mut self, entrance: Entrance) -> Flow {
         let deadline = self.services.clock.now().mono + self.services.server.borrow().login_timeout;
         let clock = self.services.clock.clone();
-        match clock.timeout_at(deadline, self.admit()).await {
+        match clock.timeout_at(deadline, self.admit(&entrance)).await {
             Ok(admitted) => admitted?,
             Err(_) => return Err(End::Quietly), // as PostgreSQL: no word to a silent client
         }
         self.greet()
     }
 
-    async fn admit(&mut self) -> Flow {
+    async fn admit(&mut self, entrance: &Entrance) -> Flow {
         let (user, database, parameters) = match self.first_message().await? {
             ClientRequest::Startup { user, database, parameters } => (user, database, parameters),
             ClientRequest::ProtocolViolation(what) => return Err(violation(&what)),
@@ -37,18 +37,23 @@ impl Session {
             _ => return Err(violation("expected a start-up message")),
         };
         let login = (user, database, parameters);
-        let refusal = match self.newest_catalog().await {
-            Ok(catalog) => return self.log_in(&catalog, login).await,
-            Err(refusal) if refusal == no_majority() => refusal,
-            Err(error) => return Err(End::Fatal(error)),
+        let state = match entrance {
+            Entrance::Connection(_) => self.instance.login_catalog().await,
+            // The node may have begun to drain since the login of the call.
+            Entrance::Call(caller) => {
+                let refusal =
+                    self.instance.refusal().now_or_never().filter(|why| *why != no_majority());
+                refusal.map_or_else(|| Ok(caller.state.clone()), Err)
+            }
         };
-        let Some(catalog) = self.stale_catalog().await else { return Err(End::Fatal(refusal)) };
+        let LoginCatalog { catalog, is_stale } = state.map_err(End::Fatal)?;
         // The level may come from the defaults of the role. An error of a stale catalog may be wrong, so the client tries elsewhere.
-        match self.log_in(&catalog, login).await {
-            Ok(()) if !self.default_modes().allows_stale => Err(End::Fatal(refusal)),
+        match self.log_in(&catalog, entrance, login).await {
+            current if !is_stale => current,
+            Ok(()) if !self.default_modes().allows_stale => Err(End::Fatal(no_majority())),
             Err(End::Fatal(error)) => {
                 self.audit_error(&error);
-                Err(End::Fatal(refusal))
+                Err(End::Fatal(no_majority()))
             }
             other => other,
         }
@@ -57,9 +62,15 @@ impl Session {
     async fn log_in(
         &mut self,
         catalog: &Catalog,
+        entrance: &Entrance,
         (user, database, parameters): (String, String, Vec<(String, String)>),
     ) -> Flow {
-        self.authenticate(catalog, &user).await?;
+        self.is_of_call = matches!(entrance, Entrance::Call(_));
+        let principal = match entrance {
+            Entrance::Connection(origin) => self.authenticate(catalog, origin, &user).await?,
+            Entrance::Call(caller) => Rc::clone(&caller.principal),
+        };
+        self.become_user(principal);
         let database = if database.is_empty() { user } else { database };
         let Some(found) = catalog.database(&database) else {
             let message = format!("database \"{database}\" does not exist");
@@ -78,15 +89,6 @@ impl Session {
         self.apply_parameters(&parameters, catalog).map_err(End::Fatal)
     }
 
-    /// Returns the current catalog, unless the node refuses clients now or begins to do so during the wait.
-    async fn newest_catalog(&self) -> Result<Rc<Catalog>, SqlError> {
-        let newest = self.services.catalog.refresh(&self.services.source);
-        match select(pin!(self.instance.refusal()), pin!(newest)).await {
-            Either::Left((refusal, _)) => Err(refusal),
-            Either::Right((catalog, _)) => Ok(catalog?),
-        }
-    }
-
     async fn first_message(&mut self) -> Result<ClientRequest, End> {
         self.replies.flush();
         let inbox = Rc::clone(&self.inbox);
@@ -95,52 +97,39 @@ impl Session {
         })
     }
 
-    async fn authenticate(&mut self, catalog: &Catalog, user: &str) -> Flow {
-        let known = catalog.principal(user).filter(|principal| principal.login).cloned();
-        if self.services.config.insecure {
-            self.replies.push(ClientReply::AuthenticationOk);
-            return match known {
-                Some(principal) => self.become_user(principal),
-                None => Err(End::Fatal(no_such_role(catalog, user))),
-            };
-        }
-        let verifier = known
-            .as_ref()
-            .filter(|role| {
-                role.options
-                    .valid_until
-                    .is_none_or(|end| moment_micros(self.services.clock.now().wall) < end)
-            })
-            .and_then(|principal| principal.verifier.clone());
-        let verifier =
-            verifier.unwrap_or_else(|| scram::mock(self.services.config.cluster_secret, user));
-        self.replies.push(ClientReply::AuthenticationScram(ScramVerifier {
-            salt: verifier.salt,
-            iterations: verifier.iterations,
-            stored_key: verifier.stored_key,
-            server_key: verifier.server_key,
-        }));
-        match (self.first_message().await?, known) {
-            (ClientRequest::Authenticated, Some(principal)) => {
-                self.replies.push(ClientReply::AuthenticationOk);
-                self.become_user(principal)
-            }
-            (ClientRequest::ProtocolViolation(what), _) => Err(violation(&what)),
-            (ClientRequest::Terminate, _) => Err(End::Quietly),
-            _ => {
-                let message = format!("password authentication failed for user \"{user}\"");
-                Err(End::Fatal(SqlError::new(sqlstate::INVALID_PASSWORD, message)))
+    async fn authenticate(
+        &mut self,
+        catalog: &Catalog,
+        origin: &ClientOrigin,
+        user: &str,
+    ) -> Result<Rc<Principal>, End> {
+        let instance = Rc::clone(&self.instance);
+        let attempt = LoginAttempt { instance: &instance, catalog, origin, user };
+        if let Some(verifier) = attempt.challenge().map_err(End::Fatal)? {
+            self.replies.push(ClientReply::AuthenticationScram(ScramVerifier {
+                salt: verifier.salt,
+                iterations: verifier.iterations,
+                stored_key: verifier.stored_key,
+                server_key: verifier.server_key,
+            }));
+            match self.first_message().await? {
+                ClientRequest::ProtocolViolation(what) => return Err(violation(&what)),
+                ClientRequest::Terminate => return Err(End::Quietly),
+                other => {
+                    attempt.judge(other == ClientRequest::Authenticated).map_err(End::Fatal)?
+                }
             }
         }
+        self.replies.push(ClientReply::AuthenticationOk);
+        attempt.principal().inspect(|_| attempt.record("")).map_err(End::Fatal)
     }
 
-    fn become_user(&mut self, principal: Rc<Principal>) -> Flow {
+    fn become_user(&mut self, principal: Rc<Principal>) {
         self.settings = crate::sql::statement::settings::Settings::new(&principal.name);
 
         self.settings.use_server(&self.services.server);
         self.settings.freeze_initial();
         self.user = principal;
-        Ok(())
     }
 
     fn apply_parameters(
@@ -156,10 +145,7 @@ impl Session {
                 "replication" => return Err(SqlError::unsupported("replication protocol")),
                 // The protocol requires that unknown protocol extensions are ignored.
                 name if name.starts_with("_pq_.") => {}
-                name => {
-                    authorize_change(name, authority)?;
-                    self.settings.start_up(name, value)?
-                }
+                name => self.settings.start_up_by(name, value, authority)?,
             }
         }
         Ok(())
@@ -229,12 +215,4 @@ impl Session {
             .or_else(|| self.services.catalog.newest())
             .unwrap_or_default()
     }
-}
-
-fn no_such_role(catalog: &Catalog, user: &str) -> SqlError {
-    let what = match catalog.principal(user) {
-        Some(_) => "is not permitted to log in",
-        None => "does not exist",
-    };
-    SqlError::new(sqlstate::INVALID_AUTHORIZATION, format!("role \"{user}\" {what}"))
 }

@@ -41,6 +41,8 @@ pub struct ServerSettings {
     pub keys: Vec<ConfiguredKey>,
     /// Time for a client to log in.
     pub login_timeout: Duration,
+    /// A transaction, cursor or stream of the API ends if its caller is idle for this time.
+    pub api_idle_timeout: Duration,
     /// Most sessions that have logged in.
     pub sessions_max: usize,
     /// Most transactions of the cluster that wait for COMMIT PREPARED.
@@ -62,6 +64,7 @@ impl Default for ServerSettings {
             sessions_max: 1_000,
             prepared_transactions_max: 0,
             login_timeout: Duration::from_secs(10),
+            api_idle_timeout: Duration::from_secs(30),
             keys: Vec::new(),
             allows_stale: false,
             staleness_max: Duration::from_mins(5),
@@ -89,6 +92,8 @@ pub trait NodeServices {
 
     /// Appends a record to the audit log.
     fn audit(&self, record: AuditRecord);
+    /// Counts a failed login. If it has a record, it is also logged and audited.
+    fn login_failed(&self, record: Option<AuditRecord>);
     /// Whether changes of the catalog must wait, because too many of their records are not written yet.
     fn has_audit_backlog(&self) -> bool;
     /// Starts a request on another thread at once. The future returns its reply.

@@ -14,6 +14,7 @@ use super::activity::Activity;
 use super::column_cache::ColumnCache;
 use super::file_space::FileSpace;
 use super::server::{AnalyticSettings, NodeServices, ServerSettings};
+use crate::auth::origin::TlsRule;
 use crate::base::border::{self, PanicSite};
 use crate::base::buggify::Faults;
 use crate::base::error::{SqlError, sqlstate};
@@ -41,6 +42,8 @@ pub struct InstanceConfig {
     pub incarnation: Incarnation,
     /// Whether clients are accepted without authentication.
     pub insecure: bool,
+    /// The clients that must use TLS.
+    pub tls_rule: TlsRule,
     /// Seed for cancel keys, mock verifiers and `random()`.
     pub seed: u64,
     /// Planted bugs, for tests of the tests.

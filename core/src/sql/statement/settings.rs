@@ -170,9 +170,7 @@ impl Settings {
                 let message = format!("-c {pair} requires a value");
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
             };
-            let name = name.replace('-', "_");
-            role::authorize_change(&name, authority)?;
-            self.start_up(&name, value)?;
+            self.start_up_by(&name.replace('-', "_"), value, authority)?;
         }
         Ok(())
     }

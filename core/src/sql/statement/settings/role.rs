@@ -52,6 +52,22 @@ impl Settings {
         self.store_roles(&SessionRoles::of(login), Scope::Session);
     }
 
+    /// Applies a parameter that a client has sent at its start-up. Fails with 42501 if its role may not.
+    pub(crate) fn start_up_by(
+        &mut self,
+        name: &str,
+        value: &str,
+        authority: Authority<'_>,
+    ) -> Result<(), SqlError> {
+        if name.eq_ignore_ascii_case("role") {
+            self.set_role((name, Some(value)), authority.catalog, Scope::Session, false)?;
+            self.freeze_initial();
+            return Ok(());
+        }
+        authorize_change(name, authority)?;
+        self.start_up(name, value)
+    }
+
     pub(super) fn store_roles(&mut self, roles: &SessionRoles, scope: Scope) {
         let role =
             if roles.current.oid == roles.session.oid { "none" } else { &roles.current.name };
@@ -78,6 +94,11 @@ impl Settings {
     ) -> Result<(), SqlError> {
         let (mut roles, is_session) = (self.roles().clone(), !name.eq_ignore_ascii_case("role"));
         roles.current = Rc::clone(if is_session { &roles.login } else { &roles.session });
+        // RESET ROLE returns to the role of the start-up.
+        let initial = Rc::clone(&self.initial);
+        let value = value.or_else(|| {
+            (!is_session && roles.session.oid == roles.login.oid).then(|| initial.of("role"))
+        });
         if let Some(value) = value.filter(|value| *value != "none") {
             let Some(wanted) = catalog.present().principal(value) else {
                 let message = format!("role \"{value}\" does not exist");

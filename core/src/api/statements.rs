@@ -1,0 +1,232 @@
+//! Sends the statements of a call to a session and collects the replies, with cancellation and flow control.
+
+use std::future::poll_fn;
+use std::mem::take;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::call::RunningCall;
+use super::dialogue::Dialogue;
+use super::message::{ApiEvent, ApiResult, ApiStatement};
+use super::server::cancelled;
+use crate::base::error::{SqlError, sqlstate};
+use crate::base::time::Mono;
+use crate::sql::protocol::{ClientReply, ClientRequest};
+
+/// The results of a call that is not streamed.
+const RESULT_BYTES_MAX: usize = 16 << 20;
+/// A stream sends a part when it has this size.
+const PART_BYTES: usize = 64 << 10;
+/// A stream waits while the shell has so many of its events.
+const UNCONFIRMED_MAX: usize = 4;
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+/// A session ignores a cancel request between two messages, so it is repeated.
+const CANCEL_EVERY: Duration = Duration::from_millis(5);
+
+/// The result of a portal, and whether it may have more rows.
+pub(super) type Fetched = (ApiResult, bool);
+
+impl RunningCall<'_> {
+    /// Opens a session with the options of the call.
+    pub(super) async fn open(&mut self) -> Result<Dialogue, SqlError> {
+        let dialogue = Dialogue::open(self.instance, self.caller.clone());
+        let database = Some(self.options.database.as_str()).filter(|name| !name.is_empty());
+        dialogue.send([ClientRequest::Startup {
+            user: self.caller.principal.name.clone(),
+            database: database.unwrap_or("postgres").to_owned(),
+            parameters: self.options.settings.clone(),
+        }]);
+        self.collect(&dialogue).await?;
+        Ok(dialogue)
+    }
+
+    /// Runs a statement that begins or ends a transaction. Returns its tag.
+    pub(super) async fn command(
+        &mut self,
+        dialogue: &Dialogue,
+        sql: &str,
+    ) -> Result<String, SqlError> {
+        self.check_stop()?;
+        dialogue.send([ClientRequest::Query(sql.to_owned())]);
+        Ok(self.collect(dialogue).await?.0.tag)
+    }
+
+    /// Runs each statement with each of its sets of parameters.
+    pub(super) async fn run_all(
+        &mut self,
+        dialogue: &Dialogue,
+        statements: &[ApiStatement],
+    ) -> Result<Vec<ApiResult>, SqlError> {
+        let mut results = Vec::new();
+        for statement in statements {
+            for (number, values) in statement.parameter_sets.iter().enumerate() {
+                let sql = (number == 0).then_some(statement.sql.as_str());
+                results.push(self.start_portal(dialogue, (sql, values), ("", 0)).await?.0);
+                // Many short statements would keep other clients waiting.
+                if results.len().is_multiple_of(8) {
+                    self.instance.services.clock.pause().await;
+                }
+            }
+        }
+        self.instance.services.clock.resume_foreground();
+        Ok(results)
+    }
+
+    /// Creates a portal and runs it. Without a text it uses the statement of the last portal.
+    pub(super) async fn start_portal(
+        &mut self,
+        dialogue: &Dialogue,
+        (sql, values): (Option<&str>, &[Option<Bytes>]),
+        (portal, rows_max): (&str, u32),
+    ) -> Result<Fetched, SqlError> {
+        self.check_stop()?;
+        let parse = |sql: &str| ClientRequest::Parse {
+            name: String::new(),
+            sql: sql.to_owned(),
+            parameter_types: Vec::new(),
+        };
+        dialogue.send(sql.map(parse).into_iter().chain([ClientRequest::Bind {
+            portal: portal.to_owned(),
+            statement: String::new(),
+            parameter_formats: Vec::new(),
+            parameters: values.to_vec(),
+            result_formats: Vec::new(),
+        }]));
+        self.run_portal(dialogue, portal, rows_max).await
+    }
+
+    pub(super) async fn run_portal(
+        &mut self,
+        dialogue: &Dialogue,
+        portal: &str,
+        rows_max: u32,
+    ) -> Result<Fetched, SqlError> {
+        let execute = ClientRequest::Execute { portal: portal.to_owned(), rows_max };
+        dialogue.send([
+            ClientRequest::DescribePortal(portal.to_owned()),
+            execute,
+            ClientRequest::Sync,
+        ]);
+        self.collect(dialogue).await
+    }
+
+    pub(super) async fn close_portal(
+        &mut self,
+        dialogue: &Dialogue,
+        portal: &str,
+    ) -> Result<(), SqlError> {
+        dialogue.send([ClientRequest::ClosePortal(portal.to_owned()), ClientRequest::Sync]);
+        self.collect(dialogue).await.map(drop)
+    }
+
+    /// Fails if the call was cancelled, or its time is over.
+    fn check_stop(&self) -> Result<(), SqlError> {
+        if self.deadline <= self.instance.services.clock.now().mono {
+            self.control.stop.borrow_mut().get_or_insert_with(|| cancelled("statement timeout"));
+        }
+        self.control.stop.borrow().clone().map_or(Ok(()), Err)
+    }
+
+    /// Takes the replies up to ReadyForQuery. A cancelled statement that succeeds anyway is a success, because it may have committed.
+    async fn collect(&mut self, dialogue: &Dialogue) -> Result<Fetched, SqlError> {
+        let (mut result, mut has_more, mut failure) = (ApiResult::default(), false, None);
+        loop {
+            let Some(reply) = self.next_reply(dialogue).await else {
+                return Err(SqlError::new(
+                    sqlstate::ADMIN_SHUTDOWN,
+                    "the session of the transaction has ended",
+                ));
+            };
+            self.bytes += match &reply {
+                ClientReply::RowDescription(columns) => 128 * columns.len(),
+                ClientReply::Notice(_, notice) => 256 + notice.size_bytes(),
+                ClientReply::DataRows(_) | ClientReply::CommandComplete(_) => reply.size_bytes(),
+                _ => 0, // not kept
+            };
+            match reply {
+                ClientReply::BackendKeyData { process, .. } => dialogue.process.set(process),
+                ClientReply::RowDescription(columns) => result.columns = columns.to_vec(),
+                ClientReply::DataRows(rows) => {
+                    self.rows += rows.ends.len() as u64;
+                    result.rows.push(rows);
+                }
+                ClientReply::Notice(severity, notice) => result.notices.push((severity, notice)),
+                ClientReply::CommandComplete(tag) => result.tag = tag,
+                ClientReply::PortalSuspended => has_more = true,
+                ClientReply::Error(error) if error.state == sqlstate::QUERY_CANCELED => {
+                    failure = self.check_stop().err().or(Some(error));
+                }
+                ClientReply::Error(error) => failure = Some(error),
+                ClientReply::Fatal(error) => return Err(error),
+                ClientReply::ReadyForQuery(_) => {
+                    self.has_failed_block |= failure.is_some();
+                    return failure.map_or(Ok((result, has_more)), Err);
+                }
+                _ => {} // confirmations and settings
+            }
+            self.limit(&mut result);
+        }
+    }
+
+    /// Sends a part of a stream if it is large enough. Stops another call if its results are too large.
+    fn limit(&mut self, result: &mut ApiResult) {
+        if self.is_streamed && PART_BYTES <= self.bytes {
+            let (columns, rows, notices) =
+                (result.columns.clone(), take(&mut result.rows), take(&mut result.notices));
+            self.emit(ApiEvent::Part(ApiResult { columns, rows, tag: String::new(), notices }));
+            (self.bytes, self.has_sent_rows) = (0, true);
+        } else if RESULT_BYTES_MAX < self.bytes {
+            let error =
+                SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "the result is larger than 16 MiB");
+            self.control.interrupt(error.hint("Request a stream."));
+        }
+    }
+
+    fn emit(&mut self, event: ApiEvent) {
+        self.control.unconfirmed.update(|count| count + 1);
+        self.emitted = self.instance.services.clock.now().mono;
+        (self.server.emit)(self.token, event);
+    }
+
+    /// Waits for a reply, and for a slow caller. Returns `None` if the session has ended.
+    async fn next_reply(&mut self, dialogue: &Dialogue) -> Option<ClientReply> {
+        let (services, control) = (&self.instance.services, self.control);
+        let is_blocked = || UNCONFIRMED_MAX <= control.unconfirmed.get();
+        loop {
+            let (now, is_stopped, was_blocked) =
+                (services.clock.now().mono, self.check_stop().is_err(), is_blocked());
+            let due = match (self.is_streamed, was_blocked) {
+                _ if is_stopped => now + CANCEL_EVERY,
+                (true, true) => self.emitted + services.server.borrow().api_idle_timeout,
+                (true, false) => self.emitted + PROGRESS_EVERY,
+                (false, _) => Mono::MAX,
+            };
+            if is_stopped {
+                services.clock.urgently(|| dialogue.handle.cancel());
+            } else if due <= now {
+                match was_blocked {
+                    true => control.interrupt(cancelled("a caller that does not read")),
+                    false => self.emit(ApiEvent::Progress(now.since(self.began), self.rows)),
+                }
+                continue;
+            }
+            let next = poll_fn(|task| {
+                control.waker.register(task.waker());
+                match (control.stop.borrow().is_some(), is_blocked()) {
+                    state if state != (is_stopped, was_blocked) => Poll::Ready(None),
+                    (false, true) => Poll::Pending,
+                    _ => dialogue.poll_reply(task).map(Some),
+                }
+            });
+            let reply = match if is_stopped { due } else { due.min(self.deadline) } {
+                Mono::MAX => next.await,
+                until => services.clock.timeout_at(until, next).await.ok().flatten(),
+            };
+            if let Some(reply) = reply {
+                return reply;
+            }
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Passes calls from the thread of the API to the node, and their events back.
+//!
+//! The queues need no bounds of their own. Connections and their streams are limited, and the core stops a stream after a few
+//! unconfirmed events.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt};
+use prometheus_client::registry::Registry;
+use shardforge_core::api::message::{
+    ApiAnswer, ApiCall, ApiEvent, ApiRequest, CallOptions, Clearance, Ending,
+};
+use shardforge_core::auth::origin::ClientOrigin;
+use shardforge_core::auth::token::{Credential, TOKEN_SECONDS};
+use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::id::Token;
+use shardforge_core::base::limit;
+use shardforge_core::node::admin::{CallEvent, OperatorCall, OperatorEvent, OperatorRequest};
+use shardforge_core::node::input::Input;
+use shardforge_proto::api::request::{self, Checked};
+use shardforge_proto::api::result::{ValueStyle, result_sets};
+use shardforge_proto::v1;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+
+use super::link::Link;
+use crate::front::pgwire::Admission;
+
+/// The settings of the API port that the SQL port does not have.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ApiSettings {
+    /// The web pages that may call it, such as `https://shop.example`.
+    pub origins: Vec<String>,
+    /// The names under which it is reached without TLS, apart from `localhost` and addresses.
+    pub hosts: Vec<String>,
+    /// The level of gzip. `None` if responses are not compressed.
+    pub compression: Option<u32>,
+}
+
+/// Work for the node's thread.
+pub(crate) enum Errand {
+    Call(Token, Box<ApiRequest>, mpsc::UnboundedSender<ApiEvent>),
+    Operate(OperatorRequest, oneshot::Sender<mpsc::UnboundedReceiver<OperatorEvent>>),
+    Give(Input),
+}
+
+/// What all connections share.
+pub(crate) struct Gateway {
+    pub(super) settings: ApiSettings,
+    pub(super) admission: Admission,
+    pub(super) registry: Registry,
+    pub(super) serving: watch::Receiver<bool>,
+    /// Becomes true when the node begins to drain.
+    pub(super) stop: watch::Receiver<bool>,
+    /// One permit for each byte of the large requests that are being received.
+    pub(super) uploads: Semaphore,
+    errands: mpsc::UnboundedSender<Errand>,
+    tokens: AtomicU64,
+}
+
+impl Gateway {
+    pub(crate) fn new(
+        (settings, admission): (ApiSettings, Admission),
+        registry: Registry,
+        [serving, stop]: [watch::Receiver<bool>; 2],
+    ) -> (Arc<Self>, mpsc::UnboundedReceiver<Errand>) {
+        let (errands, inbox) = mpsc::unbounded_channel();
+        let uploads = Semaphore::new(32 * limit::CLIENT_MESSAGE_BYTES_MAX);
+        (
+            Arc::new(Self {
+                settings,
+                admission,
+                registry,
+                serving,
+                stop,
+                uploads,
+                errands,
+                tokens: AtomicU64::new(0),
+            }),
+            inbox,
+        )
+    }
+
+    /// Fails with 57P01 if the node takes no further calls.
+    fn begin(&self, errand: Errand) -> Result<(), SqlError> {
+        match !*self.stop.borrow() && self.errands.send(errand).is_ok() {
+            true => Ok(()),
+            false => {
+                Err(SqlError::new(sqlstate::ADMIN_SHUTDOWN, "the database system is shutting down"))
+            }
+        }
+    }
+}
+
+fn unanswered() -> SqlError {
+    SqlError::new(sqlstate::STATEMENT_COMPLETION_UNKNOWN, "the node has stopped during the call")
+}
+
+/// The sender of one request.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) link: Arc<Link>,
+    pub(super) origin: Arc<ClientOrigin>,
+    pub(super) credential: Credential,
+    /// The deadline of gRPC.
+    pub(super) timeout: Option<Duration>,
+}
+
+impl Caller {
+    /// Starts a call. Dropping its events cancels it.
+    pub(super) fn start(&self, checked: Checked) -> Result<Events, SqlError> {
+        let (call, mut options) = checked?;
+        options.timeout = options.timeout.into_iter().chain(self.timeout).min();
+        let request = ApiRequest {
+            origin: (*self.origin).clone(),
+            credential: self.credential.clone(),
+            call,
+            options,
+        };
+        let (token, (sender, events)) =
+            (Token(self.gateway.tokens.fetch_add(1, Ordering::Relaxed)), mpsc::unbounded_channel());
+        self.gateway.begin(Errand::Call(token, Box::new(request), sender))?;
+        self.link.state().calls += 1;
+        Ok(Events {
+            errands: self.gateway.errands.clone(),
+            link: Arc::clone(&self.link),
+            token,
+            events,
+            is_answered: false,
+        })
+    }
+
+    /// Performs a call that is not streamed.
+    pub(super) async fn call(&self, checked: Checked) -> Result<ApiAnswer, SqlError> {
+        match self.start(checked)?.next().await {
+            Some(ApiEvent::Answer(answer)) => answer,
+            _ => Err(unanswered()), // only streams have other events
+        }
+    }
+
+    /// Performs a call without options.
+    pub(super) async fn ask(&self, call: ApiCall) -> Result<ApiAnswer, SqlError> {
+        self.call(Ok((call, CallOptions::default()))).await
+    }
+
+    /// Only checks the credential.
+    pub(super) async fn identify(&self) -> Result<(), SqlError> {
+        self.ask(ApiCall::Authorize(Clearance::Any, "")).await.map(drop)
+    }
+
+    pub(super) async fn log_in(&self) -> Result<v1::LoginResponse, SqlError> {
+        Ok(v1::LoginResponse {
+            token: self.ask(ApiCall::Login).await?.id,
+            expires_in_seconds: TOKEN_SECONDS as u32,
+        })
+    }
+
+    /// Performs an operator's call, if the role may.
+    pub(super) async fn operate<C: OperatorCall>(&self, call: C) -> Result<C::Answer, SqlError> {
+        let (request, (sender, events)): (OperatorRequest, _) = (call.into(), oneshot::channel());
+        if let Some(clearance) = request.clearance() {
+            self.ask(ApiCall::Authorize(clearance, request.name())).await?;
+        }
+        self.gateway.begin(Errand::Operate(request, sender))?;
+        let mut events = events.await.map_err(|_| unanswered())?;
+        loop {
+            if let Some(CallEvent::Answer(answer)) =
+                C::unpack(events.recv().await.ok_or_else(unanswered)?)
+            {
+                return answer;
+            }
+        }
+    }
+
+    /// Begins a transaction and runs its first statements. If one fails, no transaction remains.
+    pub(super) async fn begin(
+        &self,
+        request: v1::TransactionRequest,
+        style: ValueStyle,
+    ) -> Result<v1::TransactionResponse, SqlError> {
+        let (statements, options) =
+            (request::statements(request.statements)?, request::new_transaction(request.options)?);
+        let (timeout, mut results) = (options.timeout, Vec::new());
+        let transaction_id = self.call(Ok((ApiCall::Begin, options))).await?.id;
+        if !statements.is_empty() {
+            let options = CallOptions {
+                transaction: transaction_id.clone(),
+                timeout,
+                ..CallOptions::default()
+            };
+            let answer = self.call(Ok((ApiCall::Run(statements), options))).await;
+            if answer.is_err() {
+                // After a failure of the rollback, the idle timeout ends the transaction.
+                let _ = self.call(request::end(transaction_id.clone(), Ending::Rollback)).await;
+            }
+            results = result_sets(answer?.results, style);
+        }
+        Ok(v1::TransactionResponse { transaction_id, results })
+    }
+}
+
+/// The events of a call. The last one is its answer.
+pub(super) struct Events {
+    errands: mpsc::UnboundedSender<Errand>,
+    link: Arc<Link>,
+    token: Token,
+    events: mpsc::UnboundedReceiver<ApiEvent>,
+    is_answered: bool,
+}
+
+impl Stream for Events {
+    type Item = ApiEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<ApiEvent>> {
+        if self.is_answered {
+            return Poll::Ready(None);
+        }
+        let event = ready!(self.events.poll_recv(task))
+            .unwrap_or_else(|| ApiEvent::Answer(Err(unanswered())));
+        self.link.state().is_trusted |= !matches!(event, ApiEvent::Answer(Err(_)));
+        self.is_answered = matches!(event, ApiEvent::Answer(_));
+        if !self.is_answered {
+            // If the node has stopped, the next event reports it.
+            let _ = self.errands.send(Errand::Give(Input::ApiDrained(self.token)));
+        }
+        Poll::Ready(Some(event))
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        self.link.state().calls -= 1;
+        if !self.is_answered {
+            // This fails if the node has stopped.
+            let _ = self.errands.send(Errand::Give(Input::ApiAbandoned(self.token)));
+        }
+    }
+}

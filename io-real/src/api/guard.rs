@@ -1,0 +1,203 @@
+//! What precedes each request of gRPC and HTTP: the checks against web pages, the credential, and the limits of the body.
+//!
+//! # Invariants
+//!
+//! - A caller without a login never makes the node keep or decode more than [`FREE_BYTES`] for a request.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, Method, Request, Uri, Version};
+use axum::response::{IntoResponse, Response};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use http_body_util::BodyExt;
+use percent_encoding::percent_decode_str;
+use shardforge_core::auth::token::Credential;
+use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_proto::api::error::{invalid, status, too_large};
+use tokio::sync::SemaphorePermit;
+use tower::ServiceExt;
+
+use super::gateway::Caller;
+use super::http;
+
+/// A larger body is only read after a login.
+pub(super) const FREE_BYTES: usize = 16 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Neon's driver sends the role, its password and the database in this header.
+pub(super) const NEON_URL: &str = "neon-connection-string";
+
+/// Returns a header. Empty if it is missing or not ASCII.
+pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+pub(super) fn unescaped(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// Answers a request with the router of HTTP or that of gRPC.
+pub(super) async fn handle(
+    mut caller: Caller,
+    routers: Arc<[Router; 2]>,
+    request: Request<Body>,
+) -> Response {
+    let ((mut head, body), link) = (request.into_parts(), Arc::clone(&caller.link));
+    let is_grpc = header(&head.headers, "content-type").starts_with("application/grpc");
+    let page = head
+        .headers
+        .get("origin")
+        .filter(|page| caller.gateway.settings.origins.iter().any(|own| own == *page))
+        .cloned();
+    let mut response = match admit(&mut caller, &head, page.is_some(), body).await {
+        Ok(_) if head.method == Method::OPTIONS && page.is_some() => preflight(&head.headers),
+        Ok(body) => {
+            head.extensions.insert(caller);
+            routers[usize::from(is_grpc)]
+                .clone()
+                .oneshot(Request::from_parts(head, body))
+                .await
+                .into_response()
+        }
+        Err(error) if is_grpc => status(error).into_http(),
+        Err(error) => http::refusal(&head, error),
+    };
+    if let Some(page) = page {
+        response.headers_mut().insert("access-control-allow-origin", page);
+    }
+    if !is_grpc {
+        response.headers_mut().insert("cache-control", HeaderValue::from_static("no-store"));
+        response
+            .headers_mut()
+            .insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    }
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| frame.map_data(|bytes| link.counted(bytes))))
+    })
+}
+
+fn preflight(headers: &HeaderMap) -> Response {
+    let wanted = header(headers, "access-control-request-headers");
+    [
+        ("access-control-allow-methods", "GET, POST, DELETE"),
+        ("access-control-allow-headers", wanted),
+        ("access-control-max-age", "600"),
+    ]
+    .into_response()
+}
+
+async fn admit(
+    caller: &mut Caller,
+    head: &Parts,
+    is_listed: bool,
+    body: Body,
+) -> Result<Body, SqlError> {
+    let denied = |what: &str, key: &str| {
+        Err(SqlError::new(
+            sqlstate::INSUFFICIENT_PRIVILEGE,
+            format!("the {what} of the request is not in network.{key}"),
+        ))
+    };
+    // Any web page can send requests to a loopback address, or point its own name at one.
+    if head.headers.contains_key("origin") && !is_listed {
+        return denied("origin", "api_origins");
+    } else if !caller.origin.has_tls
+        && head.version != Version::HTTP_2
+        && !is_own_host(caller, header(&head.headers, "host"))
+    {
+        return denied("host", "api_hosts");
+    } else if caller.link.is_congested() {
+        return Err(SqlError::new(
+            sqlstate::OUT_OF_MEMORY,
+            "too many responses of this connection are unread",
+        ));
+    }
+    let malformed = || {
+        SqlError::new(sqlstate::INVALID_AUTHORIZATION, "the credentials are malformed")
+            .hint("Use Basic or Bearer.")
+    };
+    caller.credential = credential(&head.headers).ok_or_else(malformed)?;
+    caller.timeout = deadline(header(&head.headers, "grpc-timeout"));
+    // Reflection is the only call with a stream of requests. Its service limits their size.
+    if head.uri.path().starts_with("/grpc.reflection.") {
+        return Ok(body);
+    }
+    let is_compressed = ["content-encoding", "grpc-encoding"]
+        .iter()
+        .any(|name| !matches!(header(&head.headers, name), "" | "identity"));
+    let read = tokio::time::timeout(BODY_TIMEOUT, read(caller, body, is_compressed)).await;
+    read.unwrap_or_else(|_| Err(invalid("the request has not arrived in time"))).map(Body::from)
+}
+
+fn is_own_host(caller: &Caller, host: &str) -> bool {
+    let Ok(authority) = host.parse::<Authority>() else { return false };
+    let (name, listed) =
+        (authority.host().trim_matches(['[', ']']), &caller.gateway.settings.hosts);
+    name.parse::<IpAddr>().is_ok()
+        || name == "localhost"
+        || listed.iter().any(|own| own.eq_ignore_ascii_case(name))
+}
+
+/// Returns `None` if a header is malformed.
+fn credential(headers: &HeaderMap) -> Option<Credential> {
+    if let Some(value) = headers.get("authorization") {
+        let (scheme, text) = value.to_str().ok()?.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Credential::Token(text.trim().to_owned()));
+        }
+        let pair = BASE64_STANDARD
+            .decode(text.trim())
+            .ok()
+            .filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        let (user, password) = str::from_utf8(&pair).ok()?.split_once(':')?;
+        return Some(Credential::Password(user.to_owned(), password.to_owned()));
+    }
+    let Some(url) = headers.get(NEON_URL) else { return Some(Credential::None) };
+    let url = Uri::try_from(url.as_bytes()).ok()?;
+    let (pair, _) = url.authority()?.as_str().rsplit_once('@')?;
+    let (user, password) = pair.split_once(':').unwrap_or((pair, ""));
+    Some(Credential::Password(unescaped(user), unescaped(password)))
+}
+
+/// Parses `grpc-timeout`: a number and a letter for its unit.
+fn deadline(text: &str) -> Option<Duration> {
+    let units = [
+        ('n', 1),
+        ('u', 1_000),
+        ('m', 1_000_000),
+        ('S', 1_000_000_000),
+        ('M', 60_000_000_000),
+        ('H', 3_600_000_000_000),
+    ];
+    units.into_iter().find_map(|(unit, ns)| {
+        Duration::from_nanos(ns).checked_mul(text.strip_suffix(unit)?.parse().ok()?)
+    })
+}
+
+async fn read(caller: &Caller, mut body: Body, is_compressed: bool) -> Result<Vec<u8>, SqlError> {
+    let (gateway, mut bytes, mut held) = (&caller.gateway, Vec::new(), None::<SemaphorePermit<'_>>);
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(|_| invalid("the request is incomplete"))?.into_data() else {
+            continue;
+        };
+        if gateway.admission.message_bytes_max < bytes.len() + data.len() {
+            return Err(too_large(gateway.admission.message_bytes_max));
+        } else if is_compressed || FREE_BYTES < bytes.len() + data.len() {
+            if held.is_none() {
+                caller.identify().await?;
+            }
+            let busy =
+                |_| SqlError::new(sqlstate::OUT_OF_MEMORY, "too many large requests are arriving");
+            let mut permits = gateway.uploads.try_acquire_many(data.len() as u32).map_err(busy)?;
+            held.into_iter().for_each(|earlier| permits.merge(earlier));
+            held = Some(permits);
+        }
+        bytes.extend_from_slice(&data);
+    }
+    Ok(bytes)
+}

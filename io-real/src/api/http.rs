@@ -1,0 +1,329 @@
+//! The routes of the HTTP API.
+
+use std::convert::Infallible;
+use std::sync::LazyLock;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, MethodRouter, get, on};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use shardforge_core::api::message::{ApiCall, ApiEvent, Ending};
+use shardforge_core::base::error::SqlError;
+use shardforge_core::node::admin::{GetLayout, GetStatus};
+use shardforge_proto::api::encoding::{Compression, Encoding, preferred};
+use shardforge_proto::api::error::{codes, invalid};
+use shardforge_proto::api::request::{self, Checked};
+use shardforge_proto::api::result::{result_set, result_sets, stream_item};
+use shardforge_proto::api::{cluster, neon, openapi, schema};
+use shardforge_proto::v1;
+
+use super::gateway::Caller;
+use super::guard::{NEON_URL, header, unescaped};
+
+/// Only a larger response is compressed.
+const PLAIN_BYTES_MAX: usize = 1_024;
+const NEON_PATH: &str = "/sql";
+const MEDIA_TYPES: &str = "application/json, application/msgpack or application/protobuf";
+
+static OPENAPI: LazyLock<String> = LazyLock::new(openapi::document);
+
+/// An error, with its status if the SQLSTATE does not determine it.
+struct Failure(Option<StatusCode>, SqlError);
+
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Self {
+        Self(None, error)
+    }
+}
+
+impl Failure {
+    fn response(self, encoding: Encoding) -> Response {
+        let code = self
+            .0
+            .or(StatusCode::from_u16(codes(&self.1).1).ok())
+            .unwrap_or(StatusCode::BAD_REQUEST);
+        // With Basic here, a browser would ask for a password, and then send it for any page.
+        let challenge =
+            (code == StatusCode::UNAUTHORIZED).then_some([("www-authenticate", "Bearer")]);
+        let body = encoding.encode(&v1::Error::from(self.1), false);
+        (code, challenge, [("content-type", encoding.media_type(false))], body).into_response()
+    }
+}
+
+type Answer = Result<Response, Failure>;
+
+/// Returns the response to a request that no route has seen.
+pub(super) fn refusal(head: &Parts, error: SqlError) -> Response {
+    Failure::from(error).response(wanted(&head.headers).unwrap_or(Encoding::Json))
+}
+
+fn sent(headers: &HeaderMap) -> Option<Encoding> {
+    preferred(header(headers, "content-type"), Encoding::named)
+}
+
+/// Returns the encoding of the response. The default is that of the request.
+fn wanted(headers: &HeaderMap) -> Option<Encoding> {
+    let any = |name: &str| {
+        matches!(name, "" | "*/*" | "application/*")
+            .then(|| sent(headers).unwrap_or(Encoding::Json))
+    };
+    preferred(header(headers, "accept"), |name| Encoding::named(name).or_else(|| any(name)))
+}
+
+/// Returns the pairs of the query of a URL.
+fn query_pairs(url: &Uri) -> impl Iterator<Item = (&str, String)> {
+    let pairs = url.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    pairs.map(|(name, value)| (name, unescaped(&value.replace('+', " "))))
+}
+
+/// A request whose body is read and decompressed.
+struct Exchange {
+    caller: Caller,
+    head: Parts,
+    body: Bytes,
+    /// Of the response.
+    encoding: Encoding,
+}
+
+impl Exchange {
+    async fn read(request: Request, encoding: Encoding) -> Result<Self, Failure> {
+        let (mut head, body) = request.into_parts();
+        let caller: Caller =
+            head.extensions.remove().ok_or_else(|| invalid("the request has no caller"))?;
+        let bytes_max = caller.gateway.admission.message_bytes_max;
+        let mut body = to_bytes(body, bytes_max).await.map_err(invalid)?;
+        let coding = header(&head.headers, "content-encoding");
+        if !matches!(coding, "" | "identity") {
+            let unknown = || {
+                Failure(
+                    Some(StatusCode::UNSUPPORTED_MEDIA_TYPE),
+                    invalid("Content-Encoding must be gzip or lz4"),
+                )
+            };
+            body = Compression::named(coding).ok_or_else(unknown)?.decompress(&body, bytes_max)?;
+        }
+        Ok(Self { caller, head, body, encoding })
+    }
+
+    fn message<T: Message + DeserializeOwned + Default>(&mut self) -> Result<T, Failure> {
+        let unknown = || {
+            Failure(
+                Some(StatusCode::UNSUPPORTED_MEDIA_TYPE),
+                invalid(format!("Content-Type must be {MEDIA_TYPES}")),
+            )
+        };
+        let encoding = sent(&self.head.headers)
+            .or(self.body.is_empty().then_some(Encoding::Json))
+            .ok_or_else(unknown)?;
+        Ok(encoding.decode(std::mem::take(&mut self.body))?)
+    }
+
+    /// Returns the id in a path such as `/v1/queries/{id}`.
+    fn id(&self) -> String {
+        unescaped(self.head.uri.path().split('/').nth(3).unwrap_or_default())
+    }
+
+    fn reply<T: Message + Serialize>(&self, message: &T) -> Answer {
+        Ok(self.send(self.encoding, self.encoding.encode(message, false)))
+    }
+
+    fn send(&self, encoding: Encoding, body: Vec<u8>) -> Response {
+        let level =
+            self.caller.gateway.settings.compression.filter(|_| PLAIN_BYTES_MAX < body.len());
+        let compressed = level.and_then(|level| {
+            let compression =
+                preferred(header(&self.head.headers, "accept-encoding"), Compression::named)?;
+            Some(([("content-encoding", compression.name())], compression.compress(&body, level)?))
+        });
+        let mut response =
+            compressed.map_or_else(|| body.into_response(), IntoResponse::into_response);
+        response
+            .headers_mut()
+            .insert("content-type", HeaderValue::from_static(encoding.media_type(false)));
+        response
+    }
+
+    /// An error before the first event has its own status. A later one is the last message.
+    async fn stream(self, checked: Checked) -> Answer {
+        let (mut events, encoding) = (self.caller.start(checked)?, self.encoding);
+        let first = match events.next().await {
+            Some(ApiEvent::Answer(Err(error))) => return Err(error.into()),
+            first => first,
+        };
+        let encode = move |event| {
+            Ok::<_, Infallible>(encoding.encode(&stream_item(event, encoding.style()), true))
+        };
+        let body = Body::from_stream(stream::iter(first).chain(events).map(encode));
+        Ok(([("content-type", encoding.media_type(true))], body).into_response())
+    }
+
+    /// Performs a call without a result.
+    async fn confirm(self, checked: Checked) -> Answer {
+        self.caller.call(checked).await?;
+        self.reply(&v1::CommitResponse {})
+    }
+}
+
+fn route<F: Future<Output = Answer> + Send + 'static>(
+    method: MethodFilter,
+    handler: fn(Exchange) -> F,
+) -> MethodRouter {
+    on(method, move |request: Request| async move {
+        let Some(encoding) = wanted(request.headers()) else {
+            return plain_failure(
+                StatusCode::NOT_ACCEPTABLE,
+                &format!("Accept must allow {MEDIA_TYPES}"),
+            );
+        };
+        let answer = async { handler(Exchange::read(request, encoding).await?).await };
+        answer.await.unwrap_or_else(|failure| failure.response(encoding))
+    })
+}
+
+fn plain_failure(code: StatusCode, message: &str) -> Response {
+    Failure(Some(code), invalid(message)).response(Encoding::Json)
+}
+
+pub(super) fn router() -> Router {
+    let (post, read) = (MethodFilter::POST, MethodFilter::GET);
+    Router::new()
+        .route("/v1/login", route(post, |it| async move { it.reply(&it.caller.log_in().await?) }))
+        .route("/v1/query", route(post, query))
+        .route("/v1/stream", route(post, page))
+        .route("/v1/batch", route(post, batch))
+        .route("/v1/transactions", route(post, begin))
+        .route("/v1/transactions/{id}/commit", route(post, |it| end(it, Ending::Commit)))
+        .route("/v1/transactions/{id}/rollback", route(post, |it| end(it, Ending::Rollback)))
+        .route("/v1/transactions/{id}/prepare", route(post, prepare))
+        .route("/v1/queries/{id}", route(MethodFilter::DELETE, cancel))
+        .route("/v1/status", route(read, status))
+        .route("/v1/topology", route(read, topology))
+        .route("/v1/shards", route(read, shards))
+        .route("/v1/schema", route(read, tables))
+        .route(
+            "/v1/openapi.json",
+            get(|| async { ([("content-type", "application/json")], OPENAPI.as_str()) }),
+        )
+        .route(NEON_PATH, route(post, neon_query))
+        .fallback(|| async {
+            plain_failure(StatusCode::NOT_FOUND, "no such path: /v1/openapi.json lists them")
+        })
+        .method_not_allowed_fallback(|| async {
+            plain_failure(StatusCode::METHOD_NOT_ALLOWED, "this path has another method")
+        })
+}
+
+async fn query(mut exchange: Exchange) -> Answer {
+    let request: v1::QueryRequest = exchange.message()?;
+    if request.streaming_response {
+        return exchange.stream(request::query(request)).await;
+    }
+    let result = exchange.caller.call(request::query(request)).await?.results.pop();
+    exchange.reply(&result_set(result.unwrap_or_default(), exchange.encoding.style()))
+}
+
+async fn page(mut exchange: Exchange) -> Answer {
+    let checked = request::page(exchange.message()?);
+    exchange.stream(checked).await
+}
+
+async fn batch(mut exchange: Exchange) -> Answer {
+    let checked = request::batch(exchange.message()?);
+    let results =
+        result_sets(exchange.caller.call(checked).await?.results, exchange.encoding.style());
+    exchange.reply(&v1::BatchResponse { results })
+}
+
+async fn begin(mut exchange: Exchange) -> Answer {
+    let request = exchange.message()?;
+    exchange.reply(&exchange.caller.begin(request, exchange.encoding.style()).await?)
+}
+
+async fn end(exchange: Exchange, ending: Ending) -> Answer {
+    let checked = request::end(exchange.id(), ending);
+    exchange.confirm(checked).await
+}
+
+async fn prepare(mut exchange: Exchange) -> Answer {
+    let v1::PrepareRequest { transaction_id, prepared_name } = exchange.message()?;
+    if !transaction_id.is_empty() && transaction_id != exchange.id() {
+        return Err(invalid("the path names another transaction than the body").into());
+    }
+    end(exchange, Ending::Prepare(prepared_name)).await
+}
+
+async fn cancel(exchange: Exchange) -> Answer {
+    let call = ApiCall::Cancel(exchange.id());
+    exchange.confirm(Ok((call, Default::default()))).await
+}
+
+async fn status(exchange: Exchange) -> Answer {
+    exchange.reply(&cluster::status(exchange.caller.operate(GetStatus).await?, true))
+}
+
+async fn topology(exchange: Exchange) -> Answer {
+    exchange.reply(&cluster::topology(&*exchange.caller.operate(GetLayout).await?))
+}
+
+async fn shards(exchange: Exchange) -> Answer {
+    exchange.reply(&cluster::shard_map(&*exchange.caller.operate(GetLayout).await?))
+}
+
+async fn tables(exchange: Exchange) -> Answer {
+    let mut request = v1::SchemaRequest::default();
+    for (name, value) in query_pairs(&exchange.head.uri) {
+        match name {
+            "database" => request.database = value,
+            "schema" => request.schema = value,
+            "table" => request.table = value,
+            _ => return Err(invalid("the parameters are database, schema and table").into()),
+        }
+    }
+    exchange.reply(&schema::response(&exchange.caller.call(schema::call(request)).await?))
+}
+
+/// The host in the driver's URL is not used.
+async fn neon_query(exchange: Exchange) -> Answer {
+    let ((statements, is_batch), headers) = (neon::decode(&exchange.body)?, &exchange.head.headers);
+    let url: Uri = header(headers, NEON_URL)
+        .parse()
+        .map_err(|_| invalid("the header Neon-Connection-String must be a URL"))?;
+    let settings =
+        query_pairs(&url).filter(|(name, _)| matches!(*name, "application_name" | "options"));
+    let modes = [
+        ("neon-batch-read-only", "default_transaction_read_only"),
+        ("neon-batch-deferrable", "default_transaction_deferrable"),
+    ];
+    let modes = modes.map(|(name, setting)| (setting, header(headers, name).to_owned()));
+    let options = v1::QueryOptions {
+        database: unescaped(url.path().trim_start_matches('/')),
+        // Such as `RepeatableRead`.
+        isolation: header(headers, "neon-batch-isolation-level")
+            .replace("Read", " Read ")
+            .trim()
+            .to_lowercase(),
+        settings: settings
+            .chain(modes)
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect(),
+        ..Default::default()
+    };
+    match exchange
+        .caller
+        .call(Ok((ApiCall::Run(statements), request::new_transaction(Some(options))?)))
+        .await
+    {
+        Ok(answer) => Ok(exchange.send(Encoding::Json, neon::encode(answer.results, is_batch))),
+        // With another status the driver drops the fields of the error.
+        Err(error) => Err(Failure(Some(StatusCode::BAD_REQUEST), error)),
+    }
+}

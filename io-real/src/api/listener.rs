@@ -1,0 +1,166 @@
+//! Accepts the connections of the API port, with or without TLS, and ends those that only use up resources.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::Request;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use shardforge_core::auth::origin::ClientOrigin;
+use shardforge_core::auth::token::Credential;
+use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, interval, sleep, timeout};
+
+use super::gateway::{Caller, Gateway};
+use super::link::Link;
+use super::{grpc, guard, http};
+use crate::config::is_loopback;
+use crate::front::TLS_RECORD;
+use crate::ports::{AnyStream, Listener};
+use crate::security::Fallible;
+use crate::security::tls::Verified;
+use crate::stream::Examined;
+
+/// Connections without a login. The oldest one gives way to a new one.
+const STRANGERS_MAX: usize = 512;
+/// Simultaneous calls of one connection.
+const STREAMS_MAX: u32 = 128;
+const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// A connection ends if its client takes no response for this time, or sends no request of HTTP/1.1.
+const STALL_MAX: Duration = Duration::from_secs(75);
+const PING_EVERY: Duration = Duration::from_secs(30);
+/// After the node has stopped, open connections get 57P01 for this time. A client that checks the health each second has moved on
+/// by then, so none of its calls meets the end of a connection.
+const FAREWELL: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// Serves until `end` is true and the last responses are sent.
+pub(crate) async fn serve<L: Listener>(
+    mut listener: L,
+    gateway: Arc<Gateway>,
+    mut end: watch::Receiver<bool>,
+) {
+    let routers = Arc::new([http::router(), grpc::router(&gateway)]);
+    let (mut open, unsent) = (Vec::<(Arc<Link>, JoinHandle<()>)>::new(), Arc::default());
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = end.wait_for(|end| *end) => break,
+        };
+        let Ok(stream) =
+            accepted.inspect_err(|error| tracing::warn!(%error, "cannot accept on the API port"))
+        else {
+            sleep(POLL_EVERY).await;
+            continue;
+        };
+        open.retain(|(_, task)| !task.is_finished());
+        // The SQL port may use most file descriptors.
+        let is_full = gateway.admission.connections_max / 4 <= open.len();
+        if is_full || STRANGERS_MAX <= open.iter().filter(|(link, _)| link.is_stranger()).count() {
+            let Some(oldest) = open.iter().position(|(link, _)| link.is_stranger()) else {
+                continue;
+            };
+            open.remove(oldest).1.abort();
+        }
+        let link = Link::new(Arc::clone(&unsent));
+        let served = connection(
+            Box::new(stream),
+            Arc::clone(&gateway),
+            Arc::clone(&link),
+            Arc::clone(&routers),
+        );
+        let logged = served.map(|ended| {
+            ended.unwrap_or_else(|reason| tracing::debug!(%reason, "API connection closed"))
+        });
+        open.push((link, tokio::spawn(logged)));
+    }
+    drop(listener);
+    let until = Instant::now() + FAREWELL;
+    while open.iter().any(|(_, task)| !task.is_finished()) && Instant::now() < until {
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Starts TLS if the client does. The core refuses a login without it where it is required.
+async fn greet(
+    mut stream: AnyStream,
+    gateway: &Gateway,
+) -> Fallible<(AnyStream, ClientOrigin, Option<Verified>)> {
+    let (address, first) = (stream.peer_name(), stream.read_u8().await?);
+    let mut origin =
+        ClientOrigin { is_local: is_loopback(&address), address, ..ClientOrigin::default() };
+    let mut examined = Box::new(Examined::new(stream, None));
+    examined.unread = Bytes::copy_from_slice(&[first]);
+    let Some(tls) = gateway.admission.tls.as_ref().filter(|_| first == TLS_RECORD) else {
+        return Ok((examined, origin, None));
+    };
+    let (stream, verified) = tls.accept_caller(examined).await?;
+    (origin.has_tls, origin.identity) =
+        (true, verified.as_ref().map(|verified| verified.identity.clone()));
+    Ok((stream, origin, verified))
+}
+
+async fn connection(
+    stream: AnyStream,
+    gateway: Arc<Gateway>,
+    link: Arc<Link>,
+    routers: Arc<[Router; 2]>,
+) -> Fallible<()> {
+    let (began, login_timeout) = (Instant::now(), gateway.admission.login_timeout);
+    let (stream, origin, verified) = timeout(login_timeout, greet(stream, &gateway)).await??;
+    let caller = Caller {
+        gateway,
+        link: Arc::clone(&link),
+        origin: Arc::new(origin),
+        credential: Credential::None,
+        timeout: None,
+    };
+    let service = tower::service_fn(move |request: Request<_>| {
+        guard::handle(caller.clone(), Arc::clone(&routers), request.map(Body::new))
+            .map(Ok::<_, Infallible>)
+    });
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(STALL_MAX)
+        .max_buf_size(4 * HEADER_BYTES_MAX as usize)
+        .writev(true);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_EVERY)
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX);
+    let mut served =
+        pin!(builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service)));
+    let (mut checks, mut closing) = (interval(Duration::from_secs(1)), None::<Instant>);
+    loop {
+        tokio::select! {
+            biased;
+            ended = &mut served => return ended,
+            _ = checks.tick() => {}
+        }
+        let is_late = link.is_stranger() && login_timeout <= began.elapsed();
+        let is_stalled =
+            link.state().stalled_since.is_some_and(|since| STALL_MAX <= since.elapsed());
+        // A client may ignore GOAWAY.
+        if is_stalled || closing.is_some_and(|since| is_late || STALL_MAX <= since.elapsed()) {
+            return Err("the client is too slow".into());
+        } else if closing.is_none()
+            && (is_late || verified.as_ref().is_some_and(|it| it.check().is_err()))
+        {
+            served.as_mut().graceful_shutdown();
+            closing = Some(Instant::now());
+        }
+    }
+}

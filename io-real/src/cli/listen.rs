@@ -1,0 +1,124 @@
+//! Opens the ports of a node, and announces their addresses.
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+
+use shardforge_core::base::id::NodeId;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
+
+use super::exit::Exit;
+use super::start::Failure;
+use crate::config::Settings;
+use crate::ports::Listener;
+use crate::shell::Ports;
+
+const API_ADDRESS: &str = "127.0.0.1:8432";
+
+/// The bound addresses, for the line on stdout and for other nodes.
+#[derive(Clone)]
+pub(super) struct Addresses {
+    pub(super) sql: String,
+    pub(super) peer: Option<String>,
+    http: Option<String>,
+    api: Option<SocketAddr>,
+}
+
+impl Addresses {
+    pub(super) fn of(ports: &Ports<TcpListener>, settings: &Settings) -> Self {
+        let bound = |listener: &TcpListener| Listener::local_addr(listener).ok();
+        let peer = ports.peer.as_ref().and_then(bound).map(|bound| {
+            // Peers compare addresses as texts, so use the configured one. Only port 0 is replaced by the bound port.
+            match &settings.peer_addr {
+                Some(configured) if !configured.ends_with(":0") => configured.clone(),
+                _ => bound,
+            }
+        });
+        Self {
+            sql: bound(&ports.sql).unwrap_or_else(|| settings.sql_addr.clone()),
+            peer,
+            api: ports.api.as_ref().and_then(|(listener, ..)| listener.local_addr().ok()),
+            http: ports.http.as_ref().and_then(bound),
+        }
+    }
+
+    /// Returns the API address for clients. If the port is open on all interfaces, it has the advertised host or that for peers.
+    pub(super) fn advertised_api(&self, settings: &Settings) -> String {
+        let Some(bound) = self.api else { return String::new() };
+        let named = match bound.ip().is_unspecified() {
+            true => settings.advertise_addr.as_ref().or(self.peer.as_ref()),
+            false => settings.api_addr.as_ref(),
+        };
+        let host = named.and_then(|address| address.rsplit_once(':'));
+        host.map_or_else(|| bound.to_string(), |(host, _)| format!("{host}:{}", bound.port()))
+    }
+
+    /// Prints the line that announces the node on stdout.
+    pub(super) fn announce(&self, node: NodeId) {
+        let off = || "off".to_owned();
+        let line = format!(
+            "shardforge ready sql={} http={} peer={} api={} node={} pid={}\n",
+            self.sql,
+            self.http.clone().unwrap_or_else(off),
+            self.peer.clone().unwrap_or_else(off),
+            self.api.map_or_else(off, |api| api.to_string()),
+            node.machine_number(),
+            std::process::id()
+        );
+        let mut stdout = std::io::stdout().lock();
+        // Ignore errors: stdout may be closed, and the node serves anyway.
+        let _ = stdout.write_all(line.as_bytes()).and_then(|()| stdout.flush());
+    }
+}
+
+fn refused(name: &str, address: &str, error: &io::Error) -> Failure {
+    Failure(Exit::Error, format!("cannot listen on {address} for {name}: {error}"))
+}
+
+/// Opens a port that may be turned off. A default address that is in use only causes a warning.
+async fn optional(
+    name: &str,
+    address: Option<&str>,
+    is_explicit: bool,
+) -> Result<Option<TcpListener>, Failure> {
+    let Some(address) = address.filter(|address| *address != "off") else { return Ok(None) };
+    match TcpListener::bind(address).await {
+        Ok(listener) => Ok(Some(listener)),
+        Err(error) if is_explicit => Err(refused(name, address, &error)),
+        Err(error) => {
+            tracing::warn!(address, %error, "the default port for {name} is in use, so it is off");
+            Ok(None)
+        }
+    }
+}
+
+/// Starts the thread of the API port. It ends with the process.
+fn api_thread() -> io::Result<Handle> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    std::thread::Builder::new()
+        .name("api".into())
+        .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    Ok(handle)
+}
+
+pub(super) async fn bind(settings: &Settings) -> Result<Ports<TcpListener>, Failure> {
+    let probing =
+        |listener| crate::tcp::keep_alive(&listener, settings.keep_alive).map(|()| listener);
+    let sql = TcpListener::bind(&settings.sql_addr)
+        .await
+        .and_then(probing)
+        .map_err(|error| refused("SQL", &settings.sql_addr, &error))?;
+    let peer = optional("peers", settings.peer_addr.as_deref(), true).await?;
+    let http =
+        optional("metrics", settings.http_addr.as_deref(), settings.http_addr_explicit).await?;
+    let address = settings.api_addr.as_deref().unwrap_or(API_ADDRESS);
+    let api = optional("the API", Some(address), settings.api_addr.is_some()).await?;
+    let api = api.map(|listener| Ok((probing(listener)?, settings.api.clone(), api_thread()?)));
+    Ok(Ports {
+        sql,
+        peer,
+        http,
+        api: api.transpose().map_err(|error| refused("the API", address, &error))?,
+    })
+}

@@ -1,4 +1,7 @@
 //! Replay: applies the records of a log in order, to recover the state of every group.
+//!
+//! Unreadable records may have replaced earlier entries. So an entry from before them is joined to a later one only if both
+//! have the same term, which proves that one leader wrote both. Otherwise the log of the group ends before the later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +60,15 @@ struct Suspicion {
 
 #[derive(Debug, Default)]
 struct Group {
-    /// The entries by index.
-    entries: BTreeMap<u64, LogEntry>,
+    /// The entries by index, each with the value of `holes` when it was first read.
+    entries: BTreeMap<u64, (LogEntry, u64)>,
+    /// How often unreadable records were found.
+    holes: u64,
+    /// Whether a recovery has reported damage after the last hole.
+    is_recovered: bool,
+    /// The indexes from which the log was written again after such a recovery, with the value of `holes`. Raft has compared
+    /// the entries before them with those of the leader.
+    matched: BTreeSet<(u64, u64)>,
     /// Indexes of entries with a broken payload that were not written again.
     lost: BTreeSet<u64>,
     purged: Option<LogPosition>,
@@ -117,6 +127,8 @@ impl Replay {
         for group in self.groups.values_mut() {
             group.suspect(true, None);
             group.vote_in_doubt |= has_votes;
+            group.holes += 1;
+            group.is_recovered = false;
         }
     }
 
@@ -181,12 +193,16 @@ impl Replay {
             LogRecord::Entry(entry)
                 if group.purged.is_some_and(|purged| entry.position.index <= purged.index) => {}
             LogRecord::Entry(entry) => {
-                group.lost.remove(&entry.position.index);
-                group.entries.insert(entry.position.index, entry);
+                let index = entry.position.index;
+                group.remove_replaced(entry.position);
+                group.lost.remove(&index);
+                let holes = group.entries.get(&index).map_or(group.holes, |(_, holes)| *holes);
+                group.entries.insert(index, (entry, holes));
             }
             LogRecord::Truncate { from } => {
                 group.entries.split_off(&from);
                 group.lost.split_off(&from);
+                group.matched.extend(group.is_recovered.then_some((from, group.holes)));
             }
             LogRecord::Purge { up_to } => group.purge(up_to),
             LogRecord::Vote(bytes) => {
@@ -195,6 +211,7 @@ impl Replay {
             }
             LogRecord::Suspect { damaged, vote_lost, lost_to } => {
                 group.suspect(damaged, lost_to);
+                group.is_recovered |= damaged;
                 if let Some(s) = &mut group.suspicion {
                     s.vote_lost |= vote_lost;
                 }
@@ -275,10 +292,20 @@ impl Group {
         s.lost_to = s.lost_to.max(lost_to);
     }
 
+    /// Repeats an unreadable truncation, if `position` contradicts an entry from before a hole.
+    fn remove_replaced(&mut self, position: LogPosition) {
+        let old = self.entries.get(&position.index);
+        if old.is_some_and(|(old, holes)| *holes < self.holes && old.position != position) {
+            self.entries
+                .retain(|index, (_, holes)| *index < position.index || *holes == self.holes);
+        }
+    }
+
     fn purge(&mut self, up_to: LogPosition) {
         if self.purged.is_some_and(|have| up_to.index < have.index) {
             return;
         }
+        self.remove_replaced(up_to);
         self.purged = Some(up_to);
         let next = up_to.index.saturating_add(1);
         self.entries = self.entries.split_off(&next);
@@ -290,8 +317,13 @@ impl Group {
         let last = self.entries.keys().next_back().copied();
         let mut next = self.purged.map_or(0, |purged| purged.index.saturating_add(1));
         let mut entries = Vec::with_capacity(self.entries.len());
-        for (index, entry) in std::mem::take(&mut self.entries) {
-            if index != next {
+        let mut previous = None;
+        for (index, (entry, holes)) in std::mem::take(&mut self.entries) {
+            let term = entry.position.term;
+            let is_doubtful = previous.replace((term, holes)).is_some_and(|before| {
+                before.0 != term && before.1 < holes && !self.matched.contains(&(index, holes))
+            });
+            if index != next || is_doubtful {
                 return (entries, last);
             }
             entries.push(entry);
@@ -310,5 +342,42 @@ impl Group {
                 Trust::Torn { lost_to, vote_lost }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::log::EntryKind;
+
+    fn entry(term: u64, index: u64) -> LogRecord {
+        let position = LogPosition { term, index };
+        LogRecord::Entry(LogEntry { position, kind: EntryKind::MEMBERSHIP, payload: Bytes::new() })
+    }
+
+    /// Replays three entries of term 1, unreadable records, and `later`. Returns the terms of the entries.
+    fn terms_after_hole(later: &[LogRecord]) -> Vec<u64> {
+        let (mut replay, shard) = (Replay::default(), ShardId(1));
+        (0..3).for_each(|index| replay.record(1, shard, entry(1, index), 0));
+        replay.blind_damage(0, false);
+        later.iter().for_each(|record| replay.record(1, shard, record.clone(), 0));
+        let groups = replay.finish(&Copies { best: None, broken: 0 });
+        groups[&shard].entries.iter().map(|entry| entry.position.term).collect()
+    }
+
+    #[test]
+    fn an_unreadable_truncation_does_not_join_the_logs_of_two_leaders() {
+        assert_eq!(terms_after_hole(&[entry(1, 3), entry(2, 4)]), [1, 1, 1, 1, 2]);
+        assert_eq!(terms_after_hole(&[entry(2, 3), entry(2, 4)]), [1, 1, 1]);
+        assert_eq!(terms_after_hole(&[entry(2, 0)]), [2]);
+        let up_to = LogPosition { term: 2, index: 1 };
+        assert!(terms_after_hole(&[LogRecord::Purge { up_to }]).is_empty());
+    }
+
+    #[test]
+    fn entries_that_were_received_again_survive_the_next_start() {
+        let suspect = LogRecord::Suspect { damaged: true, vote_lost: false, lost_to: None };
+        let later = [entry(2, 3), suspect, LogRecord::Truncate { from: 3 }, entry(2, 3)];
+        assert_eq!(terms_after_hole(&later), [1, 1, 1, 2]);
     }
 }

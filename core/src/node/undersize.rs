@@ -25,16 +25,24 @@ const LIMIT_SHARE: u64 = 4;
 /// For each replica of this node: since when it has been small and calm, and its commits at the last check.
 type Calm = BTreeMap<ShardId, (Mono, u64)>;
 
+/// How often this node has proposed to merge a shard with its upper neighbour.
+type Attempts = BTreeMap<ShardId, u32>;
+
+/// An attempt moves replicas, and placement moves them back if it fails. So each failure doubles the wait, up to so many times.
+const DOUBLINGS_MAX: u32 = 6;
+
 /// Runs until the node halts.
 pub(super) async fn watch(shared: Rc<Shared>) {
-    let mut calm = Calm::new();
+    let (mut calm, mut attempts) = (Calm::new(), Attempts::new());
     loop {
         shared.step.sleep(CHECK_EVERY).await;
         calm = measure(&shared, &calm);
-        let Some(shards @ [low, high]) = candidates(&shared, &calm) else { continue };
+        attempts.retain(|shard, _| calm.contains_key(shard));
+        let Some(shards @ [low, high]) = candidates(&shared, &calm, &attempts) else { continue };
         // After a failure, the shards wait for the whole time again.
         calm.remove(&low);
         if topology::edit(&shared, |topology| propose(&shared, topology, shards)).await.is_ok() {
+            *attempts.entry(low).or_default() += 1;
             shared.log(LogLevel::Info, format!("{low} and {high} are small: merging them"));
         }
     }
@@ -59,10 +67,14 @@ fn measure(shared: &Shared, before: &Calm) -> Calm {
 }
 
 /// Returns two shards that should merge. The borders of `init` stay. Only the size of a shard without a replica here is known.
-fn candidates(shared: &Shared, calm: &Calm) -> Option<[ShardId; 2]> {
+fn candidates(shared: &Shared, calm: &Calm, attempts: &Attempts) -> Option<[ShardId; 2]> {
     let (now, after) = (shared.step.now().mono, shared.tuning.borrow().placement.merge_after);
     let source = shared.txns.borrow().clone().filter(|_| !after.is_zero())?;
-    let is_calm = |shard| calm.get(&shard).is_none_or(|(since, _)| after <= now.since(*since));
+    let wait = |shard| {
+        after.saturating_mul(1 << attempts.get(&shard).map_or(0, |count| DOUBLINGS_MAX.min(*count)))
+    };
+    let is_calm =
+        |shard| calm.get(&shard).is_none_or(|(since, _)| wait(shard) <= now.since(*since));
     let map = source.router().cache().map();
     let (topology, reports) = (shared.topology(), moves::reports(shared));
     let fixed: BTreeSet<u16> =

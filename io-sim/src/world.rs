@@ -354,6 +354,16 @@ impl World {
         }
     }
 
+    /// Reconfigures the bytes per second at which all nodes send snapshots.
+    pub fn set_snapshot_rate(&mut self, bytes_per_s: u64) {
+        for id in self.ids() {
+            let Some(host) = self.hosts.get_mut(&id) else { continue };
+            host.config.tuning.snapshot_bytes_per_s = bytes_per_s;
+            let tuning = host.config.tuning.clone();
+            self.input(id, Input::Reconfigured(Box::new(Ok(tuning))));
+        }
+    }
+
     /// Returns a running node that considers itself the leader of the shard. While leadership changes there may
     /// be two; the one with the lower id is returned.
     pub fn leader_of(&self, shard: ShardId) -> Option<NodeId> {

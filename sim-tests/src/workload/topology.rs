@@ -19,6 +19,8 @@ use crate::insist::wait;
 pub const SPARE_MACHINES: u32 = 3;
 /// The moves may take so many times the usual time to converge.
 const WAITS_MAX: usize = 2;
+/// Bytes per second. The clients of some runs write ten times as much as the first one, so that moves have no bound with it.
+const SNAPSHOT_RATES: [u64; 2] = [200 << 10, 32 << 20];
 
 /// Draws the settings of placement, and adds the operator's changes to a plan.
 pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
@@ -29,7 +31,7 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         leaders_follow_clients: rng.chance(0.5),
         ..Policy::default()
     };
-    cluster.config.tuning.snapshot_bytes_per_s = [200 << 10, 32 << 20][rng.below(2) as usize];
+    cluster.config.tuning.snapshot_bytes_per_s = SNAPSHOT_RATES[rng.below(2) as usize];
     let mut at = Duration::ZERO;
     let mut add = |rng: &mut Rng, pause_ms: u64, fault| {
         at += Duration::from_millis(rng.below(pause_ms));
@@ -112,6 +114,9 @@ pub fn finish(seed: u64, world: &mut World) -> Result<(), Violation> {
 
 /// Waits until the topology is complete and stays as it is.
 fn settle(world: &mut World) -> Result<(), Violation> {
+    if !wait(world, |world| placed::check(world).is_ok()) {
+        world.set_snapshot_rate(SNAPSHOT_RATES[1]);
+    }
     for _ in 0..WAITS_MAX * 4 {
         let is_placed = (0..WAITS_MAX).any(|_| wait(world, |world| placed::check(world).is_ok()));
         let revision = world.topology().revision;

@@ -250,7 +250,7 @@ def minority(_scale):
         return command(*PSQL[1:], "-v", "VERBOSITY=verbose", login, "-c", text, program="psql", code=code).strip()
 
     with three_nodes() as nodes:
-        sql(nodes[0], "create table t as select 7 as a")
+        sql(nodes[0], "create sequence q start 7; create table t as select nextval('q') as a")
         until(lambda: run("bounded_staleness", "begin read only; select a from t; end", code=None) == "7")
         time.sleep(7)
         for node in nodes[:2]:

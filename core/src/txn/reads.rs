@@ -179,9 +179,8 @@ pub(super) struct DefinitionLock {
     /// The only version of the catalog into which the transaction may commit.
     pub(super) required: Option<u64>,
     pub(super) token: LockToken,
-    /// The timestamp of the transaction at that time, and its version of the catalog.
+    /// The timestamp of the transaction at that time.
     pub(super) from: Timestamp,
-    pub(super) version: u64,
     /// Returns the keys of the catalog.
     pub(super) spans: fn() -> Vec<(IndexRef, Span)>,
 }

@@ -187,10 +187,10 @@ impl Transaction {
         spans: fn() -> Vec<(IndexRef, Span)>,
     ) -> Result<(), TxnError> {
         if self.state.borrow().locked_tables.definitions.is_none() {
-            let (from, version) = (self.timestamp().await?, self.catalog_version());
-            let token = self.share_common_lock().await?;
+            let from = self.timestamp().await?;
+            let token = self.common_lock(LockMode::Shared, self.lock_wait.get()).await?;
             self.state.borrow_mut().locked_tables.definitions =
-                Some(Box::new(DefinitionLock { required: None, token, from, version, spans }));
+                Some(Box::new(DefinitionLock { required: None, token, from, spans }));
         }
         Ok(())
     }
@@ -202,28 +202,36 @@ impl Transaction {
         }
     }
 
-    /// Whether the schema changes have kept their locks until a grant, or the catalog is unchanged up to it.
+    /// Whether the schema changes have kept their locks until a grant, or no other one has run up to it.
     pub(super) async fn definitions_hold(&self, grant: &Grant) -> Result<bool, TxnError> {
         let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
         // B110: a schema change commits although its locks were lost.
         let first = bug!(self.source.config.faults, 110, None, first);
-        let Some(DefinitionLock { required, token, from, version, spans }) = first else {
+        let Some(DefinitionLock { required, token, from, spans }) = first else {
             return Ok(true);
         };
-        if let Some(required) = required {
-            return Ok(required == grant.catalog_version);
+        if required.is_some_and(|required| required != grant.catalog_version) {
+            return Ok(false);
         }
-        if version == grant.catalog_version || token == self.share_common_lock().await? {
+        let try_lock = async |mode| match self.common_lock(mode, LockWait::No).await {
+            Err(TxnError::LockTimeout) => Ok(None),
+            other => other.map(Some),
+        };
+        if try_lock(LockMode::Shared).await? == Some(token) {
             return Ok(true);
+        }
+        // Another schema change may have taken the lost locks, and relies on them.
+        if try_lock(LockMode::Exclusive).await?.is_none() {
+            return Ok(false);
         }
         let spans = spans().into_iter().map(|(place, span)| RefreshSpan { place, span, from });
         self.refresh_spans(SYSTEM_SHARD, spans.collect(), grant.first).await
     }
 
     /// Returns the same token for as long as the system shard keeps the locks of this transaction.
-    async fn share_common_lock(&self) -> Result<LockToken, TxnError> {
+    async fn common_lock(&self, mode: LockMode, wait: LockWait) -> Result<LockToken, TxnError> {
         let key = object_lock_key(NO_OBJECT);
-        self.lock_at(self.read_timestamp(), key, LockMode::Shared, LockWait::No).await
+        self.lock_at(self.read_timestamp(), key, mode, wait).await
     }
 
     /// Whether the reads of the locked tables are valid at `to`.

@@ -257,6 +257,18 @@ fn a_failover_does_not_let_a_reference_outlive_its_object() {
 }
 
 #[test]
+fn a_schema_change_with_lost_locks_does_not_pass_their_next_holder() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    holder.run(world, OBJECTS);
+    holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; DROP TYPE e");
+    lose_locks(world);
+    other.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; CREATE TABLE u (a e)");
+    assert!(holder.ask(world, "COMMIT").contains("40001"));
+    other.run(world, "COMMIT; INSERT INTO u VALUES ('a')");
+}
+
+#[test]
 fn a_schema_change_survives_a_failover_or_an_unrelated_change() {
     for loses_locks in [false, true] {
         let (mut world, [holder, other]) = sessions();
@@ -377,4 +389,27 @@ fn commits_after_the_next_holder(bug: Option<u16>) -> usize {
 fn a_commit_does_not_outlast_its_advisory_lock() {
     assert_eq!(commits_after_the_next_holder(None), 0);
     assert_ne!(commits_after_the_next_holder(Some(109)), 0, "no pause hits the commit");
+}
+
+#[test]
+fn setval_does_not_wait_for_the_lock_of_its_own_transaction() {
+    let (mut world, [holder, other]) = sessions();
+    let world = &mut world;
+    other.run(world, "CREATE SEQUENCE q; SELECT nextval('q')");
+    holder.run(world, "BEGIN; ALTER SEQUENCE q OWNED BY t.n; SELECT setval('q', 500)");
+    assert_eq!(holder.ask(world, "SELECT nextval('q')"), "501");
+    holder.run(world, "COMMIT");
+    assert_eq!(other.ask(world, "SELECT nextval('q')"), "502");
+}
+
+#[test]
+fn a_cascade_does_not_remove_the_other_fields_of_a_column() {
+    let (mut world, [holder, _]) = sessions();
+    let world = &mut world;
+    holder.run(
+        world,
+        "CREATE TYPE e AS ENUM (); CREATE TYPE c AS (a e, b int); CREATE TABLE u (k int, v c[])",
+    );
+    assert!(holder.ask(world, "DROP TYPE e CASCADE").contains("0A000"));
+    holder.run(world, "DROP TYPE e, c CASCADE");
 }

@@ -118,15 +118,21 @@ impl Numbers {
     pub(crate) async fn state(
         &self,
         source: &Rc<TxnSource>,
+        reader: &Transaction,
         sequence: &SequenceDescriptor,
     ) -> Result<(i64, bool), SqlError> {
-        let (txn, table) = (
-            source.begin(TxnOptions { read_only: true, ..TxnOptions::default() }),
-            SystemTable::SequenceValues,
-        );
-        txn.begin_statement().await?;
-        let found = store::get(&txn, table, table.key(&sequence.oid.to_be_bytes()), None).await?;
-        txn.commit().await?;
+        let table = SystemTable::SequenceValues;
+        let key = table.key(&sequence.oid.to_be_bytes());
+        // The newest value needs a majority.
+        let found = if reader.is_stale() {
+            store::get(reader, table, key, None).await?
+        } else {
+            let txn = source.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
+            txn.begin_statement().await?;
+            let found = store::get(&txn, table, key, None).await?;
+            txn.commit().await?;
+            found
+        };
         let Some(mut next) =
             found.map_or(Some(sequence.start), |found| decode_next(&found.row).flatten())
         else {

@@ -374,7 +374,8 @@ async fn last_value(source: &Source<'_>, sequence: &SequenceDescriptor) -> Resul
     if authority.authorize(Operation::Whole(rights), sequence.oid).is_err() {
         return Ok(Datum::Null);
     }
-    let (last, is_called) = services.numbers.state(&services.source, sequence).await?;
+    let (last, is_called) =
+        services.numbers.state(&services.source, &source.context.open.txn, sequence).await?;
     Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
 }
 

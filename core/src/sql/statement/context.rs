@@ -333,6 +333,11 @@ impl ExecContext {
                 let version = self.catalog()?.version();
                 self.services.numbers.refill(source, &sequence, version).await
             }
+            // The transaction holds the lock of the sequence, so the value takes effect with its commit.
+            Need::Set(sequence, ..) if self.open.has_altered(&self.services, &sequence).await? => {
+                self.open.restart_sequence(sequence);
+                Ok(())
+            }
             Need::Set(sequence, value, called) => {
                 let numbers = &self.services.numbers;
                 let is_new = self.open.is_new_sequence(sequence.oid);
@@ -341,7 +346,8 @@ impl ExecContext {
                 Ok(())
             }
             Need::State(sequence) => {
-                let (last, is_called) = self.services.numbers.state(source, &sequence).await?;
+                let (last, is_called) =
+                    self.services.numbers.state(source, &self.open.txn, &sequence).await?;
                 let ty = RowType::new(vec![
                     (String::new(), DataType::Int8),
                     (String::new(), DataType::Bool),

@@ -382,6 +382,19 @@ impl OpenTransaction {
         self.new_sequences.borrow().contains(&oid)
     }
 
+    /// Whether this transaction has changed the options of an existing sequence.
+    pub(super) async fn has_altered(
+        &self,
+        services: &Services,
+        own: &SequenceDescriptor,
+    ) -> Result<bool, SqlError> {
+        if !self.catalog_is_own.get() {
+            return Ok(false);
+        }
+        let committed = services.catalog.refresh(&services.source).await?;
+        Ok(committed.sequence_by_oid(own.oid).is_some_and(|old| old.sets < own.sets))
+    }
+
     /// Records that this transaction restarts a sequence.
     pub(crate) fn restart_sequence(&self, sequence: Rc<SequenceDescriptor>) {
         self.restarted.borrow_mut().insert(sequence.oid, Restarted::new(sequence));

@@ -276,6 +276,9 @@ impl<'a> TableChange<'a> {
                 users
             };
             let now = context.open.catalog().await?;
+            if owned_sequences(&now, table, id).into_iter().all(|own| own.oid != sequence.oid) {
+                continue;
+            }
             let mut users = self.remove_uses(sequence.oid, id);
             users
                 .extend(others(&now).into_iter().map(|user| depend::describe(context, &now, user)));
@@ -292,6 +295,9 @@ impl<'a> TableChange<'a> {
             let locate = |catalog: &Catalog| Ok((others(catalog), Vec::new()));
             Box::pin(drop::drop_objects(&locate, true, context)).await?;
             drop::remove_sequence(context, sequence.oid).await?;
+            // Later actions of the statement must not find it.
+            context.open.catalog_changed();
+            context.open.catalog().await?;
         }
         Ok(())
     }

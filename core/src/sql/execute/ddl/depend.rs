@@ -10,6 +10,7 @@
 use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
+use crate::sql::catalog::objects::TypeShape;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
 use crate::sql::error::SUCCESS;
 use crate::sql::pg_catalog::routine_signature;
@@ -301,6 +302,40 @@ pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object)
             format!("{kind} {}", name(&DataType::Regclass, oid))
         }
     }
+}
+
+/// Fails with 0A000 if a cascade would remove a column because one field of its composite type is dropped. PostgreSQL keeps the
+/// other fields.
+pub(super) fn check_fields(
+    context: &ExecContext,
+    catalog: &Catalog,
+    (roots, targets): (&[Object], &[Target]),
+) -> Result<(), SqlError> {
+    let database = context.facts.database.oid;
+    let is_dropped = |name: &str| {
+        catalog
+            .schemas(database)
+            .any(|it| it.name == name && roots.contains(&Object::Schema(it.oid)))
+    };
+    let is_lost = |column: &Target| {
+        matches!(column.object, Object::Column(..))
+            && targets.iter().any(|it| it.object == column.object)
+    };
+    for target in targets.iter().filter(|target| target.because.is_some()) {
+        if let Object::Type(oid) = target.object
+            && let Some(ty) = catalog.type_by_oid(oid).map(|known| &known.descriptor)
+            && matches!(ty.shape, TypeShape::Composite(_))
+            && !is_dropped(&ty.definition.schema)
+            && self::targets(catalog, database, &[target.object]).iter().any(is_lost)
+        {
+            let what = describe(context, catalog, target.object);
+            return Err(SqlError::unsupported(format!(
+                "dropping a field of {what}, which a column uses,"
+            ))
+            .hint("Convert the column to another type first, or drop it."));
+        }
+    }
+    Ok(())
 }
 
 /// Reports the dependent objects among `targets`.

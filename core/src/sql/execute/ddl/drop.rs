@@ -88,6 +88,7 @@ pub(super) async fn drop_objects(
             context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, notice));
         }
         if cascade {
+            depend::check_fields(context, &now, (&roots, &targets))?;
             depend::report(context, &now, &targets, true)?;
         }
         comment::remove(context, &now, &targets).await?;

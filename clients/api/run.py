@@ -96,8 +96,8 @@ def http_transactions(root):
 def http():
     with founded(1, "network.enable_compression = true\n") as (root, node):
         values = "select $1::int, $2::bigint, $3::float8, 'NaN'::float8, $4::bool, $5::text, 1.50, $6::bytea, date '2026-01-02'"
-        given = [1, 2**62, 0.5, True, None]
-        assert root.rows(values, *given, "a") == [[1, str(2**62), 0.5, "NaN", True, None, "1.50", "\\x61", "2026-01-02"]]
+        given = [1, 2**62, 0.9999999999999999, True, None]
+        assert root.rows(values, *given, "a") == [[1, str(2**62), given[2], "NaN", True, None, "1.50", "\\x61", "2026-01-02"]]
         root.rows("set timezone = 'Asia/Tokyo'")
         assert root.rows("show timezone") + root.rows("show timezone", settings={"timezone": "Europe/Oslo"}) == [["UTC"], ["Europe/Oslo"]]
         http_transactions(root)
@@ -144,6 +144,21 @@ def strangers(root, node):
     assert "GetStatus" in audit and "API, TLS" in audit and not any(it in audit + node.log() for it in (SECRET, ANN[6:], token))
 
 
+def terminated(root, ann):
+    """A call whose session is terminated fails only if it has not committed."""
+    def write():
+        for number in range(150):
+            with contextlib.suppress(Failed):
+                yield from ann.rows("insert into posted values ($1) returning a", number)
+
+    root.rows("create table posted (a int)")
+    root.rows("grant all on posted to ann")
+    acknowledged = later(list, write())
+    while not acknowledged.done():
+        root("batch", {"statements": 50 * statements("select pg_terminate_backend(pid) from pg_stat_activity where query like 'insert%'")})
+    assert root.rows("select a from posted order by 1") == acknowledged.result()
+
+
 def hostile():
     settings = ('network.api_idle_timeout_sec = 3\nnetwork.connection_timeout_sec = 5\nnetwork.max_message_size = "1MB"\n'
                 'network.api_origins = ["https://shop.example"]\nsecurity.tls_on_loopback = true\n')
@@ -179,6 +194,8 @@ def hostile():
         fails("413 54000", root, "query", " " * (2**20 + 1))
         fails("415", root, "query", "{}", content_type="text/plain")
         fails("406", root, "query", "{}", accept="text/html")
+        fails("400 0A000", root.rows, "declare c binary cursor with hold for select 1")
+        terminated(root, ann)
         strangers(root, node)
 
 

@@ -35,5 +35,6 @@ pub mod security;
 pub mod shell;
 mod stream;
 pub mod tcp;
+pub mod telemetry;
 #[cfg(test)]
 mod testing;

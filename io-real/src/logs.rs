@@ -1,10 +1,12 @@
-//! Writes log lines to stderr, as JSON or as text.
+//! Writes log lines to stderr, as JSON or as text, and to the files of the node.
 
 use std::sync::OnceLock;
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
+
+use crate::telemetry::files::EventWriter;
 
 /// Log levels of libraries. openraft warns about each message that an unreachable node does not answer: forty lines a
 /// second. It logs an error for a call to a replica that was just removed. sqlparser logs literals.
@@ -17,7 +19,12 @@ pub fn start(level: &str, structured: bool) {
     let (filter, handle) = reload::Layer::new(filter(level).unwrap_or_default());
     let _ = FILTER.set(handle);
     let (registry, lines) = (
-        Registry::default().with(filter),
+        Registry::default().with(filter).with(
+            tracing_subscriber::fmt::layer()
+                .json()
+                .flatten_event(true)
+                .with_writer(EventWriter::default()),
+        ),
         tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false),
     );
     let _ = if structured {

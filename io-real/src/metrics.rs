@@ -9,7 +9,19 @@ use std::sync::atomic::AtomicU64;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use shardforge_core::sql::statement::telemetry::Timed;
+
+/// A histogram of seconds, from 16 µs to 34 s.
+#[derive(Clone, Debug)]
+pub struct Durations(pub Histogram);
+
+impl Default for Durations {
+    fn default() -> Self {
+        Self(Histogram::new(exponential_buckets(0.000_016, 2.0, 22)))
+    }
+}
 
 /// All metrics of one node. Clones share their values.
 #[derive(Clone, Debug, Default)]
@@ -18,8 +30,16 @@ pub struct Metrics {
     pub inputs: Counter,
     /// Effects performed.
     pub effects: Counter,
-    /// Nanoseconds spent in the core and on its effects. One turn in 64 is measured.
-    pub busy_ns: Counter,
+    /// Seconds spent in the core and on its effects, estimated from one turn in 64.
+    pub busy: Counter<f64, AtomicU64>,
+    /// Of successful statements.
+    pub statements: Durations,
+    /// Of commits with writes.
+    pub commits: Durations,
+    /// Lines that were not written to the log files.
+    pub log_lines_lost: Counter,
+    /// Traced statements that have not reached the collector.
+    pub traces_lost: Counter,
     /// Storage answers that were ready at once and handled in the same turn.
     pub inline_answers: Counter,
     /// Open client connections.
@@ -73,10 +93,8 @@ pub struct LogMetrics {
     pub seal_syncs: Counter,
     /// Bytes written.
     pub bytes: Counter,
-    /// Nanoseconds spent in `fdatasync`.
-    pub sync_ns: Counter,
-    /// The longest `fdatasync` since the process started, in nanoseconds.
-    pub sync_ns_max: Gauge<i64, std::sync::atomic::AtomicI64>,
+    /// Of `fdatasync`.
+    pub sync_times: Durations,
 }
 
 impl Metrics {
@@ -86,7 +104,16 @@ impl Metrics {
         let r = &mut registry;
         counter(r, "inputs", "Inputs given to the core", &self.inputs);
         counter(r, "effects", "Effects performed", &self.effects);
-        counter(r, "busy_ns", "Nanoseconds of the event loop, one turn in 64", &self.busy_ns);
+        r.register("busy_seconds", "Time of the event loop", self.busy.clone());
+        r.register("statement_seconds", "Time of successful statements", self.statements.0.clone());
+        r.register("commit_seconds", "Time of commits with writes", self.commits.0.clone());
+        counter(
+            r,
+            "log_lines_lost",
+            "Lines that were not written to the log files",
+            &self.log_lines_lost,
+        );
+        counter(r, "traces_lost", "Traced statements that were not exported", &self.traces_lost);
         counter(r, "inline_answers", "Storage answers handled at once", &self.inline_answers);
         r.register("sessions", "Open client connections", self.sessions.clone());
         counter(r, "connections", "Client connections accepted", &self.connections);
@@ -103,8 +130,7 @@ impl Metrics {
         counter(r, "log_syncs", "fdatasync calls of the log", &self.log.syncs);
         counter(r, "log_seal_syncs", "fdatasync calls for seals", &self.log.seal_syncs);
         bytes(r, "log_written", "Bytes written to the log", &self.log.bytes);
-        counter(r, "log_sync_ns", "Nanoseconds in fdatasync", &self.log.sync_ns);
-        r.register("log_sync_ns_max", "Longest fdatasync", self.log.sync_ns_max.clone());
+        r.register("log_sync_seconds", "Time of fdatasync", self.log.sync_times.0.clone());
         r.register("client_errors", "Errors sent to clients", self.client_errors.clone());
         r.register("alarms", "Open alarms", self.alarms.clone());
         r.register("recovery_actions", "Recovery actions", self.recovery_actions.clone());
@@ -117,6 +143,14 @@ impl Metrics {
         counter(r, "audit_lost", "Audit records that were not written", &self.audit_lost);
         r.register("serving", "1 while SQL is accepted", self.serving.clone());
         registry
+    }
+
+    /// Adds a duration to its histogram.
+    pub fn observe(&self, timed: Timed, seconds: f64) {
+        match timed {
+            Timed::Statement => self.statements.0.observe(seconds),
+            Timed::Commit => self.commits.0.observe(seconds),
+        }
     }
 
     /// Counts an event of the core.
@@ -150,6 +184,16 @@ pub fn text(registry: &Registry) -> String {
     // Writing to a string cannot fail.
     let _ = encode(&mut out, registry);
     out
+}
+
+/// Returns the registry in the text format 0.0.4 of Prometheus. There the comments of a counter name it with `_total`.
+pub fn older_text(registry: &Registry) -> String {
+    let text = text(registry);
+    let counters =
+        text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+    counters.fold(text.clone(), |all, name| {
+        all.replace(&format!(" {name} "), &format!(" {name}_total "))
+    })
 }
 
 type Label = [(&'static str, &'static str); 1];

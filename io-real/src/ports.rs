@@ -7,20 +7,28 @@ use std::io;
 use std::sync::Arc;
 
 use shardforge_core::base::id::SessionId;
-use shardforge_core::base::time::{Deadline, Now};
+use shardforge_core::base::time::{Deadline, Mono, Now};
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
+use shardforge_core::sql::statement::telemetry::StatementRecord;
 use shardforge_core::storage::log::LogWrite;
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
+use crate::clock::Clock;
+use crate::metrics::Metrics;
 use crate::security::tls::Tls;
+
+/// Takes a statement for the logs and traces, and the time of its end. It must not wait.
+pub type Observer = Box<dyn Fn(Box<StatementRecord>, Mono)>;
 
 /// The core, as the driver uses it.
 pub trait CoreNode {
     /// Processes one input and returns its effects. The borrow makes the caller drain them before the next input.
     fn handle(&mut self, now: Now, input: Input) -> impl Iterator<Item = Effect>;
+    /// Measures the statements that the last input has ended.
+    fn end_input(&self, _: &dyn Clock, _: &Metrics) {}
     /// When to give `Input::DeadlineReached` if no other input arrives before.
     fn deadline(&self) -> Option<Deadline>;
     /// Whether to give `Input::BackgroundTurn` after sockets and other threads have been polled.

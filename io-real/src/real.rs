@@ -7,12 +7,22 @@ use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
 use shardforge_core::storage::log::LogWrite;
 
+use crate::clock::Clock;
 use crate::disk::{LogReport, LogSync};
+use crate::metrics::Metrics;
 use crate::ports::{CoreNode, LogDisk};
 
 impl CoreNode for Node {
     fn handle(&mut self, now: Now, input: Input) -> impl Iterator<Item = Effect> {
         Self::handle(self, now, input)
+    }
+
+    fn end_input(&self, clock: &dyn Clock, metrics: &Metrics) {
+        Self::end_input(
+            self,
+            || clock.now().mono,
+            |timed, seconds| metrics.observe(timed, seconds),
+        );
     }
 
     fn deadline(&self) -> Option<Deadline> {

@@ -21,7 +21,7 @@ use crate::front::pgwire::Admission;
 use crate::front::{http, pgwire};
 use crate::metrics::Metrics;
 use crate::peer::{Frames, Identity, Links, Server, admin, serve};
-use crate::ports::{Completions, CoreNode, LogDisk, Network, Stores};
+use crate::ports::{Completions, CoreNode, LogDisk, Network, Observer, Stores};
 use crate::security::Security;
 
 /// What a node consists of.
@@ -62,6 +62,12 @@ pub struct Setting {
     pub stop: watch::Receiver<bool>,
     /// Limits for SQL clients.
     pub admission: Admission,
+    /// The logs and traces of statements.
+    pub observer: Observer,
+    /// Whether this node creates the cluster as soon as all members are new and running.
+    pub is_founder: bool,
+    /// Whether large frames to other nodes are compressed.
+    pub compresses: bool,
 }
 
 /// How often the node's thread is checked, and the delay after which a stalled thread is logged.
@@ -88,7 +94,8 @@ where
 {
     let metrics = parts.metrics.clone();
     let tls = network.tls();
-    let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone());
+    let links = Links::new(network, Arc::clone(&identity), completions, metrics.clone())
+        .compressing(setting.compresses);
     let cell = Cell::new(
         parts.node,
         parts.clock,
@@ -97,8 +104,10 @@ where
         Box::new(links),
         metrics.clone(),
     );
-    let driver =
-        Rc::new(Driver::new(cell.audited(setting.security.audit.clone()), metrics.clone()));
+    let driver = Rc::new(Driver::new(
+        cell.recorded(setting.security.audit.clone(), setting.observer),
+        metrics.clone(),
+    ));
     let door: Rc<dyn Door> = Rc::clone(&driver) as Rc<dyn Door>;
     let (ended, end) = watch::channel(false);
 
@@ -107,6 +116,9 @@ where
         server.tls = tls;
         tokio::spawn(serve(listener, server, until(end.clone())));
         let security = Rc::new(setting.security);
+        if setting.is_founder {
+            tokio::task::spawn_local(admin::found(Rc::clone(&door), Rc::clone(&security)));
+        }
         tokio::task::spawn_local(admin::answer(Rc::clone(&door), inbound.calls, security));
         tokio::task::spawn_local(receive_frames(Rc::clone(&door), inbound.frames));
     }

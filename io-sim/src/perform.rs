@@ -34,7 +34,7 @@ impl World {
                     self.send_frame(id, to, frame);
                 }
             }
-            Effect::Count(_) | Effect::Audit(_) => {}
+            Effect::Count(_) | Effect::Audit(_) | Effect::Observed(_) => {}
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
                 if self.aimed_strike.is_some() {

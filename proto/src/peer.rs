@@ -7,8 +7,10 @@
 //! - A decoded frame has a sender and at least one message, no message is empty, and the frame is within the limits
 //!   of `shardforge_core::node::frame`.
 
+use prost::Message;
 use shardforge_core::base::format::PEER_MESSAGE;
 use shardforge_core::base::id::{ClusterId, Incarnation, NodeId};
+use shardforge_core::base::limit;
 use shardforge_core::node::frame::{frame_bytes, is_within_bounds};
 use shardforge_core::node::input::PeerFrame;
 
@@ -16,6 +18,10 @@ use crate::v1;
 
 /// Version of the frames and messages between nodes.
 pub const PROTOCOL: u32 = PEER_MESSAGE.version as u32;
+
+/// With this header a node announces that it reads compressed frames.
+pub const LZ4_HEADER: &str = "shardforge-lz4";
+const PLAIN_BYTES_MAX: usize = 1_024;
 
 /// Reasons to reject a frame.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -29,6 +35,9 @@ pub enum FrameError {
     /// The frame has no message, or an empty one.
     #[error("frame without messages, or with an empty message")]
     Empty,
+    /// The compressed form is damaged or too large.
+    #[error("frame that cannot be decompressed")]
+    Compression,
     /// The frame is too large.
     #[error("frame of {bytes} bytes in {messages} messages exceeds the limit")]
     TooLarge {
@@ -65,7 +74,28 @@ pub fn to_wire(frame: PeerFrame) -> v1::Frame {
         to: frame.to.0,
         messages: frame.messages,
         number: frame.number,
+        compressed: bytes::Bytes::new(),
     }
+}
+
+/// Compresses a frame if it is large, and becomes smaller so.
+pub fn compressed(frame: v1::Frame) -> v1::Frame {
+    let bytes = frame.encoded_len();
+    let block =
+        (PLAIN_BYTES_MAX < bytes).then(|| lz4_flex::compress_prepend_size(&frame.encode_to_vec()));
+    block
+        .filter(|block| block.len() < bytes - bytes / 8)
+        .map_or(frame, |block| v1::Frame { compressed: block.into(), ..Default::default() })
+}
+
+fn decompressed(block: &[u8]) -> Option<v1::Frame> {
+    let (bytes, rest) = lz4_flex::block::uncompressed_size(block).ok()?;
+    // A byte of LZ4 stands for at most 255.
+    let plain = (bytes <= limit::PEER_FRAME_BYTES_MAX.min(255 * rest.len()))
+        .then(|| lz4_flex::decompress(rest, bytes))?;
+    v1::Frame::decode(bytes::Bytes::from(plain.ok()?))
+        .ok()
+        .filter(|frame| frame.compressed.is_empty())
 }
 
 /// Converts a frame from protocol buffers.
@@ -73,7 +103,10 @@ pub fn to_wire(frame: PeerFrame) -> v1::Frame {
 /// # Errors
 ///
 /// [`FrameError`]. The caller should end the stream.
-pub fn from_wire(frame: v1::Frame) -> Result<PeerFrame, FrameError> {
+pub fn from_wire(mut frame: v1::Frame) -> Result<PeerFrame, FrameError> {
+    if !frame.compressed.is_empty() {
+        frame = decompressed(&frame.compressed).ok_or(FrameError::Compression)?;
+    }
     let id: [u8; 16] = frame.cluster_id[..]
         .try_into()
         .map_err(|_| FrameError::ClusterId(frame.cluster_id.len()))?;

@@ -212,6 +212,8 @@ pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
     cluster.config.tuning.log_flush_entries = [50, 500, 100_000][log.below(3) as usize];
     cluster.config.tuning.sql.prepared_transactions_max = 20_000;
     cluster.config.tuning.sql.api_idle_timeout = api::idle_timeout(run.seed);
+    cluster.config.tuning.sql.traced_per_million =
+        Rng::stream(run.seed, "traces").chance(0.2).then_some(100_000);
     // In some runs, old row versions are removed soon.
     let mut versions = Rng::stream(run.seed, "old versions");
     if versions.chance(0.4) {

@@ -92,16 +92,11 @@ impl<'a> RunningCall<'a> {
             rows,
             bytes,
         };
-        let (results, id) = running.dispatch(call, &credential, &origin.address).await?;
+        let (results, id) = running.dispatch(call, &credential).await?;
         Ok(ApiAnswer { results, id, catalog_version })
     }
 
-    async fn dispatch(
-        &mut self,
-        call: ApiCall,
-        credential: &Credential,
-        address: &str,
-    ) -> Performed {
+    async fn dispatch(&mut self, call: ApiCall, credential: &Credential) -> Performed {
         let nothing = |()| Default::default();
         match call {
             ApiCall::Login if matches!(credential, Credential::Token(_)) => Err(SqlError::new(
@@ -112,9 +107,7 @@ impl<'a> RunningCall<'a> {
                 Vec::new(),
                 self.caller.token(self.instance.services.clock.now().wall.unix_ms() / 1_000),
             )),
-            ApiCall::Authorize(clearance, name) => {
-                self.authorize(clearance, name, address).map(nothing)
-            }
+            ApiCall::Authorize(clearance, name) => self.authorize(clearance, name).map(nothing),
             ApiCall::Run(statements) => self.run(&statements).await,
             ApiCall::Migrate(statements, version) => {
                 // A transaction that the session repeats would lose the condition.
@@ -140,12 +133,17 @@ impl<'a> RunningCall<'a> {
         }
     }
 
-    fn authorize(&self, clearance: Clearance, name: &str, address: &str) -> Result<(), SqlError> {
+    fn authorize(&self, clearance: Clearance, name: &str) -> Result<(), SqlError> {
         let (role, services) = (&self.caller.principal, &self.instance.services);
         let authority =
             Authority { catalog: &self.caller.state.catalog, database: 0, role: role.oid };
         let audit = |event| {
-            services.config.node_services.audit(AuditRecord::new(event, &role.name, address, name))
+            services.config.node_services.audit(AuditRecord::new(
+                event,
+                &role.name,
+                &self.caller.address,
+                name,
+            ))
         };
         let needed = match clearance {
             Clearance::Any => return Ok(()),
@@ -191,7 +189,7 @@ impl<'a> RunningCall<'a> {
             let is_conflict =
                 bug!(services.config.faults, 111, error.state.0.starts_with(b"40"), is_conflict);
             attempts += 1;
-            if !is_conflict || self.has_sent_rows || attempts == ATTEMPTS_MAX {
+            if !is_conflict || error.is_raised || self.has_sent_rows || attempts == ATTEMPTS_MAX {
                 return Err(error);
             }
             (self.rows, self.bytes) = (0, 0);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::auth::origin::ClientOrigin;
 use crate::auth::token::Credential;
 use crate::base::error::{SqlError, SqlState};
+use crate::base::trace::TraceParent;
 use crate::sql::protocol::{DataRows, FieldDescription, NoticeSeverity};
 
 /// The id of a transaction or cursor has expired, or belongs to another role or node.
@@ -36,6 +37,8 @@ pub struct CallOptions {
     pub settings: Vec<(String, String)>,
     /// The name under which the caller can cancel the call. May be empty.
     pub query_id: String,
+    /// The caller's span.
+    pub trace_parent: Option<TraceParent>,
     /// The call is cancelled after this time.
     pub timeout: Option<Duration>,
 }

@@ -131,14 +131,15 @@ impl RunningCall<'_> {
 
     /// Takes the replies up to ReadyForQuery. A cancelled statement that succeeds anyway is a success, because it may have committed.
     async fn collect(&mut self, dialogue: &Dialogue) -> Result<Fetched, SqlError> {
+        dialogue.handle.trace(self.options.trace_parent);
         let (mut result, mut has_more, mut failure) = (ApiResult::default(), false, None);
         loop {
-            let Some(reply) = self.next_reply(dialogue).await else {
-                return Err(SqlError::new(
+            let reply = self.next_reply(dialogue).await.unwrap_or_else(|| {
+                ClientReply::Fatal(SqlError::new(
                     sqlstate::ADMIN_SHUTDOWN,
                     "the session of the transaction has ended",
-                ));
-            };
+                ))
+            });
             self.bytes += match &reply {
                 ClientReply::RowDescription(columns) => 128 * columns.len(),
                 ClientReply::Notice(_, notice) => 256 + notice.size_bytes(),
@@ -159,7 +160,11 @@ impl RunningCall<'_> {
                     failure = self.check_stop().err().or(Some(error));
                 }
                 ClientReply::Error(error) => failure = Some(error),
-                ClientReply::Fatal(error) => return Err(error),
+                // A session reports a statement without a block only after its commit.
+                ClientReply::Fatal(_) if failure.is_none() && !result.tag.is_empty() => {
+                    return Ok((result, has_more));
+                }
+                ClientReply::Fatal(error) => return Err(failure.unwrap_or(error)),
                 ClientReply::ReadyForQuery(_) => {
                     self.has_failed_block |= failure.is_some();
                     return failure.map_or(Ok((result, has_more)), Err);

@@ -19,4 +19,5 @@ pub(crate) mod shared_map;
 pub mod stack;
 pub mod time;
 pub mod timestamp;
+pub mod trace;
 pub mod work;

@@ -7,6 +7,7 @@ use crate::auth::audit::AuditRecord;
 use crate::base::id::{NodeId, SessionId, Token};
 use crate::recovery::error::ErrorFamily;
 use crate::sql::protocol::ClientReply;
+use crate::sql::statement::telemetry::StatementRecord;
 use crate::storage::log::LogWrite;
 use crate::storage::port::StorageEffect;
 
@@ -89,6 +90,8 @@ pub enum Effect {
     },
     /// Stops the node. Later effects are not performed.
     Halt(HaltReason),
+    /// Logs or traces a statement.
+    Observed(Box<StatementRecord>),
     /// Update a metric.
     Count(Counted),
     /// Append a record to the audit log.

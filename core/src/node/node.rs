@@ -29,6 +29,7 @@ use crate::base::time::{Deadline, Mono, Now};
 use crate::raft::RaftStatus;
 use crate::replica::replica::Replica;
 use crate::shard::topology::Topology;
+use crate::sql::statement::telemetry::Timed;
 use crate::step::Stepper;
 use crate::storage::log::{AppendPlan, LogRecord, LogWriter};
 use crate::storage::port::StorageEvent;
@@ -108,6 +109,7 @@ impl Node {
     /// Processes one input. The shell performs the returned effects, in order, before it passes the next input.
     pub fn handle(&mut self, now: Now, input: Input) -> Effects<'_> {
         if !self.shared.halted.get() {
+            self.end_input(|| Mono::ZERO, |_, _| ());
             self.stepper.advance(now);
             let in_background = matches!(input, Input::BackgroundTurn);
             self.route(now, input);
@@ -119,6 +121,18 @@ impl Node {
             self.flush(now);
         }
         Effects { node: self }
+    }
+
+    /// Adds the time since the last input to the statements and commits that have ended in it. Passes their durations in seconds
+    /// to `observe`. `now` is only called if there are any. Without this call, the input counts as having taken no time.
+    #[inline]
+    pub fn end_input(&self, now: impl FnOnce() -> Mono, mut observe: impl FnMut(Timed, f64)) {
+        if let Some(instance) = &*self.shared.instance.borrow()
+            && !instance.services.telemetry.ended.borrow().is_empty()
+        {
+            let began = self.shared.step.now().mono;
+            instance.services.telemetry.settle(began, now().since(began), &mut observe);
+        }
     }
 
     /// Returns when to pass [`Input::DeadlineReached`] if no other input arrives before.

@@ -5,6 +5,7 @@
 //!
 //! A single node waits for each response without a time limit. A disk that does not sync stops the node.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
+use crate::base::trace::{StepLog, TracedStep};
 use crate::replica::error::{Disposition, ReplicaError};
 use crate::replica::ranges::RowRef;
 use crate::replica::request::{
@@ -67,6 +69,22 @@ pub struct Router {
     clock: StepHandle,
     cache: Rc<ShardCache>,
     pub(super) faults: Faults,
+    /// The steps of the session that is being polled, if the node traces.
+    steps: RefCell<Option<Rc<StepLog>>>,
+}
+
+/// A request of a traced statement. It is recorded when it ends.
+struct OpenStep<'a>(&'a Router, Rc<StepLog>, (&'static str, ShardId, Mono));
+
+impl Drop for OpenStep<'_> {
+    fn drop(&mut self) {
+        let Self(router, log, (name, shard, began)) = self;
+        log.add(TracedStep {
+            name,
+            target: Some((*shard, router.cache.leader(*shard))),
+            times: [*began, router.clock.now().mono],
+        });
+    }
 }
 
 impl Router {
@@ -77,7 +95,7 @@ impl Router {
         clock: StepHandle,
         cache: Rc<ShardCache>,
     ) -> Self {
-        Self { node, calls, clock, cache, faults: Faults::default() }
+        Self { node, calls, clock, cache, faults: Faults::default(), steps: RefCell::default() }
     }
 
     /// Enables planted bugs.
@@ -112,7 +130,7 @@ impl Router {
         repeat: Repeat,
         deadline: Mono,
     ) -> Result<ShardResponse, SendError> {
-        let request = request_to(shard, body);
+        let (_step, request) = (self.step(shard, &body), request_to(shard, body));
         match self.send_here(&request) {
             Some(Ok(response)) => return Ok(response),
             Some(Err(error)) => self.handle_refusal(shard, self.node, error, repeat)?,
@@ -178,6 +196,30 @@ impl Router {
                 self.clock.sleep_until(pause.min(deadline)).await;
             }
         }
+    }
+
+    /// Records the requests that `poll` sends in `steps`.
+    #[inline]
+    pub(crate) fn tracing<T>(&self, steps: Option<&Rc<StepLog>>, poll: impl FnOnce() -> T) -> T {
+        let before = steps.map(|steps| self.steps.replace(Some(Rc::clone(steps))));
+        let polled = poll();
+        if let Some(before) = before {
+            self.steps.replace(before);
+        }
+        polled
+    }
+
+    fn step(&self, shard: ShardId, body: &RequestBody) -> Option<Box<OpenStep<'_>>> {
+        let log = self.steps.borrow().clone().filter(|log| log.is_on.get())?;
+        let name = match body {
+            RequestBody::Get(_) => "shard get",
+            RequestBody::Scan(_) => "shard scan",
+            RequestBody::Commit(_) => "shard commit",
+            RequestBody::Refresh(_) => "shard refresh",
+            RequestBody::Ingest(_) => "shard ingest",
+            _ => "shard request",
+        };
+        Some(Box::new(OpenStep(self, log, (name, shard, self.clock.now().mono))))
     }
 
     /// Adds the split in a shard's refusal to the map. Returns whether the map has retired the shard.

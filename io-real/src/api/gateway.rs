@@ -19,6 +19,7 @@ use shardforge_core::auth::token::{Credential, TOKEN_SECONDS};
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::Token;
 use shardforge_core::base::limit;
+use shardforge_core::base::trace::TraceParent;
 use shardforge_core::node::admin::{CallEvent, OperatorCall, OperatorEvent, OperatorRequest};
 use shardforge_core::node::input::Input;
 use shardforge_proto::api::request::{self, Checked};
@@ -106,6 +107,7 @@ pub(super) struct Caller {
     pub(super) link: Arc<Link>,
     pub(super) origin: Arc<ClientOrigin>,
     pub(super) credential: Credential,
+    pub(super) trace_parent: Option<TraceParent>,
     /// The deadline of gRPC.
     pub(super) timeout: Option<Duration>,
 }
@@ -114,6 +116,7 @@ impl Caller {
     /// Starts a call. Dropping its events cancels it.
     pub(super) fn start(&self, checked: Checked) -> Result<Events, SqlError> {
         let (call, mut options) = checked?;
+        options.trace_parent = self.trace_parent;
         options.timeout = options.timeout.into_iter().chain(self.timeout).min();
         let request = ApiRequest {
             origin: (*self.origin).clone(),

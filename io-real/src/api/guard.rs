@@ -19,6 +19,7 @@ use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use shardforge_core::auth::token::Credential;
 use shardforge_core::base::error::{SqlError, sqlstate};
+use shardforge_core::base::trace::TraceParent;
 use shardforge_proto::api::error::{invalid, status, too_large};
 use tokio::sync::SemaphorePermit;
 use tower::ServiceExt;
@@ -122,6 +123,7 @@ async fn admit(
             .hint("Use Basic or Bearer.")
     };
     caller.credential = credential(&head.headers).ok_or_else(malformed)?;
+    caller.trace_parent = TraceParent::parse(header(&head.headers, "traceparent"));
     caller.timeout = deadline(header(&head.headers, "grpc-timeout"));
     // Reflection is the only call with a stream of requests. Its service limits their size.
     if head.uri.path().starts_with("/grpc.reflection.") {

@@ -66,7 +66,10 @@ pub(crate) async fn serve<L: Listener>(
         // The SQL port may use most file descriptors.
         let is_full = gateway.admission.connections_max / 4 <= open.len();
         if is_full || STRANGERS_MAX <= open.iter().filter(|(link, _)| link.is_stranger()).count() {
-            let Some(oldest) = open.iter().position(|(link, _)| link.is_stranger()) else {
+            // Otherwise one role could keep all others out with idle connections.
+            let unused = || open.iter().position(|(link, _)| link.state().calls == 0);
+            let Some(oldest) = open.iter().position(|(link, _)| link.is_stranger()).or_else(unused)
+            else {
                 continue;
             };
             open.remove(oldest).1.abort();
@@ -123,6 +126,7 @@ async fn connection(
         origin: Arc::new(origin),
         credential: Credential::None,
         timeout: None,
+        trace_parent: None,
     };
     let service = tower::service_fn(move |request: Request<_>| {
         guard::handle(caller.clone(), Arc::clone(&routers), request.map(Body::new))

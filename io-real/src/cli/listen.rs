@@ -109,7 +109,9 @@ pub(super) async fn bind(settings: &Settings) -> Result<Ports<TcpListener>, Fail
         .await
         .and_then(probing)
         .map_err(|error| refused("SQL", &settings.sql_addr, &error))?;
-    let peer = optional("peers", settings.peer_addr.as_deref(), true).await?;
+    let peer =
+        optional("peers", settings.peer_bind.as_deref().or(settings.peer_addr.as_deref()), true)
+            .await?;
     let http =
         optional("metrics", settings.http_addr.as_deref(), settings.http_addr_explicit).await?;
     let address = settings.api_addr.as_deref().unwrap_or(API_ADDRESS);

@@ -3,6 +3,7 @@
 mod data;
 mod exit;
 mod listen;
+mod members;
 mod number;
 mod offline;
 mod operator;

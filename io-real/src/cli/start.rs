@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::exit::{Exit, fail};
 use super::listen::{Addresses, bind};
-use super::{Start, number};
+use super::{Start, members, number};
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Complaint, Layer, Places, Settings};
 use crate::disk::{DataDirectory, DirectoryError, LogFiles, LogSync, watch_space};
@@ -27,7 +27,7 @@ use crate::logs;
 use crate::metrics::Metrics;
 use crate::password;
 use crate::peer::Identity;
-use crate::ports::Completions;
+use crate::ports::{Completions, Observer};
 use crate::real::log_input;
 use crate::rocks::{RocksConfig, RocksStores};
 use crate::security::audit::AuditLog;
@@ -36,6 +36,8 @@ use crate::security::tls::Tls;
 use crate::security::{Security, psql_line};
 use crate::shell::{self, Parts, Setting};
 use crate::tcp::Tcp;
+use crate::telemetry::files;
+use crate::telemetry::traces::TraceExporter;
 
 /// How long `--single-node` listens at its peer address before it creates a cluster. Members connect twice in this time.
 const FOUNDING_WAIT: Duration = Duration::from_millis(1_200);
@@ -46,12 +48,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const DESCRIPTORS_RESERVED: usize = 8_192;
 
 /// Runs `start`.
-pub(super) fn run(flags: Start) -> Exit {
+pub(super) fn run(mut flags: Start) -> Exit {
     let mut settings = match configure(&flags) {
         Ok(settings) => settings,
         Err(Refused::Usage(sentence)) => return fail(Exit::Usage, sentence),
         Err(Refused::Configuration(complaint)) => return fail(Exit::Configuration, complaint),
     };
+    flags.single_node = settings.join.is_empty();
     logs::start(&settings.log_level, settings.structured_logging);
 
     if flags.insecure {
@@ -111,21 +114,7 @@ fn configure(flags: &Start) -> Result<Settings, Refused> {
         layer.set_list("--join", "cluster.cluster_members", &flags.join)?;
     }
     let mut settings = config::load(&Places::of_process(flags.config.clone()), layer)?;
-    if flags.single_node {
-        settings.join.clear();
-        settings.node = settings.node.or_else(|| DataDirectory::owner(&settings.data)).or(Some(1));
-    } else if settings.join.is_empty() {
-        return Err(Refused::Usage("start requires --single-node or --join"));
-    } else {
-        if !settings.peer_addr_explicit {
-            settings.peer_addr = Some("127.0.0.1:7432".into());
-        }
-        settings.node = settings.node.or_else(|| number::known(&settings));
-        let is_initial = settings.peer_addr.as_ref().is_some_and(|own| settings.join.contains(own));
-        if settings.node.is_none() && is_initial {
-            return Err(Refused::Usage("the first nodes of a cluster require --node-id"));
-        }
-    }
+    members::resolve(&mut settings, flags.single_node).map_err(Refused::Usage)?;
     check_addresses(&settings, flags.insecure)?;
     let security = &settings.security;
     if !security.tls_enabled && (security.client_auth_required || security.tls_on_loopback) {
@@ -177,7 +166,9 @@ fn run_cell(flags: &Start, settings: &Settings) -> Exit {
         Ok(runtime) => runtime,
         Err(error) => return fail(Exit::Error, format!("cannot start: {error}")),
     };
-    exit_of(runtime.block_on(serve(flags, settings)))
+    let ended = runtime.block_on(serve(flags, settings));
+    files::flush();
+    exit_of(ended)
 }
 
 pub(super) fn exit_of(ended: Result<HaltReason, Failure>) -> Exit {
@@ -213,6 +204,7 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
     let directory = DataDirectory::open(&settings.data, node)?;
     let (files, image, keys) = read_disk(&directory, settings)?;
     let metrics = Metrics::default();
+    let observer = observer(settings, node.machine_number(), &metrics)?;
     let (tls, audit) = protect(settings, &metrics)?;
     let admission = admission(settings, tls.clone());
     let ports = bind(settings).await?;
@@ -250,6 +242,9 @@ async fn serve(flags: &Start, settings: &Settings) -> Result<HaltReason, Failure
         },
         drain_timeout: DRAIN_TIMEOUT,
         stop: stopped,
+        observer,
+        is_founder: settings.peer_bind.is_some() && settings.node == Some(1),
+        compresses: settings.api.compression.is_some(),
     };
     tokio::task::spawn_local(signals(stop));
     let on_serving = move || {
@@ -283,6 +278,22 @@ pub(super) fn read_disk(
         files.use_keys(Arc::clone(keys), &mut image);
     }
     Ok((files, DiskImage { segments: image.segments, vote_files: image.vote_files, stores }, keys))
+}
+
+/// Starts the log files and the export of traces.
+fn observer(settings: &Settings, node: u32, metrics: &Metrics) -> Result<Observer, Failure> {
+    files::open(&settings.data.join("logs"), node, metrics.log_lines_lost.clone())
+        .map_err(|error| io_failure("cannot open the log files", &error))?;
+    let start =
+        |_| TraceExporter::start(&settings.trace_endpoint, node, metrics.traces_lost.clone());
+    let traces = settings.tuning.sql.traced_per_million.map(start).transpose();
+    let traces = traces.map_err(|error| {
+        Failure(Exit::Configuration, format!("monitoring.opentelemetry_endpoint: {error}"))
+    })?;
+    Ok(Box::new(move |record, ended| {
+        traces.iter().for_each(|traces| traces.send(&record, ended));
+        files::statement(record);
+    }))
 }
 
 /// Loads the certificates and opens the audit log.

@@ -37,6 +37,12 @@ pub struct Settings {
     pub advertise_addr: Option<String>,
     /// Listen address for peers and operators. `None` if turned off.
     pub peer_addr: Option<String>,
+    /// Where the peer port listens, if `peer_addr` was derived from the members.
+    pub peer_bind: Option<String>,
+    /// Whether `cluster.name` is configured.
+    pub is_named: bool,
+    /// The collector of traces.
+    pub trace_endpoint: String,
     /// Whether the peer address was configured. If not, `start` may replace the default.
     pub peer_addr_explicit: bool,
     /// Listen address for HTTP. `None` if turned off.
@@ -251,6 +257,9 @@ impl Reading<'_> {
             data,
             sql_addr: self.value("cluster.bind_address")?,
             advertise_addr: self.text("cluster.advertise_address")?,
+            peer_bind: None,
+            is_named: self.places.get("cluster.name").is_some_and(|place| place != layer::DEFAULT),
+            trace_endpoint: self.value("monitoring.opentelemetry_endpoint")?,
             peer_addr_explicit: peer_addr.is_some(),
             peer_addr: peer_addr.filter(|address| address != "off"),
             http_addr,
@@ -330,6 +339,14 @@ impl Reading<'_> {
             .map_err(|problem| Complaint::new(self.origin(key, key), problem))
     }
 
+    /// The two documents of the specification have different names for the switch.
+    fn traced_per_million(&self) -> Result<Option<u32>, Complaint> {
+        let is_on =
+            self.value("monitoring.tracing_enabled")? || self.value("monitoring.enable_tracing")?;
+        Ok(is_on
+            .then_some((self.value::<f64>("monitoring.trace_sample_ratio")? * 1e6).round() as u32))
+    }
+
     fn placement(&self) -> Result<Policy, Complaint> {
         let threshold: f64 = self.value("sharding.rebalance_threshold")?;
         Ok(Policy {
@@ -380,19 +397,7 @@ impl Reading<'_> {
             watermarks: (self.value(low)?, self.value(full)?),
             placement: self.placement()?,
             sql: ServerSettings {
-                analytic: AnalyticSettings {
-                    workers: match self.value("sql.workers")? {
-                        0 => std::thread::available_parallelism().map_or(1, usize::from),
-                        count => count,
-                    },
-                    cache_bytes: self.value("storage.column_cache_size")?,
-                    query_bytes: self.value("sql.query_memory_size")?,
-                    total_bytes: self.value("sql.total_memory_size")?,
-                    disk_bytes: self.value("sql.query_disk_size")?,
-                    shared_disk_bytes: self.value("sql.total_disk_size")?,
-                    analyzes: self.value("sql.auto_analyze")?,
-                    ..AnalyticSettings::default()
-                },
+                analytic: self.analytic()?,
                 sessions_max: self.value(connections)?,
                 allows_stale: self.value::<String>("replication.consistency_level")?
                     == "bounded_staleness",
@@ -402,6 +407,8 @@ impl Reading<'_> {
                 plans_max: self.value("sql.statement_cache_size")?,
                 login_timeout: self.seconds("network.connection_timeout_sec")?,
                 api_idle_timeout: self.seconds("network.api_idle_timeout_sec")?,
+                slow_statement_ms: self.value("monitoring.slow_statement_ms")?,
+                traced_per_million: self.traced_per_million()?,
                 keys: schema::KEYS.iter().map(describe).collect(),
             },
         };
@@ -409,6 +416,22 @@ impl Reading<'_> {
             .validate()
             .map(|()| tuning)
             .map_err(|problem| Complaint::new(self.origin(full, low), problem))
+    }
+
+    fn analytic(&self) -> Result<AnalyticSettings, Complaint> {
+        Ok(AnalyticSettings {
+            workers: match self.value("sql.workers")? {
+                0 => std::thread::available_parallelism().map_or(1, usize::from),
+                count => count,
+            },
+            cache_bytes: self.value("storage.column_cache_size")?,
+            query_bytes: self.value("sql.query_memory_size")?,
+            total_bytes: self.value("sql.total_memory_size")?,
+            disk_bytes: self.value("sql.query_disk_size")?,
+            shared_disk_bytes: self.value("sql.total_disk_size")?,
+            analyzes: self.value("sql.auto_analyze")?,
+            ..AnalyticSettings::default()
+        })
     }
 
     /// Returns the place where `key` was set, or else the place of `otherwise`.

@@ -59,8 +59,6 @@ const LEASES: Change = Change::Refused("the read leases of leaders depend on it"
 const DURABILITY: Change =
     Change::Refused("asynchronous replication could lose acknowledged writes");
 
-const NO_TRACES: Change = Change::Refused("this version exports metrics and logs, but no traces");
-
 const ANY: Kind = Kind::Text(&[]);
 const MIB: i64 = 1 << 20;
 const TIB: i64 = 1 << 40;
@@ -149,9 +147,11 @@ pub const KEYS: &[Key] = &[
     key("monitoring.metrics_port", Kind::Integer(0, 65_535), "", Change::AtRestart),
     key("monitoring.log_level", ANY, "info", Change::AtOnce),
     key("monitoring.structured_logging", Kind::Flag, "false", Change::AtRestart),
-    key("monitoring.tracing_enabled", Kind::Flag, "false", NO_TRACES),
-    key("monitoring.enable_tracing", Kind::Flag, "false", NO_TRACES),
-    key("monitoring.opentelemetry_endpoint", ANY, "", NO_TRACES),
+    key("monitoring.tracing_enabled", Kind::Flag, "false", Change::AtRestart),
+    key("monitoring.enable_tracing", Kind::Flag, "false", Change::AtRestart),
+    key("monitoring.opentelemetry_endpoint", ANY, "http://localhost:4318", Change::AtRestart),
+    key("monitoring.trace_sample_ratio", Kind::Number(0.0, 1.0), "0.001", Change::AtRestart),
+    key("monitoring.slow_statement_ms", Kind::Integer(0, i32::MAX as i64), "1000", Change::AtOnce),
 ];
 
 /// Finds a key by its name. The second value is true if the name ends with `_mb`, so that the value is in MiB.

@@ -160,12 +160,12 @@ fn a_file_that_others_may_write_is_refused() {
     assert!(error.problem.contains("it is writable by group or others"), "{error}");
 }
 
-/// Both example files of the specification are accepted without the lines that are refused with a reason.
+/// Both example files of the specification are accepted.
 #[test]
 fn the_specifications_examples_are_accepted() {
     let directory = Directory::new("examples");
     directory.write("shardforge.toml", include_str!("example.toml"));
-    let settings = without_refused(&directory);
+    let settings = load(&directory.places(&[]), Layer::default()).unwrap();
     assert_eq!(settings.node, Some(1));
     assert_eq!(settings.join.len(), 3);
     assert_eq!((settings.election_timeout_ms, settings.heartbeat_interval_ms), (150, 50));
@@ -174,15 +174,8 @@ fn the_specifications_examples_are_accepted() {
         (1_000, Some(600))
     );
 
-    directory.write(
-        "shardforge.toml",
-        "[replication]\nfactor = 3\nconsistency_level = \"strong\"\nasync_replication = false\n\
-         [sharding]\nstrategy = \"hash\"\ninitial_shard_count = 16\nmax_shard_size = \"1GB\"\n\
-         rebalance_threshold = 0.1\n[sql]\nquery_timeout_sec = 30\nmax_connections = 1000\n\
-         statement_cache_size = 1000\n[monitoring]\nmetrics_port = 9090\nlog_level = \"info\"\n\
-         enable_tracing = true\n",
-    );
-    let settings = without_refused(&directory);
+    directory.write("shardforge.toml", include_str!("example_single.toml"));
+    let settings = load(&directory.places(&[]), Layer::default()).unwrap();
     assert_eq!((settings.shard_count, settings.tuning.sql.statement_timeout.as_secs()), (16, 30));
     assert!(settings.http_addr_explicit);
 }
@@ -209,16 +202,4 @@ fn only_a_leading_tilde_is_expanded() {
     assert_eq!(expand_home("~/data", Some("/home/ann")), PathBuf::from("/home/ann/data"));
     assert_eq!(expand_home("~ann/data", Some("/home/ann")), PathBuf::from("~ann/data"));
     assert_eq!(expand_home("/srv/~", Some("/home/ann")), PathBuf::from("/srv/~"));
-}
-
-fn without_refused(directory: &Directory) -> Settings {
-    let error = load(&directory.places(&[]), Layer::default()).unwrap_err().to_string();
-    assert!(error.lines().all(|line| line.contains(" is refused: ")), "{error}");
-    let text = fs::read_to_string(directory.0.join("shardforge.toml")).unwrap();
-    let kept = text
-        .split_inclusive('\n')
-        .zip(1..)
-        .filter(|(_, number)| !error.contains(&format!(".toml:{number}:")));
-    directory.write("shardforge.toml", &kept.map(|(line, _)| line).collect::<String>());
-    load(&directory.places(&[]), Layer::default()).unwrap()
 }

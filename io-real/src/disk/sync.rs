@@ -183,12 +183,7 @@ fn finish(gathered: &Gathered, files: &mut LogFiles, counters: &LogMetrics) -> i
         if SLOW_SYNC <= took {
             tracing::warn!(ms = took.as_millis(), "slow fdatasync of the log: check the disk");
         }
-        let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        counters.sync_ns.inc_by(ns);
-        let longest = i64::try_from(ns).unwrap_or(i64::MAX);
-        if counters.sync_ns_max.get() < longest {
-            counters.sync_ns_max.set(longest);
-        }
+        counters.sync_times.0.observe(took.as_secs_f64());
         let counter = if gathered.commits { &counters.syncs } else { &counters.seal_syncs };
         counter.inc_by(calls);
     }

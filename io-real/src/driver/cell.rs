@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, watch};
 use crate::clock::Clock;
 use crate::front::Sessions;
 use crate::metrics::Metrics;
-use crate::ports::{CoreNode, LogDisk, Stores};
+use crate::ports::{CoreNode, LogDisk, Observer, Stores};
 use crate::security::audit::AuditLog;
 
 /// The most answers handled in one turn before the sockets are polled again.
@@ -71,6 +71,7 @@ struct EffectHandler<S, L> {
     halted: Option<HaltReason>,
     metrics: Metrics,
     audit: AuditLog,
+    observer: Observer,
     /// The value of the last `Input::AuditBacklogChanged`.
     audit_backlog: bool,
 }
@@ -98,6 +99,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
             queued: VecDeque::new(),
             halted: None,
             audit: AuditLog::default(),
+            observer: Box::new(|_, _| ()),
             audit_backlog: false,
             metrics: metrics.clone(),
         };
@@ -105,8 +107,8 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
     }
 
     /// Sets where the records of the core are written.
-    pub fn audited(mut self, audit: AuditLog) -> Self {
-        self.handler.audit = audit;
+    pub fn recorded(mut self, audit: AuditLog, observer: Observer) -> Self {
+        (self.handler.audit, self.handler.observer) = (audit, observer);
         self
     }
 
@@ -117,8 +119,7 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         self.handle(input);
         self.take_answers(ANSWERS_PER_TURN);
         if let Some(began) = began {
-            let ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            self.metrics.busy_ns.inc_by(ns);
+            self.metrics.busy.inc_by(began.elapsed().as_secs_f64() * TIMED_TURNS as f64);
         }
     }
 
@@ -171,8 +172,9 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Cell<N, S, L> {
         metrics.inputs.inc();
         let now = clock.now();
         for effect in node.handle(now, input) {
-            handler.perform(effect);
+            handler.perform(effect, &**clock);
         }
+        node.end_input(&**clock, metrics);
         // A statement that waits for the queue has a timer, so inputs keep arriving.
         if handler.audit_backlog {
             handler.report_audit_backlog();
@@ -289,7 +291,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
         }
     }
 
-    fn perform(&mut self, effect: Effect) {
+    fn perform(&mut self, effect: Effect, clock: &dyn Clock) {
         if self.halted.is_some() {
             return;
         }
@@ -326,6 +328,7 @@ impl<S: Stores, L: LogDisk> EffectHandler<S, L> {
                 self.audit.append(*record);
                 self.report_audit_backlog();
             }
+            Effect::Observed(record) => (self.observer)(record, clock.now().mono),
             Effect::Count(event) => self.metrics.count(event),
             Effect::Halt(reason) => self.halted = Some(reason),
         }

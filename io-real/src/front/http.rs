@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use prometheus_client::registry::Registry;
@@ -67,7 +67,16 @@ pub async fn serve<L: ports::Listener>(
     }
 }
 
-async fn show_metrics(State(shown): State<Shown>) -> impl IntoResponse {
+async fn show_metrics(State(shown): State<Shown>, headers: HeaderMap) -> impl IntoResponse {
+    if !headers
+        .get(header::ACCEPT)
+        .is_some_and(|kinds| kinds.to_str().is_ok_and(|kinds| kinds.contains("openmetrics")))
+    {
+        return (
+            [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")],
+            metrics::older_text(&shown.registry),
+        );
+    }
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], metrics::text(&shown.registry))
 }

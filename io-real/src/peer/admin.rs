@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use shardforge_core::base::id::ClusterId;
 use shardforge_core::node::admin::{
-    CallEvent, Init, InitProgress, Initialised, OperatorCall, OperatorEvent, OperatorRequest,
+    CallEvent, GetStatus, Init, InitProgress, Initialised, OperatorCall, OperatorEvent,
+    OperatorRequest,
 };
 use shardforge_proto::admin::{event_from_wire, event_to_wire, request_from_wire, request_to_wire};
 use shardforge_proto::v1;
@@ -24,6 +25,7 @@ use crate::security::certificates::OPERATOR;
 
 /// Upper bound of the timeout for `init`.
 const INIT_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+const FOUND_EVERY: Duration = Duration::from_secs(2);
 /// Timeout for connecting to a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Events of a call that the client has not received yet. Further events wait.
@@ -97,6 +99,23 @@ pub async fn answer(
                 let _ = events.send(Err(status)).await;
             }
         });
+    }
+}
+
+/// Repeats `init` until this node belongs to a cluster. The core refuses it unless all members are empty.
+pub(crate) async fn found(door: Rc<dyn Door>, security: Rc<Security>) {
+    loop {
+        tokio::time::sleep(FOUND_EVERY).await;
+        let status = crate::driver::call(&*door, GetStatus, |_| ()).await;
+        if !matches!(status, Some(Ok(status)) if status.cluster_id == ClusterId::default()) {
+            return;
+        }
+        let (init, (events, _)) =
+            (Init { timeout: INIT_TIMEOUT_MAX, ..Init::default() }, mpsc::channel(1));
+        tracing::info!("the cluster is created when all members run with empty directories");
+        if let Err(status) = perform(&*door, init.into(), &events, &security).await {
+            tracing::error!("cannot create the cluster: {}", status.message());
+        }
     }
 }
 

@@ -8,17 +8,17 @@
 //! - After a failed connection attempt a link waits before the next one. The pause doubles up to [`PAUSE_MAX`].
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
 use shardforge_core::node::input::{Input, PeerFrame};
-use shardforge_proto::peer::{check_bounds, to_wire};
+use shardforge_proto::peer::{LZ4_HEADER, check_bounds, compressed, to_wire};
 use shardforge_proto::v1;
 use shardforge_proto::v1::peer_client::PeerClient;
 use tokio::sync::mpsc;
@@ -47,6 +47,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// All links of a node.
 pub struct Links<N> {
     network: N,
+    compresses: bool,
     identity: Arc<Identity>,
     completions: Completions,
     metrics: Metrics,
@@ -70,7 +71,13 @@ impl<N: Network> Links<N> {
         metrics: Metrics,
     ) -> Self {
         let (addresses, links) = (BTreeMap::new(), BTreeMap::new());
-        Self { network, identity, completions, metrics, addresses, links }
+        Self { network, identity, completions, metrics, addresses, links, compresses: false }
+    }
+
+    /// Sets whether large frames are compressed for the nodes that can read them.
+    #[must_use]
+    pub fn compressing(self, compresses: bool) -> Self {
+        Self { compresses, ..self }
     }
 
     /// Queues a frame for an address. Returns false if it was dropped.
@@ -100,6 +107,7 @@ impl<N: Network> Links<N> {
             let node = Arc::new(AtomicU32::new(to.0));
             let task = LinkTask {
                 network: self.network.clone(),
+                compresses: self.compresses,
                 address: address.to_owned(),
                 to: Arc::clone(&node),
                 queue: Queue {
@@ -198,6 +206,7 @@ impl Queue {
 
 struct LinkTask<N> {
     network: N,
+    compresses: bool,
     address: String,
     to: Arc<AtomicU32>,
     queue: Queue,
@@ -275,7 +284,20 @@ impl<N: Network> LinkTask<N> {
             PeerClient::new(channel).max_encoding_message_size(limit::PEER_FRAME_BYTES_MAX);
         let queue = self.queue.clone();
         let frames = stream::poll_fn(move |context| queue.poll_next(context));
-        Ok(client.exchange(frames).await.map_err(|status| reason_of(&status))?.into_inner())
+        let is_agreed = Arc::new(AtomicBool::new(false));
+        let compresses = Arc::clone(&is_agreed);
+        let frames =
+            frames.map(
+                move |frame| {
+                    if compresses.load(Ordering::Relaxed) { compressed(frame) } else { frame }
+                },
+            );
+        let response = client.exchange(frames).await.map_err(|status| reason_of(&status))?;
+        is_agreed.store(
+            self.compresses && response.metadata().contains_key(LZ4_HEADER),
+            Ordering::Relaxed,
+        );
+        Ok(response.into_inner())
     }
 
     async fn end_of(mut answers: Streaming<v1::Frame>) -> End {

@@ -13,7 +13,7 @@ use futures_util::{Stream, stream};
 use shardforge_core::base::limit;
 use shardforge_core::node::frame::frame_bytes;
 use shardforge_core::node::input::PeerFrame;
-use shardforge_proto::peer::from_wire;
+use shardforge_proto::peer::{LZ4_HEADER, from_wire};
 use shardforge_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -213,7 +213,9 @@ impl v1::peer_server::Peer for PeerService {
             }
             Err(status)
         };
-        Ok(Response::new(Box::pin(stream::once(receiving))))
+        let mut response = Response::<Outgoing>::new(Box::pin(stream::once(receiving)));
+        response.metadata_mut().insert(LZ4_HEADER, 1.into());
+        Ok(response)
     }
 }
 

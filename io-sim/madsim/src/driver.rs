@@ -59,7 +59,7 @@ async fn next_input(world: &World, machine: &Machine, life: &Life, node: &Node) 
 fn perform(world: &Rc<World>, machine: &Rc<Machine>, life: &Rc<Life>, effect: Effect) {
     let id = machine.id;
     match effect {
-        Effect::Count(_) | Effect::Audit(_) => {}
+        Effect::Count(_) | Effect::Audit(_) | Effect::Observed(_) => {}
         Effect::SendPeerMessage { to, frame } => world.wire().send_frame(world, id, to, frame),
         Effect::ProbePeer { address, frame } => {
             if let Some(to) = world.node_at(&address) {

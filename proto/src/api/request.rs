@@ -13,6 +13,8 @@ use crate::v1::{self, Parameter};
 
 /// Statements and sets of parameters in one call.
 const EXECUTIONS_MAX: usize = 100_000;
+/// Parameters in one call. Each takes far more memory than its bytes in the request.
+const VALUES_MAX: usize = 500_000;
 
 /// A call with its options.
 pub type Checked = Result<(ApiCall, CallOptions), SqlError>;
@@ -66,6 +68,11 @@ pub fn statements(all: Vec<v1::Statement>) -> Result<Vec<ApiStatement>, SqlError
         let message = format!("a call can run at most {EXECUTIONS_MAX} statements");
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
     }
+    let sets = all.iter().flat_map(|one| &one.parameter_sets).map(|set| &set.parameters);
+    if VALUES_MAX < sets.chain(all.iter().map(|one| &one.parameters)).map(Vec::len).sum() {
+        let message = format!("a call can have at most {VALUES_MAX} parameters");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
     all.into_iter().map(statement).collect()
 }
 
@@ -98,6 +105,7 @@ pub fn options(
         database: text(database)?,
         settings: settings.collect::<Result<_, SqlError>>()?,
         query_id,
+        trace_parent: None,
         timeout: (timeout_ms != 0).then(|| Duration::from_millis(timeout_ms.into())),
     })
 }

@@ -102,6 +102,9 @@ async fn node(number: u32, host: &'static str, seed: u64) -> turmoil::Result {
         security: Security { entropy: |bytes| bytes.fill(7), ..Security::default() },
         drain_timeout: Duration::from_secs(5),
         stop,
+        observer: Box::new(|_, _| ()),
+        is_founder: false,
+        compresses: true,
     };
     let identity = Arc::new(Identity::new(id));
     let queue = (completions, completed);

@@ -38,6 +38,7 @@ use crate::shard::topology::Topology;
 use crate::sql::session::instance::is_process_of;
 use crate::sql::statement::activity::{InterruptOrder, SessionView};
 use crate::sql::statement::server::NodeServices;
+use crate::sql::statement::telemetry::StatementRecord;
 use crate::step::TaskHandle;
 use crate::step::channel::oneshot;
 use crate::storage::compute::WorkerRequest;
@@ -319,6 +320,12 @@ impl NodeServices for NodeCalls {
     fn audit(&self, record: AuditRecord) {
         if let Some(shared) = self.0.upgrade() {
             shared.outbox.push(Effect::Audit(Box::new(record)));
+        }
+    }
+
+    fn observe(&self, record: StatementRecord) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.outbox.push(Effect::Observed(Box::new(record)));
         }
     }
 

@@ -36,4 +36,5 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(14601, "shardforge_import", &[17], 20, V, STRICT, Above),
     def(14602, "shardforge_check_table", &[2205], 1009, V, STRICT, Above),
     def(14603, "shardforge_check_replicas", &[], 1009, V, STRICT, Above),
+    def(14604, "pg_stat_statements_reset", &[], 2278, V, STRICT, Above),
 ];

@@ -62,6 +62,10 @@ pub(super) async fn call(
         ("shardforge_import", Datum::Bytea(block)) => {
             return import(&Bytes::copy_from_slice(&block), context).await.map(Datum::Int8);
         }
+        ("pg_stat_statements_reset", _) => {
+            context.services.telemetry.statements.take();
+            return Ok(Datum::text(""));
+        }
         ("shardforge_check_table", oid) => {
             check_table(oid.as_i64().and_then(|oid| oid.try_into().ok()).unwrap_or(0), context)
                 .await?

@@ -13,6 +13,7 @@ mod adapter;
 pub mod ast;
 mod cursor;
 mod ddl;
+mod fingerprint;
 mod limits;
 mod merge;
 mod normalize;
@@ -28,6 +29,7 @@ mod utility;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use fingerprint::fingerprint;
 pub use normalize::{NormalizedText, TextLiteral, TextLiteralKind, normalize};
 pub use plpgsql::program::NamePrecedence;
 pub(crate) use respell::{TableMention, TextPart, respelled, table_ends};

@@ -44,6 +44,11 @@ pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {
             .text("state", &session.state)
             .text("query", &session.query)
             .text("backend_type", "client backend");
+        if let Some((host, port)) = session.client.rsplit_once(':') {
+            line = line
+                .text("client_addr", host.trim_matches(['[', ']']))
+                .int4("client_port", port.parse().unwrap_or(-1));
+        }
         if let Some(start) = session.query_start {
             line = line.set("query_start", moment(start));
         }

@@ -39,7 +39,10 @@ pub(crate) fn call(
             return sequence_call(context, name, args);
         }
         _ if name.starts_with("shardforge_")
-            || matches!(name, "pg_cancel_backend" | "pg_terminate_backend") =>
+            || matches!(
+                name,
+                "pg_cancel_backend" | "pg_terminate_backend" | "pg_stat_statements_reset"
+            ) =>
         {
             let argument = args.first().cloned().unwrap_or(Datum::Null);
             return context.result_of(|| Need::Maintenance(name.to_owned(), argument));

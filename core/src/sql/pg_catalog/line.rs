@@ -72,6 +72,7 @@ fn nothing(ty: &DataType) -> Datum {
         DataType::Int4 => Datum::Int4(0),
         DataType::Int8 => Datum::Int8(0),
         DataType::Float4 => Datum::Float4(0.0),
+        DataType::Float8 => Datum::Float8(0.0),
         DataType::Oid | DataType::Regproc | DataType::Xid => Datum::Oid(0),
         DataType::InternalChar => Datum::text(""),
         _ => Datum::Null, // names, texts and arrays

@@ -26,6 +26,7 @@ mod security;
 mod session;
 mod statistics;
 mod system;
+mod telemetry;
 mod topology;
 mod types;
 mod views;

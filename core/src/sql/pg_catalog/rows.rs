@@ -93,6 +93,8 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_am") => cluster::access_methods(source),
         (_, "pg_settings") => cluster::settings(source),
         (_, "pg_stat_activity") => activity::activity(source).await,
+        (_, "pg_stat_statements") => super::telemetry::statements(source).await,
+        (_, "pg_stat_database") => super::telemetry::databases(source),
         (_, "pg_locks") => activity::locks(source).await,
         (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
         (_, "pg_language") => cluster::languages(source),

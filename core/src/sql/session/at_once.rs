@@ -66,7 +66,7 @@ impl Session {
             let _ = self.inbox.try_next();
         }
         self.finish_unnamed_portal(&done);
-        self.activity.begin(&done.prepared.text, self.services.clock.now().wall);
+        self.observe_start(&done.prepared.text);
         self.replies.push(ClientReply::BindComplete);
         if let Some(described) = done.prepared.described(&done.formats) {
             self.replies.push(ClientReply::RowDescription(described));
@@ -78,7 +78,7 @@ impl Session {
         let request = Request { prepared, parameters, formats: Some(formats), autocommit: true };
         Some(sent.map(|completion| {
             self.record(&request, mark, &completion);
-            self.complete(completion);
+            self.complete(&request.prepared, completion);
         }))
     }
 

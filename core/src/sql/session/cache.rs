@@ -95,7 +95,7 @@ impl Session {
         let request = Request { prepared, parameters, formats: None, autocommit: true };
         match self.run_retried(&request).await {
             Ok(completion) => {
-                self.complete(completion);
+                self.complete(&request.prepared, completion);
                 Some(Ok(()))
             }
             Err(error) if error.position.is_some() || error.message == RESULT_CHANGED => {
@@ -188,6 +188,7 @@ fn check_for_call(statement: &Statement) -> Result<(), SqlError> {
         | Statement::PrepareTransaction(_) => {
             "Send a batch, or use the calls that begin and end a transaction."
         }
+        Statement::DeclareCursor(cursor) if cursor.binary => "Declare the cursor without BINARY.",
         Statement::Copy(_) | Statement::Listen(_) => "Use a PostgreSQL connection.",
         _ => return Ok(()),
     };

@@ -46,6 +46,7 @@ impl Prepared {
             fields,
             line: None,
             memory: RefCell::default(),
+            counters: RefCell::default(),
         }
     }
 }
@@ -75,8 +76,9 @@ impl Session {
                 Ok(()) => self.commit_block().await,
                 Err(error) => Err(error),
             };
-            if let Err(error) = result {
-                self.fail(error).await?;
+            match result {
+                Ok(()) => self.observe_sync(),
+                Err(error) => self.fail(error).await?,
             }
         }
         self.ready();
@@ -119,6 +121,7 @@ impl Session {
                 fields,
                 line,
                 memory: RefCell::default(),
+                counters: RefCell::default(),
             });
         };
         let statement = Rc::new(parsed.statement);
@@ -313,7 +316,8 @@ impl Session {
         if let Some(statement) = &prepared.statement {
             self.check_runnable(statement)?;
         }
-        let parameters = self.decode_parameters(statement, &prepared, &values, &formats.0)?;
+        let parameters = self.decode_parameters(statement, &prepared, &values, &formats.0);
+        let parameters = parameters.inspect_err(|_| self.observe_start(&prepared.text))?;
         let columns = prepared.fields.as_ref().map_or(0, |fields| fields.len());
         let Some(result_formats) = Formats::given(&formats.1, columns) else {
             let message = format!(
@@ -440,7 +444,8 @@ impl Session {
                     self.transactions.enter(Block::Batch, None);
                 }
                 let formats = Some(formats);
-                let request = Request { prepared, parameters, formats, autocommit };
+                let request =
+                    Request { prepared: Rc::clone(&prepared), parameters, formats, autocommit };
                 if rows_max == 0 || request.prepared.fields.is_none() {
                     self.run_retried(&request).await?
                 } else {
@@ -449,7 +454,7 @@ impl Session {
             }
         };
         self.account_portal(name)?;
-        self.complete(completion);
+        self.complete(&prepared, completion);
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use crate::base::limit;
+use crate::base::trace::TraceParent;
 use crate::sql::protocol::ClientRequest;
 use crate::sql::statement::services::SessionSignal;
 
@@ -44,6 +45,8 @@ pub(super) struct Inbox {
     stopped: Cell<bool>,
     /// Another session has ended this one. Further messages are dropped.
     terminated: Cell<bool>,
+    /// The span of the running call of the API.
+    pub(super) trace_parent: Cell<Option<TraceParent>>,
     waker: RefCell<Option<Waker>>,
 }
 
@@ -72,6 +75,11 @@ impl SessionHandle {
     /// Whether the server should continue to read from this client.
     pub fn wants_input(&self) -> bool {
         self.0.bytes.get() < BYTES_WANTED
+    }
+
+    /// Sets the span that the next statements continue.
+    pub(crate) fn trace(&self, parent: Option<TraceParent>) {
+        self.0.trace_parent.set(parent);
     }
 
     pub(crate) fn cancel(&self) {

@@ -60,6 +60,8 @@ pub(crate) struct LoginCatalog {
 pub(crate) struct Identified {
     pub(crate) principal: Rc<Principal>,
     pub(crate) state: LoginCatalog,
+    /// Its `host:port`.
+    pub(crate) address: String,
     /// Set after a password.
     key: Option<ClientKey>,
 }
@@ -163,6 +165,9 @@ impl LoginAttempt<'_> {
 
     /// Returns a hash of the host, the role, its verifier and a password.
     fn digest(&self, verifier: Option<&Verifier>, password: Option<&str>) -> [u8; 32] {
+        // Spellings with the same key must not each cost a derivation.
+        let prepared = password.map(|text| stringprep::saslprep(text).unwrap_or(text.into()));
+        let password = prepared.as_deref();
         let stored = verifier.map_or(&[][..], |verifier| &verifier.stored_key);
         let parts = [self.origin.host().as_bytes(), self.user.as_bytes(), stored];
         let mut hash = Sha256::new_with_prefix(self.instance.services.config.secret);
@@ -190,10 +195,12 @@ impl LoginAttempt<'_> {
         if let Some(key) = recent()? {
             return Ok(key);
         }
-        let (password, is_cheap) =
-            (password.to_owned(), verifier.iterations <= PLAIN_ITERATIONS_MAX);
+        let (password, is_usable) = (
+            password.to_owned(),
+            verifier.iterations <= PLAIN_ITERATIONS_MAX && !password.contains('\0'),
+        );
         let key = services
-            .compute(move || Ok(is_cheap.then(|| verifier.key_of(&password)).flatten()))
+            .compute(move || Ok(is_usable.then(|| verifier.key_of(&password)).flatten()))
             .await?;
         self.judge(key.is_some()).map(|()| key)
     }
@@ -285,6 +292,11 @@ impl Instance {
         // An error of a stale catalog may be wrong, so the client tries elsewhere.
         let checked = attempt.check(credential, token.as_ref()).await;
         let key = checked.map_err(|error| if state.is_stale { no_majority() } else { error })?;
-        Ok(Identified { principal: attempt.principal()?, state, key })
+        Ok(Identified {
+            principal: attempt.principal()?,
+            address: origin.address.clone(),
+            state,
+            key,
+        })
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod majority;
 mod memory;
 mod modes;
 mod notify;
+mod observe;
 pub mod ports;
 mod prepared;
 mod replay;

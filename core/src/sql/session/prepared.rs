@@ -1,7 +1,7 @@
 //! Prepared statements and portals.
 
 use std::cell::RefCell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use super::declared::Declared;
 use super::run::describe;
@@ -14,6 +14,7 @@ use crate::sql::parse::ast::Statement;
 use crate::sql::plan::Field;
 use crate::sql::protocol::FieldDescription;
 use crate::sql::statement::objects::{KeptMemory, PreparedLine};
+use crate::sql::statement::telemetry::StatementCounters;
 use crate::sql::statement::wire::Formats;
 
 /// How a prepared statement is executed.
@@ -42,6 +43,8 @@ pub(super) struct Prepared {
     pub(super) rules: Vec<TypeRules>,
     /// The columns of its result, if it has one.
     pub(super) fields: Option<Rc<[Field]>>,
+    /// Its row of `pg_stat_statements`, for the role that has run it last.
+    pub(super) counters: RefCell<Weak<StatementCounters>>,
     /// Its line in `pg_prepared_statements`, if it has a name.
     pub(super) line: Option<Rc<PreparedLine>>,
     /// Its share of the session's memory, if it has a name.

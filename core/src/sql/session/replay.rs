@@ -171,6 +171,7 @@ impl Session {
             self.transactions.abort(&self.services, state.block).await;
             self.transactions.enter(state.block, state.modes);
             self.transactions.journal.replays += 1;
+            self.observed.retries = self.observed.retries.saturating_add(1);
             self.transactions.reopen(
                 &self.services,
                 self.default_modes(),

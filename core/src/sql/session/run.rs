@@ -154,6 +154,7 @@ impl Session {
             let services = Rc::clone(&self.services);
             self.transactions.abort(&services, Block::Idle).await;
             self.transactions.replays = self.transactions.replays.saturating_add(1);
+            self.observed.retries = self.observed.retries.saturating_add(1);
         }
     }
 
@@ -243,17 +244,22 @@ impl Session {
             return Err(error);
         }
         let txn = self.transactions.open.as_ref().map(|open| &open.txn);
-        if let Some(txn) = txn.filter(|txn| txn.has_writes() && txn.is_unlocked()) {
+        let began = txn.filter(|txn| txn.has_writes()).map(|_| services.clock.now().mono);
+        if let Some(txn) = txn.filter(|txn| began.is_some() && txn.is_unlocked()) {
             let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
             txn.interrupt_commit_by(async move {
                 let Err(error) = Self::guarded::<Infallible>(&inbox, expiry, pending()).await;
                 error
             });
         }
-        match self.pending_notifications() {
+        let result = match self.pending_notifications() {
             None => self.transactions.commit(&services).await,
             Some(pending) => Box::pin(Critical::new(self.commit_and_notify(pending))).await,
+        };
+        if let Some(began) = began {
+            self.observe_commit(began);
         }
+        result
     }
 
     /// Creates the context in which a statement is executed.

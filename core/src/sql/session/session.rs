@@ -10,6 +10,7 @@ use std::task::Poll;
 use super::inbox::{Inbox, SessionHandle, Signal};
 use super::instance::{Entrance, Instance};
 use super::notify::too_slow;
+use super::observe::Observation;
 use super::ports::ReplySink;
 use super::prepared::{Portal, Prepared};
 use super::replies::Replies;
@@ -95,6 +96,7 @@ pub(crate) struct Session {
     pub(super) activity: Rc<Activity>,
     pub(super) listener: Rc<Listener>,
     pub(super) objects: Rc<SessionObjects>,
+    pub(super) observed: Observation,
     info: RefCell<Option<Rc<SessionInfo>>>,
 }
 
@@ -136,6 +138,7 @@ impl Session {
             activity,
             listener: Rc::default(),
             objects: Rc::default(),
+            observed: Observation::default(),
             info: RefCell::default(),
         }
     }
@@ -143,7 +146,16 @@ impl Session {
     /// Runs the session until it ends.
     pub(super) async fn run(mut self, entrance: Box<Entrance>) {
         let (services, sink) = (Rc::clone(&self.services), self.replies.sink());
-        let served = services.contained(pin!(self.start_and_serve(entrance))).await;
+        let steps =
+            services.config.server.traced_per_million.map(|_| Rc::clone(&self.observed.steps));
+        let served = {
+            let work = pin!(self.start_and_serve(entrance));
+            let mut work = pin!(services.contained(work));
+            poll_fn(|task| {
+                services.source.router().tracing(steps.as_ref(), || work.as_mut().poll(task))
+            })
+            .await
+        };
         let end = served.unwrap_or_else(|| {
             self.instance.plans.take();
             self.replies.recover(sink);
@@ -373,7 +385,7 @@ impl Session {
 
     /// Starts the timeout of a statement and drops earlier cancel requests.
     pub(super) fn begin_running(&mut self, sql: &str) {
-        self.activity.begin(sql, self.services.clock.now().wall);
+        self.observe_start(sql);
         self.inbox.begin_running();
         if self.transactions.block == Block::Idle {
             self.transactions.began = self.services.clock.now().mono;

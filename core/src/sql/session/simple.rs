@@ -42,6 +42,7 @@ impl Session {
         self.objects.audit.pace_denials(&services).await;
         self.transactions.journal.end();
         let mut error = shown(error);
+        self.observe_failure(&error);
         if error.state == sqlstate::DEADLOCK_DETECTED
             && let Some(cycle) = &error.detail
             && let Some(processes) = describe_deadlock(&services, cycle)
@@ -84,8 +85,8 @@ impl Session {
     }
 
     async fn run_script(&mut self, sql: &str) -> Result<(), SqlError> {
-        if let Some(hit) = self.cached_statement(sql)
-            && let Some(result) = self.run_cached(sql, hit).await
+        if let Some(hit) = self.cached_statement(uncommented(sql))
+            && let Some(result) = self.run_cached(uncommented(sql), hit).await
         {
             return result;
         }
@@ -130,15 +131,18 @@ impl Session {
             && !request.prepared.needs_literals()
             && matches!(runner, Runner::Block | Runner::Plan)
         {
-            self.remember_statement(sql);
+            self.remember_statement(uncommented(sql));
         }
-        self.complete(completion);
+        self.complete(&request.prepared, completion);
         Ok(())
     }
 
-    pub(super) fn complete(&mut self, completion: Completion) {
+    pub(super) fn complete(&mut self, prepared: &Prepared, completion: Completion) {
         match completion {
-            Completion::Tag(tag) => self.replies.push(ClientReply::CommandComplete(tag)),
+            Completion::Tag(tag) => {
+                self.observe_success(prepared, &tag);
+                self.replies.push(ClientReply::CommandComplete(tag));
+            }
             Completion::Empty => self.replies.push(ClientReply::EmptyQueryResponse),
             Completion::Suspended => self.replies.push(ClientReply::PortalSuspended),
         }
@@ -151,4 +155,17 @@ fn shown(mut error: SqlError) -> SqlError {
         error.state = sqlstate::SERIALIZATION_FAILURE;
     }
     error
+}
+
+/// Removes a comment at the end, such as one with a `traceparent`, which would keep each statement out of the plan cache. If it
+/// only looks like a comment, the rest has an open quote or comment, and the cache refuses that.
+fn uncommented(sql: &str) -> &str {
+    let parts = sql
+        .strip_suffix(';')
+        .unwrap_or(sql)
+        .strip_suffix("*/")
+        .and_then(|rest| rest.rsplit_once(" /*"));
+    parts
+        .filter(|(_, comment)| !comment.contains('*') && !comment.ends_with('/'))
+        .map_or(sql, |(statement, _)| statement)
 }

@@ -66,10 +66,13 @@ impl Session {
         (user, database, parameters): (String, String, Vec<(String, String)>),
     ) -> Flow {
         self.is_of_call = matches!(entrance, Entrance::Call(_));
-        let principal = match entrance {
-            Entrance::Connection(origin) => self.authenticate(catalog, origin, &user).await?,
-            Entrance::Call(caller) => Rc::clone(&caller.principal),
+        let (principal, address) = match entrance {
+            Entrance::Connection(origin) => {
+                (self.authenticate(catalog, origin, &user).await?, &origin.address)
+            }
+            Entrance::Call(caller) => (Rc::clone(&caller.principal), &caller.address),
         };
+        self.activity.client.replace(address.clone());
         self.become_user(principal);
         let database = if database.is_empty() { user } else { database };
         let Some(found) = catalog.database(&database) else {
@@ -158,6 +161,11 @@ impl Session {
         let (process, secret) = key.map_err(End::Fatal)?;
         self.process = process;
         self.temporary.belong_to(process);
+        self.observe_login();
+        if self.is_of_call {
+            // A call does not need the reports.
+            self.instance.set_application(process, self.settings.take_application());
+        }
         self.report_settings();
         self.replies.push(ClientReply::BackendKeyData { process, secret });
         self.ready();

@@ -22,6 +22,8 @@ const QUERY_BYTES: usize = 1_023;
 pub(crate) struct Activity {
     pub(crate) advisory: Rc<AdvisoryLocks>,
     pub(crate) connected: Wall,
+    /// The client's `host:port`.
+    pub(crate) client: RefCell<String>,
     /// The status after the last statement. `None` while one runs.
     idle: Cell<Option<TransactionStatus>>,
     pub(crate) changed: Cell<Wall>,
@@ -35,6 +37,7 @@ impl Activity {
         Rc::new(Self {
             advisory,
             connected: now,
+            client: RefCell::default(),
             idle: Cell::new(Some(TransactionStatus::Idle)),
             changed: Cell::new(now),
             query: RefCell::default(),
@@ -97,6 +100,9 @@ pub struct SessionView {
     pub(crate) application: String,
     pub(crate) connected: Wall,
     pub(crate) changed: Wall,
+    /// Other nodes do not receive it.
+    #[serde(skip)]
+    pub(crate) client: String,
     pub(crate) state: String,
     pub(crate) query: String,
     pub(crate) query_start: Option<Wall>,
@@ -132,6 +138,7 @@ impl SessionView {
             application: client.application.clone(),
             connected: activity.connected,
             changed: activity.changed.get(),
+            client: activity.client.borrow().clone(),
             state: activity.state().to_owned(),
             query: activity.query.borrow().clone(),
             query_start: activity.query_start.get(),

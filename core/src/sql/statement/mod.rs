@@ -22,6 +22,7 @@ pub mod services;
 mod setting_table;
 mod setting_value;
 pub(crate) mod settings;
+pub mod telemetry;
 pub(crate) mod temporary;
 pub(crate) mod transaction;
 pub(crate) mod wire;

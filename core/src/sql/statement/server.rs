@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
+use super::telemetry::StatementRecord;
 use crate::auth::audit::AuditRecord;
 use crate::base::error::SqlError;
 use crate::row::vector::batch::VECTOR_ROWS;
@@ -43,6 +44,10 @@ pub struct ServerSettings {
     pub login_timeout: Duration,
     /// A transaction, cursor or stream of the API ends if its caller is idle for this time.
     pub api_idle_timeout: Duration,
+    /// The `log_min_duration_statement` of new sessions. `None` logs no slow statements.
+    pub slow_statement_ms: Option<u32>,
+    /// The share of statements without a `traceparent` that are traced. `None` traces none at all. Only read at the start.
+    pub traced_per_million: Option<u32>,
     /// Most sessions that have logged in.
     pub sessions_max: usize,
     /// Most transactions of the cluster that wait for COMMIT PREPARED.
@@ -65,6 +70,8 @@ impl Default for ServerSettings {
             prepared_transactions_max: 0,
             login_timeout: Duration::from_secs(10),
             api_idle_timeout: Duration::from_secs(30),
+            slow_statement_ms: None,
+            traced_per_million: None,
             keys: Vec::new(),
             allows_stale: false,
             staleness_max: Duration::from_mins(5),
@@ -92,6 +99,8 @@ pub trait NodeServices {
 
     /// Appends a record to the audit log.
     fn audit(&self, record: AuditRecord);
+    /// Passes a statement to the logs and traces.
+    fn observe(&self, record: StatementRecord);
     /// Counts a failed login. If it has a record, it is also logged and audited.
     fn login_failed(&self, record: Option<AuditRecord>);
     /// Whether changes of the catalog must wait, because too many of their records are not written yet.

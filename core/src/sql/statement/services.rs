@@ -14,6 +14,7 @@ use super::activity::Activity;
 use super::column_cache::ColumnCache;
 use super::file_space::FileSpace;
 use super::server::{AnalyticSettings, NodeServices, ServerSettings};
+use super::telemetry::Telemetry;
 use crate::auth::origin::TlsRule;
 use crate::base::border::{self, PanicSite};
 use crate::base::buggify::Faults;
@@ -85,6 +86,7 @@ pub(crate) struct Services {
     /// The current settings.
     pub(crate) server: Rc<RefCell<ServerSettings>>,
     pub(crate) statistics: Rc<StatisticsCache>,
+    pub(crate) telemetry: Telemetry,
     pub(crate) columns: RefCell<ColumnCache>,
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
@@ -107,6 +109,7 @@ impl Services {
             catalog: CatalogCache::default(),
             numbers: Numbers::default(),
             statistics: Rc::default(),
+            telemetry: Telemetry::default(),
             columns: RefCell::default(),
             reserved_bytes: Cell::new(0),
             temporary: FileSpace::default(),

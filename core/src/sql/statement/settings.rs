@@ -80,6 +80,8 @@ pub(crate) struct Hot {
     pub(crate) idle_timeout: Duration,
     /// `transaction_timeout`; zero means no limit.
     pub(crate) transaction_timeout: Duration,
+    /// `log_min_duration_statement`.
+    pub(crate) slow_from: Duration,
     /// `transaction_retry`: whether a transaction block is repeated after a conflict.
     pub(crate) retries: bool,
     /// The modes of new transactions.
@@ -132,6 +134,12 @@ impl Settings {
             reported: BTreeMap::new(),
             hot: Hot::of(now, &now.roles.current.name),
         }
+    }
+
+    /// Returns `application_name`, and skips the next reports.
+    pub(crate) fn take_application(&mut self) -> &str {
+        self.changed = false;
+        self.now.of("application_name")
     }
 
     /// Makes the current values those that RESET restores.
@@ -351,21 +359,24 @@ impl Settings {
 
     /// Takes the defaults of the node.
     pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
-        self.store(Scope::Session, |values| values.server = Rc::clone(server));
-        self.force("statement_timeout", &server.borrow().statement_timeout.as_millis().to_string());
-        self.force(
-            "max_prepared_transactions",
-            &server.borrow().prepared_transactions_max.to_string(),
-        );
-        if server.borrow().allows_stale {
-            self.force("consistency_level", "bounded_staleness");
-        }
-        if let Some(key) = server.borrow().key("sql.max_connections") {
-            self.force("max_connections", &key.value);
-        }
-        if server.borrow().key("security.tls_enabled").is_some_and(|key| key.value == "true") {
-            self.force("ssl", "on");
-        }
+        let own = server.borrow();
+        let has_tls = own.key("security.tls_enabled").is_some_and(|key| key.value == "true");
+        let texts = [
+            ("statement_timeout", Some(own.statement_timeout.as_millis().to_string())),
+            ("max_prepared_transactions", Some(own.prepared_transactions_max.to_string())),
+            ("log_min_duration_statement", own.slow_statement_ms.map(|ms| ms.to_string())),
+            ("consistency_level", own.allows_stale.then(|| "bounded_staleness".to_owned())),
+            ("max_connections", own.key("sql.max_connections").map(|key| key.value.clone())),
+            ("ssl", has_tls.then(|| "on".to_owned())),
+        ];
+        self.store(Scope::Session, |values| {
+            values.server = Rc::clone(server);
+            for (at, text) in
+                texts.iter().filter_map(|(name, text)| Some((find(name)?, text.as_deref()?)))
+            {
+                values.known[at] = Some(text.into());
+            }
+        });
     }
 }
 
@@ -486,6 +497,9 @@ impl Hot {
             idle_in_transaction_timeout: ms("idle_in_transaction_session_timeout"),
             idle_timeout: ms("idle_session_timeout"),
             transaction_timeout: ms("transaction_timeout"),
+            slow_from: text("log_min_duration_statement")
+                .parse()
+                .map_or(Duration::MAX, Duration::from_millis),
             retries: text("transaction_retry") == "on",
             disabled: DisabledMethods {
                 hash_join: text("enable_hashjoin") == "off",

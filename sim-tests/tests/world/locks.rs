@@ -395,8 +395,9 @@ fn a_commit_does_not_outlast_its_advisory_lock() {
 fn setval_does_not_wait_for_the_lock_of_its_own_transaction() {
     let (mut world, [holder, other]) = sessions();
     let world = &mut world;
-    other.run(world, "CREATE SEQUENCE q; SELECT nextval('q')");
-    holder.run(world, "BEGIN; ALTER SEQUENCE q OWNED BY t.n; SELECT setval('q', 500)");
+    assert_eq!(other.ask(world, "CREATE SEQUENCE q; SELECT nextval('q')"), "1");
+    holder.run(world, "BEGIN; ALTER SEQUENCE q OWNED BY t.n");
+    assert_eq!(holder.ask(world, "SELECT setval('q', 500)"), "500");
     assert_eq!(holder.ask(world, "SELECT nextval('q')"), "501");
     holder.run(world, "COMMIT");
     assert_eq!(other.ask(world, "SELECT nextval('q')"), "502");

@@ -1,7 +1,7 @@
 //! The statistics of a node's statements and databases, and the records for its logs and traces.
 //!
 //! The time does not advance within an input, so a short statement would take none. Its duration is therefore counted after the
-//! input, when the shell has measured that ([`Telemetry::settle`]).
+//! input, when the shell has measured that (`Telemetry::settle`).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -8,6 +8,8 @@ use crate::step::StepHandle;
 
 /// The bytes of so much time may be sent at once after a pause.
 const BURST: Duration = Duration::from_millis(250);
+/// Transfers take turns so often. So a small snapshot does not wait for whole chunks of others, and a new rate applies at once.
+const PARTS_PER_S: u64 = 20;
 
 /// A token bucket.
 pub(in super::super) struct Pace {
@@ -24,11 +26,15 @@ impl Pace {
 
     /// Returns when so many bytes may be sent.
     pub(super) async fn admit(&self, bytes: usize) {
-        let now = self.step.now().mono;
-        let time = Duration::from_micros(1_000_000 * bytes as u64 / self.bytes_per_s.get().max(1));
-        self.due.set(self.due.get().max(now) + time);
-        if let Some(wait) = self.due.get().since(now).checked_sub(BURST) {
-            self.step.sleep(wait).await;
+        let mut left = bytes as u64;
+        while 0 < left {
+            let (now, rate) = (self.step.now().mono, self.bytes_per_s.get().max(1));
+            let part = left.min(rate.div_ceil(PARTS_PER_S));
+            self.due.set(self.due.get().max(now) + Duration::from_micros(1_000_000 * part / rate));
+            if let Some(wait) = self.due.get().since(now).checked_sub(BURST) {
+                self.step.sleep(wait).await;
+            }
+            left -= part;
         }
     }
 }

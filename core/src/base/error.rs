@@ -50,6 +50,7 @@ macro_rules! states {
 }
 
 states! {
+    SUCCESS = "00000";
     WARNING = "01000";
     PRIVILEGE_NOT_REVOKED = "01006";
     PRIVILEGE_NOT_GRANTED = "01007";
@@ -67,6 +68,7 @@ states! {
     ERROR_IN_ASSIGNMENT = "22005";
     INVALID_DATETIME_FORMAT = "22007";
     DATETIME_FIELD_OVERFLOW = "22008";
+    SEQUENCE_LIMIT_EXCEEDED = "2200H";
     DIVISION_BY_ZERO = "22012";
     INVALID_ESCAPE_SEQUENCE = "22025";
     INVALID_REGULAR_EXPRESSION = "2201B";
@@ -88,6 +90,8 @@ states! {
     READ_ONLY_SQL_TRANSACTION = "25006";
     NO_ACTIVE_SQL_TRANSACTION = "25P01";
     IN_FAILED_SQL_TRANSACTION = "25P02";
+    IDLE_IN_TRANSACTION_TIMEOUT = "25P03";
+    TRANSACTION_TIMEOUT = "25P04";
     INVALID_SQL_STATEMENT_NAME = "26000";
     TRIGGERED_DATA_CHANGE = "27000";
     INVALID_PASSWORD = "28P01";
@@ -95,13 +99,21 @@ states! {
     DEPENDENT_OBJECTS_STILL_EXIST = "2BP01";
     NO_RETURN_STATEMENT = "2F005";
     INVALID_CURSOR_NAME = "34000";
+    INVALID_SAVEPOINT = "3B001";
     INVALID_CATALOG_NAME = "3D000";
     INVALID_SCHEMA_NAME = "3F000";
     SERIALIZATION_FAILURE = "40001";
     STATEMENT_COMPLETION_UNKNOWN = "40003";
     DEADLOCK_DETECTED = "40P01";
+    /// A row changed during a statement at READ COMMITTED. The statement is repeated. If this fails, clients see 40001.
+    STATEMENT_RETRY = "40S01";
+    /// The shards have refused the descriptors used by a statement. The statement is repeated with newer ones. If this
+    /// fails, clients see 40001.
+    SCHEMA_RETRY = "40S02";
     SYNTAX_ERROR = "42601";
     INSUFFICIENT_PRIVILEGE = "42501";
+    INVALID_NAME = "42602";
+    INVALID_FOREIGN_KEY = "42830";
     CANNOT_COERCE = "42846";
     GROUPING_ERROR = "42803";
     DATATYPE_MISMATCH = "42804";
@@ -115,6 +127,7 @@ states! {
     DUPLICATE_DATABASE = "42P04";
     DUPLICATE_PREPARED_STATEMENT = "42P05";
     DUPLICATE_CURSOR = "42P03";
+    DUPLICATE_SCHEMA = "42P06";
     DUPLICATE_TABLE = "42P07";
     DUPLICATE_ALIAS = "42712";
     DUPLICATE_OBJECT = "42710";
@@ -122,6 +135,7 @@ states! {
     DUPLICATE_FUNCTION = "42723";
     AMBIGUOUS_FUNCTION = "42725";
     INVALID_COLUMN_REFERENCE = "42P10";
+    INVALID_OBJECT_DEFINITION = "42P17";
     INVALID_RECURSION = "42P19";
     WINDOWING_ERROR = "42P20";
     INVALID_TABLE_DEFINITION = "42P16";
@@ -138,11 +152,13 @@ states! {
     TOO_MANY_COLUMNS = "54011";
     OBJECT_NOT_IN_PREREQUISITE_STATE = "55000";
     OBJECT_IN_USE = "55006";
+    CANT_CHANGE_RUNTIME_PARAM = "55P02";
     LOCK_NOT_AVAILABLE = "55P03";
     QUERY_CANCELED = "57014";
     ADMIN_SHUTDOWN = "57P01";
     CRASH_SHUTDOWN = "57P02";
     CANNOT_CONNECT_NOW = "57P03";
+    IDLE_SESSION_TIMEOUT = "57P05";
     IO_ERROR = "58030";
     SNAPSHOT_TOO_OLD = "72000";
     RAISE_EXCEPTION = "P0001";
@@ -216,6 +232,13 @@ impl SqlError {
             constraint: None,
             is_raised: false,
         }))
+    }
+
+    /// Creates the error 40001. `cause` is a sentence for the detail.
+    pub fn serialization(cause: &str) -> Self {
+        let message = "could not serialize access due to concurrent update";
+        let error = Self::new(sqlstate::SERIALIZATION_FAILURE, message);
+        error.detail(cause).hint("The transaction might succeed if retried.")
     }
 
     /// Returns the fields.

@@ -8,7 +8,7 @@ use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::shared::Shared;
 use crate::base::id::TableId;
-use crate::sql::catalog::publish::publish;
+use crate::sql::store::publish::publish;
 
 /// Publishes descriptors for the abandoned schema fences of the shards that this node leads.
 #[derive(Default)]

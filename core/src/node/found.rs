@@ -17,7 +17,7 @@ use super::wiring::calls::NodeCalls;
 use super::{boot, topology};
 use crate::base::error::SqlError;
 use crate::base::id::{ClusterId, NodeId};
-use crate::sql::catalog::bootstrap::bootstrap;
+use crate::sql::store::bootstrap::bootstrap;
 use crate::sql::upgrade_definitions;
 
 use crate::sql::session::instance::Instance;

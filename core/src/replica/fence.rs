@@ -18,9 +18,9 @@ use super::proposer::Tail;
 use super::replica::{Leader, Replica};
 use super::request::{FenceBody, ShardResponse};
 use crate::base::id::{TableId, TxnId};
+use crate::base::routing::IndexRef;
 use crate::base::time::Mono;
 use crate::bug;
-use crate::shard::routing::IndexRef;
 
 /// The leader's volatile state of its fences. A new leader starts with an empty one.
 #[derive(Debug, Default)]

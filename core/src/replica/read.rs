@@ -25,13 +25,13 @@ use crate::base::border::PanicSite;
 use crate::base::id::TxnId;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
 use crate::mvcc::read::{
     expect_changed, expect_rows, expect_versions, family_of, scan_at, versions_at,
 };
 use crate::mvcc::version::is_tombstone;
-use crate::shard::routing::IndexRef;
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
 use crate::storage::provisional::BatchReader;
 use bytes::Bytes;

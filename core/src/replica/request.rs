@@ -12,8 +12,8 @@ use super::sequencer::{NotificationBatch, NotificationNews};
 use crate::base::id::{Epoch, Incarnation, NodeId, ShardId, TableId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
-use crate::shard::routing::IndexRef;
 use crate::shard::topology::Topology;
 use crate::storage::packed::PackedPairs;
 

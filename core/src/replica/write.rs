@@ -29,12 +29,12 @@ use super::wait::Event;
 use crate::base::id::{IndexId, SYSTEM_SHARD, TxnId};
 use crate::base::key::Key;
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
 use crate::mvcc::load;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
 use crate::mvcc::version::{self, VersionHeader};
-use crate::shard::routing::IndexRef;
 use crate::storage::port::Family;
 use crate::storage::provisional::{BatchReader, OWN_VERSION};
 

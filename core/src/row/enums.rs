@@ -17,9 +17,9 @@ use std::hash::{Hash, Hasher};
 use serde::{Deserialize, Serialize};
 
 use super::datum::Text;
-use super::functions::quote_ident;
 use crate::base::codec::CodecError;
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::identifier::quote_ident;
 
 /// The lowest OID of user-defined types.
 pub const USER_TYPES_START: u32 = 16_384;

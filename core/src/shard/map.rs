@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use smallvec::{SmallVec, smallvec};
 
 use super::merge::Merge;
-use super::routing::{IndexRef, Route};
 use super::split::Split;
 use crate::base::id::{Epoch, NodeId, SYSTEM_SHARD, ShardId};
 use crate::base::key::HashRange;
+use crate::base::routing::{IndexRef, Route};
 
 /// Maximum number of data shards.
 pub const DATA_SHARDS_MAX: u32 = 1_024;

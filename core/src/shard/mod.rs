@@ -7,6 +7,5 @@ pub mod cache;
 pub mod map;
 pub mod merge;
 pub mod placement;
-pub mod routing;
 pub mod split;
 pub mod topology;

@@ -4,7 +4,6 @@
 
 pub mod bind;
 pub mod catalog;
-pub mod error;
 pub(crate) mod execute;
 pub mod fuzz;
 pub mod optimize;
@@ -14,5 +13,6 @@ pub mod plan;
 pub mod protocol;
 pub mod session;
 pub mod statement;
+pub mod store;
 
 pub(crate) use execute::upgrade::upgrade_definitions;

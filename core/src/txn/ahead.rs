@@ -8,9 +8,9 @@ use super::transaction::{Transaction, unexpected};
 use super::types::Isolation;
 use crate::base::id::SYSTEM_SHARD;
 use crate::base::key::Key;
+use crate::base::routing::{IndexRef, Route};
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
-use crate::shard::routing::{IndexRef, Route};
 
 /// The response to a read that the statement has not requested yet.
 pub(super) struct ReadAhead {

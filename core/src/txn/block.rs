@@ -10,10 +10,10 @@ use super::types::{CommandNumber, LockWait, ScanRequest};
 use crate::base::codec::CodecError;
 use crate::base::id::ShardId;
 use crate::base::key::{Key, Span};
+use crate::base::routing::{IndexRef, Route};
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::version::{self, VersionHeader};
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse, Wait};
-use crate::shard::routing::{IndexRef, Route};
 use crate::storage::packed::{PackedPairs, Packer};
 
 /// The stored rows of a span, from all shards.

@@ -18,10 +18,10 @@ use crate::base::id::{ShardId, TableId};
 use crate::base::key::HashRange;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::replica::request::{Expect, ShardWrite};
 use crate::replica::spill::MARKERS;
 use crate::shard::map::ShardMap;
-use crate::shard::routing::IndexRef;
 
 mod layers;
 mod undo;

@@ -141,8 +141,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::base::routing::{IndexRef, Route};
     use crate::replica::request::LockMode;
-    use crate::shard::routing::{IndexRef, Route};
     use crate::txn::types::LockWait;
 
     /// Answers as a shard with these keys would. The value of a row is its key.

@@ -21,9 +21,9 @@ use super::error::TxnError;
 use super::transaction::{State, Transaction};
 use super::types::CommandNumber;
 use crate::base::key::Key;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
-use crate::shard::routing::IndexRef;
 
 #[derive(Clone, Copy, Debug)]
 struct OpenCommand {

@@ -1,10 +1,10 @@
 //! Errors of transactions.
 
-use crate::base::error::SqlError;
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::Key;
 use crate::replica::error::ReplicaError;
 
-/// Why an operation of a transaction failed. The module `sql` maps each error to an SQLSTATE.
+/// Why an operation of a transaction failed. [`from_failure`] maps each error to an SQLSTATE.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TxnError {
     /// The transaction conflicts with another one and has no effect. Running it again may succeed.
@@ -81,4 +81,71 @@ impl TxnError {
             | ReplicaError::Storage(_) => Self::Unavailable(error.to_string()),
         }
     }
+}
+
+/// Converts an error of a transaction to the error for the client. For a duplicate key, the executor adds the name of
+/// the constraint.
+pub fn from_failure(failure: &TxnError) -> SqlError {
+    match failure {
+        TxnError::Serialization(why) => SqlError::serialization(&capitalised(why)),
+        TxnError::Changed => {
+            let message = "could not serialize access due to concurrent update";
+            SqlError::new(sqlstate::STATEMENT_RETRY, message)
+                .hint("The transaction might succeed if retried.")
+        }
+        TxnError::Duplicate { .. } => {
+            let message = "duplicate key value violates unique constraint";
+            SqlError::new(sqlstate::UNIQUE_VIOLATION, message)
+        }
+        TxnError::LockTimeout => {
+            SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
+        }
+        TxnError::Deadlock(cycle) => {
+            let error = SqlError::new(sqlstate::DEADLOCK_DETECTED, "deadlock detected");
+            if cycle.is_empty() { error } else { error.detail(cycle.clone()) }
+        }
+        TxnError::Unknown => SqlError::new(
+            sqlstate::STATEMENT_COMPLETION_UNKNOWN,
+            "the outcome of the commit is unknown",
+        )
+        .hint("Read what the transaction wrote before trying again."),
+        TxnError::TooLarge => SqlError::new(
+            sqlstate::PROGRAM_LIMIT_EXCEEDED,
+            "the transaction writes more than a node can hold in memory",
+        )
+        .hint("Divide the schema changes into several transactions."),
+        TxnError::WrongSchema => {
+            SqlError::new(sqlstate::SCHEMA_RETRY, "the table was changed by another transaction")
+                .hint("The transaction might succeed if retried.")
+        }
+        TxnError::Retired => {
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "not available: the shards split too often")
+        }
+        TxnError::Unavailable(why) => {
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, format!("not available: {why}"))
+        }
+        TxnError::Limit(what) => {
+            SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, format!("limit reached: {what}"))
+        }
+        TxnError::DiskFull(_) => SqlError::new(sqlstate::DISK_FULL, failure.to_string())
+            .hint("Free disk space, or remove data with DELETE, TRUNCATE or DROP."),
+        TxnError::Interrupted(error) => error.clone(),
+        TxnError::TooOld => SqlError::new(sqlstate::SNAPSHOT_TOO_OLD, "snapshot too old"),
+        TxnError::Ended => SqlError::new(sqlstate::INTERNAL_ERROR, "the transaction has ended"),
+        TxnError::Corrupted(what) => {
+            SqlError::new(sqlstate::DATA_CORRUPTED, format!("data corrupted: {what}"))
+        }
+    }
+}
+
+impl From<TxnError> for SqlError {
+    fn from(failure: TxnError) -> Self {
+        from_failure(&failure)
+    }
+}
+
+fn capitalised(text: &str) -> String {
+    let mut chars = text.chars();
+    let first = chars.next().map(|c| c.to_uppercase().to_string()).unwrap_or_default();
+    format!("{first}{}.", chars.as_str())
 }

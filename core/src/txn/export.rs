@@ -17,12 +17,12 @@ use crate::base::codec::{CodecError, Reader, put_blob, put_varint, split_version
 use crate::base::id::SYSTEM_SHARD;
 use crate::base::id::ShardId;
 use crate::base::key::{HashRange, Key, Span};
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::base::{format, limit};
 use crate::mvcc::version;
 use crate::replica::request::StoredVersion;
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
-use crate::shard::routing::IndexRef;
 use crate::storage::garbage::belongs_to;
 
 /// A block ends with the row that reaches this size.

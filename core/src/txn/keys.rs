@@ -11,9 +11,9 @@ use super::transaction::Transaction;
 use super::types::{CommandNumber, Found, LockWait};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
+use crate::base::routing::IndexRef;
 use crate::bug;
 use crate::replica::request::LockMode;
-use crate::shard::routing::IndexRef;
 
 /// A key and the hash of its sharding columns.
 pub type RoutedKey = (Key, u16);

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use crate::base::id::{ShardId, TableId};
 use crate::base::key::Span;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{LockToken, RefreshSpan};
-use crate::shard::routing::IndexRef;
 
 use super::types::ReadMark;
 

@@ -33,9 +33,9 @@ use super::transaction::{Transaction, unexpected};
 use super::types::{CommandNumber, Found, Isolation, LockWait};
 use crate::base::id::ShardId;
 use crate::base::key::Key;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
-use crate::shard::routing::IndexRef;
 
 /// What a lock protects.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd)]

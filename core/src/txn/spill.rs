@@ -18,6 +18,7 @@ use super::references::Purpose;
 use super::transaction::{State, Transaction, covered, unexpected};
 use super::types::{RowWrite, WriteKind};
 use crate::base::id::{ShardId, TxnId};
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::base::{limit, work};
 use crate::bug;
@@ -27,7 +28,6 @@ use crate::replica::request::{
 };
 use crate::replica::spill::Marker;
 use crate::shard::map::ShardDescriptor;
-use crate::shard::routing::IndexRef;
 
 /// The error of a transaction whose writes are incomplete.
 pub(super) const WRITES_LOST: TxnError =

@@ -14,11 +14,11 @@ use super::types::{CommandNumber, Found, GetRequest, Isolation, LockWait, ReadMa
 use super::waits::Slices;
 use crate::base::id::{SYSTEM_SHARD, ShardId};
 use crate::base::key::{Key, Span};
+use crate::base::routing::{IndexRef, Route};
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::version;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, StoredVersion, Wait};
-use crate::shard::routing::{IndexRef, Route};
 
 /// The versions that a shard has returned, in the order of the requested keys.
 pub(super) type Versions = Vec<Option<StoredVersion>>;

@@ -19,6 +19,7 @@ use super::waits::Slices;
 use crate::base::border::critical;
 use crate::base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
 use crate::base::key::{Key, Span};
+use crate::base::routing::{IndexRef, Route};
 use crate::base::time::Mono;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
@@ -26,7 +27,6 @@ use crate::replica::request::{
     CloseBody, FenceBody, GetBody, Grant, LockMode, LockToken, RefreshSpan, RequestBody,
     ShardResponse, TableUse, Wait,
 };
-use crate::shard::routing::{IndexRef, Route};
 
 /// Table locks are locks of keys in the system shard. No table has these keys.
 const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, index: IndexId(0) };

@@ -34,13 +34,13 @@ use crate::base::error::SqlError;
 use crate::base::id::{ShardId, TableId, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::base::time::{Mono, Wall};
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::{
     Expect, Grant, LockMode, LockToken, LockedKey, RefreshBody, RefreshSpan, RequestBody,
     ShardResponse, TxnRef,
 };
-use crate::shard::routing::IndexRef;
 use crate::storage::provisional::OWN_VERSION;
 
 /// The error at REPEATABLE READ for a row that cannot be locked.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::base::key::{Key, Span};
+use crate::base::routing::{IndexRef, Route};
 use crate::base::timestamp::Timestamp;
 use crate::replica::request::LockMode;
-use crate::shard::routing::{IndexRef, Route};
 use crate::storage::provisional::OWN_VERSION;
 
 /// The supported isolation levels.

@@ -11,10 +11,10 @@ use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
 use crate::base::id::{IndexId, ShardId};
 use crate::base::key::Key;
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::load::{self, LoadPacker};
 use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
-use crate::shard::routing::IndexRef;
 use crate::storage::provisional::OWN_VERSION;
 
 impl Transaction {

@@ -21,8 +21,8 @@ use shardforge_core::sql::catalog::routine::{
 };
 use shardforge_core::sql::catalog::security::{PolicyCondition, Protection, RowPolicy};
 use shardforge_core::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
-use shardforge_core::sql::catalog::store::Described;
 use shardforge_core::sql::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
+use shardforge_core::sql::catalog::system_table::Described;
 use shardforge_core::sql::parse::ast::{
     ParameterMode, PartitionBound, RoutineOptions, TriggerKind,
 };

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use shardforge_core::base::format;
 use shardforge_core::base::id::{IndexId, ShardId, TableId};
 use shardforge_core::base::key::{Key, Span};
+use shardforge_core::base::routing::IndexRef;
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::load::LoadPacker;
 use shardforge_core::replica::command::VersionWrite;
 use shardforge_core::replica::request::LockMode;
 use shardforge_core::replica::spill::{SpillChange, SpillPhase, SpillRecord};
-use shardforge_core::shard::routing::IndexRef;
-use shardforge_core::sql::catalog::two_phase::{PreparedOwner, PreparedTransaction};
+use shardforge_core::sql::store::two_phase::{PreparedOwner, PreparedTransaction};
 use shardforge_core::txn::detached::DetachedTxn;
 use shardforge_core::txn::export::{BlockWriter, block_rows};
 

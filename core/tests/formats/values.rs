@@ -16,6 +16,7 @@ use shardforge_core::base::codec::{CodecError, from_versioned, to_versioned};
 use shardforge_core::base::format::{self, Format};
 use shardforge_core::base::id::{Epoch, Incarnation, IndexId, NodeId, ShardId, TableId, TxnId};
 use shardforge_core::base::key::Key;
+use shardforge_core::base::routing::IndexRef;
 use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::load::LoadPacker;
 use shardforge_core::mvcc::version::{self, VersionHeader};
@@ -36,7 +37,6 @@ use shardforge_core::row::enums::{EnumLabel, EnumType};
 use shardforge_core::row::interval::Interval;
 use shardforge_core::row::numeric::Numeric;
 use shardforge_core::row::types::DataType;
-use shardforge_core::shard::routing::IndexRef;
 use shardforge_core::sql::catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, DatabaseDescriptor, DroppedColumn, Generated, IndexColumn,
     IndexDescriptor, SequenceDescriptor, TableDescriptor,
@@ -46,8 +46,8 @@ use shardforge_core::sql::catalog::objects::{
     CommentDescriptor, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, ViewDescriptor,
     ViewField, ViewTable, ViewUse,
 };
-use shardforge_core::sql::catalog::store::{Described, relation_key};
-use shardforge_core::sql::catalog::upgrade::present_key;
+use shardforge_core::sql::catalog::system_table::{Described, relation_key};
+use shardforge_core::sql::store::upgrade::present_key;
 use shardforge_core::storage::chunk::{ChunkReader, chunks_of};
 use shardforge_core::storage::log::{
     EntryKind, LogConfig, LogEntry, LogFile, LogPosition, LogRecord, LogWriter, NODE, recover,

@@ -5,7 +5,7 @@
 //! cannot read.
 //!
 //! Rows of the cluster are not upgraded here, because all replicas must store the same. The core does that with a
-//! transaction (`shardforge_core::sql::catalog::upgrade`).
+//! transaction (`shardforge_core::sql::store::upgrade`).
 
 use std::io;
 use std::path::Path;

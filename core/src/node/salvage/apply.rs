@@ -24,7 +24,7 @@ use crate::replica::command::{Command, Part, VersionWrite};
 use crate::replica::machine::Machine;
 use crate::replica::ports::StoreHandle;
 use crate::shard::map::FIRST_EPOCH;
-use crate::sql::catalog::numbers::{NUMBER_TABLES, skip_numbers};
+use crate::sql::store::numbers::{NUMBER_TABLES, skip_numbers};
 use crate::storage::log::{LogPosition, LogRecord, NODE};
 use crate::storage::port::{Family, StorageError};
 

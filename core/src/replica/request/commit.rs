@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::{LockToken, TxnRef, Wait};
 use crate::base::id::{ShardId, TxnId};
 use crate::base::key::{Key, Span};
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
-use crate::shard::routing::IndexRef;
 use crate::storage::packed::PackedPairs;
 
 /// The state of a key that a write requires. Otherwise the commit fails.

@@ -8,7 +8,7 @@
 
 use crate::base::id::{Incarnation, IndexId, NodeId, TableId, TxnId};
 use crate::base::key::Key;
-use crate::shard::routing::IndexRef;
+use crate::base::routing::IndexRef;
 
 /// The place of the markers in each data shard. No table has it.
 pub const MARKERS: IndexRef = IndexRef { table: TableId(0), version: 0, index: IndexId(0) };

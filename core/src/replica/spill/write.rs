@@ -5,6 +5,7 @@ use super::state::{SpillChange, SpillPhase};
 use crate::base::id::{IndexId, SYSTEM_SHARD, TxnId};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::bug;
 use crate::mvcc::load;
@@ -18,7 +19,6 @@ use crate::replica::request::{
     CommitBody, CommitOutcome, LockMode, LockToken, ShardResponse, SpillBody, TxnRef,
 };
 use crate::replica::write::{check_sizes, written};
-use crate::shard::routing::IndexRef;
 use crate::storage::packed::PackedPairs;
 use crate::storage::port::{ReadReply, ReadRequest};
 use crate::storage::provisional::BatchState;

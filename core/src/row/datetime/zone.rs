@@ -106,7 +106,18 @@ impl Zone {
             SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
         };
         let seconds = if begins_with_interval(value) {
-            let interval = parse_interval(interval_literal(value).ok_or_else(refused)?)?;
+            // A number without a unit is in units of the last field. Smaller fields are truncated.
+            let (literal, unit, least) =
+                [(" HOUR", " hours", 3_600), (" HOUR TO MINUTE", " minutes", 60)]
+                    .into_iter()
+                    .find_map(|(fields, unit, least)| {
+                        Some((value.strip_suffix(fields)?, unit, least * SECOND))
+                    })
+                    .unwrap_or((value, "", 1));
+            let text = interval_literal(literal).ok_or_else(refused)?;
+            let unit = if text.trim().parse::<f64>().is_ok() { unit } else { "" };
+            let mut interval = parse_interval(&format!("{text}{unit}"))?;
+            interval.micros -= interval.micros % least;
             if interval.months != 0 {
                 return Err(refused().detail("Cannot specify months in time zone interval."));
             }

@@ -58,4 +58,3 @@ pub use registry::{
     Volatility, all, by_id, call, call_set, candidates, operator_of, operators,
 };
 use registry::{Outcome, beyond, text};
-pub use string_more::quote_ident;

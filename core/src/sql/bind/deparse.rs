@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::base::codec::Reader;
+use crate::base::identifier::quote_ident;
 use crate::row::codec::decode_field;
 use crate::row::datum::Datum;
-use crate::row::functions::{self, quote_ident};
+use crate::row::functions;
 use crate::row::text::RenderOptions;
 use crate::row::types::DataType;
 use crate::sql::catalog::lookup::{CatalogScope, extension_of};

@@ -7,10 +7,11 @@
 use super::deparse::{Spelling, quoted};
 use super::types::with_precision;
 use crate::base::error::SqlError;
+use crate::base::identifier::quote_ident;
 use crate::base::stack;
 use crate::row::datum::Datum;
 use crate::row::eval::{CompareOp, Expr};
-use crate::row::functions::{self, FunctionId, quote_ident};
+use crate::row::functions::{self, FunctionId};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 

@@ -14,7 +14,6 @@ use crate::row::types::{CastContext, DataType};
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::BoundIndex;
 use crate::sql::catalog::stored::StoredSql;
-use crate::sql::error::INVALID_OBJECT_DEFINITION;
 use crate::sql::parse::{ast, parse_expression};
 
 /// The purpose of a stored expression.
@@ -213,14 +212,14 @@ fn check_computed(expr: &ast::Expr, bound: &Expr, table: &TableDescriptor) -> Re
         if used.is_some_and(|used| used.is_computed()) {
             let message =
                 format!("cannot use generated column \"{name}\" in column generation expression");
-            return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message)
+            return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message)
                 .at(reference[0].position)
                 .detail("A generated column cannot reference another generated column."));
         }
     }
     if !bound.is_lasting() {
         let message = "generation expression is not immutable";
-        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+        return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
     }
     Ok(())
 }
@@ -258,7 +257,7 @@ pub(crate) fn bind_conversion(
     }
     if !crate::row::types::can_cast(&old.ty, to, CastContext::Assignment) {
         let message = format!("column \"{name}\" cannot be cast automatically to type {wanted}");
-        let quoted = crate::row::functions::quote_ident(name);
+        let quoted = crate::base::identifier::quote_ident(name);
         return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
             .hint(format!("You might need to specify \"USING {quoted}::{}\".", to.name())));
     }

@@ -15,7 +15,6 @@ use crate::auth::principal::{Principal, RoleGrant};
 use crate::auth::privilege;
 use crate::auth::privilege::{AclItem, Rights, SecuredKind};
 use crate::base::error::{SqlError, sqlstate};
-use crate::txn::error::TxnError;
 
 /// `pg_authid` and `pg_shadow`.
 const SECRET_VIEWS: [u32; 2] = [1260, 12005];
@@ -101,8 +100,8 @@ impl<'a> Authority<'a> {
         let Some(catalog) = &self.catalog.then else {
             let has = |catalog: &Catalog| catalog.secured(self.database, oid).is_some();
             if has(self.catalog) && !has(self.catalog.present()) {
-                let message = "an object was dropped after the snapshot of the transaction";
-                return Err(TxnError::Serialization(message).into());
+                let message = "An object was dropped after the snapshot of the transaction.";
+                return Err(SqlError::serialization(message));
             }
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::routine::RoutineDescriptor;
 use super::snapshot::{Catalog, UserType};
-use crate::row::functions::quote_ident;
+use crate::base::identifier::quote_ident;
 use crate::row::types::DataType;
 use crate::sql::parse::ast::ObjectName;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! Descriptors of functions, procedures and triggers.
 
-use super::store::{Described, SystemTable};
 use super::stored::{StoredSql, decode_resolved, resolutions};
+use super::system_table::{Described, SystemTable};
 use crate::base::codec::{CodecError, split_version, to_versioned};
 use crate::base::format;
 use crate::base::format::Format;

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::descriptor::{DatabaseDescriptor, IndexDescriptor, SequenceDescriptor, TableDescriptor};
-use super::load::CatalogRows;
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
     TypeDescriptor, ViewDescriptor,
 };
 use super::routine::RoutineDescriptor;
 use super::security::SecurityCatalog;
+use super::update::CatalogRows;
 use crate::auth::principal::SUPERUSER_OID;
 use crate::base::id::TableId;
 use crate::base::key::Key;

@@ -10,18 +10,13 @@ use std::time::Duration;
 use super::counters::{ChangeCounters, RowCounts, ScanCounters};
 use super::descriptor::ColumnDescriptor;
 use super::snapshot::Catalog;
-use super::store;
-use super::store::{Described, SystemTable};
+use super::system_table::{Described, SystemTable};
 use crate::base::format;
 use crate::base::format::Format;
 use crate::base::key::Key;
 use crate::base::time::{Mono, Wall};
 use crate::base::timestamp::Timestamp;
 use crate::row::datum::Datum;
-use crate::txn::error::TxnError;
-use crate::txn::transaction::Transaction;
-use crate::txn::types::CommandNumber;
-use crate::txn::types::WriteKind;
 
 /// A relative change from which on cached plans are made again.
 const SIGNIFICANT: f64 = 0.2;
@@ -80,11 +75,6 @@ impl TableStatistics {
                         < SIGNIFICANT
             })
     }
-
-    /// Writes them without a lock. The last commit wins.
-    pub(crate) async fn save(&self, txn: &Transaction) -> Result<(), TxnError> {
-        store::write(txn, Self::TABLE, self.key(), WriteKind::Put(self.encode()), None).await
-    }
 }
 
 impl Described for TableStatistics {
@@ -114,7 +104,8 @@ pub(crate) struct StatisticsCache {
     /// By the OID of a table or an index.
     scans: RefCell<BTreeMap<u32, Rc<ScanCounters>>>,
     epoch: Cell<u64>,
-    loaded_at: Cell<Timestamp>,
+    /// When the stored statistics were last read.
+    pub(crate) loaded_at: Cell<Timestamp>,
 }
 
 impl StatisticsCache {
@@ -224,30 +215,6 @@ impl StatisticsCache {
         own.pause = (4 * own.pause).clamp(Duration::from_secs(4), PAUSE_MAX);
         own.not_before = now + own.pause;
         Some(*table)
-    }
-
-    /// Reads the statistics that were stored since the last call.
-    pub(crate) async fn load(&self, txn: &Transaction) -> Result<(), TxnError> {
-        let (table, since) = (SystemTable::Statistics, self.loaded_at.get());
-        let span = table.span();
-        if since == Timestamp::ZERO
-            || !txn.write_times(table.place(), &span, CommandNumber::NEWEST).await?.is_unchanged(
-                &span.start,
-                &span.end,
-                since,
-            )
-        {
-            for found in
-                store::rows_of(txn, table).await?.iter().filter(|found| Some(since) < found.version)
-            {
-                let new = TableStatistics::decode(&found.row).map_err(store::corrupted)?;
-                if self.analyzed(new.table).is_none_or(|old| *old != new) {
-                    self.put(new);
-                }
-            }
-        }
-        self.loaded_at.set(txn.read_timestamp());
-        Ok(())
     }
 
     /// Removes the tables that are not in a catalog, and returns the keys of their statistics.

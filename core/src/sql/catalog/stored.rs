@@ -18,7 +18,7 @@ use super::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
 use crate::base::codec::{CodecError, from_postcard};
-use crate::row::functions::quote_ident;
+use crate::base::identifier::quote_ident;
 use crate::row::type_table::oid;
 use crate::sql::parse::ast::ObjectName;
 use crate::sql::parse::{TextPart, respelled};

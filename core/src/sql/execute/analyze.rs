@@ -15,13 +15,14 @@ use crate::row::vector::batch::VECTOR_ROWS;
 use crate::sql::catalog::authorize::Reach;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::statistics::TableStatistics;
-use crate::sql::catalog::store;
-use crate::sql::catalog::store::SystemTable;
-use crate::sql::catalog::table_access::{TableAccess, corrupted};
+use crate::sql::catalog::system_table::SystemTable;
 use crate::sql::parse::ast::Vacuum;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::services::Services;
+use crate::sql::store::rows;
+use crate::sql::store::statistics::{load_statistics, save_statistics};
+use crate::sql::store::table_access::{TableAccess, corrupted};
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{CommandNumber, LockWait, TxnOptions};
 
@@ -95,7 +96,7 @@ pub(super) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result
         let Some(table) = ddl::used_oid(context, table.oid).await? else { continue };
         let statistics = collect(&context.services, &context.open.txn, &table).await?;
         if context.open.check_writable("ANALYZE").is_ok() {
-            statistics.save(&context.open.txn).await?;
+            save_statistics(&statistics, &context.open.txn).await?;
         }
         // The analysis has seen the changes of this transaction, so its commit must not add them again.
         let (known, mut changed) =
@@ -124,7 +125,7 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
     let statistics = collect(services, &txn, &table).await?;
     // A statement may have analyzed newer rows meanwhile.
     if before == services.statistics.analyzed(oid) {
-        statistics.save(&txn).await?;
+        save_statistics(&statistics, &txn).await?;
         services.statistics.put(statistics);
         services.statistics.count_analysis(oid, true, services.clock.now().wall);
     }
@@ -135,17 +136,17 @@ async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> 
 /// Reads new statistics and the values of ALTER SYSTEM, and removes what belongs to dropped tables.
 async fn synchronize(services: &Services) -> Result<(), SqlError> {
     let txn = begin(services, true).await?;
-    services.statistics.load(&txn).await?;
+    load_statistics(&services.statistics, &txn).await?;
     let (catalog, at) = (services.catalog.of(&txn).await?, txn.read_timestamp());
     txn.commit().await?;
     services.adopt_overrides(&catalog);
     services.columns.borrow_mut().retain(|(table, _)| catalog.table_of_rows(table).is_some());
     for key in services.statistics.take_dropped(&catalog) {
         let txn = begin(services, false).await?;
-        let stored = store::get(&txn, SystemTable::Statistics, key.clone(), None).await?;
+        let stored = rows::get(&txn, SystemTable::Statistics, key.clone(), None).await?;
         // Newer statistics belong to a table that is newer than the catalog.
         if stored.is_some_and(|found| found.version <= Some(at)) {
-            store::remove(&txn, SystemTable::Statistics, key, LockWait::No).await?;
+            rows::remove(&txn, SystemTable::Statistics, key, LockWait::No).await?;
         }
         txn.commit().await?;
     }

@@ -28,8 +28,8 @@ use crate::base::timestamp::Timestamp;
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{ConflictPlan, ConflictUpdatePlan, InsertPlan};
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::keys::RoutedKey;
 use crate::txn::types::{CommandNumber, Isolation};
 

@@ -18,9 +18,9 @@ use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::plan::{ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan};
+use crate::sql::store::table_access::TableAccess;
 
 /// The result of a statement that writes.
 #[derive(Debug, Default)]

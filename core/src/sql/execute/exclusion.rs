@@ -15,9 +15,9 @@ use crate::row::codec::hash16;
 use crate::row::compound::range::RangeValue;
 use crate::row::datum::{Datum, Row};
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::text_of;
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::types::ScanRequest;
 use std::collections::BTreeSet;
 

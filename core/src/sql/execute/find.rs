@@ -24,8 +24,8 @@ use crate::base::limit;
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{Access, ChangeSource, JoinSource, ModifySource};
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::error::TxnError;
 use crate::txn::types::{Found, Isolation};
 

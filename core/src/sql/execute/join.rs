@@ -19,8 +19,8 @@ use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::IndexColumn;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{JoinMethod, JoinType, Lookup, PhysicalPlan};
+use crate::sql::store::table_access::TableAccess;
 
 /// The rows of one batch of look-ups may take so many bytes.
 const FOUND_BYTES_MAX: usize = 16 << 20;

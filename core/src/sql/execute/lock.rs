@@ -22,9 +22,9 @@ use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::Expr;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::parse::ast::{LockStrength, LockWait as WaitClause};
 use crate::sql::plan::{LockedTable, PhysicalPlan, RowLock};
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::error::TxnError;
 use crate::txn::types::{CommandNumber, LockWait};
 

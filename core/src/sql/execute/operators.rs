@@ -30,8 +30,8 @@ use crate::row::datum::Row;
 use crate::row::eval::{CompareOp, Expr, eval};
 use crate::row::types::DataType;
 use crate::row::vector::fragment::Stage;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{PhysicalPlan, ScanMethod, SortKey, TableScan};
+use crate::sql::store::table_access::TableAccess;
 
 /// An operator of a plan. It returns its rows in batches, which may be empty.
 pub(crate) trait Operator {
@@ -218,9 +218,10 @@ impl Operator for ScanOp {
             let scanner = match &mut self.scanner {
                 Some(scanner) => scanner,
                 None => {
-                    let access = || Rc::new(TableAccess::new(Rc::clone(&self.scan.table)));
-                    let access = self.scan.reader.get_or_init(access);
-                    self.scanner.insert(Scanner::new(&self.scan, access, run).await?)
+                    let access = || Rc::new(TableAccess::new(Rc::clone(&self.scan.table))) as _;
+                    let access = Rc::clone(self.scan.reader.get_or_init(access)).downcast();
+                    let access = access.expect("only a scan sets the reader");
+                    self.scanner.insert(Scanner::new(&self.scan, &access, run).await?)
                 }
             };
             let rows = scanner.next_values(run).await?;

@@ -22,7 +22,6 @@ use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::optimize;
 use crate::sql::optimize::{DisabledMethods, Planning};
 use crate::sql::parse::NamePrecedence;
@@ -35,6 +34,7 @@ use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::services::Services;
 use crate::sql::statement::temporary::{PG_TEMP, TemporaryObjects, is_temporary};
 use crate::sql::statement::wire::moment_micros;
+use crate::sql::store::table_access::TableAccess;
 
 /// Returns a column that does not belong to a table.
 pub(crate) fn plain(name: &str, ty: DataType) -> Field {

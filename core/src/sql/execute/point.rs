@@ -8,14 +8,14 @@ use super::scan::Scanner;
 use super::write::OldRow;
 use crate::base::error::SqlError;
 use crate::base::key::Key;
+use crate::base::routing::{IndexRef, Route};
 use crate::replica::request::LockMode;
 use crate::row::datum::Datum;
 use crate::row::datum::Row;
 use crate::row::eval::{Expr, eval};
 use crate::row::types::DataType;
-use crate::shard::routing::{IndexRef, Route};
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::plan::{Access, ChangeSource, PhysicalPlan, Plan, PlanRoot, TableScan};
+use crate::sql::store::table_access::TableAccess;
 
 /// A query that reads one row by its whole primary key and returns columns without changes.
 #[derive(Debug)]

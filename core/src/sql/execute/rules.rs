@@ -11,10 +11,10 @@ use crate::row::functions::FunctionId;
 use crate::sql::bind::{StoredKind, bind_index, bind_stored, restricted};
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::FIRST_EXPRESSION;
-use crate::sql::catalog::table_access::{IndexEntry, RowRules, TableAccess};
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::detail::shortened;
+use crate::sql::store::table_access::{IndexEntry, RowRules, TableAccess};
 
 /// Returns the bound expressions of a table's computed columns and CHECK constraints. They are bound once.
 pub(super) fn rules<'a>(

@@ -13,11 +13,11 @@ use std::rc::Rc;
 
 use super::planned::relation_for_binder;
 use crate::base::error::{SqlError, sqlstate};
+use crate::base::identifier::quote_ident;
 use crate::base::{format, limit};
 use crate::row::datetime::Zone;
 use crate::row::datum::Datum;
 use crate::row::eval::{EvalContext, Expr, eval};
-use crate::row::functions::quote_ident;
 use crate::row::style::{DateOrder, TextStyle};
 use crate::row::types::DataType;
 use crate::sql::bind::deparse::split_name;
@@ -26,11 +26,13 @@ use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::lookup::CatalogScope;
 use crate::sql::catalog::objects::{DomainDefinition, TypeShape, ViewDescriptor, ViewTable};
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, PUBLIC};
-use crate::sql::catalog::store::{self, Described};
 use crate::sql::catalog::stored::{HasStoredSql, StoredSql};
-use crate::sql::catalog::upgrade;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::parse::parse_type_name;
 use crate::sql::pg_catalog;
+use crate::sql::store::load::load_catalog;
+use crate::sql::store::rows;
+use crate::sql::store::upgrade;
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
@@ -64,7 +66,7 @@ pub(super) async fn resolve_all(txn: &Transaction) -> Result<(), TxnError> {
     txn.changes_catalog();
     upgrade::finish(txn).await?;
     for _ in 0..ROUNDS_MAX {
-        let (catalog, mut is_changed) = (Catalog::load(txn, 0, None).await?, false);
+        let (catalog, mut is_changed) = (load_catalog(txn, 0, None).await?, false);
         for database in catalog.databases() {
             is_changed |= round(txn, Earlier::new(&catalog, database.oid, &[])).await?;
         }
@@ -135,7 +137,7 @@ async fn rewrite<D: Described + HasStoredSql>(
     if pending(&mut new) == before {
         return Ok(false);
     }
-    store::put(txn, D::TABLE, new.key(), new.encode(), LockWait::Forever).await.map(|()| true)
+    rows::put(txn, D::TABLE, new.key(), new.encode(), LockWait::Forever).await.map(|()| true)
 }
 
 /// The names and settings with which a text of an earlier program is read.

@@ -10,7 +10,7 @@ use super::ast::{ObjectName, TableAlias};
 use super::cursor::Cursor;
 use super::scan::Scan;
 use crate::base::error::SqlError;
-use crate::row::functions::quote_ident;
+use crate::base::identifier::quote_ident;
 
 /// The words that begin a list whose calls give their names to columns or tables.
 const LIST_WORDS: [&str; 5] = ["select", "distinct", "from", "join", "lateral"];

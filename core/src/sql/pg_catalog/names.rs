@@ -15,7 +15,6 @@ use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::lookup::{CatalogScope, extension_of};
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use crate::sql::catalog::stored::StoredSql;
-use crate::sql::error::INVALID_NAME;
 use crate::sql::parse::parse_type_name;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
@@ -51,7 +50,7 @@ pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result
 }
 
 fn invalid_name() -> SqlError {
-    SqlError::new(INVALID_NAME, "invalid name syntax")
+    SqlError::new(sqlstate::INVALID_NAME, "invalid name syntax")
 }
 
 fn undefined(what: &str, name: &str, state: SqlState) -> SqlError {

@@ -7,9 +7,9 @@ use crate::row::datetime::Zone;
 use crate::row::datum::{Datum, Row};
 use crate::row::interval::Interval;
 use crate::row::types::DataType;
-use crate::sql::catalog::store;
-use crate::sql::catalog::two_phase::PreparedTransaction;
 use crate::sql::statement::wire::moment_micros;
+use crate::sql::store::rows;
+use crate::sql::store::two_phase::PreparedTransaction;
 
 pub(super) fn cursors(source: &Source<'_>) -> Vec<Row> {
     let cursors = source.context.facts.objects.cursors();
@@ -44,7 +44,7 @@ pub(super) fn prepared_statements(source: &Source<'_>) -> Vec<Row> {
 }
 
 pub(super) async fn prepared_transactions(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
-    let all: Vec<PreparedTransaction> = store::load_all(&source.context.open.txn).await?;
+    let all: Vec<PreparedTransaction> = rows::load_all(&source.context.open.txn).await?;
     let line = |prepared: &PreparedTransaction| {
         let owner = source.catalog.principals().find(|role| prepared.owner.is(role));
         source

@@ -9,9 +9,9 @@ use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::Relation;
 use crate::sql::catalog::statistics::TableStatistics;
-use crate::sql::catalog::store;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::text_of;
+use crate::sql::store::rows;
 
 const PAGE_BYTES: f64 = 8_192.0;
 /// The usual size of a key with its timestamp, in bytes.
@@ -79,7 +79,7 @@ pub(super) fn relation_size(
 /// Returns the rows of `pg_stats`: the columns that the role may read in all rows.
 pub(super) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
     let (authority, mut rows) = (source.context.authority(&source.catalog), Vec::new());
-    for known in store::load_all::<TableStatistics>(&source.context.open.txn).await? {
+    for known in rows::load_all::<TableStatistics>(&source.context.open.txn).await? {
         let Some(table) = source.catalog.table_by_oid(known.table).filter(|table| {
             table.database == source.database && authority.policies(table.oid).is_none()
         }) else {

@@ -11,7 +11,6 @@ use crate::base::budget;
 use crate::row::eval::Expr;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::statistics::TableStatistics;
-use crate::sql::catalog::table_access::TableAccess;
 
 /// One end of a range of keys.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -90,8 +89,8 @@ pub struct TableScan {
     pub lock: Option<RowLock>,
     /// Whether a column that identifies the row follows the table's columns: its version and key as `bytea`.
     pub row_ids: bool,
-    /// The table's codec for rows and keys, cached by the first scan.
-    pub(crate) reader: OnceCell<Rc<TableAccess>>,
+    /// The executor's codec for the table's rows and keys, cached by the first scan.
+    pub(crate) reader: OnceCell<Rc<dyn std::any::Any>>,
     /// How the rows are read.
     pub method: ScanMethod,
     /// What the optimizer expects.

@@ -18,7 +18,6 @@ use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::bug;
-use crate::sql::error::{SCHEMA_RETRY, STATEMENT_RETRY, TRANSACTION_TIMEOUT};
 use crate::sql::execute::run::row_bytes;
 use crate::sql::parse::ast::{Runner, Statement};
 use crate::sql::statement::modes::Modes;
@@ -183,7 +182,10 @@ impl Session {
                 (Ok(true), _) => break Ok(()),
                 (Err(error), Some(next)) if is_conflict(&error) => state = next,
                 (Err(error), _)
-                    if matches!(error.state, sqlstate::QUERY_CANCELED | TRANSACTION_TIMEOUT) =>
+                    if matches!(
+                        error.state,
+                        sqlstate::QUERY_CANCELED | sqlstate::TRANSACTION_TIMEOUT
+                    ) =>
                 {
                     break Err(error);
                 }
@@ -232,7 +234,10 @@ impl Session {
 /// Whether an error means that the transaction has had no effect and may succeed if it is repeated. Clients must learn of
 /// deadlocks, so these do not count.
 fn is_conflict(error: &SqlError) -> bool {
-    matches!(error.state, sqlstate::SERIALIZATION_FAILURE | STATEMENT_RETRY | SCHEMA_RETRY)
+    matches!(
+        error.state,
+        sqlstate::SERIALIZATION_FAILURE | sqlstate::STATEMENT_RETRY | sqlstate::SCHEMA_RETRY
+    )
 }
 
 /// Whether a rollback undoes all effects of a statement, so that it can run again.

@@ -15,7 +15,6 @@ use crate::base::border::Critical;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::{limit, work};
 use crate::row::datum::Datum;
-use crate::sql::error::{SCHEMA_RETRY, STATEMENT_RETRY};
 use crate::sql::execute::cursor::{Cursor, Started};
 use crate::sql::execute::planned::Planned;
 use crate::sql::parse::ast::{Repeats, Runner, Statement};
@@ -126,7 +125,7 @@ impl Session {
                 return Err(error);
             }
             replays += 1;
-            if error.state == STATEMENT_RETRY
+            if error.state == sqlstate::STATEMENT_RETRY
                 && ((repeats == Repeats::Statement && writes == self.write_count())
                     || savepoint.is_some())
                 && replays <= STATEMENT_REPLAYS_MAX
@@ -139,10 +138,12 @@ impl Session {
             }
             let lost = matches!(
                 error.state,
-                sqlstate::SERIALIZATION_FAILURE | sqlstate::DEADLOCK_DETECTED | STATEMENT_RETRY
+                sqlstate::SERIALIZATION_FAILURE
+                    | sqlstate::DEADLOCK_DETECTED
+                    | sqlstate::STATEMENT_RETRY
             );
             let again = match error.state {
-                SCHEMA_RETRY if alone => {
+                sqlstate::SCHEMA_RETRY if alone => {
                     refusals += 1;
                     self.await_schema(request, refusals).await?
                 }

@@ -13,7 +13,6 @@ use super::session::Session;
 use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
-use crate::sql::error::INVALID_SAVEPOINT;
 use crate::sql::parse::ast::Name;
 use crate::sql::statement::modes::Modes;
 use crate::sql::statement::objects::KeptMemory;
@@ -107,7 +106,7 @@ impl Session {
         let found = self.transactions.savepoints.iter().rposition(|s| s.name == name.text);
         found.ok_or_else(|| {
             let message = format!("savepoint \"{name}\" does not exist");
-            SqlError::new(INVALID_SAVEPOINT, message)
+            SqlError::new(sqlstate::INVALID_SAVEPOINT, message)
         })
     }
 }

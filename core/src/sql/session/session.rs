@@ -20,7 +20,6 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::time::Mono;
 use crate::row::eval::SessionInfo;
 use crate::sql::catalog::descriptor::DatabaseDescriptor;
-use crate::sql::error::{IDLE_IN_TRANSACTION_TIMEOUT, IDLE_SESSION_TIMEOUT, TRANSACTION_TIMEOUT};
 use crate::sql::protocol::{ClientReply, ClientRequest, NoticeSeverity, TransactionStatus};
 use crate::sql::statement::activity::Activity;
 use crate::sql::statement::modes::Modes;
@@ -239,11 +238,11 @@ impl Session {
         let hot = self.settings.hot();
         let (limit, state, what) = match self.transactions.block {
             Block::Idle | Block::Implicit | Block::Batch => {
-                (hot.idle_timeout, IDLE_SESSION_TIMEOUT, "idle-session timeout")
+                (hot.idle_timeout, sqlstate::IDLE_SESSION_TIMEOUT, "idle-session timeout")
             }
             Block::Explicit | Block::Failed => (
                 hot.idle_in_transaction_timeout,
-                IDLE_IN_TRANSACTION_TIMEOUT,
+                sqlstate::IDLE_IN_TRANSACTION_TIMEOUT,
                 "idle-in-transaction timeout",
             ),
         };
@@ -506,7 +505,7 @@ fn timed_out() -> SqlError {
 
 fn transaction_timed_out() -> SqlError {
     let message = "terminating connection due to transaction timeout";
-    SqlError::new(TRANSACTION_TIMEOUT, message)
+    SqlError::new(sqlstate::TRANSACTION_TIMEOUT, message)
 }
 
 fn stopped_by(signal: Signal) -> SqlError {

@@ -8,7 +8,6 @@ use super::run::{Completion, Request};
 use super::session::{End, Flow, Session};
 use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
-use crate::sql::error::{SCHEMA_RETRY, STATEMENT_RETRY, TRANSACTION_TIMEOUT};
 use crate::sql::parse::ast::Runner;
 use crate::sql::parse::{self, Parsed};
 use crate::sql::protocol::ClientReply;
@@ -32,7 +31,7 @@ impl Session {
     /// Sends an error to the client. The transaction is rolled back, as far as its newest savepoint if it has one. An
     /// explicit transaction block becomes a failed one.
     pub(super) async fn fail(&mut self, error: SqlError) -> Flow {
-        if error.state == TRANSACTION_TIMEOUT {
+        if error.state == sqlstate::TRANSACTION_TIMEOUT {
             return Err(End::Fatal(error));
         } else if error.state == sqlstate::QUERY_CANCELED && self.inbox.is_terminated() {
             return Err(self.end_of(Signal::Stopped));
@@ -151,7 +150,7 @@ impl Session {
 
 /// Replaces internal error codes by those that clients see.
 fn shown(mut error: SqlError) -> SqlError {
-    if matches!(error.state, STATEMENT_RETRY | SCHEMA_RETRY) {
+    if matches!(error.state, sqlstate::STATEMENT_RETRY | sqlstate::SCHEMA_RETRY) {
         error.state = sqlstate::SERIALIZATION_FAILURE;
     }
     error

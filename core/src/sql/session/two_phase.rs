@@ -12,9 +12,9 @@ use std::rc::Rc;
 use super::session::Session;
 use super::transaction::Block;
 use crate::base::error::{SqlError, sqlstate};
-use crate::sql::catalog::store;
-use crate::sql::catalog::two_phase::{PreparedOwner, PreparedTransaction};
 use crate::sql::statement::transaction::OpenTransaction;
+use crate::sql::store::rows;
+use crate::sql::store::two_phase::{PreparedOwner, PreparedTransaction};
 use crate::txn::error::TxnError;
 
 /// Length of a transaction's name, in bytes.
@@ -56,7 +56,7 @@ impl Session {
                 prepared_us: self.services.clock.now().wall.0,
                 txn: open.txn.detach().await?,
             };
-            store::insert_described(&open.txn, &prepared).await.map_err(|error| match error {
+            rows::insert_described(&open.txn, &prepared).await.map_err(|error| match error {
                 TxnError::Duplicate { .. } => {
                     let message = format!("transaction identifier \"{gid}\" is already in use");
                     SqlError::new(sqlstate::DUPLICATE_OBJECT, message)
@@ -77,7 +77,7 @@ impl Session {
         }
         // This read is not checked at the commit. Otherwise all transactions that are prepared at once would conflict.
         let _view = open.txn.view_newest().await?;
-        if most <= store::load_all::<PreparedTransaction>(&open.txn).await?.len() {
+        if most <= rows::load_all::<PreparedTransaction>(&open.txn).await?.len() {
             let message = "maximum number of prepared transactions reached";
             return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, message)
                 .hint(format!("Increase sql.max_prepared_transactions (currently {most}).")));
@@ -115,7 +115,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let key = PreparedTransaction::key_of(gid);
         let Some(locked) =
-            store::lock::<PreparedTransaction>(&open.txn, key, self.lock_wait()).await?
+            rows::lock::<PreparedTransaction>(&open.txn, key, self.lock_wait()).await?
         else {
             let message = format!("prepared transaction with identifier \"{gid}\" does not exist");
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
@@ -131,7 +131,7 @@ impl Session {
         if !context.authority(&*open.catalog().await?).has(|role| locked.value.owner.is(role)) {
             return Err(context.denied("permission denied to finish prepared transaction"));
         }
-        store::delete(&open.txn, &locked).await?;
+        rows::delete(&open.txn, &locked).await?;
         open.txn.finish_detached(locked.value.txn.clone(), commit);
         Ok(())
     }

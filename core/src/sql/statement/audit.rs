@@ -20,8 +20,8 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::limit;
 use crate::base::time::Mono;
 use crate::recovery::error::ErrorFamily;
-use crate::sql::catalog::difference::Difference;
-use crate::sql::catalog::items::ItemNames;
+use crate::sql::store::difference::Difference;
+use crate::sql::store::items::ItemNames;
 
 /// The time in which equal denials are merged, and for which the limits of a session apply.
 const PERIOD: Duration = Duration::from_secs(5);

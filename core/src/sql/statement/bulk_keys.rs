@@ -13,7 +13,7 @@ use crate::base::id::{IndexId, TableId};
 use crate::base::key::Key;
 use crate::sql::catalog::descriptor::IndexDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::store::table_access::TableAccess;
 
 /// Maximum number of constraints in one transaction.
 const CONSTRAINTS_MAX: usize = 100_000;

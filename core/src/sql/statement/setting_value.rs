@@ -9,7 +9,6 @@ use super::setting_table::{Access, Kind, Row, Unit};
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::Zone;
 use crate::row::style::{DateFormat, DateOrder, IntervalFormat, TextStyle};
-use crate::sql::error::CANT_CHANGE_RUNTIME_PARAM;
 
 fn invalid(message: String) -> SqlError {
     SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
@@ -22,7 +21,7 @@ pub(super) fn cannot_change(row: &Row) -> SqlError {
         _ => "", // never
     };
     let message = format!("parameter \"{}\" cannot be changed{tail}", row.name);
-    SqlError::new(CANT_CHANGE_RUNTIME_PARAM, message)
+    SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message)
 }
 
 /// Whether no session can change the parameter.

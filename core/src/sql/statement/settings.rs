@@ -26,7 +26,6 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datetime::Zone;
 use crate::row::style::TextStyle;
 use crate::sql::catalog::authorize::Authority;
-use crate::sql::error::CANT_CHANGE_RUNTIME_PARAM;
 use crate::sql::optimize::DisabledMethods;
 
 /// Maximum number of custom parameters (such as `myapp.user`) in one session.
@@ -334,7 +333,7 @@ impl Settings {
         if self.now.server.borrow().key(name).is_some() {
             let message =
                 format!("parameter \"{name}\" can only be changed in the configuration file");
-            return Err(SqlError::new(CANT_CHANGE_RUNTIME_PARAM, message));
+            return Err(SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message));
         }
         let name = name.to_ascii_lowercase();
         if CUSTOM_MAX <= self.now.custom.len() && !self.now.custom.contains_key(&name) {

@@ -18,10 +18,12 @@ use crate::base::time::Wall;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::counters::{RowCounts, RowEvent};
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
-use crate::sql::catalog::numbers::Restarted;
-use crate::sql::catalog::publish;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Described, Locked};
+use crate::sql::catalog::system_table::Described;
+use crate::sql::store::load::load_catalog;
+use crate::sql::store::numbers::Restarted;
+use crate::sql::store::publish;
+use crate::sql::store::rows::{self, Locked};
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{Isolation, LockWait, TxnOptions};
@@ -185,7 +187,7 @@ impl OpenTransaction {
         }
         assert!(self.catalog_is_own.get(), "a statement without a catalog");
         let own = Rc::new(
-            Catalog::load(&self.txn, self.txn.catalog_version(), self.outdated.take().as_deref())
+            load_catalog(&self.txn, self.txn.catalog_version(), self.outdated.take().as_deref())
                 .await?,
         );
         let own = self.with_authority(own).await?;
@@ -398,12 +400,12 @@ impl OpenTransaction {
         if !committed.sequence_by_oid(own.oid).is_some_and(is_altered) {
             return Ok(false);
         }
-        let locked = store::lock::<SequenceDescriptor>(&self.txn, own.key(), wait).await?;
+        let locked = rows::lock::<SequenceDescriptor>(&self.txn, own.key(), wait).await?;
         let Some(locked) = locked else { return Ok(false) };
         // A new name or owner alone leaves the values that nodes have reserved valid.
         let sets = locked.value.sets.wrapping_add(1);
         let new = Rc::new(SequenceDescriptor { sets, ..(*locked.value).clone() });
-        store::replace(&self.txn, &locked, &*new).await?;
+        rows::replace(&self.txn, &locked, &*new).await?;
         self.restart_sequence(new);
         self.catalog_changed();
         self.catalog().await.map(|_| true)

@@ -111,8 +111,8 @@ mod tests {
 
     use super::*;
     use crate::base::limit;
+    use crate::base::routing::IndexRef;
     use crate::base::timestamp::Timestamp;
-    use crate::shard::routing::IndexRef;
     use crate::txn::error::TxnError;
     use crate::txn::types::{RowWrite, WriteKind};
 

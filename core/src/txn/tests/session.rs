@@ -9,13 +9,13 @@ use super::world::{SYSTEM_TABLE, TABLE, World, get, hash_of, key, place};
 use crate::base::buggify::Faults;
 use crate::base::id::{Epoch, Incarnation, IndexId, NodeId, SYSTEM_SHARD, ShardId, TxnId};
 use crate::base::key::{Key, Span};
+use crate::base::routing::{IndexRef, Route};
 use crate::base::timestamp::Timestamp;
 use crate::mvcc::load::LoadPacker;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
     GetBody, IngestBody, LockMode, RequestBody, ShardRequest, ShardResponse, TxnRef, Wait,
 };
-use crate::shard::routing::{IndexRef, Route};
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{

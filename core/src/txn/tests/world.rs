@@ -9,6 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::base::buggify::Faults;
 use crate::base::id::{Incarnation, IndexId, NodeId, ShardId, TableId};
 use crate::base::key::Key;
+use crate::base::routing::{IndexRef, Route};
 use crate::replica::machine::Machine;
 use crate::replica::ports::OtherShards;
 use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
@@ -16,7 +17,6 @@ use crate::replica::request::{LockMode, RequestBody, ShardRequest, ShardResponse
 use crate::replica::testing::{NODE, Sim, SimGroup, SimStore};
 use crate::shard::cache::ShardCache;
 use crate::shard::map::ShardMap;
-use crate::shard::routing::{IndexRef, Route};
 use crate::txn::error::TxnError;
 use crate::txn::oracle::OracleClient;
 use crate::txn::ports::{CallError, ShardCalls};

@@ -10,6 +10,7 @@ use crate::base::error::SqlError;
 use crate::base::format;
 use crate::base::id::IndexId;
 use crate::base::key::Span;
+use crate::base::routing::IndexRef;
 use crate::base::timestamp::Timestamp;
 use crate::base::work;
 use crate::bug;
@@ -17,14 +18,13 @@ use crate::row::codec::RowDecoder;
 use crate::row::types::DataType;
 use crate::row::vector::batch::{BatchColumn, ColumnBatch};
 use crate::row::vector::packed::PackedVector;
-use crate::shard::routing::IndexRef;
 use crate::sql::catalog::counters::ScanCounters;
 use crate::sql::catalog::descriptor::FIRST_USER_OID;
-use crate::sql::catalog::table_access::{TableAccess, corrupted};
 use crate::sql::execute::operators::{BoxOperator, selection};
 use crate::sql::execute::run::{Pending, Run};
 use crate::sql::plan::TableScan;
 use crate::sql::statement::column_cache::{ColumnBlock, TableShape};
+use crate::sql::store::table_access::{TableAccess, corrupted};
 use crate::txn::block::WriteTimes;
 
 /// Cached blocks that one call returns.

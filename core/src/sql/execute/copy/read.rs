@@ -14,7 +14,6 @@ use crate::row::datetime::Moment;
 use crate::row::datum::Datum;
 use crate::sql::catalog::counters::RowEvent;
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::planned::{self, DefaultValues};
 use crate::sql::execute::reference;
@@ -25,6 +24,7 @@ use crate::sql::plan::Field;
 use crate::sql::statement::command::RunningCommand;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::wire::moment_micros;
+use crate::sql::store::table_access::TableAccess;
 
 /// A running COPY FROM.
 pub(crate) struct CopyIn<'a> {

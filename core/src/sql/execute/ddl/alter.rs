@@ -3,17 +3,16 @@
 use super::create_table;
 use super::fill::{self, Filling};
 use super::{lock, names};
-use crate::base::error::SqlError;
+use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
 use crate::bug;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Locked};
-use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{CreateIndex, Name};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows::{self, Locked};
 
 pub(super) async fn create_index(
     create: &CreateIndex,
@@ -42,7 +41,7 @@ pub(super) async fn create_index(
     if !has_entries {
         context.notice(
             NoticeSeverity::Notice,
-            SqlError::new(SUCCESS, "queries do not use indexes of this access method"),
+            SqlError::new(sqlstate::SUCCESS, "queries do not use indexes of this access method"),
         );
     }
     if is_taken(&catalog, table, create.name.as_ref()) {
@@ -110,7 +109,7 @@ pub(super) async fn replace(
     old: &Locked<TableDescriptor>,
     new: &TableDescriptor,
 ) -> Result<(), SqlError> {
-    store::replace(&context.open.txn, old, new).await?;
+    rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
     Ok(())
 }

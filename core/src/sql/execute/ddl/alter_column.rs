@@ -15,7 +15,6 @@ use crate::sql::bind::{StoredKind, bind_conversion, bind_default, rules_in};
 use crate::sql::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::error::SUCCESS;
 use crate::sql::execute::planned::{self, PlanFacts};
 use crate::sql::parse::ast::{self, ColumnChange, SequenceOptions, TypeName};
 use crate::sql::protocol::NoticeSeverity;
@@ -133,7 +132,7 @@ fn skip(change: &TableChange<'_>, problem: SqlError, if_exists: bool) -> Result<
     if !if_exists {
         return Err(problem);
     }
-    let notice = SqlError::new(SUCCESS, format!("{}, skipping", problem.message));
+    let notice = SqlError::new(sqlstate::SUCCESS, format!("{}, skipping", problem.message));
     change.context.notice(NoticeSeverity::Notice, notice);
     Ok(())
 }

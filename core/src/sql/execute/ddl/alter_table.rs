@@ -8,7 +8,6 @@ use super::{alter_column, drop, foreign_key, lock, names, sequence};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::IndexDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
-use crate::sql::error::SUCCESS;
 use crate::sql::parse::ast::{
     AlterObject, AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
     ObjectChange, ObjectKind, SequenceOptions, TableConstraint, TableConstraintKind,
@@ -157,7 +156,7 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
 }
 
 pub(super) fn notice(context: &ExecContext, message: String) {
-    context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+    context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
 }
 
 async fn add_constraint(
@@ -252,7 +251,7 @@ pub(super) async fn drop_column(
         many => {
             let message = format!("drop cascades to {} other objects", many.len());
             let detail: Vec<_> = many.iter().map(cascades).collect();
-            let notice = SqlError::new(SUCCESS, message).detail(detail.join("\n"));
+            let notice = SqlError::new(sqlstate::SUCCESS, message).detail(detail.join("\n"));
             change.context.notice(NoticeSeverity::Notice, notice);
         }
     }

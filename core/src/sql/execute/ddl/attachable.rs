@@ -15,10 +15,10 @@ use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::foreign_key::ForeignKeyDescriptor;
 use crate::sql::catalog::security::RowPolicy;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::rules::rules;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::table_access::TableAccess;
 
 /// Fails with 42804 if the columns of `table` are not those of `parent`, and with 0A000 if it would lose a part other
 /// than a CHECK constraint.

@@ -27,13 +27,13 @@ use crate::sql::catalog::descriptor::{DroppedColumn, SequenceDescriptor, TableDe
 use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use crate::sql::catalog::objects::{ViewDescriptor, ViewUse};
 use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
-use crate::sql::catalog::store::Locked;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::run::evaluated;
 use crate::sql::execute::{reference, rules};
 use crate::sql::parse::ast::Name;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows::Locked;
+use crate::sql::store::table_access::TableAccess;
 
 /// A changed table.
 pub(super) struct TableChange<'a> {

@@ -5,9 +5,10 @@ use super::{names, permit};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::objects::CommentDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store::{self, Described};
+use crate::sql::catalog::system_table::Described;
 use crate::sql::parse::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 /// Numbers of the system tables that contain the objects.
 const CLASS: u32 = 1259;
@@ -58,9 +59,9 @@ pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<
     let table = CommentDescriptor::TABLE;
     match row.text.is_empty() {
         true => {
-            store::remove(txn, table, row.key(), wait).await?;
+            rows::remove(txn, table, row.key(), wait).await?;
         }
-        false => store::put(txn, table, row.key(), row.encode(), wait).await?,
+        false => rows::put(txn, table, row.key(), row.encode(), wait).await?,
     }
     context.open.catalog_changed();
     Ok(())
@@ -155,7 +156,7 @@ pub(super) async fn on_column(
     let (part, text) = (u32::from(column) + 1, text.to_owned());
     let row = CommentDescriptor { class: CLASS, object: table, part, text };
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    store::put(txn, CommentDescriptor::TABLE, row.key(), row.encode(), wait).await?;
+    rows::put(txn, CommentDescriptor::TABLE, row.key(), row.encode(), wait).await?;
     Ok(())
 }
 
@@ -188,7 +189,7 @@ pub(super) async fn remove_on(
     oid: u32,
 ) -> Result<(), SqlError> {
     for comment in catalog.comments_on(oid) {
-        store::remove(
+        rows::remove(
             &context.open.txn,
             CommentDescriptor::TABLE,
             comment.key(),

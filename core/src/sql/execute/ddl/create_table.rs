@@ -18,9 +18,7 @@ use crate::sql::catalog::descriptor::{
 };
 use crate::sql::catalog::index::IndexOptions;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store;
 use crate::sql::catalog::stored::StoredSql;
-use crate::sql::error::SUCCESS;
 use crate::sql::execute::planned;
 use crate::sql::parse::ast::{
     ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, Name, SequenceOptions,
@@ -28,6 +26,7 @@ use crate::sql::parse::ast::{
 };
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 pub(super) async fn create_table(
     create: &CreateTable,
@@ -380,7 +379,7 @@ impl<'a> Draft<'a> {
         for (column, text) in &self.comments {
             comment::on_column(context, self.table.oid, *column, text).await?;
         }
-        store::insert_described(&context.open.txn, &self.table).await?;
+        rows::insert_described(&context.open.txn, &self.table).await?;
         context.open.made_table(self.table.id);
         context.open.catalog_changed();
         Ok(())
@@ -557,11 +556,11 @@ pub(super) fn storage_options(
             | "pages_per_range"
             | "autosummarize" => {
                 let message = format!("storage parameter \"{name}\" has no effect");
-                context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+                context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
             }
             name if name.starts_with("autovacuum_") || name.starts_with("toast.") => {
                 let message = format!("storage parameter \"{name}\" has no effect");
-                context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+                context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
             }
             name => {
                 let message = format!("unrecognized parameter \"{name}\"");

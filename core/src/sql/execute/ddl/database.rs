@@ -9,14 +9,14 @@ use crate::replica::request::LockMode;
 use crate::sql::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
 use crate::sql::catalog::objects::DefaultSetting;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store::{self, Described, SystemTable};
-use crate::sql::catalog::two_phase::PreparedTransaction;
-use crate::sql::error::SUCCESS;
+use crate::sql::catalog::system_table::{Described, SystemTable};
 use crate::sql::parse::ast::{CreateDatabase, Name, ObjectName, Setting};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::settings::Settings;
 use crate::sql::statement::settings::role::authorize_change;
+use crate::sql::store::rows;
+use crate::sql::store::two_phase::PreparedTransaction;
 use crate::txn::error::TxnError;
 
 pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Result<(), SqlError> {
@@ -53,7 +53,7 @@ pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Re
     context.open.change_catalog()?;
     let oid = context.new_number().await?;
     let database = DatabaseDescriptor { oid, name: name.clone(), owner };
-    match store::insert_described(&context.open.txn, &database).await {
+    match rows::insert_described(&context.open.txn, &database).await {
         Err(TxnError::Duplicate { .. }) => {
             let message = format!("database \"{name}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message));
@@ -86,7 +86,7 @@ pub(super) async fn drop(
     let Some(locked) = lock::bind(context, find).await? else {
         let message = format!("database \"{name}\" does not exist");
         if if_exists {
-            let notice = SqlError::new(SUCCESS, format!("{message}, skipping"));
+            let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
             context.notice(NoticeSeverity::Notice, notice);
             return Ok(());
         }
@@ -113,26 +113,26 @@ pub(super) async fn drop(
     }
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     for known in catalog.types(locked.value.oid) {
-        store::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
+        rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
     }
     for routine in catalog.routines(locked.value.oid) {
-        store::remove(txn, SystemTable::Routines, routine.key(), wait).await?;
+        rows::remove(txn, SystemTable::Routines, routine.key(), wait).await?;
     }
     for extension in catalog.extensions(locked.value.oid) {
-        store::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
+        rows::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
     }
     remove_defaults(context, &catalog, |own| own.database == locked.value.oid).await?;
     for schema in catalog.schemas(locked.value.oid) {
-        store::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
+        rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
     }
-    store::delete(txn, &locked).await?;
+    rows::delete(txn, &locked).await?;
     context.open.catalog_changed();
     Ok(())
 }
 
 /// Fails with 55006 if a prepared transaction belongs to the database.
 async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlError> {
-    let prepared: Vec<PreparedTransaction> = store::load_all(&context.open.txn).await?;
+    let prepared: Vec<PreparedTransaction> = rows::load_all(&context.open.txn).await?;
     if prepared.iter().all(|prepared| prepared.database != name) {
         return Ok(());
     }
@@ -188,7 +188,7 @@ pub(super) async fn drop_role(
     let Some(locked) = lock::bind(context, find).await? else {
         if if_exists {
             let message = format!("role \"{name}\" does not exist, skipping");
-            context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
             return Ok(());
         }
         return Err(no_role(name));
@@ -196,7 +196,7 @@ pub(super) async fn drop_role(
     context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
     lock::see_dependents(context).await?;
     find(&*context.open.catalog().await?)?;
-    store::delete(&context.open.txn, &locked).await?;
+    rows::delete(&context.open.txn, &locked).await?;
     remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
         .await?;
     context.open.catalog_changed();
@@ -235,7 +235,7 @@ pub(super) async fn set_default(
         // A wrong value would prevent all logins.
         Settings::new("").start_up(name, value)?;
         let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
-        store::put(
+        rows::put(
             &context.open.txn,
             DefaultSetting::TABLE,
             new.key(),
@@ -254,7 +254,7 @@ pub(super) async fn remove_defaults(
     is_it: impl Fn(&&DefaultSetting) -> bool,
 ) -> Result<(), SqlError> {
     for own in catalog.settings.values().filter(is_it) {
-        store::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
+        rows::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
             .await?;
     }
     Ok(())

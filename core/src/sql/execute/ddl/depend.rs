@@ -12,7 +12,6 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::catalog::objects::TypeShape;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::error::SUCCESS;
 use crate::sql::pg_catalog::routine_signature;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
@@ -370,10 +369,10 @@ pub(super) fn report(
     let detail = lines.join("\n");
     if cascade {
         let notice = match reported.len() {
-            1 => SqlError::new(SUCCESS, line(&first)),
+            1 => SqlError::new(sqlstate::SUCCESS, line(&first)),
             count => {
                 let message = format!("drop cascades to {count} other objects");
-                SqlError::new(SUCCESS, message).detail(detail)
+                SqlError::new(sqlstate::SUCCESS, message).detail(detail)
             }
         };
         context.notice(NoticeSeverity::Notice, notice);

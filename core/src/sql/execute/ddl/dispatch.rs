@@ -12,7 +12,7 @@ use super::{names, partition};
 use crate::base::error::SqlError;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
-use crate::sql::catalog::store::SystemTable;
+use crate::sql::catalog::system_table::SystemTable;
 use crate::sql::execute::analyze::analyze;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::routine::anonymous;

@@ -15,12 +15,12 @@ use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
-use crate::sql::catalog::store::{self, Locked, SystemTable};
-use crate::sql::error::SUCCESS;
+use crate::sql::catalog::system_table::SystemTable;
 use crate::sql::parse::ast::{Drop, Name, ObjectKind, ObjectName};
 use crate::sql::pg_catalog;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows::{self, Locked};
 use crate::txn::error::TxnError;
 
 pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), SqlError> {
@@ -85,7 +85,7 @@ pub(super) async fn drop_objects(
         };
         let (true, Some(locked)) = (is_current, locked) else { continue };
         for notice in missing {
-            context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, notice));
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, notice));
         }
         if cascade {
             depend::check_fields(context, &now, (&roots, &targets))?;
@@ -367,10 +367,10 @@ async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
         Held::Table(table) => remove_table(context, table).await,
         Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
         Held::View(view) => remove_locked_view(context, view).await,
-        Held::Type(locked) => Ok(store::delete(txn, locked).await?),
+        Held::Type(locked) => Ok(rows::delete(txn, locked).await?),
         Held::Schema(schema) => schema::remove(context, schema).await,
         Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
-        Held::Routine(locked) => Ok(store::delete(txn, locked).await?),
+        Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),
         Held::Part(table, part) => Box::pin(remove_part(context, table, *part)).await,
     }
 }
@@ -383,7 +383,7 @@ pub(super) async fn remove_table(
     let table = &locked.value;
     super::table_as::remove_lineage(table.oid, context).await?;
     lock::fence(context, locked).await?;
-    store::delete(&context.open.txn, locked).await?;
+    rows::delete(&context.open.txn, locked).await?;
     names::release(context, table.database, &table.schema, &table.name).await?;
     for part in table.partitions() {
         names::release(context, table.database, &part.schema, &part.name).await?;
@@ -407,7 +407,7 @@ async fn remove_locked_view(
     context: &ExecContext,
     locked: &Locked<ViewDescriptor>,
 ) -> Result<(), SqlError> {
-    store::delete(&context.open.txn, locked).await?;
+    rows::delete(&context.open.txn, locked).await?;
     let view = &locked.value;
     names::release(context, view.database, &view.schema, &view.name).await
 }
@@ -427,9 +427,9 @@ async fn remove_locked_sequence(
 ) -> Result<(), SqlError> {
     let (txn, wait) = (&context.open.txn, context.facts.wait);
     let sequence = &locked.value;
-    store::delete(txn, locked).await?;
+    rows::delete(txn, locked).await?;
     let value = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
-    store::remove(txn, SystemTable::SequenceValues, value, wait).await?;
+    rows::remove(txn, SystemTable::SequenceValues, value, wait).await?;
     names::release(context, sequence.database, &sequence.schema, &sequence.name).await?;
     context.open.forget_sequence_at_end(sequence.oid);
     Ok(())
@@ -441,7 +441,7 @@ async fn drop_index(
     if_exists: bool,
 ) -> Result<(), SqlError> {
     let skip = |message: String| {
-        let notice = SqlError::new(SUCCESS, format!("{message}, skipping"));
+        let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
         context.notice(NoticeSeverity::Notice, notice);
         Ok(())
     };

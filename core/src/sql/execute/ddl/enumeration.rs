@@ -9,10 +9,9 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::enums::{EnumLabel, EnumType};
 use crate::sql::catalog::objects::{TypeDescriptor, TypeShape};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Locked};
-use crate::sql::error::INVALID_NAME;
 use crate::sql::parse::ast::{CreateEnum, ObjectChange, ObjectName};
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows::{self, Locked};
 use crate::txn::error::TxnError;
 
 /// Maximum length of a label in bytes.
@@ -43,7 +42,7 @@ pub(super) async fn create(create: &CreateEnum, context: &ExecContext) -> Result
 }
 
 pub(super) async fn insert(context: &ExecContext, ty: &TypeDescriptor) -> Result<(), SqlError> {
-    match store::insert_described(&context.open.txn, ty).await {
+    match rows::insert_described(&context.open.txn, ty).await {
         Err(TxnError::Duplicate { .. }) => return Err(already_exists(&ty.definition.name)),
         other => other?,
     }
@@ -75,7 +74,7 @@ fn check_label(label: &str) -> Result<(), SqlError> {
     if label.len() <= LABEL_BYTES_MAX {
         return Ok(());
     }
-    Err(SqlError::new(INVALID_NAME, format!("invalid enum label \"{label}\""))
+    Err(SqlError::new(sqlstate::INVALID_NAME, format!("invalid enum label \"{label}\""))
         .detail(format!("Labels must be {LABEL_BYTES_MAX} bytes or less.")))
 }
 
@@ -157,7 +156,7 @@ pub(super) async fn alter(
             return rename(context, &locked, &new).await;
         }
     }
-    store::replace(&context.open.txn, &locked, &new).await?;
+    rows::replace(&context.open.txn, &locked, &new).await?;
     context.open.catalog_changed();
     Ok(())
 }
@@ -168,6 +167,6 @@ async fn rename(
     old: &Locked<TypeDescriptor>,
     new: &TypeDescriptor,
 ) -> Result<(), SqlError> {
-    store::delete(&context.open.txn, old).await?;
+    rows::delete(&context.open.txn, old).await?;
     insert(context, new).await
 }

@@ -6,12 +6,12 @@ use super::names;
 use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::catalog::objects::ExtensionDescriptor;
-use crate::sql::catalog::store::{self, Described};
-use crate::sql::error::SUCCESS;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::parse::ast::{CreateExtension, ObjectName};
 use crate::sql::pg_catalog::EXTENSIONS;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 use crate::txn::error::TxnError;
 
 pub(super) async fn create(
@@ -42,7 +42,7 @@ pub(super) async fn create(
     names::hold_schema(context, &schema).await?;
     let oid = context.new_number().await?;
     let extension = ExtensionDescriptor { oid, database, name: name.clone(), schema };
-    match store::insert_described(&context.open.txn, &extension).await {
+    match rows::insert_described(&context.open.txn, &extension).await {
         Err(TxnError::Duplicate { .. }) => {
             let message = format!("extension \"{name}\" already exists");
             return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
@@ -65,7 +65,7 @@ pub(super) async fn drop(
         if !if_exists {
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
         }
-        let notice = SqlError::new(SUCCESS, format!("{message}, skipping"));
+        let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
         context.notice(NoticeSeverity::Notice, notice);
         return Ok(());
     };
@@ -80,7 +80,7 @@ pub(super) async fn drop(
     }
     context.open.change_catalog()?;
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    store::remove(txn, ExtensionDescriptor::TABLE, extension.key(), wait).await?;
+    rows::remove(txn, ExtensionDescriptor::TABLE, extension.key(), wait).await?;
     context.open.catalog_changed();
     Ok(())
 }

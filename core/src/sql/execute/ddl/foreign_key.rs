@@ -21,14 +21,13 @@ use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
 use crate::sql::catalog::snapshot::{Catalog, Reference, Relation};
-use crate::sql::catalog::store::Locked;
-use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::error::INVALID_FOREIGN_KEY;
 use crate::sql::execute::reference::{ForeignLink, find_missing};
 use crate::sql::parse::ast::{Name, ReferenceAction, References};
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{encoded, values_of};
 use crate::sql::statement::temporary::is_temporary;
+use crate::sql::store::rows::Locked;
+use crate::sql::store::table_access::TableAccess;
 
 /// A foreign key that is not part of a descriptor yet.
 pub(super) struct ReferenceDraft {
@@ -148,7 +147,7 @@ fn describe(
     let (index, referenced) = referenced(parent, &clause.columns)?;
     if referring.len() != referenced.len() {
         let message = "number of referencing and referenced columns for foreign key disagree";
-        return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
+        return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
     }
     for (from, to) in referring.iter().zip(&referenced) {
         check_types(&name, from, to)?;
@@ -227,7 +226,7 @@ fn referenced<'a>(
         |(at, column): (usize, &&ColumnDescriptor)| columns[..at].iter().any(|c| c.id == column.id);
     if columns.iter().enumerate().any(is_repeated) {
         let message = "foreign key referenced-columns list must not contain duplicates";
-        return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
+        return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
     }
     let fits = |index: &&'a IndexDescriptor| {
         index.unique
@@ -242,7 +241,7 @@ fn referenced<'a>(
                 "there is no unique constraint matching given keys for referenced table \"{}\"",
                 parent.name
             );
-            Err(SqlError::new(INVALID_FOREIGN_KEY, message))
+            Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message))
         }
     }
 }

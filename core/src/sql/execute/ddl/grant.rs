@@ -9,11 +9,11 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::{Operation, Reach};
 use crate::sql::catalog::security::{Protection, ProtectionKey, Secured};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store;
-use crate::sql::catalog::store::Described;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::parse::ast::{GrantTarget, Name, ObjectName, PrivilegeChange, RoutineName};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 /// Locks the protection of an object and changes it.
 pub(super) async fn edit(
@@ -23,14 +23,14 @@ pub(super) async fn edit(
 ) -> Result<(), SqlError> {
     let (txn, empty) = (&context.open.txn, Protection { of, ..Protection::default() });
     context.open.change_catalog()?;
-    let old = store::lock::<Protection>(txn, empty.key(), context.facts.wait).await?;
+    let old = rows::lock::<Protection>(txn, empty.key(), context.facts.wait).await?;
     let mut new = old.as_ref().map_or(&empty, |old| &old.value).clone();
     change(&mut new)?;
     match old {
-        Some(old) if new == empty => store::delete(txn, &old).await?,
-        Some(old) => store::replace(txn, &old, &new).await?,
+        Some(old) if new == empty => rows::delete(txn, &old).await?,
+        Some(old) => rows::replace(txn, &old, &new).await?,
         None if new == empty => {}
-        None => store::insert_described(txn, &new).await?,
+        None => rows::insert_described(txn, &new).await?,
     }
     context.open.catalog_changed();
     context.tick(10).await;

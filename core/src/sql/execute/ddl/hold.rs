@@ -13,8 +13,9 @@ use crate::base::key::{Key, Span};
 use crate::replica::request::LockMode;
 use crate::sql::catalog::descriptor::{FIRST_USER_OID, TableDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store::{self, Described, SystemTable};
+use crate::sql::catalog::system_table::{Described, SystemTable};
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 /// Keeps other transactions from dropping the objects that a statement has named. Fails with 42704 if one has done so.
 /// The statement has begun with the catalog `before`.
@@ -50,7 +51,7 @@ pub(super) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
     let (open, services) = (&context.open, &context.services);
     if let Some(view) = open.catalog().await?.view_by_oid(oid) {
         open.change_catalog()?;
-        store::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
+        rows::share(&open.txn, SystemTable::Views, view.key(), context.facts.wait).await?;
         return open.renew_catalog(services).await;
     }
     let table = used_oid(context, oid).await?;

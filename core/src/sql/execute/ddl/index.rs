@@ -8,7 +8,6 @@ use crate::sql::bind::StoredKind;
 use crate::sql::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use crate::sql::catalog::stored::StoredSql;
-use crate::sql::error::INVALID_OBJECT_DEFINITION;
 use crate::sql::parse::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
 use crate::sql::pg_catalog::ACCESS_METHODS;
 use crate::sql::statement::context::ExecContext;
@@ -94,7 +93,7 @@ fn check_immutable(bound: &crate::row::eval::Expr, is_predicate: bool) -> Result
     }
     let what = if is_predicate { "predicate" } else { "expression" };
     Err(SqlError::new(
-        INVALID_OBJECT_DEFINITION,
+        sqlstate::INVALID_OBJECT_DEFINITION,
         format!("functions in index {what} must be marked IMMUTABLE"),
     ))
 }

@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! * A new descriptor is made from the newest one. The commit fails if another transaction has changed the
-//!   descriptor, even if the lock was lost ([`store::Locked`]).
+//!   descriptor, even if the lock was lost ([`rows::Locked`]).
 //!
 //! # Source
 //!
@@ -26,10 +26,11 @@ use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor, Ta
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Described, Locked};
-use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::parse::ast::ObjectName;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows::{self, Locked};
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::error::TxnError;
 use crate::txn::types::LockWait;
 
@@ -106,7 +107,7 @@ pub(super) async fn bind_against<D: Lockable>(
                 open.txn.follow_catalog().await?;
             }
         }
-        let locked = store::lock::<D>(&open.txn, found.key(), wait).await?;
+        let locked = rows::lock::<D>(&open.txn, found.key(), wait).await?;
         // B62: changes by another transaction before the lock was granted are overwritten.
         let now = bug!(context.services.config.faults, 62, Some(found), {
             open.renew_catalog(&context.services).await?;

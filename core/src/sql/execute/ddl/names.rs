@@ -11,13 +11,13 @@ use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::{TypeDescriptor, ViewDescriptor};
 pub(super) use crate::sql::catalog::security::kind_of;
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
-use crate::sql::catalog::store::{self, SystemTable, relation_key, schema_key};
-use crate::sql::error::SUCCESS;
+use crate::sql::catalog::system_table::{SystemTable, relation_key, schema_key};
 use crate::sql::parse::ast::{Name, ObjectName};
 pub(super) use crate::sql::pg_catalog::scope;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::{PG_TEMP, is_temporary};
+use crate::sql::store::rows;
 use crate::txn::error::TxnError;
 
 /// Maximum length of a generated name in bytes.
@@ -78,7 +78,7 @@ pub(super) async fn hold_schema(context: &ExecContext, schema: &str) -> Result<(
     let database = context.facts.database.oid;
     let (open, key) = (&context.open, schema_key(database, schema));
     open.change_catalog()?;
-    store::share(&open.txn, SystemTable::Schemas, key, context.facts.wait).await?;
+    rows::share(&open.txn, SystemTable::Schemas, key, context.facts.wait).await?;
     open.renew_catalog(&context.services).await?;
     match open.catalog().await?.has_schema(database, schema) {
         true => {
@@ -216,7 +216,7 @@ pub(super) fn undefined(name: &ObjectName) -> SqlError {
 /// Sends the notice of a statement with IF EXISTS that has found no relation.
 pub(super) fn skipped(context: &ExecContext, name: &ObjectName) {
     let message = format!("relation \"{}\" does not exist, skipping", name.name());
-    context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+    context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
 }
 
 /// Returns the error 42P07.
@@ -234,7 +234,7 @@ pub(super) async fn claim(
 ) -> Result<(), SqlError> {
     let key = relation_key(context.facts.database.oid, schema, name);
     let row = oid.to_be_bytes().to_vec().into();
-    match store::insert(&context.open.txn, SystemTable::RelationNames, key, row).await {
+    match rows::insert(&context.open.txn, SystemTable::RelationNames, key, row).await {
         Err(TxnError::Duplicate { .. }) => Err(exists_already(name)),
         other => Ok(other?),
     }
@@ -249,7 +249,7 @@ pub(super) async fn release(
 ) -> Result<(), SqlError> {
     let key = relation_key(database, schema, name);
     let table = SystemTable::RelationNames;
-    store::remove(&context.open.txn, table, key, context.facts.wait).await?;
+    rows::remove(&context.open.txn, table, key, context.facts.wait).await?;
     Ok(())
 }
 
@@ -273,7 +273,7 @@ pub(super) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
                 release(context, new.database, from, name).await?;
                 claim(context, to, name, oid).await?;
             }
-            store::replace(txn, &locked, &new).await?;
+            rows::replace(txn, &locked, &new).await?;
         }
         Some(Relation::View(_)) => {
             let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
@@ -282,7 +282,7 @@ pub(super) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
             release(context, view.database, &view.schema, &view.name).await?;
             claim(context, to, &view.name, oid).await?;
             let new = ViewDescriptor { schema: to.to_owned(), ..(**view).clone() };
-            store::replace(txn, &locked, &new).await?;
+            rows::replace(txn, &locked, &new).await?;
         }
         Some(Relation::Sequence(_)) => {
             let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).cloned());
@@ -291,7 +291,7 @@ pub(super) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
             release(context, sequence.database, &sequence.schema, &sequence.name).await?;
             claim(context, to, &sequence.name, oid).await?;
             let new = SequenceDescriptor { schema: to.to_owned(), ..(**sequence).clone() };
-            store::replace(txn, &locked, &new).await?;
+            rows::replace(txn, &locked, &new).await?;
         }
         Some(Relation::Index(..)) | None => {} // moves with its table
     }
@@ -359,7 +359,8 @@ pub(super) fn skip_or_fail(
     if !skips {
         return Err(error);
     }
-    let state = if error.message.ends_with("already exists") { error.state } else { SUCCESS };
+    let state =
+        if error.message.ends_with("already exists") { error.state } else { sqlstate::SUCCESS };
     context.notice(
         NoticeSeverity::Notice,
         SqlError::new(state, format!("{}, skipping", error.message)),

@@ -13,9 +13,9 @@ use crate::sql::catalog::authorize::{Operation, Reach};
 use crate::sql::catalog::descriptor::FIRST_USER_OID;
 use crate::sql::catalog::security::{Protection, Secured};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store;
 use crate::sql::parse::ast::{Name, ObjectChange};
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 async fn replace<D: Lockable + Clone>(
     context: &ExecContext,
@@ -27,7 +27,7 @@ async fn replace<D: Lockable + Clone>(
     };
     let mut new = D::clone(&old.value);
     change(&mut new);
-    store::replace(&context.open.txn, &old, &new).await?;
+    rows::replace(&context.open.txn, &old, &new).await?;
     context.open.catalog_changed();
     Ok(())
 }

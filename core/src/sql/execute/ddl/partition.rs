@@ -15,9 +15,6 @@ use crate::sql::bind::{StoredKind, bind_written, restricted};
 use crate::sql::catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::TypeRules;
 use crate::sql::catalog::partition::{Partitioning, TablePartition};
-use crate::sql::catalog::store::Locked;
-use crate::sql::catalog::table_access::TableAccess;
-use crate::sql::error::INVALID_OBJECT_DEFINITION;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::execute::reference;
 use crate::sql::execute::run::evaluated;
@@ -28,6 +25,8 @@ use crate::sql::parse::ast::{
 };
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::is_temporary;
+use crate::sql::store::rows::Locked;
+use crate::sql::store::table_access::TableAccess;
 use std::rc::Rc;
 
 /// Maximum number of partitions of a table. A row is compared with their bounds one by one.
@@ -62,7 +61,7 @@ async fn new_bound(
 ) -> Result<PartitionBound<Datum>, SqlError> {
     let (Some(own), Some(at)) = (&table.partitioning, table.partition_key()) else {
         let message = format!("\"{}\" is not partitioned", table.name);
-        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+        return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
     };
     let values = async |exprs: &[Box<Expr>]| {
         let mut all = Vec::new();
@@ -100,14 +99,14 @@ async fn new_bound(
         )
     {
         let message = format!("empty range bound specified for partition \"{name}\"");
-        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+        return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
     }
     for other in &own.parts {
         context.pause_if_spent().await;
         if overlaps(&other.bound) {
             let message =
                 format!("partition \"{name}\" would overlap partition \"{}\"", other.name);
-            return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+            return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
         }
     }
     drop(overlaps);

@@ -3,7 +3,7 @@
 use super::{grant, lock, names, view};
 use crate::auth::privilege;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::functions::quote_ident;
+use crate::base::identifier::quote_ident;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewUse};
 use crate::sql::catalog::security::{PolicyCondition, Protection, RowPolicy};

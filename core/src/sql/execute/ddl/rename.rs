@@ -7,9 +7,9 @@ use super::{alter, lock, names};
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store;
 use crate::sql::parse::ast::{ObjectKind, Rename, RenamedPart};
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -54,7 +54,7 @@ async fn rename_sequence(what: &Rename, context: &ExecContext) -> Result<(), Sql
     )
     .await?;
     let new = SequenceDescriptor { name: what.to.text.clone(), ..(**old).clone() };
-    store::replace(&context.open.txn, &locked, &new).await?;
+    rows::replace(&context.open.txn, &locked, &new).await?;
     context.open.catalog_changed();
     Ok(())
 }

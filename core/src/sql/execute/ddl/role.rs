@@ -9,12 +9,12 @@ use crate::row::text::parse_text;
 use crate::row::types::DataType;
 use crate::sql::catalog::authorize::{Authority, Reach};
 use crate::sql::catalog::snapshot::{Catalog, DATABASE_OWNER};
-use crate::sql::catalog::store;
-use crate::sql::catalog::store::Locked;
 use crate::sql::execute::run::evaluated;
 use crate::sql::parse::ast::{CreateRole, MemberChange, Name};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
+use crate::sql::store::rows::Locked;
 use crate::txn::error::TxnError;
 
 fn check_name(name: &str) -> Result<(), SqlError> {
@@ -50,13 +50,13 @@ pub(super) async fn define(role: &CreateRole, context: &ExecContext) -> Result<(
     }
     context.open.change_catalog()?;
     match old {
-        Some(old) if old.value.name == new.name => store::replace(txn, &old, &new).await?,
+        Some(old) if old.value.name == new.name => rows::replace(txn, &old, &new).await?,
         old => {
             check_name(&new.name)?;
             if let Some(old) = old {
-                store::delete(txn, &old).await?;
+                rows::delete(txn, &old).await?;
             }
-            match store::insert_described(txn, &new).await {
+            match rows::insert_described(txn, &new).await {
                 Err(TxnError::Duplicate { .. }) => {
                     let message = format!("role \"{}\" already exists", new.name);
                     return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
@@ -179,7 +179,7 @@ pub(super) async fn change_members(
                 );
             }
         }
-        store::replace(&context.open.txn, &old, &new).await?;
+        rows::replace(&context.open.txn, &old, &new).await?;
         context.open.catalog_changed();
     }
     Ok(())

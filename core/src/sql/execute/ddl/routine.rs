@@ -9,15 +9,15 @@ use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::ColumnDescriptor;
 use crate::sql::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store;
-use crate::sql::catalog::store::Described;
-use crate::sql::catalog::store::Locked;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{
     CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineName,
 };
 use crate::sql::pg_catalog::routine_signature;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
+use crate::sql::store::rows::Locked;
 use crate::txn::error::TxnError;
 use std::rc::Rc;
 
@@ -81,7 +81,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
         return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message).hint(hint));
     }
     check_parameters(old, &new)?;
-    store::replace(
+    rows::replace(
         &context.open.txn,
         &locked,
         &RoutineDescriptor { oid: old.oid, owner: old.owner, ..new },
@@ -92,7 +92,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
 }
 
 async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
-    match store::insert_described(&context.open.txn, new).await {
+    match rows::insert_described(&context.open.txn, new).await {
         Err(TxnError::Duplicate { .. }) => {
             let message =
                 format!("function \"{}\" already exists with same argument types", new.name);
@@ -243,7 +243,7 @@ pub(super) async fn replace(
     new: &RoutineDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    store::delete(&context.open.txn, old).await?;
+    rows::delete(&context.open.txn, old).await?;
     insert(new, context).await
 }
 

@@ -8,11 +8,11 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::objects::{SchemaDescriptor, TypeDescriptor};
 use crate::sql::catalog::routine::RoutineDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG, Relation};
-use crate::sql::catalog::store::{self, Described, SystemTable, schema_key};
-use crate::sql::error::DUPLICATE_SCHEMA;
+use crate::sql::catalog::system_table::{Described, SystemTable, schema_key};
 use crate::sql::parse::ast::{CreateSchema, Name, ObjectChange};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 pub(super) async fn create(create: &CreateSchema, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -50,7 +50,7 @@ pub(super) async fn create_temporary(context: &ExecContext, name: &str) -> Resul
 }
 
 fn already_exists(name: &str) -> SqlError {
-    SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
+    SqlError::new(sqlstate::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
 }
 
 fn check_name(name: &str) -> Result<(), SqlError> {
@@ -70,7 +70,7 @@ pub(super) async fn lock(
     let (open, database) = (&context.open, context.facts.database.oid);
     open.change_catalog()?;
     let key = schema_key(database, name);
-    store::get(&open.txn, SystemTable::Schemas, key, Some(context.facts.wait)).await?;
+    rows::get(&open.txn, SystemTable::Schemas, key, Some(context.facts.wait)).await?;
     // Sessions that create objects in the schema only share its row, and do not change it.
     open.txn.renew_timestamp().await?;
     open.renew_catalog(&context.services).await?;
@@ -80,7 +80,7 @@ pub(super) async fn lock(
 /// Writes the descriptor of a schema whose name is locked.
 async fn write(context: &ExecContext, schema: &SchemaDescriptor) -> Result<(), SqlError> {
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    store::put(txn, SystemTable::Schemas, schema.key(), schema.encode(), wait).await?;
+    rows::put(txn, SystemTable::Schemas, schema.key(), schema.encode(), wait).await?;
     context.open.catalog_changed();
     Ok(())
 }
@@ -95,7 +95,7 @@ pub(super) async fn remove(
         return write(context, &SchemaDescriptor { exists: false, ..schema.clone() }).await;
     }
     let (txn, wait) = (&context.open.txn, context.facts.wait);
-    store::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
+    rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
     Ok(())
 }
 
@@ -171,8 +171,8 @@ async fn move_objects(
             if let Some(locked) = lock::bind(context, find).await? {
                 let mut new: TypeDescriptor = (*locked.value).clone();
                 new.definition.schema = to.to_owned();
-                store::delete(&context.open.txn, &locked).await?;
-                store::insert_described(&context.open.txn, &new).await?;
+                rows::delete(&context.open.txn, &locked).await?;
+                rows::insert_described(&context.open.txn, &new).await?;
             }
         }
     }

@@ -7,11 +7,11 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::types::DataType;
 use crate::sql::catalog::descriptor::SequenceDescriptor;
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store::{self, Locked};
 use crate::sql::execute::planned;
 use crate::sql::parse::ast::{AlterSequence, CreateSequence, ObjectName, SequenceOptions};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows::{self, Locked};
 
 pub(super) async fn create(create: &CreateSequence, context: &ExecContext) -> Result<(), SqlError> {
     let catalog = context.open.catalog().await?;
@@ -122,7 +122,7 @@ pub(super) async fn set_owner(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let new = SequenceDescriptor { owner, ..(*locked.value).clone() };
-    store::replace(&context.open.txn, locked, &new).await?;
+    rows::replace(&context.open.txn, locked, &new).await?;
     context.open.catalog_changed();
     Ok(())
 }
@@ -147,7 +147,7 @@ pub(super) async fn change(
     // The nodes drop the values that they have reserved.
     new.sets = new.sets.wrapping_add(1);
     let new = Rc::new(new);
-    store::replace(&context.open.txn, locked, &*new).await?;
+    rows::replace(&context.open.txn, locked, &*new).await?;
     if let Some(value) = options.restart {
         let value = value.unwrap_or(new.start);
         if value < new.min || new.max < value {
@@ -279,5 +279,5 @@ pub(super) async fn write(
 ) -> Result<(), SqlError> {
     names::claim(context, &sequence.schema, &sequence.name, sequence.oid).await?;
     context.open.made_sequence(sequence.oid);
-    Ok(store::insert_described(&context.open.txn, sequence).await?)
+    Ok(rows::insert_described(&context.open.txn, sequence).await?)
 }

@@ -4,12 +4,12 @@ use super::database::remove_defaults;
 use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::objects::DefaultSetting;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::catalog::store::{self, Described};
-use crate::sql::error::CANT_CHANGE_RUNTIME_PARAM;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::parse::ast::Setting;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::server::key_overrides;
 use crate::sql::statement::settings::{Scope, Settings};
+use crate::sql::store::rows;
 
 /// Parameters that belong to one transaction, or that turn off the checks of constraints.
 const OF_SESSIONS_ONLY: [&str; 4] = [
@@ -41,7 +41,7 @@ pub(super) async fn alter(
         let (role, value) = (DefaultSetting::SYSTEM, value.to_owned());
         let new = DefaultSetting { role, database: 0, name, value };
         let (txn, wait) = (&context.open.txn, context.facts.wait);
-        store::put(txn, DefaultSetting::TABLE, new.key(), new.encode(), wait).await?;
+        rows::put(txn, DefaultSetting::TABLE, new.key(), new.encode(), wait).await?;
     } else {
         let is_named = |own: &DefaultSetting| name.as_ref().is_none_or(|name| *name == own.name);
         remove_defaults(context, &catalog, |own| own.is_of_system() && is_named(own)).await?;
@@ -59,7 +59,7 @@ fn check(
 ) -> Result<(), SqlError> {
     let refused = |why: &str| {
         let message = format!("parameter \"{name}\" cannot be changed by ALTER SYSTEM");
-        Err(SqlError::new(CANT_CHANGE_RUNTIME_PARAM, message).detail(why))
+        Err(SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message).detail(why))
     };
     if OF_SESSIONS_ONLY.contains(&name) {
         return refused("Only a session or a transaction can set it.");

@@ -12,8 +12,7 @@ use crate::row::types::DataType;
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::sql::catalog::objects::TableLineage;
-use crate::sql::catalog::store::{self, Described};
-use crate::sql::catalog::table_access::TableAccess;
+use crate::sql::catalog::system_table::Described;
 use crate::sql::execute::cursor::{Cursor, Started};
 use crate::sql::execute::planned::{self, PlanFacts, Planned};
 use crate::sql::execute::write::TableWriter;
@@ -21,6 +20,8 @@ use crate::sql::parse::ast::{CreateTableAs, Query, Statement};
 use crate::sql::plan::Field;
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::error::TxnError;
 
 /// Creates a table with the columns and rows of a query. Returns the command tag.
@@ -64,8 +65,7 @@ fn sources(planned: &Planned) -> Vec<(u32, i16)> {
 /// Removes the sources of a table that is dropped, if it has any.
 pub(super) async fn remove_lineage(table: u32, context: &ExecContext) -> Result<(), SqlError> {
     if let Some(own) = context.open.catalog().await?.lineage.get(&table) {
-        store::remove(&context.open.txn, TableLineage::TABLE, own.key(), context.facts.wait)
-            .await?;
+        rows::remove(&context.open.txn, TableLineage::TABLE, own.key(), context.facts.wait).await?;
     }
     Ok(())
 }
@@ -164,7 +164,7 @@ async fn table(
     }
     let oid = draft.table.oid;
     if !sources.is_empty() {
-        store::insert_described(&context.open.txn, &TableLineage { table: oid, sources }).await?;
+        rows::insert_described(&context.open.txn, &TableLineage { table: oid, sources }).await?;
     }
     draft.write().await?;
     if let Some(action) = temporary {

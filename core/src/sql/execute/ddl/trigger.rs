@@ -8,7 +8,6 @@ use crate::sql::bind::StoredKind;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::routine::TriggerDescriptor;
 use crate::sql::catalog::snapshot::Catalog;
-use crate::sql::error::{INVALID_OBJECT_DEFINITION, SUCCESS};
 use crate::sql::parse::ast::{CreateTrigger, Name, ObjectName, RoutineName, TriggerKind};
 use crate::sql::statement::context::ExecContext;
 
@@ -31,7 +30,7 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
     };
     if function.value.returns != DataType::Trigger {
         let message = format!("function {} must return type trigger", create.function);
-        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
+        return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
     }
     let id = |name: &Name| change.ordinal(&name.text).map(|at| change.new.columns[at].id);
     let columns = create.columns.iter().map(id).collect::<Result<Vec<_>, _>>()?;
@@ -98,7 +97,7 @@ pub(super) async fn drop(
         Err(_) if if_exists => names::skip_or_fail(
             context,
             SqlError::new(
-                SUCCESS,
+                sqlstate::SUCCESS,
                 format!("trigger \"{name}\" for relation \"{table}\" does not exist"),
             ),
             true,

@@ -10,12 +10,11 @@ use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::counters::RowEvent;
 use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store;
-use crate::sql::error::SUCCESS;
 use crate::sql::execute::routine::trigger::{fire_queued, fire_statement};
 use crate::sql::parse::ast::{ObjectName, TriggerKind};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
+use crate::sql::store::rows;
 
 pub(super) async fn truncate(
     tables: &[(ObjectName, bool)],
@@ -114,7 +113,7 @@ async fn add_referring(
             }
             context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
             let message = format!("truncate cascades to table \"{}\"", other.name);
-            context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
             all.push(other.oid);
         }
     }
@@ -128,7 +127,7 @@ async fn restart(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
     context.authorize(&*context.open.catalog().await?, Operation::Own, oid)?;
     let sets = locked.value.sets.wrapping_add(1);
     let new = Rc::new(SequenceDescriptor { sets, ..(*locked.value).clone() });
-    store::replace(&context.open.txn, &locked, &*new).await?;
+    rows::replace(&context.open.txn, &locked, &*new).await?;
     context.open.restart_sequence(new);
     Ok(())
 }

@@ -11,13 +11,12 @@ use crate::sql::bind::{self, Definer, ViewQuery};
 use crate::sql::catalog::authorize::Operation;
 use crate::sql::catalog::objects::{ViewDescriptor, ViewField};
 use crate::sql::catalog::snapshot::{Catalog, Relation};
-use crate::sql::catalog::store;
-use crate::sql::error::SUCCESS;
 use crate::sql::execute::planned::PlanFacts;
 use crate::sql::parse::ast::{AlterObject, CreateView, ObjectChange};
 use crate::sql::protocol::NoticeSeverity;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::temporary::is_temporary;
+use crate::sql::store::rows;
 use crate::txn::error::TxnError;
 
 pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result<(), SqlError> {
@@ -28,7 +27,7 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
     let uses_temporary = used.into_iter().any(|relation| is_temporary(relation.schema()));
     if uses_temporary && !create.temporary {
         let message = format!("view \"{name}\" will be a temporary view");
-        context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+        context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
     }
     let schema = match create.temporary || uses_temporary {
         true => temporary::schema_for(context, &create.name).await?,
@@ -62,13 +61,13 @@ pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result
             check_columns(&locked.value.columns, &view.columns)?;
             check_cycle(&*context.open.catalog().await?, &view, oid)?;
             (view.oid, view.owner) = (oid, locked.value.owner);
-            store::replace(&context.open.txn, &locked, &view).await?;
+            rows::replace(&context.open.txn, &locked, &view).await?;
         }
         None => {
             view.oid = context.new_number().await?;
             names::hold_schema(context, &view.schema).await?;
             names::claim(context, &view.schema, &view.name, view.oid).await?;
-            store::insert_described(&context.open.txn, &view).await?;
+            rows::insert_described(&context.open.txn, &view).await?;
         }
     }
     context.open.catalog_changed();
@@ -163,7 +162,7 @@ fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(),
         if next == oid {
             let message =
                 format!("infinite recursion detected in rules for relation \"{}\"", view.name);
-            return Err(SqlError::new(crate::sql::error::INVALID_OBJECT_DEFINITION, message));
+            return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
         }
         if let (Some(used), false) = (catalog.view_by_oid(next), seen.contains(&next)) {
             seen.push(next);
@@ -189,7 +188,7 @@ pub(super) async fn alter(alter: &AlterObject, context: &ExecContext) -> Result<
     };
     let Some(locked) = lock::bind(context, find).await? else {
         let message = format!("relation \"{}\" does not exist, skipping", name.name());
-        context.notice(NoticeSeverity::Notice, SqlError::new(SUCCESS, message));
+        context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
         return Ok(());
     };
     let catalog = context.open.catalog().await?;
@@ -208,7 +207,7 @@ pub(super) async fn alter(alter: &AlterObject, context: &ExecContext) -> Result<
         names::claim(context, &new.schema, &new.name, new.oid).await?;
         names::release(context, view.database, &view.schema, &view.name).await?;
     }
-    store::replace(&context.open.txn, &locked, &new).await?;
+    rows::replace(&context.open.txn, &locked, &new).await?;
     context.open.catalog_changed();
     Ok(())
 }

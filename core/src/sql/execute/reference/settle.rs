@@ -9,13 +9,13 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::replica::request::LockMode;
 use crate::row::datum::Row;
 use crate::sql::catalog::snapshot::Relation;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::exclusion::check_new;
 use crate::sql::execute::routine::trigger;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::references::{
     ConstraintModes, ForeignKeyId, KeyValues, PendingReferences,
 };
+use crate::sql::store::table_access::TableAccess;
 
 /// Maximum number of actions that follow one statement, counted by table.
 const ACTIONS_MAX: usize = 10_000;

@@ -5,7 +5,6 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::row::datum::Datum;
 use crate::row::record::RowType;
 use crate::row::types::DataType;
-use crate::sql::error::STATEMENT_RETRY;
 use crate::sql::execute::cursor::{Cursor, Started};
 use crate::sql::execute::find::changed_too_often;
 use crate::sql::execute::planned::{PlanFacts, Planned};
@@ -219,7 +218,8 @@ impl CallFrame {
                 self.context.absorb(&context)?;
                 match result {
                     Err(error)
-                        if error.state == STATEMENT_RETRY && writes == open.txn.write_count() =>
+                        if error.state == sqlstate::STATEMENT_RETRY
+                            && writes == open.txn.write_count() =>
                     {
                         is_stale = true
                     }

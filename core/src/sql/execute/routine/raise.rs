@@ -7,7 +7,6 @@ use crate::bug;
 use crate::row::bounds::check_size;
 use crate::row::datum::Datum;
 use crate::row::types::DataType;
-use crate::sql::error::SUCCESS;
 use crate::sql::parse::plpgsql::condition_state;
 use crate::sql::parse::plpgsql::program::{CodeBlock, RaiseStep, SiteId};
 use crate::sql::protocol::NoticeSeverity;
@@ -130,7 +129,7 @@ impl CallFrame {
         let state = match raise.level.as_str() {
             "exception" => sqlstate::RAISE_EXCEPTION,
             "warning" => sqlstate::WARNING,
-            _ => SUCCESS,
+            _ => sqlstate::SUCCESS,
         };
         let (mut error, mut condition) = (SqlError::new(state, ""), raise.condition.clone());
         for (at, part) in raise.format.iter().enumerate() {

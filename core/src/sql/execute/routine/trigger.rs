@@ -10,12 +10,12 @@ use crate::row::record::Record;
 use crate::row::types::DataType;
 use crate::sql::bind::{Names, StoredKind, bind_stored};
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::rules::updated_columns;
 use crate::sql::execute::run::{Pending, row_bytes};
 use crate::sql::parse::ast::TriggerKind;
 use crate::sql::statement::context::ExecContext;
 use crate::sql::statement::nesting::TriggerEvent;
+use crate::sql::store::table_access::TableAccess;
 use std::rc::Rc;
 use std::sync::Arc;
 

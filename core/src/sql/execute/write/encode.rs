@@ -15,8 +15,8 @@ use crate::base::work;
 use crate::row::datum::Datum;
 use crate::sql::catalog::descriptor::TableDescriptor;
 use crate::sql::catalog::objects::TypeRules;
-use crate::sql::catalog::table_access::TableAccess;
 use crate::sql::execute::bulk::BulkEntry;
+use crate::sql::store::table_access::TableAccess;
 use crate::txn::types::WriteKind;
 
 /// The rows of a table and the entries of its indexes, each sorted by key. The number is the position of the index.

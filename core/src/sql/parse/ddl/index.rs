@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use crate::base::error::SqlError;
-use crate::row::functions::quote_ident;
+use crate::base::identifier::quote_ident;
 use crate::sql::parse::ast::{
     CreateIndex, Expr, IndexElement, KeyOptions, ObjectName, SourceExpr, Statement,
 };

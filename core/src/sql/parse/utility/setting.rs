@@ -4,8 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::transaction;
 use crate::base::error::{SqlError, sqlstate};
-use crate::row::datetime::{parse_interval, write_interval};
-use crate::row::functions::quote_ident;
+use crate::base::identifier::quote_ident;
 use crate::sql::parse::ast::{EarlierState, Setting, SettingScope, Statement};
 use crate::sql::parse::cursor::Cursor;
 
@@ -108,31 +107,22 @@ fn constraints(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::SetConstraints { names, deferred })
 }
 
-/// Parses the rest of `SET TIME ZONE INTERVAL '+05:30' HOUR TO MINUTE`. Returns the value `INTERVAL
-/// '05:30:00'`.
+/// Parses the rest of `SET TIME ZONE INTERVAL '+05:30' HOUR TO MINUTE`. Returns the text from `INTERVAL` on.
 fn interval(cursor: &mut Cursor<'_>) -> Result<String, SqlError> {
     if cursor.peek_is_open() {
         return Err(cursor.unsupported("the precision of an interval literal"));
     }
-    let mut text = cursor.string()?;
-    // A number without a unit is in units of the last field. Smaller fields are truncated.
-    let (unit, least) = match (cursor.eat("hour"), cursor.eat_all(&["to", "minute"])) {
-        (true, true) => (" minutes", 60_000_000),
-        (true, false) => (" hours", 3_600_000_000),
-        (false, false) if cursor.at_end() => ("", 1),
+    let text = cursor.string()?;
+    let fields = match (cursor.eat("hour"), cursor.eat_all(&["to", "minute"])) {
+        (true, true) => " HOUR TO MINUTE",
+        (true, false) => " HOUR",
+        (false, false) if cursor.at_end() => "",
         (false, _) => {
             let message = "time zone interval must be HOUR or HOUR TO MINUTE";
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(cursor.position()));
         }
     };
-    if text.trim().parse::<f64>().is_ok() {
-        text.push_str(unit);
-    }
-    let mut interval = parse_interval(&text)?;
-    interval.micros -= interval.micros % least;
-    let mut shown = String::new();
-    write_interval(&mut shown, &interval);
-    Ok(format!("INTERVAL '{shown}'"))
+    Ok(format!("INTERVAL '{text}'{fields}"))
 }
 
 /// Reads the name of a parameter, possibly with a prefix as in `myapp.user`.

@@ -15,6 +15,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::sql::catalog::authorize::{Authority, Operation};
 use crate::sql::catalog::snapshot::Catalog;
 use crate::sql::statement::services::Services;
+use crate::sql::store::load::load_catalog;
 
 /// What a transaction keeps about privileges.
 #[derive(Default)]
@@ -104,7 +105,7 @@ impl OpenTransaction {
         if self.catalog_is_own.get() && !is_earlier {
             // Its own changes apply too.
             let _view = self.txn.view_newest().await?;
-            present = Rc::new(Catalog::load(&self.txn, present.version(), Some(&present)).await?);
+            present = Rc::new(load_catalog(&self.txn, present.version(), Some(&present)).await?);
         }
         Ok(catalog.with_present(present, is_earlier))
     }

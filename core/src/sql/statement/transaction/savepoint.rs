@@ -8,12 +8,13 @@ use crate::base::error::SqlError;
 use crate::base::id::TableId;
 use crate::replica::request::TableUse;
 use crate::sql::catalog::descriptor::TableDescriptor;
-use crate::sql::catalog::numbers::Restarted;
-use crate::sql::catalog::publish;
-use crate::sql::catalog::store::{self, Described};
+use crate::sql::catalog::system_table::Described;
 use crate::sql::statement::notify::NotificationMark;
 use crate::sql::statement::references::ConstraintModes;
 use crate::sql::statement::services::Services;
+use crate::sql::store::numbers::Restarted;
+use crate::sql::store::publish;
+use crate::sql::store::rows;
 use crate::txn::types::LockWait;
 
 /// How long to wait for the lock on a descriptor. The transaction normally holds it.
@@ -138,7 +139,7 @@ impl OpenTransaction {
     async fn replace_refused(&self) -> Result<(), SqlError> {
         let fenced: Vec<_> = self.fenced.borrow().values().cloned().collect();
         for (old, version) in fenced {
-            let locked = store::lock::<TableDescriptor>(&self.txn, old.value.key(), WAIT).await?;
+            let locked = rows::lock::<TableDescriptor>(&self.txn, old.value.key(), WAIT).await?;
             let Some(locked) = locked.filter(|locked| locked.value.version < version) else {
                 continue;
             };

@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use super::snapshot::Catalog;
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::store::load::load_catalog;
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
@@ -47,7 +48,7 @@ impl CatalogCache {
         {
             return Ok(Rc::clone(catalog));
         }
-        let catalog = Rc::new(Catalog::load(txn, version, self.newest().as_deref()).await?);
+        let catalog = Rc::new(load_catalog(txn, version, self.newest().as_deref()).await?);
         if txn.is_stale() {
             self.stale.replace(Some(Rc::clone(&catalog)));
         }

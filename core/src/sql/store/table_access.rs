@@ -20,6 +20,7 @@ use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::IndexId;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::{IndexRef, Route};
 use crate::replica::request::LockMode;
 use crate::row::codec::{
     KeyReader, RowDecoder, RowEncoder, decode_field, decode_key_column, encode_key_column,
@@ -29,7 +30,6 @@ use crate::row::datum::Datum;
 use crate::row::enums::UNKNOWN_LABEL;
 use crate::row::eval::Expr;
 use crate::row::types::DataType;
-use crate::shard::routing::{IndexRef, Route};
 use crate::sql::catalog::counters::ScanCounters;
 use crate::sql::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use crate::sql::catalog::statistics::StatisticsCache;

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::store::{Described, SystemTable};
 use crate::auth::principal::Principal;
 use crate::base::codec::{CodecError, from_postcard, split_version};
 use crate::base::format::{self, Format};
 use crate::base::key::Key;
+use crate::sql::catalog::system_table::{Described, SystemTable};
 use crate::txn::detached::DetachedTxn;
 
 /// A transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED.

@@ -1,11 +1,12 @@
 //! Bootstrap of the catalog: writes the first databases and the superuser, or upgrades an older catalog.
 
-use super::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
-use super::store::{self, SystemTable};
+use super::rows;
 use super::upgrade;
 use crate::auth::principal::{Principal, SUPERUSER_OID};
 use crate::auth::scram::Verifier;
 use crate::base::format;
+use crate::sql::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
+use crate::sql::catalog::system_table::SystemTable;
 use crate::sql::protocol::ScramVerifier;
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
@@ -37,7 +38,7 @@ pub async fn bootstrap(
     upgrade::insert_version(&txn, format::CATALOG.version).await?;
     for (oid, name) in DATABASES {
         let database = DatabaseDescriptor { oid, name: name.to_owned(), owner: SUPERUSER_OID };
-        store::insert_described(&txn, &database).await?;
+        rows::insert_described(&txn, &database).await?;
     }
     let verifier = superuser.map(|given| Verifier {
         salt: given.salt,
@@ -45,9 +46,9 @@ pub async fn bootstrap(
         stored_key: given.stored_key,
         server_key: given.server_key,
     });
-    store::insert_described(&txn, &Principal::superuser(verifier)).await?;
+    rows::insert_described(&txn, &Principal::superuser(verifier)).await?;
     let first = u64::from(FIRST_USER_OID).to_be_bytes();
     let table = SystemTable::Counters;
-    store::insert(&txn, table, table.key(OBJECT_COUNTER), first.to_vec().into()).await?;
+    rows::insert(&txn, table, table.key(OBJECT_COUNTER), first.to_vec().into()).await?;
     txn.commit().await.map(|_| ())
 }

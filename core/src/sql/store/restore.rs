@@ -6,15 +6,15 @@
 use std::rc::Rc;
 
 use super::bootstrap::OBJECT_COUNTER;
-use super::descriptor::FIRST_USER_OID;
-use super::snapshot::Catalog;
-use super::store;
-use super::store::{Described, SystemTable};
+use super::rows;
 use crate::auth::principal::Principal;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::id::{IndexId, TableId};
 use crate::base::key::Key;
-use crate::shard::routing::{IndexRef, SYSTEM_TABLES_END};
+use crate::base::routing::{IndexRef, SYSTEM_TABLES_END};
+use crate::sql::catalog::descriptor::FIRST_USER_OID;
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::catalog::system_table::{Described, SystemTable};
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
@@ -52,14 +52,14 @@ pub(crate) async fn reserve_numbers(
 ) -> Result<(), SqlError> {
     let (txn, table) = (source.begin(TxnOptions::default()), SystemTable::Counters);
     txn.begin_statement().await?;
-    let found = store::get(&txn, table, counter.key.clone(), Some(LockWait::Forever)).await?;
+    let found = rows::get(&txn, table, counter.key.clone(), Some(LockWait::Forever)).await?;
     if found.is_none_or(|found| found.row[..] != u64::from(FIRST_USER_OID).to_be_bytes()) {
         let message = "a backup can only be restored into a new cluster";
         return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
             .detail("Objects were created in this cluster, or a restore was begun.")
             .hint("Start a node with an empty data directory, and restore into that one."));
     }
-    store::put(&txn, table, counter.key, counter.row, LockWait::Forever).await?;
+    rows::put(&txn, table, counter.key, counter.row, LockWait::Forever).await?;
     txn.commit().await?;
     Ok(())
 }
@@ -80,7 +80,7 @@ pub(crate) async fn restore_row(
 /// Removes the databases of the new cluster. The backup may have them under other names.
 pub(crate) async fn remove_databases(txn: &Transaction, catalog: &Catalog) -> Result<(), TxnError> {
     for database in catalog.databases() {
-        store::remove(txn, SystemTable::Databases, database.key(), LockWait::Forever).await?;
+        rows::remove(txn, SystemTable::Databases, database.key(), LockWait::Forever).await?;
     }
     Ok(())
 }

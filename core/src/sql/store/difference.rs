@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::descriptor::FIRST_USER_OID;
 use super::items::{Definition, Item, ItemNames};
-use super::security::{Protection, Secured};
-use super::snapshot::Catalog;
-use super::store;
+use super::rows;
 use crate::auth::audit::{AuditRecord, field};
 use crate::auth::privilege::{self, AclItem, Rights};
 use crate::base::id::TableId;
+use crate::base::identifier::quote_ident;
 use crate::base::key::Key;
-use crate::row::functions::quote_ident;
+use crate::sql::catalog::descriptor::FIRST_USER_OID;
+use crate::sql::catalog::security::{Protection, Secured};
+use crate::sql::catalog::snapshot::Catalog;
 use crate::txn::edits::RowEdit;
 use crate::txn::error::TxnError;
 
@@ -31,8 +31,8 @@ impl Difference {
         let mut objects = BTreeMap::<_, [Option<Definition>; 2]>::new();
         for ((table, key), rows) in rows.into_iter().filter(|(_, [old, new])| old != new) {
             let [old, new] = rows.map(|row| Definition::decode(table, &row?));
-            let mut old = old.transpose().map_err(store::corrupted)?;
-            let new = new.transpose().map_err(store::corrupted)?;
+            let mut old = old.transpose().map_err(rows::corrupted)?;
+            let new = new.transpose().map_err(rows::corrupted)?;
             // A built-in schema has no row before its first change.
             if let (None, Some(Definition::Schema(schema))) = (&old, &new) {
                 let known = before.schema(schema.database, &schema.name);

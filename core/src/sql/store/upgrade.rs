@@ -21,14 +21,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::bootstrap::OBJECT_COUNTER;
-use super::descriptor::{SequenceDescriptor, TableDescriptor};
-use super::store::{self, Described, SystemTable, relation_key};
+use super::rows;
 use crate::base::format::{self, Format};
 use crate::base::id::TableId;
 use crate::base::key::{Key, Span};
 use crate::base::limit;
+use crate::base::routing::{Route, SYSTEM_TABLES_END};
 use crate::replica::request::LockMode;
-use crate::shard::routing::{Route, SYSTEM_TABLES_END};
+use crate::sql::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use crate::sql::catalog::system_table::{Described, SystemTable, relation_key};
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
@@ -56,7 +57,7 @@ pub(crate) async fn version(txn: &Transaction) -> Result<Option<u64>, TxnError> 
     match txn.get(request).await?.as_slice() {
         [Some(version), _] => match <[u8; 8]>::try_from(&version.row[..]) {
             Ok(bytes) => Ok(Some(u64::from_be_bytes(bytes))),
-            Err(_) => Err(store::corrupted("version of the catalog")),
+            Err(_) => Err(rows::corrupted("version of the catalog")),
         },
         [None, Some(_)] => Ok(Some(1)),
         _ => Ok(None),
@@ -70,7 +71,7 @@ pub(crate) async fn version(txn: &Transaction) -> Result<Option<u64>, TxnError> 
 /// Those of the write; [`TxnError::Duplicate`] if there is a version already.
 pub(super) async fn insert_version(txn: &Transaction, version: u8) -> Result<(), TxnError> {
     let (table, version) = (SystemTable::Counters, u64::from(version).to_be_bytes().to_vec());
-    store::insert(txn, table, table.key(VERSION_COUNTER), version.into()).await
+    rows::insert(txn, table, table.key(VERSION_COUNTER), version.into()).await
 }
 
 /// Records that the catalog has the version that this program writes.
@@ -81,7 +82,7 @@ pub(super) async fn insert_version(txn: &Transaction, version: u8) -> Result<(),
 pub(crate) async fn finish(txn: &Transaction) -> Result<(), TxnError> {
     let (table, version) = (SystemTable::Counters, u64::from(format::CATALOG.version));
     let row = version.to_be_bytes().to_vec().into();
-    store::put(txn, table, table.key(VERSION_COUNTER), row, LockWait::Forever).await
+    rows::put(txn, table, table.key(VERSION_COUNTER), row, LockWait::Forever).await
 }
 
 /// Upgrades the keys of a catalog of this version.
@@ -164,13 +165,13 @@ fn relations(rows: &[Found]) -> Result<BTreeMap<Key, u32>, TxnError> {
     let mut relations = BTreeMap::new();
     for found in rows {
         if is_in(SystemTable::Tables, &found.key) {
-            let table = TableDescriptor::decode(&found.row).map_err(store::corrupted)?;
+            let table = TableDescriptor::decode(&found.row).map_err(rows::corrupted)?;
             let names = table.indexes.iter().map(|index| (&index.name, index.oid));
             for (name, oid) in names.chain([(&table.name, table.oid)]) {
                 relations.insert(relation_key(table.database, &table.schema, name), oid);
             }
         } else if is_in(SystemTable::Sequences, &found.key) {
-            let sequence = SequenceDescriptor::decode(&found.row).map_err(store::corrupted)?;
+            let sequence = SequenceDescriptor::decode(&found.row).map_err(rows::corrupted)?;
             let key = relation_key(sequence.database, &sequence.schema, &sequence.name);
             relations.insert(key, sequence.oid);
         }

@@ -1,6 +1,5 @@
 //! Makes a catalog snapshot from an earlier one and the rows that differ. The first one is made from an empty one.
 //!
-//! The leader of the system shard returns the keys that have changed. If it cannot, all rows are read and compared.
 //! Only the rows that differ are decoded, and those whose decoded form depends on them.
 
 use std::cell::RefCell;
@@ -18,35 +17,32 @@ use super::objects::{
 use super::routine::RoutineDescriptor;
 use super::security::Protection;
 use super::snapshot::{Catalog, Relation, UserType};
-use super::store::{self, Described, SystemTable, TABLES};
+use super::system_table::{Described, SystemTable, TABLES};
 use crate::auth::principal::Principal;
 use crate::base::codec::CodecError;
-use crate::base::key::{Key, Span};
+use crate::base::key::Key;
 use crate::base::shared_map::SharedMap;
 use crate::base::timestamp::Timestamp;
-use crate::base::work;
 use crate::row::enums::EnumType;
 use crate::row::record::RowType;
 use crate::row::types::DataType;
-use crate::txn::error::TxnError;
-use crate::txn::transaction::Transaction;
 
 /// A change reaches the objects that depend on it through at most so many others.
 const ROUNDS_MAX: usize = 256;
 
 /// A row: the position of its table in [`TABLES`], and its key.
-type RowId = (usize, Key);
+pub(crate) type RowId = (usize, Key);
 /// New rows. `None` stands for a removed one.
-type RowChanges = BTreeMap<RowId, Option<Bytes>>;
+pub(crate) type RowChanges = BTreeMap<RowId, Option<Bytes>>;
 
 /// The rows from which a snapshot was made.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CatalogRows {
+pub(crate) struct CatalogRows {
     /// When they were read.
-    at: Timestamp,
-    rows: SharedMap<RowId, Bytes>,
+    pub(crate) at: Timestamp,
+    pub(crate) rows: SharedMap<RowId, Bytes>,
     /// Those that the reading transaction had written itself.
-    uncommitted: Vec<RowId>,
+    pub(crate) uncommitted: Vec<RowId>,
     /// Each row with each OID on which its decoded form depends.
     users: SharedMap<(u32, RowId), ()>,
 }
@@ -58,62 +54,32 @@ struct RowLinks {
     uses: Vec<u32>,
 }
 
-impl CatalogRows {
-    /// Returns the rows that a transaction reads differently, and all that it has written.
-    async fn changes(&self, txn: &Transaction) -> Result<(RowChanges, Vec<RowId>), TxnError> {
-        let mut own = RowChanges::new();
-        for (at, table) in TABLES.iter().enumerate() {
-            own.extend(
-                txn.own_writes(&table.span()).into_iter().map(|(key, row)| ((at, key), row)),
-            );
-        }
-        let spans: Vec<(usize, Span)> = match txn.catalog_writes_since(self.at).await? {
-            Some(keys) => {
-                let table_of = |key: &Key| TABLES.iter().position(|it| it.span().contains(&key.0));
-                let committed = keys.into_iter().filter_map(|key| Some((table_of(&key)?, key)));
-                let ids = committed.chain(self.uncommitted.iter().cloned());
-                let ids = ids.filter(|id| !own.contains_key(id));
-                ids.map(|(at, key)| (at, Span::point(key))).collect()
-            }
-            None => TABLES.iter().map(|table| table.span()).enumerate().collect(),
-        };
-        let uncommitted = own.keys().cloned().collect();
-        let mut changes = own;
-        for (at, span) in spans {
-            let (start, end) = ((at, span.start.clone()), (at, span.end.clone()));
-            let old = self.rows.after(|id| *id < start).take_while(|(id, _)| *id < end);
-            changes.extend(old.map(|(id, _)| (id.clone(), None)));
-            let new = store::rows_in(txn, TABLES[at], span).await?;
-            changes.extend(new.into_iter().map(|found| ((at, found.key), Some(found.row))));
-        }
-        work::charge(work::ROW * changes.len() as u64);
-        changes.retain(|id, row| self.rows.get(id) != row.as_ref());
-        Ok((changes, uncommitted))
-    }
-}
-
 impl Catalog {
-    /// Reads the catalog through a transaction, at its timestamp. The result shares all unchanged objects with
-    /// `other`, which may be any snapshot.
+    /// Returns the rows from which the snapshot was made.
+    pub(crate) fn source(&self) -> &CatalogRows {
+        &self.source
+    }
+
+    /// Returns the snapshot of another version, whose rows were read at `at`. It shares all unchanged objects.
     ///
     /// # Errors
     ///
-    /// Those of the reads; [`TxnError::Corrupted`] if a row cannot be decoded.
-    pub async fn load(
-        txn: &Transaction,
+    /// [`CodecError`] if a row cannot be decoded.
+    pub(crate) fn changed(
+        self,
         version: u64,
-        other: Option<&Self>,
-    ) -> Result<Self, TxnError> {
-        let other = other.cloned().unwrap_or_default();
+        at: Timestamp,
+        mut changes: RowChanges,
+        uncommitted: Vec<RowId>,
+    ) -> Result<Self, CodecError> {
         let mut catalog =
-            Self { version, compiled: RefCell::default(), present: None, then: None, ..other };
-        let (mut changes, uncommitted) = catalog.source.changes(txn).await?;
-        (catalog.source.at, catalog.source.uncommitted) = (txn.read_timestamp(), uncommitted);
+            Self { version, compiled: RefCell::default(), present: None, then: None, ..self };
+        (catalog.source.at, catalog.source.uncommitted) = (at, uncommitted);
         for _ in 0..ROUNDS_MAX {
             if changes.is_empty() {
                 break;
             }
-            changes = catalog.apply(&changes).map_err(store::corrupted)?;
+            changes = catalog.apply(&changes)?;
         }
         Ok(catalog)
     }

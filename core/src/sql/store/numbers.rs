@@ -13,13 +13,14 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::bootstrap::OBJECT_COUNTER;
-use super::descriptor::SequenceDescriptor;
-use super::store::{self, Described, SystemTable};
+use super::rows;
 use crate::base::error::{SqlError, sqlstate};
 use crate::base::key::{Key, Span};
 use crate::base::limit;
-use crate::sql::error::{SEQUENCE_LIMIT_EXCEEDED, from_failure};
+use crate::sql::catalog::descriptor::SequenceDescriptor;
+use crate::sql::catalog::system_table::{Described, SystemTable};
 use crate::txn::error::TxnError;
+use crate::txn::error::from_failure;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
 use crate::txn::types::{LockWait, TxnOptions};
@@ -125,11 +126,11 @@ impl Numbers {
         let key = table.key(&sequence.oid.to_be_bytes());
         // The newest value needs a majority.
         let found = if reader.is_stale() {
-            store::get(reader, table, key, None).await?
+            rows::get(reader, table, key, None).await?
         } else {
             let txn = source.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
             txn.begin_statement().await?;
-            let found = store::get(&txn, table, key, None).await?;
+            let found = rows::get(&txn, table, key, None).await?;
             txn.commit().await?;
             found
         };
@@ -169,7 +170,7 @@ impl Numbers {
             let txn = source.begin(TxnOptions::default());
             txn.begin_statement().await?;
             if !is_new {
-                let locked = store::lock::<SequenceDescriptor>(&txn, sequence.key(), WAIT).await?;
+                let locked = rows::lock::<SequenceDescriptor>(&txn, sequence.key(), WAIT).await?;
                 let Some(locked) = locked else {
                     txn.rollback().await?;
                     return Ok(false);
@@ -177,7 +178,7 @@ impl Numbers {
                 txn.changes_catalog();
                 let sets = locked.value.sets.wrapping_add(1);
                 let new = SequenceDescriptor { sets, ..(*locked.value).clone() };
-                store::replace(&txn, &locked, &new).await?;
+                rows::replace(&txn, &locked, &new).await?;
             }
             put_next(&txn, sequence.oid, next).await?;
             txn.commit().await.map(|_| true)
@@ -247,7 +248,7 @@ fn next_after(sequence: &SequenceDescriptor, value: i64, called: bool) -> Option
 
 async fn put_next(txn: &Transaction, oid: u32, next: Option<i64>) -> Result<(), TxnError> {
     let table = SystemTable::SequenceValues;
-    store::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), WAIT).await
+    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), WAIT).await
 }
 
 /// What to do if the outcome of a transaction is unknown.
@@ -287,14 +288,14 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
     let key = SystemTable::Counters.key(OBJECT_COUNTER);
-    let found = store::get(&txn, SystemTable::Counters, key.clone(), Some(WAIT)).await?;
+    let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(WAIT)).await?;
     let bytes = found.as_ref().and_then(|found| <[u8; 8]>::try_from(&found.row[..]).ok());
     let Some(bytes) = bytes else {
         return Err(TxnError::Corrupted("counter of objects".to_owned()));
     };
     let first = u64::from_be_bytes(bytes);
     let next = (first + OBJECT_BLOCK).to_be_bytes().to_vec().into();
-    store::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
+    rows::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
     txn.commit().await?;
     Ok(first)
 }
@@ -308,7 +309,7 @@ async fn take_values(
     txn.begin_statement().await?;
     let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
     let table = SystemTable::SequenceValues;
-    let found = store::get(&txn, table, key.clone(), Some(WAIT)).await?;
+    let found = rows::get(&txn, table, key.clone(), Some(WAIT)).await?;
     let Some(first) = found.map_or(Some(Some(sequence.start)), |row| decode_next(&row.row)) else {
         return Err(TxnError::Corrupted("value of a sequence".to_owned()));
     };
@@ -320,12 +321,12 @@ async fn take_values(
     // calling transaction.
     let sets = match txn.catalog_version() == catalog_version {
         true => sequence.sets,
-        false => match store::get(&txn, SystemTable::Sequences, sequence.key(), None).await? {
-            Some(found) => SequenceDescriptor::decode(&found.row).map_err(store::corrupted)?.sets,
+        false => match rows::get(&txn, SystemTable::Sequences, sequence.key(), None).await? {
+            Some(found) => SequenceDescriptor::decode(&found.row).map_err(rows::corrupted)?.sets,
             None => sequence.sets,
         },
     };
-    store::put(&txn, table, key, encode_next(after), WAIT).await?;
+    rows::put(&txn, table, key, encode_next(after), WAIT).await?;
     txn.commit().await?;
     Ok(Some(Block { sets, ..block }))
 }
@@ -393,5 +394,5 @@ fn exhausted(sequence: &SequenceDescriptor) -> SqlError {
         if 0 < sequence.increment { ("maximum", sequence.max) } else { ("minimum", sequence.min) };
     let message =
         format!("nextval: reached {word} value of sequence \"{}\" ({bound})", sequence.name);
-    SqlError::new(SEQUENCE_LIMIT_EXCEEDED, message)
+    SqlError::new(sqlstate::SEQUENCE_LIMIT_EXCEEDED, message)
 }

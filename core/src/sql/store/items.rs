@@ -9,22 +9,22 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
-use super::objects::{
-    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
-    ViewDescriptor,
-};
-use super::routine::RoutineDescriptor;
-use super::security::{Protection, ProtectionKey, Secured};
-use super::snapshot::Catalog;
-use super::store::Described;
 use crate::auth::principal::Principal;
 use crate::auth::privilege::{self, SecuredKind};
 use crate::base::codec::{CodecError, to_versioned};
 use crate::base::format;
 use crate::base::id::TableId;
+use crate::base::identifier::quote_ident;
 use crate::base::key::Key;
-use crate::row::functions::quote_ident;
+use crate::sql::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
+use crate::sql::catalog::objects::{
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor,
+    ViewDescriptor,
+};
+use crate::sql::catalog::routine::RoutineDescriptor;
+use crate::sql::catalog::security::{Protection, ProtectionKey, Secured};
+use crate::sql::catalog::snapshot::Catalog;
+use crate::sql::catalog::system_table::Described;
 
 /// `pg_constraint` and `pg_trigger`, as classes of comments.
 const PARTS_OF_TABLES: [u32; 2] = [2606, 2620];

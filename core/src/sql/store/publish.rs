@@ -6,15 +6,16 @@
 //! the shards require.
 //!
 //! Every node can do this at any time. If the schema change is still running, it fails at its commit, because
-//! its lock covers the previous version of the descriptor ([`store::Locked`]).
+//! its lock covers the previous version of the descriptor ([`rows::Locked`]).
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::cache::CatalogCache;
-use super::descriptor::TableDescriptor;
-use super::store::{self, Described, Locked};
+use super::rows::{self, Locked};
 use crate::base::id::TableId;
+use crate::sql::catalog::descriptor::TableDescriptor;
+use crate::sql::catalog::system_table::Described;
 use crate::txn::error::TxnError;
 use crate::txn::source::TxnSource;
 use crate::txn::transaction::Transaction;
@@ -41,7 +42,7 @@ pub async fn publish(
     };
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
-    let locked = store::lock::<TableDescriptor>(&txn, table.key(), WAIT).await?;
+    let locked = rows::lock::<TableDescriptor>(&txn, table.key(), WAIT).await?;
     let is_old = |locked: &Locked<TableDescriptor>| {
         locked.value.id == rows && locked.value.version < version
     };
@@ -62,5 +63,5 @@ pub async fn put(
 ) -> Result<(), TxnError> {
     txn.changes_catalog();
     let new = TableDescriptor { version, ..(*locked.value).clone() };
-    store::replace(txn, locked, &new).await
+    rows::replace(txn, locked, &new).await
 }

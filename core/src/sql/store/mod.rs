@@ -1,0 +1,19 @@
+//! Reads and writes the catalog, sequences and the rows of tables through transactions.
+//!
+//! Descriptors are MVCC rows of system tables in shard 0. Every timestamp grant carries the current version of the
+//! catalog, so a session can check its snapshot without a request. A transaction that changed the catalog reads a
+//! snapshot of its own.
+
+pub mod bootstrap;
+pub mod cache;
+pub(crate) mod difference;
+pub(crate) mod items;
+pub(crate) mod load;
+pub mod numbers;
+pub mod publish;
+pub(crate) mod restore;
+pub mod rows;
+pub(crate) mod statistics;
+pub(crate) mod table_access;
+pub mod two_phase;
+pub mod upgrade;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Computes the results in core/src/row/functions/cases.tsv with a PostgreSQL 15 server.
+"""Computes the results in core/value/src/functions/cases.tsv with a PostgreSQL 15 server.
 
     PGHOST=127.0.0.1 PGPORT=5432 PGUSER=postgres scripts/function-cases.py [--check]
 
@@ -17,7 +17,7 @@ import pathlib
 import subprocess
 import sys
 
-CASES = pathlib.Path(__file__).resolve().parent.parent / "core/src/row/functions/cases.tsv"
+CASES = pathlib.Path(__file__).resolve().parent.parent / "core/value/src/functions/cases.tsv"
 
 # Evaluates an expression. The result has the format of the file: "ok" and the text, or SQLSTATE and message.
 PROLOGUE = r"""

@@ -7,7 +7,7 @@ One column for each commit, and one for the working tree. For example, `scripts/
 
 - shared type names: public types of core/src whose name is declared in several files
 - functions `*_now` and `try_*`: second forms of a function that do not wait
-- import cycles in sql: files of core/src/sql that import each other, directly or indirectly. The figure is the size
+- import cycles in sql: files of core/sql/src that import each other, directly or indirectly. The figure is the size
   of the largest such group, once for groups that span several modules, such as `execute` and `session`, and once for
   all. A recursive parser is a group by its nature.
 - files and lines of node: the size of the top module, which connects the others

@@ -19,7 +19,7 @@ use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::read::{scan_at, versions_at};
 use shardforge_core::mvcc::version::VersionHeader;
 use shardforge_core::mvcc::{version, write};
-use shardforge_core::sql::parse::{NormalizedText, normalize, parse_one};
+use shardforge_core::parser::{NormalizedText, normalize, parse_one};
 use shardforge_core::storage::log::{
     EntryKind, LogConfig, LogEntry, LogPosition, LogRecord, LogWriter, recover,
 };

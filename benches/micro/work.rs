@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use shardforge_core::base::work;
-use shardforge_core::row::datetime::Zone;
-use shardforge_core::row::datum::Datum;
-use shardforge_core::row::eval::EvalContext;
-use shardforge_core::row::functions::{self, FunctionDef, Implementation};
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::expr::EvalContext;
+use shardforge_core::value::functions::{self, FunctionDef, Implementation};
+use shardforge_core::value::types::datetime::Zone;
 
 #[path = "../../core/tests/functions/hostile.rs"]
 mod hostile;

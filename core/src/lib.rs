@@ -111,16 +111,12 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
-pub mod auth;
-pub mod base;
-pub mod mvcc;
 pub mod node;
-pub mod raft;
-pub mod recovery;
-pub mod replica;
-pub mod row;
-pub mod shard;
-pub mod sql;
-pub mod step;
-pub mod storage;
-pub mod txn;
+
+pub use shardforge_base as base;
+pub use shardforge_base::auth;
+pub use shardforge_kv::{mvcc, raft, recovery, replica, shard, step, storage, txn};
+pub use shardforge_parser as parser;
+pub use shardforge_planner as planner;
+pub use shardforge_sql as sql;
+pub use shardforge_value as value;

@@ -6,10 +6,10 @@
 
 use shardforge_core::base::error::sqlstate;
 use shardforge_core::base::{limit, work};
-use shardforge_core::row::datetime::Zone;
-use shardforge_core::row::datum::Datum;
-use shardforge_core::row::eval::{EvalContext, with_regex};
-use shardforge_core::row::functions::{self, FunctionDef, Implementation};
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::expr::{EvalContext, with_regex};
+use shardforge_core::value::functions::{self, FunctionDef, Implementation};
+use shardforge_core::value::types::datetime::Zone;
 
 #[path = "functions/hostile.rs"]
 mod hostile;

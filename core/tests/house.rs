@@ -22,36 +22,46 @@ use syn::visit::{self, Visit};
 const LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 
-/// Modules of the core and their layers. A module uses only modules of lower layers. Every module is listed.
-const LAYERS: &[(&str, u8)] = &[
-    ("base", 0),
+/// Modules and their layers.
+type Layers = &'static [(&'static str, u8)];
+
+/// The source folders of the core's crates. Cargo enforces the order of the crates. Within a crate that has layers, a
+/// module uses only modules of lower layers, and every module is listed.
+const CRATES: &[(&str, Layers)] = &[
+    ("core/base/src", &[]),
+    ("core/kv/src", KV_LAYERS),
+    ("core/value/src", &[]),
+    ("core/parser/src", &[]),
+    ("core/planner/src", &[("catalog", 1), ("plan", 2), ("bind", 3), ("optimize", 4)]),
+    ("core/sql/src", SQL_LAYERS),
+    ("core/src", &[("api", 1), ("node", 2)]),
+];
+
+const KV_LAYERS: Layers = &[
     ("step", 1),
     ("storage", 1),
     ("raft", 2),
     ("mvcc", 2),
     ("shard", 2),
-    ("auth", 1),
     ("recovery", 2),
-    ("row", 2),
     ("replica", 3),
     ("txn", 4),
-    ("sql", 5),
-    ("api", 6),
-    ("node", 7),
 ];
 
-/// The same for the modules of `sql`. Files that are not listed belong to no layer.
-const SQL_LAYERS: &[(&str, u8)] = &[
-    ("parse", 1),
-    ("catalog", 2),
-    ("plan", 3),
-    ("bind", 4),
-    ("optimize", 5),
-    ("statement", 6),
-    ("pg_catalog", 7),
-    ("execute", 8),
-    ("session", 9),
+const SQL_LAYERS: Layers = &[
+    ("protocol", 0),
+    ("store", 1),
+    ("context", 2),
+    ("pg_catalog", 3),
+    ("execute", 4),
+    ("routine", 4),
+    ("ddl", 4),
+    ("session", 7),
+    ("fuzz", 8),
 ];
+
+/// Modules that still import each other.
+const CYCLE: [&str; 3] = ["execute", "routine", "ddl"];
 
 fn layer(table: &[(&str, u8)], module: &str) -> Option<u8> {
     table.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)
@@ -59,8 +69,9 @@ fn layer(table: &[(&str, u8)], module: &str) -> Option<u8> {
 
 /// Violations of one file, each with its line.
 struct Inspector {
-    /// Module path of the file below the crate, such as `["sql", "parse"]`.
+    /// Module path of the file below the crate, such as `["raft", "group"]`.
     module: Vec<String>,
+    layers: Layers,
     test_depth: usize,
     violations: Vec<String>,
 }
@@ -74,16 +85,11 @@ impl Inspector {
     fn check_target(&mut self, target: &[String], line: usize, published: bool) {
         let (ours, theirs) = (self.module.first().cloned(), target.first().cloned());
         let (Some(ours), Some(theirs)) = (ours, theirs) else { return };
-        if ours != theirs {
-            if published && layer(LAYERS, &theirs).is_some() {
+        if ours != theirs && !(CYCLE.contains(&&*ours) && CYCLE.contains(&&*theirs)) {
+            if published && layer(self.layers, &theirs).is_some() {
                 self.violation(line, format!("`pub use` of another module ({theirs})"));
             }
-            self.check_layers(LAYERS, &ours, &theirs, line);
-        } else if ours == "sql"
-            && let (Some(ours), Some(theirs)) = (self.module.get(1).cloned(), target.get(1))
-            && ours != *theirs
-        {
-            self.check_layers(SQL_LAYERS, &ours, theirs, line);
+            self.check_layers(self.layers, &ours, &theirs, line);
         }
     }
 
@@ -235,15 +241,17 @@ fn module_of(relative: &Path) -> Vec<String> {
     parts
 }
 
-fn inspect(relative: &Path, text: &str) -> Vec<String> {
+fn inspect(layers: Layers, relative: &Path, text: &str) -> Vec<String> {
     let module = module_of(relative);
     let file = match syn::parse_file(text) {
         Ok(file) => file,
         Err(error) => return vec![format!("does not parse: {error}")],
     };
-    let mut inspector = Inspector { module: module.clone(), test_depth: 0, violations: Vec::new() };
+    let mut inspector =
+        Inspector { module: module.clone(), layers, test_depth: 0, violations: Vec::new() };
     if let Some(name) = module.first()
-        && layer(LAYERS, name).is_none()
+        && !layers.is_empty()
+        && layer(layers, name).is_none()
     {
         inspector.violation(1, format!("module {name} has no layer"));
     }
@@ -291,19 +299,38 @@ fn rust_files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// Returns the source files of all crates of the core.
+fn core_files() -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    CRATES.iter().for_each(|(folder, _)| rust_files(&workspace().join(folder), &mut files));
+    files
+}
+
+#[test]
+fn every_crate_of_the_core_is_checked() {
+    let mut files = Vec::new();
+    rust_files(&workspace().join("core"), &mut files);
+    files.retain(|path| path.ends_with("src/lib.rs"));
+    assert_eq!(files.len(), CRATES.len());
+    for path in files {
+        let text = fs::read_to_string(&path).expect("source is readable");
+        assert!(text.lines().any(|line| line == "#![forbid(unsafe_code)]"), "{path:?}");
+    }
+}
+
 #[test]
 fn the_core_keeps_the_rules() {
-    let root = workspace().join("core/src");
-    let mut files = Vec::new();
-    rust_files(&root, &mut files);
-    assert!(20 < files.len(), "the sources were not found");
     let mut violations = BTreeMap::new();
-    for path in files {
-        let relative = path.strip_prefix(&root).expect("below the root").to_owned();
-        let text = fs::read_to_string(&path).expect("source is readable");
-        let found = inspect(&relative, &text);
-        if !found.is_empty() {
-            violations.insert(relative, found);
+    for (folder, layers) in CRATES {
+        let (root, mut files) = (workspace().join(folder), Vec::new());
+        rust_files(&root, &mut files);
+        assert!(20 < files.len(), "the sources of {folder} were not found");
+        for path in files {
+            let text = fs::read_to_string(&path).expect("source is readable");
+            let found = inspect(layers, path.strip_prefix(&root).expect("below the root"), &text);
+            if !found.is_empty() {
+                violations.insert(path, found);
+            }
         }
     }
     assert!(violations.is_empty(), "house rules broken:\n{violations:#?}");
@@ -342,7 +369,7 @@ mod bad_examples {
     use super::*;
 
     fn violations(file: &str, body: &str) -> Vec<String> {
-        inspect(Path::new(file), &format!("//! Doc.\n{body}"))
+        inspect(KV_LAYERS, Path::new(file), &format!("//! Doc.\n{body}"))
     }
 
     fn assert_violation(file: &str, body: &str, part: &str) {
@@ -353,24 +380,13 @@ mod bad_examples {
     #[test]
     fn imports_against_the_layers() {
         assert_violation("raft/group.rs", "use crate::replica::Replica;", "upward import");
-        assert_violation(
-            "raft/group.rs",
-            "use crate::{base::id, mvcc::read};",
-            "same-layer import",
-        );
-        assert_violation("step/task.rs", "fn f() { crate::node::now(); }", "upward import");
-        assert_violation("base/id.rs", "use super::super::sql::ports;", "upward import");
+        assert_violation("raft/group.rs", "use crate::{step::a, mvcc::b};", "same-layer import");
+        assert_violation("step/task.rs", "fn f() { crate::txn::now(); }", "upward import");
+        assert_violation("step/task.rs", "use super::super::raft::ports;", "upward import");
         assert_violation("mvcc/gc.rs", "fn f(x: super::super::txn::T) {}", "upward import");
-        assert_violation("row/eval.rs", "fn f() { assert!(crate::sql::ok()); }", "upward import");
-        assert_violation(
-            "shard/map.rs",
-            "mod inner { use super::super::super::txn; }",
-            "upward import",
-        );
-        assert_violation("txn/a.rs", "use crate::sql::*;", "upward import");
-        assert_violation("sql/plan/a.rs", "use crate::sql::execute::run;", "upward import plan");
-        assert_violation("sql/plan/a.rs", "use super::super::bind::binder::B;", "upward import");
-        assert_violation("sql/bind/a.rs", "fn f(x: crate::sql::optimize::T) {}", "upward");
+        assert_violation("mvcc/gc.rs", "fn f() { assert!(crate::txn::ok()); }", "upward import");
+        assert_violation("shard/a.rs", "mod b { use super::super::super::txn; }", "upward import");
+        assert_violation("replica/a.rs", "use crate::txn::*;", "upward import replica -> txn");
     }
 
     #[test]
@@ -388,15 +404,19 @@ mod bad_examples {
         assert_violation("txn/a.rs", &"\n".repeat(600), "file has 601 lines");
         assert_violation("txn/a.rs", "fn f() { todo!() }", "todo!");
         assert_violation("txn/a.rs", "#[test] #[ignore] fn f() {}", "ignored");
-        assert!(inspect(Path::new("txn/a.rs"), "fn f() {}").iter().any(|b| b.contains("`//!`")));
+        assert!(
+            inspect(KV_LAYERS, Path::new("txn/a.rs"), "fn f() {}")
+                .iter()
+                .any(|b| b.contains("`//!`"))
+        );
     }
 
     #[test]
     fn good_examples_pass() {
         let none: Vec<String> = Vec::new();
         assert_eq!(violations("txn/a.rs", "use crate::replica::request::ShardRequest;"), none);
-        assert_eq!(violations("sql/bind/a.rs", "use super::super::parse::ast;"), none);
-        assert_eq!(violations("node/mod.rs", "mod a;\npub use a::Node;"), none);
+        assert_eq!(violations("replica/a.rs", "use super::super::mvcc::read;"), none);
+        assert_eq!(violations("raft/mod.rs", "mod a;\npub use a::Group;"), none);
         assert_eq!(violations("raft/a.rs", "use super::group::G; use crate::step::Stepper;"), none);
     }
 }

@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use shardforge_core::base::id::IndexId;
-use shardforge_core::row::types::DataType;
-use shardforge_core::sql::bind::{Names, Relation, ViewColumn};
-use shardforge_core::sql::catalog::descriptor::{
-    ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
-};
-use shardforge_core::sql::optimize::{explain, plan};
-use shardforge_core::sql::parse::ast::{
+use shardforge_core::parser::ast::{
     ColumnConstraintKind, CreateIndex, CreateTable, Statement, TableConstraintKind, TypeName,
 };
-use shardforge_core::sql::parse::parse_one;
+use shardforge_core::parser::parse_one;
+use shardforge_core::planner::bind::{Names, Relation, ViewColumn};
+use shardforge_core::planner::catalog::descriptor::{
+    ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
+};
+use shardforge_core::planner::optimize::{explain, plan};
+use shardforge_core::value::types::DataType;
 
 #[derive(Default)]
 struct World {
@@ -143,7 +143,7 @@ impl World {
             .columns
             .iter()
             .map(|item| match &item.value.expr.kind {
-                shardforge_core::sql::parse::ast::ExprKind::Column(names) => names[0].text.clone(),
+                shardforge_core::parser::ast::ExprKind::Column(names) => names[0].text.clone(),
                 other => panic!("not a column: {other:?}"),
             })
             .collect();
@@ -306,7 +306,7 @@ fn queries_of_psql_can_be_planned() {
 /// A statement whose literals are replaced by parameters of their types has the same result columns.
 #[test]
 fn normalised_statements_have_the_same_columns() {
-    use shardforge_core::sql::parse::{NormalizedText, TextLiteralKind, normalize};
+    use shardforge_core::parser::{NormalizedText, TextLiteralKind, normalize};
     let world = World::default();
     let (pgbench, sysbench) =
         (include_str!("data/sql/pgbench15.sql"), include_str!("data/sql/sysbench.sql"));

@@ -54,7 +54,7 @@ const TOLERATED: &[(&str, &[&str])] = &[
     ("iana-time-zone", &["chrono"]),
     ("libc", &["getrandom", "iana-time-zone", "stacker"]),
     ("rand", &["openraft", "openraft-rt"]),
-    ("stacker", &["recursive", "shardforge-core"]),
+    ("stacker", &["recursive", "shardforge-base", "shardforge-value"]),
 ];
 
 /// Permissive licences that require only a notice. The same list as in `deny.toml`.
@@ -93,12 +93,6 @@ fn the_core_links_nothing_impure() {
             );
         }
     }
-}
-
-#[test]
-fn the_core_forbids_unsafe_code() {
-    let source = include_str!("../src/lib.rs");
-    assert!(source.lines().any(|line| line == "#![forbid(unsafe_code)]"));
 }
 
 #[test]

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use shardforge_core::row::aggregate::{AGGREGATES, is_ordered_set};
-use shardforge_core::row::functions::{self, FunctionDef, FunctionId, OperatorDef};
-use shardforge_core::row::type_table::{CASTS, TYPES, TypeRow, oid};
+use shardforge_core::value::aggregate::{AGGREGATES, is_ordered_set};
+use shardforge_core::value::functions::{self, FunctionDef, FunctionId, OperatorDef};
+use shardforge_core::value::types::type_table::{CASTS, TYPES, TypeRow, oid};
 
 /// Length of a statement from which on each rule takes its first alternative.
 const TEXT_BYTES: usize = 200_000;
@@ -63,7 +63,7 @@ fn rules() -> BTreeMap<&'static str, Vec<&'static str>> {
             rules.entry(name).or_default().extend(std::iter::repeat_n(text, weight));
         }
     }
-    let settings = include_str!("../../core/src/sql/statement/settings.txt").lines();
+    let settings = include_str!("../../core/sql/src/context/settings.txt").lines();
     rules.insert("any_parameter", settings.filter_map(|line| line.split('\t').next()).collect());
     let plain = AGGREGATES.iter().copied().filter(|name| !is_ordered_set(name));
     let (pairs, singles): (Vec<_>, Vec<_>) = plain.partition(|name| {

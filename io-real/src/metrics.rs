@@ -11,7 +11,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
-use shardforge_core::sql::statement::telemetry::Timed;
+use shardforge_core::sql::context::telemetry::Timed;
 
 /// A histogram of seconds, from 16 µs to 34 s.
 #[derive(Clone, Debug)]

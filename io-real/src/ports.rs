@@ -10,7 +10,7 @@ use shardforge_core::base::id::SessionId;
 use shardforge_core::base::time::{Deadline, Mono, Now};
 use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
-use shardforge_core::sql::statement::telemetry::StatementRecord;
+use shardforge_core::sql::context::telemetry::StatementRecord;
 use shardforge_core::storage::log::LogWrite;
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -8,8 +8,8 @@ use std::time::Duration;
 use shardforge_core::base::id::{NodeId, SYSTEM_SHARD, ShardId};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::node::admin::SplitShard;
+use shardforge_core::planner::catalog::system_table::SystemTable;
 use shardforge_core::replica::command::{Command, Part};
-use shardforge_core::sql::catalog::system_table::SystemTable;
 use shardforge_core::storage::log::{LogRecord, LogWrite, batch_records};
 
 use crate::fault::Fault;

@@ -17,7 +17,7 @@ use shardforge_core::raft::TransferStatus;
 use shardforge_core::shard::merge::Merge;
 use shardforge_core::shard::split::Split;
 use shardforge_core::shard::topology::{NodeState, Replicas};
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 use shardforge_proto::admin::{event_from_wire, event_to_wire, request_from_wire, request_to_wire};
 use shardforge_proto::v1::admin_event::Event;
 use shardforge_proto::v1::admin_request::Call;

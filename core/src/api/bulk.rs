@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::row::types::DataType;
-use crate::sql::protocol::FieldDescription;
+use shardforge_sql::protocol::FieldDescription;
+use shardforge_value::types::DataType;
 
 /// The length of a piece of a load, in bytes.
 pub const PIECE_BYTES_MAX: usize = 256 << 10;
@@ -43,7 +43,7 @@ pub enum LoadPiece {
 
 /// Returns the start of a binary load. `is_text` has one entry for each column.
 pub fn binary_header(is_text: &[bool]) -> Vec<u8> {
-    crate::sql::execute::copy::binary::mixed_header(is_text)
+    shardforge_sql::execute::copy::binary::mixed_header(is_text)
 }
 
 /// Whether an export sends a column in binary form.

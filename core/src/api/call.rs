@@ -10,16 +10,16 @@ use super::message::{
 use super::parked::{ParkedSession, unknown_id};
 use super::server::{ApiServer, CallControl, cancelled};
 use super::statements::Fetched;
-use crate::auth::audit::AuditRecord;
-use crate::auth::token::Credential;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::Token;
-use crate::base::time::Mono;
-use crate::bug;
-use crate::sql::catalog::authorize::{Authority, Reach};
-use crate::sql::catalog::security::MONITOR;
-use crate::sql::session::instance::Instance;
-use crate::sql::session::login::Identified;
+use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::auth::token::Credential;
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::Token;
+use shardforge_base::time::Mono;
+use shardforge_planner::catalog::authorize::{Authority, Reach};
+use shardforge_planner::catalog::security::MONITOR;
+use shardforge_sql::session::instance::Instance;
+use shardforge_sql::session::login::Identified;
 
 /// How often a call runs its own transaction before it returns a conflict.
 const ATTEMPTS_MAX: u32 = 8;

@@ -9,11 +9,11 @@ use std::task::{Context, Poll};
 use futures_util::future::LocalBoxFuture;
 use futures_util::task::AtomicWaker;
 
-use crate::sql::protocol::{ClientReply, ClientRequest};
-use crate::sql::session::SessionHandle;
-use crate::sql::session::instance::{Entrance, Instance};
-use crate::sql::session::login::Identified;
-use crate::sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
+use shardforge_sql::protocol::{ClientReply, ClientRequest};
+use shardforge_sql::session::SessionHandle;
+use shardforge_sql::session::instance::{Entrance, Instance};
+use shardforge_sql::session::login::Identified;
+use shardforge_sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
 
 /// The replies that no call has taken yet.
 #[derive(Default)]

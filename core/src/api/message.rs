@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::bulk::{ApiLoad, RowFormat};
-use crate::auth::origin::ClientOrigin;
-use crate::auth::token::Credential;
-use crate::base::error::{SqlError, SqlState};
-use crate::base::trace::TraceParent;
-use crate::sql::protocol::{DataRows, FieldDescription, NoticeSeverity};
+use shardforge_base::auth::origin::ClientOrigin;
+use shardforge_base::auth::token::Credential;
+use shardforge_base::error::{SqlError, SqlState};
+use shardforge_base::trace::TraceParent;
+use shardforge_sql::protocol::{DataRows, FieldDescription, NoticeSeverity};
 
 /// The id of a transaction or cursor has expired, or belongs to another role or node.
 pub const UNKNOWN_ID: SqlState = SqlState::new("08003");

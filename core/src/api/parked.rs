@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use super::dialogue::Dialogue;
 use super::message::UNKNOWN_ID;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::limit;
-use crate::base::time::Mono;
-use crate::bug;
-use crate::sql::statement::services::Services;
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::limit;
+use shardforge_base::time::Mono;
+use shardforge_sql::context::services::Services;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 

@@ -12,10 +12,10 @@ use super::call::RunningCall;
 use super::message::{ApiAnswer, ApiEvent, ApiRequest};
 use super::parked::ParkedSessions;
 use super::transfer::Intake;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::Token;
-use crate::base::limit;
-use crate::sql::session::instance::Instance;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::Token;
+use shardforge_base::limit;
+use shardforge_sql::session::instance::Instance;
 
 /// The large results that all calls are collecting.
 const RESULTS_BYTES_MAX: usize = 1 << 30;

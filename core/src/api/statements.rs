@@ -12,10 +12,10 @@ use super::dialogue::Dialogue;
 use super::message::{ApiEvent, ApiResult, ApiStatement};
 use super::server::cancelled;
 use super::transfer::joined;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::time::Mono;
-use crate::bug;
-use crate::sql::protocol::{ClientReply, ClientRequest};
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::time::Mono;
+use shardforge_sql::protocol::{ClientReply, ClientRequest};
 
 /// The results of a call that is not streamed.
 const RESULT_BYTES_MAX: usize = 16 << 20;

@@ -12,10 +12,10 @@ use super::call::{Performed, RunningCall};
 use super::dialogue::Dialogue;
 use super::message::{ApiEvent, ApiResult, ApiStatement};
 use super::server::CallControl;
-use crate::base::error::{SqlError, sqlstate};
-use crate::sql::bind::deparse::split_name;
-use crate::sql::protocol::{ClientRequest, DataRows, FieldDescription};
-use crate::sql::session::SessionHandle;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::bind::deparse::split_name;
+use shardforge_sql::protocol::{ClientRequest, DataRows, FieldDescription};
+use shardforge_sql::session::SessionHandle;
 
 const PIECES_AHEAD: usize = 4;
 

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::bootstrap;
+use super::broadcast::Questions;
 use super::config::{CoreConfig, Seed};
-use super::duties;
+use super::copied_directory;
 use super::effect::{HaltReason, LogLevel};
-use super::found;
 use super::host::{self, ShardHost};
 use super::identity::{self, ClusterRecord, Identity};
 use super::input::DiskImage;
@@ -21,28 +22,27 @@ use super::leaders::Leaders;
 use super::membership::Membership;
 use super::monitor::Recovery;
 use super::outbox::Outbox;
-use super::questions::Questions;
+use super::periodic;
 use super::replicas::{self, LocalReplicas};
 use super::salvage::Directory;
 use super::shared::Shared;
 use super::topology;
-use super::twin;
 use super::wiring::calls::{NodeCalls, PendingCalls};
 use super::wiring::pace::Pace;
-use crate::base::codec::to_versioned;
-use crate::base::format::Format;
-use crate::base::id::{Incarnation, NodeId, ShardId};
-use crate::base::rng::Rng;
-use crate::raft::RecoveredLog;
-use crate::shard::cache::ShardCache;
-use crate::shard::map::ShardMap;
-use crate::step::StepHandle;
-use crate::storage::log::{
+use shardforge_base::codec::to_versioned;
+use shardforge_base::format::Format;
+use shardforge_base::id::{Incarnation, NodeId, ShardId};
+use shardforge_base::rng::Rng;
+use shardforge_kv::raft::RecoveredLog;
+use shardforge_kv::shard::cache::ShardCache;
+use shardforge_kv::shard::map::ShardMap;
+use shardforge_kv::step::StepHandle;
+use shardforge_kv::storage::log::{
     LogConfig, LogRecord, LogWriter, NODE, Recovered, RecoveredGroup, Trust, Verdict, recover,
 };
-use crate::txn::oracle::OracleClient;
-use crate::txn::router::Router;
-use crate::txn::source::{TxnConfig, TxnSource};
+use shardforge_kv::txn::oracle::OracleClient;
+use shardforge_kv::txn::router::Router;
+use shardforge_kv::txn::source::{TxnConfig, TxnSource};
 
 /// The advice for a node that cannot continue with its data directory.
 const REPLACE: &str = "start this node with an empty directory, so that it joins as a new one";
@@ -216,22 +216,22 @@ fn log_verdict(shared: &Shared, verdict: &Verdict) {
 }
 
 async fn start(shared: Rc<Shared>, groups: RecoveredGroups) {
-    twin::search(&shared).await;
+    copied_directory::search(&shared).await;
     shared.publish_addresses();
-    duties::start(&shared);
+    periodic::start(&shared);
     let cluster = shared.membership.borrow().cluster.clone();
     if let Some(cluster) = cluster {
         open_shards(&shared, groups).await;
         if cluster.founder == shared.me() {
-            found::finish(&shared).await;
+            bootstrap::finish(&shared).await;
         }
-        found::check_join(&shared).await;
-        found::serve(&shared).await;
+        bootstrap::check_join(&shared).await;
+        bootstrap::serve(&shared).await;
     } else if shared.config.single_node {
         if !shared.config.founding_wait.is_zero() {
             shared.step.sleep(shared.config.founding_wait).await;
         }
-        found::create_single_node(&shared).await;
+        bootstrap::create_single_node(&shared).await;
     }
 }
 

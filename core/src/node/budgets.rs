@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::host::ShardHost;
 use super::shared::Shared;
-use crate::raft::LogBudget;
+use shardforge_kv::raft::LogBudget;
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// All logs of a node together may be as large as those of so many groups at their limits.

@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 use super::host::ShardHost;
 use super::message::{ClosedReport, PeerMessage};
 use super::shared::Shared;
-use crate::base::format::ClusterVersion;
-use crate::base::id::NodeId;
-use crate::replica::error::ReplicaError;
-use crate::replica::request::{ShardRequest, ShardResponse};
-use crate::txn::source::TxnSource;
-use crate::txn::stale::{CLOSE_EVERY, ReadableShards};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::NodeId;
+use shardforge_kv::replica::error::ReplicaError;
+use shardforge_kv::replica::request::{ShardRequest, ShardResponse};
+use shardforge_kv::txn::source::TxnSource;
+use shardforge_kv::txn::stale::{CLOSE_EVERY, ReadableShards};
 
 /// Runs until the node halts. The only node of a cluster closes nothing, because it always has a majority.
 pub(super) async fn run(shared: Rc<Shared>) {

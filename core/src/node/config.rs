@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use crate::auth::origin::TlsRule;
-use crate::base::buggify::Faults;
-use crate::base::format::ClusterVersion;
-use crate::base::limit;
-use crate::replica::dead::DEAD_MIN;
-use crate::replica::horizon::VERSIONS_TTL;
-use crate::shard::placement::Policy;
-use crate::sql::protocol::ScramVerifier;
-use crate::sql::statement::server::ServerSettings;
+use shardforge_base::auth::origin::TlsRule;
+use shardforge_base::buggify::Faults;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::limit;
+use shardforge_kv::replica::gc::DEAD_MIN;
+use shardforge_kv::replica::horizon::VERSIONS_TTL;
+use shardforge_kv::shard::placement::Policy;
+use shardforge_sql::context::server::ServerSettings;
+use shardforge_sql::protocol::ScramVerifier;
 
 /// Configuration of a node.
 #[derive(Clone, Debug)]

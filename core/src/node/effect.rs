@@ -3,13 +3,13 @@
 use super::admin::OperatorEvent;
 use super::input::PeerFrame;
 use crate::api::message::ApiEvent;
-use crate::auth::audit::AuditRecord;
-use crate::base::id::{NodeId, SessionId, Token};
-use crate::recovery::error::ErrorFamily;
-use crate::sql::protocol::ClientReply;
-use crate::sql::statement::telemetry::StatementRecord;
-use crate::storage::log::LogWrite;
-use crate::storage::port::StorageEffect;
+use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::id::{NodeId, SessionId, Token};
+use shardforge_kv::recovery::error::ErrorFamily;
+use shardforge_kv::storage::log::LogWrite;
+use shardforge_kv::storage::port::StorageEffect;
+use shardforge_sql::context::telemetry::StatementRecord;
+use shardforge_sql::protocol::ClientReply;
 
 /// The reason for which a node stopped.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::shared::Shared;
-use crate::base::id::TableId;
-use crate::sql::store::publish::publish;
+use shardforge_base::id::TableId;
+use shardforge_sql::store::publish::publish;
 
 /// Publishes descriptors for the abandoned schema fences of the shards that this node leads.
 #[derive(Default)]

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::base::limit;
+use shardforge_base::limit;
 
 /// Maximum number of messages in a frame.
 pub const MESSAGES_MAX: usize = 65_536;

@@ -13,20 +13,20 @@ use super::shared::Shared;
 use super::wiring::condition::GuardedGroup;
 use super::wiring::machine::ShardMachine;
 use super::wiring::store::OutboxStore;
-use crate::base::id::{Incarnation, SYSTEM_SHARD, ShardId};
-use crate::raft::message::StoredMembership;
-use crate::raft::{
+use shardforge_base::id::{Incarnation, SYSTEM_SHARD, ShardId};
+use shardforge_kv::raft::message::StoredMembership;
+use shardforge_kv::raft::{
     AppliedState, GroupConfig, LogBudget, Ports, RaftGroup, RecoveredLog, StateMachine,
 };
-use crate::recovery::health::ReplicaHealth;
-use crate::replica::machine::Machine;
-use crate::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
-use crate::shard::topology::NodeState;
-use crate::txn::source::TxnSource;
+use shardforge_kv::recovery::health::ReplicaHealth;
+use shardforge_kv::replica::machine::Machine;
+use shardforge_kv::replica::replica::{Replica, ReplicaConfig, ReplicaPorts};
+use shardforge_kv::shard::topology::NodeState;
+use shardforge_kv::txn::source::TxnSource;
 
-use crate::step::Mutex;
-use crate::storage::log::LogPosition;
-use crate::storage::port::StorageError;
+use shardforge_kv::step::Mutex;
+use shardforge_kv::storage::log::LogPosition;
+use shardforge_kv::storage::port::StorageError;
 
 /// One shard's replica on this node.
 pub(super) struct ShardHost {
@@ -204,8 +204,10 @@ fn start_of_log(shared: &Shared, log: &RecoveredLog) -> AppliedState {
         .as_ref()
         .map(ClusterRecord::raft_members)
         .unwrap_or_default();
-    let membership =
-        crate::raft::Membership { voters: vec![members.keys().copied().collect()], members };
+    let membership = shardforge_kv::raft::Membership {
+        voters: vec![members.keys().copied().collect()],
+        members,
+    };
     AppliedState {
         position: log.purged,
         membership: StoredMembership { position: Some(LogPosition::default()), membership },

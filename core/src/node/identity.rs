@@ -11,13 +11,15 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::{CodecError, from_postcard, from_versioned, split_version};
-use crate::base::format::{self, ClusterVersion, Format};
-use crate::base::id::{ClusterId, Incarnation, NodeId};
-use crate::raft::MemberInfo;
-use crate::shard::map::{DATA_SHARDS_MAX, ShardMap};
-use crate::shard::topology::{FACTOR_MAX, Member, NodeRecord, Replicas, ShardRecord, Topology};
-use crate::sql::protocol::ScramVerifier;
+use shardforge_base::codec::{CodecError, from_postcard, from_versioned, split_version};
+use shardforge_base::format::{self, ClusterVersion, Format};
+use shardforge_base::id::{ClusterId, Incarnation, NodeId};
+use shardforge_kv::raft::MemberInfo;
+use shardforge_kv::shard::map::{DATA_SHARDS_MAX, ShardMap};
+use shardforge_kv::shard::topology::{
+    FACTOR_MAX, Member, NodeRecord, Replicas, ShardRecord, Topology,
+};
+use shardforge_sql::protocol::ScramVerifier;
 
 /// Keys of the node records in the log, and their formats.
 pub(super) const KEY_NODE: (u8, Format) = (1, format::NODE_ID);

@@ -8,12 +8,12 @@ use super::admin::OperatorRequest;
 use super::config::Tuning;
 use crate::api::bulk::LoadPiece;
 use crate::api::message::ApiRequest;
-use crate::auth::origin::ClientOrigin;
-use crate::base::id::{ClusterId, Incarnation, NodeId, SessionId, ShardId, Token};
-use crate::recovery::health::DiskSpace;
-use crate::sql::protocol::ClientRequest;
-use crate::sql::statement::server::SegmentFile;
-use crate::storage::port::StorageEvent;
+use shardforge_base::auth::origin::ClientOrigin;
+use shardforge_base::id::{ClusterId, Incarnation, NodeId, SessionId, ShardId, Token};
+use shardforge_kv::recovery::health::DiskSpace;
+use shardforge_kv::storage::port::StorageEvent;
+use shardforge_sql::context::server::SegmentFile;
+use shardforge_sql::protocol::ClientRequest;
 
 /// Content of the data directory at start. The core checks and decodes it.
 #[derive(Clone, Debug, Default)]

@@ -16,13 +16,13 @@ use super::effect::{HaltReason, LogLevel};
 use super::identity::{KEY_CLUSTER, KEY_NODE, KEY_VERSION};
 use super::message::{Admission, Applicant, PeerMessage};
 use super::shared::Shared;
-use super::{found, moves, topology};
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::NodeId;
-use crate::shard::placement::NodeReports;
-use crate::shard::topology::{NODES_MAX, NodeRecord, NodeState, RECORDS_MAX, Topology};
-use crate::sql::session::instance::MACHINE_BITS;
-use crate::storage::log::NODE;
+use super::{bootstrap, moves, topology};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::NodeId;
+use shardforge_kv::shard::placement::NodeReports;
+use shardforge_kv::shard::topology::{NODES_MAX, NodeRecord, NodeState, RECORDS_MAX, Topology};
+use shardforge_kv::storage::log::NODE;
+use shardforge_sql::session::instance::MACHINE_BITS;
 
 /// A node stops if it has been refused for so long. A member that has just lost its disk counts as live for a moment.
 const REFUSED_MAX: Duration = Duration::from_secs(6);
@@ -205,5 +205,5 @@ async fn enter(shared: Rc<Shared>, Admission { id, cluster, topology }: Admissio
     boot::open_shards(&shared, BTreeMap::new()).await;
     topology::adopt(&shared, Rc::new(topology));
     shared.publish_addresses();
-    found::serve(&shared).await;
+    bootstrap::serve(&shared).await;
 }

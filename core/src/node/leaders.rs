@@ -13,9 +13,9 @@ use super::host::ShardHost;
 use super::message::PeerMessage;
 use super::moves::is_fit;
 use super::shared::Shared;
-use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
-use crate::base::time::Mono;
-use crate::recovery::health::{HealthReport, SpaceLevel};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_base::time::Mono;
+use shardforge_kv::recovery::health::{HealthReport, SpaceLevel};
 
 /// Leaders move to a node that has been the right one for so long.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -17,15 +17,15 @@ use super::config::CoreConfig;
 use super::identity::{ClusterRecord, Identity, KEY_PEERS};
 use super::message::Hello;
 use super::window::ReplayWindow;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::format::ClusterVersion;
-use crate::base::id::{ClusterId, NodeId};
-use crate::base::time::Mono;
-use crate::recovery::breaker::CircuitBreaker;
-use crate::shard::placement::LIVE_SILENCE_MAX;
-use crate::shard::topology::{FACTOR_MAX, Member, NodeState, Topology};
-use crate::sql::protocol::ScramVerifier;
-use crate::storage::log::LogRecord;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{ClusterId, NodeId};
+use shardforge_base::time::Mono;
+use shardforge_kv::recovery::breaker::CircuitBreaker;
+use shardforge_kv::shard::placement::LIVE_SILENCE_MAX;
+use shardforge_kv::shard::topology::{FACTOR_MAX, Member, NodeState, Topology};
+use shardforge_kv::storage::log::LogRecord;
+use shardforge_sql::protocol::ScramVerifier;
 
 /// Size of the record with the members' addresses. The log stores node records of at most 4 KiB.
 const PEERS_BYTES_MAX: usize = 4_000;

@@ -16,17 +16,19 @@ use super::host::ShardHost;
 use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
-use super::{leaders, moves, newborn, replicas, topology};
-use crate::base::key::{HashRange, Key, Span};
-use crate::base::limit;
-use crate::base::time::Mono;
-use crate::bug;
-use crate::replica::machine::{Freeze, Machine};
-use crate::replica::ports::StoreHandle;
-use crate::shard::merge::Merge;
-use crate::shard::topology::Topology;
-use crate::storage::garbage::belongs_to;
-use crate::storage::port::{Family, ReadReply, ReadRequest, StorageError, WriteBatch, WriteOp};
+use super::{leaders, moves, new_shards, replicas, topology};
+use shardforge_base::bug;
+use shardforge_base::key::{HashRange, Key, Span};
+use shardforge_base::limit;
+use shardforge_base::time::Mono;
+use shardforge_kv::replica::machine::{Freeze, Machine};
+use shardforge_kv::replica::ports::StoreHandle;
+use shardforge_kv::shard::merge::Merge;
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::storage::garbage::belongs_to;
+use shardforge_kv::storage::port::{
+    Family, ReadReply, ReadRequest, StorageError, WriteBatch, WriteOp,
+};
 
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The pause after a failure.
@@ -263,7 +265,7 @@ async fn create_child(shared: &Rc<Shared>, merge: Merge) {
             .log(LogLevel::Warn, format!("{child}: cannot copy the rows of its parents: {error}"));
         replicas::drop_store(shared, child).await;
         shared.step.sleep(RETRY_AFTER).await;
-    } else if let Some((host, term)) = newborn::open(shared, child, members).await {
+    } else if let Some((host, term)) = new_shards::open(shared, child, members).await {
         host.replica.succeed(parents.each_ref().map(|parent| &*parent.replica), term);
         if parents[0].group.leads().is_some() {
             host.group.campaign();
@@ -329,7 +331,7 @@ async fn complete(shared: &Rc<Shared>, merge: Merge) {
         topology.complete_merge(merge);
         Ok(())
     };
-    if newborn::await_majority(shared, &child.group.members().membership, &[merge.child]).await
+    if new_shards::await_majority(shared, &child.group.members().membership, &[merge.child]).await
         && topology::edit(shared, replace).await.is_ok()
     {
         let [low, high] = merge.ids();

@@ -6,19 +6,19 @@ use serde::{Deserialize, Serialize};
 use super::admin::ClusterStatus;
 use super::identity::ClusterRecord;
 use super::repair::{CopyChunk, CopyPosition};
-use crate::base::codec::{CodecError, from_versioned, to_versioned};
-use crate::base::format::{self, ClusterVersion};
-use crate::base::id::{ClusterId, NodeId, ShardId};
-use crate::base::timestamp::Timestamp;
-use crate::raft::message::RaftMessage;
-use crate::recovery::health::HealthReport;
-use crate::replica::error::ReplicaError;
-use crate::replica::lock::GrantedLocks;
-use crate::replica::request::{ShardRequest, ShardResponse};
-use crate::shard::topology::{Member, NodeRecord, Topology};
-use crate::sql::statement::activity::{InterruptOrder, SessionView};
-use crate::storage::log::LogPosition;
-use crate::txn::stale::ReadableShards;
+use shardforge_base::codec::{CodecError, from_versioned, to_versioned};
+use shardforge_base::format::{self, ClusterVersion};
+use shardforge_base::id::{ClusterId, NodeId, ShardId};
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::raft::message::RaftMessage;
+use shardforge_kv::recovery::health::HealthReport;
+use shardforge_kv::replica::error::ReplicaError;
+use shardforge_kv::replica::lock::GrantedLocks;
+use shardforge_kv::replica::request::{ShardRequest, ShardResponse};
+use shardforge_kv::shard::topology::{Member, NodeRecord, Topology};
+use shardforge_kv::storage::log::LogPosition;
+use shardforge_kv::txn::stale::ReadableShards;
+use shardforge_sql::context::activity::{InterruptOrder, SessionView};
 
 /// Introduces the sender. Nodes exchange it before other messages, because at first they have only addresses.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

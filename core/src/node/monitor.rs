@@ -12,17 +12,17 @@ use super::leaders::hand_over;
 use super::repair::Repairs;
 use super::shared::Shared;
 use super::{repair, scrub};
-use crate::base::id::NodeId;
-use crate::base::id::SYSTEM_SHARD;
-use crate::base::time::Mono;
-use crate::bug;
-use crate::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
-use crate::recovery::error::{Problem, RecoveryStrategy};
-use crate::recovery::health::{HEALTH_EVERY, HealthChecker, HealthReport, SpaceLevel};
-use crate::shard::topology::Topology;
-use crate::sql::session::majority::no_majority;
-use crate::step::Mutex;
-use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
+use shardforge_base::bug;
+use shardforge_base::id::NodeId;
+use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_base::time::Mono;
+use shardforge_kv::recovery::coordinator::{RecoveryAction, RecoveryCoordinator};
+use shardforge_kv::recovery::error::{Problem, RecoveryStrategy};
+use shardforge_kv::recovery::health::{HEALTH_EVERY, HealthChecker, HealthReport, SpaceLevel};
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::step::Mutex;
+use shardforge_kv::storage::port::{StorageEffect, StorageError, StorageEvent};
+use shardforge_sql::session::majority::no_majority;
 
 /// A follower that lacks more committed entries does not get the leadership.
 const LAG_MAX: u64 = 64;

@@ -11,11 +11,11 @@ use super::host::ShardHost;
 use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::{leaders, topology};
-use crate::base::id::{NodeId, SYSTEM_SHARD};
-use crate::raft::Progress;
-use crate::recovery::health::SpaceLevel;
-use crate::shard::placement::{LIVE_SILENCE_MAX, NodeReports, decide};
-use crate::shard::topology::{ShardRecord, Topology};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_kv::raft::Progress;
+use shardforge_kv::recovery::health::SpaceLevel;
+use shardforge_kv::shard::placement::{LIVE_SILENCE_MAX, NodeReports, decide};
+use shardforge_kv::shard::topology::{ShardRecord, Topology};
 
 /// Time limit of one change of the members. The leader may have lost its majority.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);

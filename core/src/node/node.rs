@@ -20,19 +20,19 @@ use super::shared::Shared;
 use super::{boot, monitor};
 use super::{frame, peers};
 use crate::api::server::ApiServer;
-use crate::base::id::SYSTEM_SHARD;
-use crate::base::id::{NodeId, SessionId, ShardId};
-use crate::base::key::HashRange;
-use crate::base::limit;
-use crate::base::rng::Rng;
-use crate::base::time::{Deadline, Mono, Now};
-use crate::raft::RaftStatus;
-use crate::replica::replica::Replica;
-use crate::shard::topology::Topology;
-use crate::sql::statement::telemetry::Timed;
-use crate::step::Stepper;
-use crate::storage::log::{AppendPlan, LogRecord, LogWriter};
-use crate::storage::port::StorageEvent;
+use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_base::id::{NodeId, SessionId, ShardId};
+use shardforge_base::key::HashRange;
+use shardforge_base::limit;
+use shardforge_base::rng::Rng;
+use shardforge_base::time::{Deadline, Mono, Now};
+use shardforge_kv::raft::RaftStatus;
+use shardforge_kv::replica::replica::Replica;
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::step::Stepper;
+use shardforge_kv::storage::log::{AppendPlan, LogRecord, LogWriter};
+use shardforge_kv::storage::port::StorageEvent;
+use shardforge_sql::context::telemetry::Timed;
 
 /// Segments of the log while disk space is low.
 const SHORT_LOG_SEGMENTS: u64 = 2;
@@ -273,7 +273,8 @@ impl Node {
             Input::StorageCompleted(event) => self.storage_completed(event),
             Input::LogPersisted { ticket } => self.log_persisted(now, ticket),
             // Planted bug B04: a failed sync is ignored, and the next one counts for its writes, too.
-            Input::LogFailed { .. } if crate::bug!(shared.config.faults, 4, true, false) => {}
+            Input::LogFailed { .. }
+                if shardforge_base::bug!(shared.config.faults, 4, true, false) => {}
             Input::LogFailed { reason, disk_full } => {
                 let what = if disk_full { "the log's disk is full" } else { "log write failed" };
                 shared.halt(HaltReason::Fenced(format!("{what}: {reason}")));
@@ -321,7 +322,7 @@ impl Node {
                 let plan = log.append(batch.records);
                 let waiters = batch.waiters;
                 // Planted bug B01: a write counts as durable before its sync.
-                let early = crate::bug!(self.shared.config.faults, 1, true, false);
+                let early = shardforge_base::bug!(self.shared.config.faults, 1, true, false);
                 if early {
                     self.stepper.enter(|| waiters.into_iter().for_each(|waiter| waiter()));
                     self.more = true;

@@ -14,13 +14,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::effect::{Effect, LogLevel};
-use crate::base::border::PanicSite;
-use crate::base::id::{NodeId, SessionId, ShardId, Token};
-use crate::base::map::FixedMap;
-use crate::sql::protocol::ClientReply;
-use crate::step::channel::oneshot;
-use crate::storage::log::LogRecord;
-use crate::storage::port::{StorageEffect, StorageEvent};
+use shardforge_base::border::PanicSite;
+use shardforge_base::id::{NodeId, SessionId, ShardId, Token};
+use shardforge_base::map::FixedMap;
+use shardforge_kv::step::channel::oneshot;
+use shardforge_kv::storage::log::LogRecord;
+use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
+use shardforge_sql::protocol::ClientReply;
 
 /// A function that is called within the stepper as soon as an append is durable.
 pub(super) type OnDurable = Box<dyn FnOnce()>;

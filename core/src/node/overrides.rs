@@ -8,7 +8,7 @@ use super::config::Tuning;
 use super::effect::LogLevel;
 use super::monitor::reconfigure;
 use super::shared::Shared;
-use crate::sql::statement::server::{ConfiguredKey, KeyOverrides, OVERRIDDEN};
+use shardforge_sql::context::server::{ConfiguredKey, KeyOverrides, OVERRIDDEN};
 
 /// How a value is written. The bounds are inclusive.
 #[derive(Clone, Copy)]

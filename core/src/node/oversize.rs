@@ -7,14 +7,14 @@ use super::admin::refused;
 use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::shared::Shared;
-use super::{collect, moves, topology};
-use crate::base::error::SqlError;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{SYSTEM_SHARD, ShardId};
-use crate::base::key::HashRange;
-use crate::shard::map::DATA_SHARDS_MAX;
-use crate::shard::split::{Split, even_border};
-use crate::shard::topology::{NodeState, Topology};
+use super::{gc, moves, topology};
+use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::key::HashRange;
+use shardforge_kv::shard::map::DATA_SHARDS_MAX;
+use shardforge_kv::shard::split::{Split, even_border};
+use shardforge_kv::shard::topology::{NodeState, Topology};
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The commits of so many checks decide.
@@ -75,7 +75,7 @@ async fn border_by_size(shared: &Shared, host: &ShardHost) -> Option<u16> {
     if !has_grown || !may_split(shared, &shared.topology()) || host.collecting.replace(true) {
         return None;
     }
-    let sizes = collect::clean_all(shared, host, hashes).await;
+    let sizes = gc::clean_all(shared, host, hashes).await;
     host.collecting.set(false);
     let border = even_border(&Vec::from_iter(sizes?));
     host.indivisible.set(border.is_none().then_some(bytes));

@@ -7,11 +7,13 @@ use super::effect::LogLevel;
 use super::input::PeerFrame;
 use super::message::{Hello, PeerMessage};
 use super::shared::Shared;
-use super::{admin, found, join, leaders, merge, quiet, repair, replicas, topology, twin};
-use crate::base::format::PEER_MESSAGE;
-use crate::base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
-use crate::recovery::health::HealthReport;
-use crate::shard::topology::{NodeState, Topology};
+use super::{
+    admin, bootstrap, copied_directory, join, leaders, merge, quiet, repair, replicas, topology,
+};
+use shardforge_base::format::PEER_MESSAGE;
+use shardforge_base::id::{ClusterId, Incarnation, NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_kv::recovery::health::HealthReport;
+use shardforge_kv::shard::topology::{NodeState, Topology};
 
 /// Processes a frame. Ignores it if it is a duplicate, for another node or from another cluster.
 pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
@@ -25,7 +27,7 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         return shared.log(LogLevel::Warn, message);
     }
     if shared.membership.borrow().former_address.is_some() {
-        return twin::receive(shared, &frame);
+        return copied_directory::receive(shared, &frame);
     }
     let ours = shared.membership.borrow().cluster_id();
     let is_for_another_machine =
@@ -34,7 +36,7 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
         && cluster != ClusterId::default()
         && (ours != ClusterId::default() || shared.config.single_node || is_for_another_machine)
     {
-        return found::handle_stranger(shared, &frame);
+        return bootstrap::handle_stranger(shared, &frame);
     }
     if is_for_another_machine {
         return shared.log(LogLevel::Warn, format!("{from} sent a frame for {to} to this node"));
@@ -57,7 +59,7 @@ pub(super) fn receive(shared: &Rc<Shared>, frame: PeerFrame) {
     for bytes in frame.messages {
         match PeerMessage::decode(&bytes) {
             Ok(PeerMessage::Hello(hello)) => handle_hello(shared, from, &hello),
-            Ok(PeerMessage::Found(record)) => found::handle_found(shared, from, *record),
+            Ok(PeerMessage::Found(record)) => bootstrap::handle_found(shared, from, *record),
             Ok(PeerMessage::JoinWanted(applicant)) => join::handle_wanted(shared, from, *applicant),
             Ok(PeerMessage::JoinAnswered(directory, answer)) => {
                 join::handle_answer(shared, directory, answer);

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::message::PeerMessage;
 use super::shared::Shared;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
-use crate::raft::next_heartbeat;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_kv::raft::next_heartbeat;
 
 /// Runs until the node halts.
 pub(super) async fn run(shared: Rc<Shared>) {

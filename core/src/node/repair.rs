@@ -21,11 +21,11 @@ use super::message::PeerMessage;
 use super::shared::Shared;
 use super::wiring::machine::ShardMachine;
 use super::wiring::snapshot::Sink;
-use crate::base::id::{Incarnation, NodeId, ShardId};
-use crate::base::time::Mono;
-use crate::bug;
-use crate::raft::{SnapshotError, SnapshotMeta, StateMachine};
-use crate::step::channel::{oneshot, watch};
+use shardforge_base::bug;
+use shardforge_base::id::{Incarnation, NodeId, ShardId};
+use shardforge_base::time::Mono;
+use shardforge_kv::raft::{SnapshotError, SnapshotMeta, StateMachine};
+use shardforge_kv::step::channel::{oneshot, watch};
 
 const ASK_AGAIN: Duration = Duration::from_millis(300);
 const ASKS_FIRST: u32 = 10;

@@ -18,13 +18,13 @@ use super::identity::Identity;
 use super::message::{PeerMessage, ReplicaOrder};
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{NodeId, ShardId};
-use crate::bug;
-use crate::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
-use crate::raft::{Ballot, RecoveredLog, ReplicaRecord};
-use crate::storage::log::LogRecord;
-use crate::storage::port::{StorageEffect, StorageEvent};
+use shardforge_base::bug;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{NodeId, ShardId};
+use shardforge_kv::raft::message::{LogEnd, RaftMessage, RaftReply, RaftRequest};
+use shardforge_kv::raft::{Ballot, RecoveredLog, ReplicaRecord};
+use shardforge_kv::storage::log::LogRecord;
+use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
 
 const POLL_EVERY: Duration = Duration::from_millis(10);
 

@@ -12,15 +12,15 @@ use super::outbox::Outbox;
 use super::shared::Shared;
 use crate::api::message::ApiEvent;
 use crate::api::server::ApiServer;
-use crate::auth::origin::ClientOrigin;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::id::SessionId;
-use crate::base::limit;
-use crate::recovery::error::ErrorFamily;
-use crate::sql::protocol::{ClientReply, ClientRequest};
-use crate::sql::session::SessionHandle;
-use crate::sql::session::instance::Entrance;
-use crate::sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
+use shardforge_base::auth::origin::ClientOrigin;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::SessionId;
+use shardforge_base::limit;
+use shardforge_kv::recovery::error::ErrorFamily;
+use shardforge_sql::protocol::{ClientReply, ClientRequest};
+use shardforge_sql::session::SessionHandle;
+use shardforge_sql::session::instance::Entrance;
+use shardforge_sql::session::ports::{ReplySink, UNSENT_BYTES_MAX};
 
 /// Flow control of one client.
 #[derive(Default)]

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::admin::ClusterStatus;
+use super::broadcast::Questions;
 use super::config::{CoreConfig, Tuning};
 use super::effect::{Effect, HaltReason, LogLevel};
 use super::host::ShardHost;
@@ -18,22 +19,21 @@ use super::membership::Membership;
 use super::message::PeerMessage;
 use super::monitor::Recovery;
 use super::outbox::Outbox;
-use super::questions::Questions;
 use super::replicas::LocalReplicas;
 use super::salvage::Directory;
 use super::wiring::calls::PendingCalls;
 use super::wiring::pace::Pace;
-use crate::base::format::PEER_MESSAGE;
-use crate::base::id::{Incarnation, NodeId, ShardId};
-use crate::base::rng::Rng;
-use crate::shard::topology::Topology;
-use crate::sql::session::instance::Instance;
-use crate::sql::statement::activity::SessionView;
-use crate::sql::statement::server::{KeyOverrides, SegmentFile};
-use crate::step::StepHandle;
-use crate::step::channel::oneshot;
-use crate::storage::log::{LogRecord, NODE};
-use crate::txn::source::TxnSource;
+use shardforge_base::format::PEER_MESSAGE;
+use shardforge_base::id::{Incarnation, NodeId, ShardId};
+use shardforge_base::rng::Rng;
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::step::StepHandle;
+use shardforge_kv::step::channel::oneshot;
+use shardforge_kv::storage::log::{LogRecord, NODE};
+use shardforge_kv::txn::source::TxnSource;
+use shardforge_sql::context::activity::SessionView;
+use shardforge_sql::context::server::{KeyOverrides, SegmentFile};
+use shardforge_sql::session::instance::Instance;
 
 /// A node's shared state.
 pub(super) struct Shared {

@@ -20,15 +20,15 @@ use super::effect::LogLevel;
 use super::host::ShardHost;
 use super::shared::Shared;
 use super::wiring::store::OutboxStore;
-use super::{newborn, replicas, topology};
-use crate::base::id::ShardId;
-use crate::base::key::HashRange;
-use crate::bug;
-use crate::replica::machine::Retirement;
-use crate::replica::ports::StoreHandle;
-use crate::shard::map::Succession;
-use crate::shard::topology::Topology;
-use crate::storage::port::{StorageEffect, StorageError};
+use super::{new_shards, replicas, topology};
+use shardforge_base::bug;
+use shardforge_base::id::ShardId;
+use shardforge_base::key::HashRange;
+use shardforge_kv::replica::machine::Retirement;
+use shardforge_kv::replica::ports::StoreHandle;
+use shardforge_kv::shard::map::Succession;
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::storage::port::{StorageEffect, StorageError};
 
 /// A leader that was cut off never gets an answer if the others have split the shard and removed their replicas.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -149,7 +149,7 @@ async fn open_child(
     retirement: &Retirement,
     child: ShardId,
 ) {
-    if let Some((host, term)) = newborn::open(shared, child, retirement.first_members()).await {
+    if let Some((host, term)) = new_shards::open(shared, child, retirement.first_members()).await {
         parent.replica.bequeath(retirement, &host.replica, term);
         if parent.group.leads().is_some() {
             host.group.campaign();
@@ -160,7 +160,7 @@ async fn open_child(
 
 /// Completes a split in the topology, if a majority gets both children soon.
 async fn complete(shared: &Rc<Shared>, Retirement { split, members, .. }: &Retirement) {
-    if !newborn::await_majority(shared, members, &split.ids()).await {
+    if !new_shards::await_majority(shared, members, &split.ids()).await {
         return;
     }
     let replace = |topology: &mut Topology| {

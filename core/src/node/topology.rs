@@ -14,14 +14,14 @@ use super::identity::KEY_VERSION;
 use super::message::PeerMessage;
 use super::shared::Shared;
 use super::{moves, replicas};
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::format::ClusterVersion;
-use crate::base::id::SYSTEM_SHARD;
-use crate::replica::request::{RequestBody, ShardResponse};
-use crate::shard::topology::{NodeState, Topology};
-use crate::step::TaskHandle;
-use crate::storage::log::NODE;
-use crate::txn::error::TxnError;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_kv::replica::request::{RequestBody, ShardResponse};
+use shardforge_kv::shard::topology::{NodeState, Topology};
+use shardforge_kv::step::TaskHandle;
+use shardforge_kv::storage::log::NODE;
+use shardforge_kv::txn::error::TxnError;
 
 /// Attempts of one change. Each one fails only if another change succeeds.
 const TRIES_MAX: usize = 256;

@@ -9,14 +9,14 @@ use super::effect::LogLevel;
 use super::merge::HAS_SPILLS;
 use super::shared::Shared;
 use super::{moves, topology};
-use crate::base::error::SqlError;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{SYSTEM_SHARD, ShardId};
-use crate::base::key::HashRange;
-use crate::base::time::Mono;
-use crate::shard::merge::{MERGED_BYTES_MAX, MERGES_MAX, Merge};
-use crate::shard::placement::NodeReports;
-use crate::shard::topology::Topology;
+use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::key::HashRange;
+use shardforge_base::time::Mono;
+use shardforge_kv::shard::merge::{MERGED_BYTES_MAX, MERGES_MAX, Merge};
+use shardforge_kv::shard::placement::NodeReports;
+use shardforge_kv::shard::topology::Topology;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// A child has at most one part in so many of the bytes and commits at which it would split again.

@@ -8,7 +8,7 @@
 //! RFC 4303, section 3.4.3 (the anti-replay window). We also compare the sender's incarnation.
 
 use super::frame::REPLAY_WINDOW_FRAMES as WIDTH;
-use crate::base::id::Incarnation;
+use shardforge_base::id::Incarnation;
 
 const WORDS: usize = WIDTH.div_ceil(64) as usize;
 

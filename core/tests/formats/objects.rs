@@ -7,25 +7,23 @@ use super::values::described;
 
 use shardforge_core::auth::principal::{Principal, RoleGrant, RoleOptions};
 use shardforge_core::auth::privilege::AclItem;
-use shardforge_core::row::datum::Datum;
-use shardforge_core::row::types::DataType;
-use shardforge_core::sql::catalog::descriptor::TableDescriptor;
-use shardforge_core::sql::catalog::index::IndexOptions;
-use shardforge_core::sql::catalog::objects::{
+use shardforge_core::parser::ast::{ParameterMode, PartitionBound, RoutineOptions, TriggerKind};
+use shardforge_core::planner::catalog::descriptor::TableDescriptor;
+use shardforge_core::planner::catalog::index::IndexOptions;
+use shardforge_core::planner::catalog::objects::{
     DefaultSetting, DomainDefinition, TableLineage, TypeDescriptor, TypeRules, TypeShape,
     ViewDescriptor,
 };
-use shardforge_core::sql::catalog::partition::{Partitioning, TablePartition};
-use shardforge_core::sql::catalog::routine::{
+use shardforge_core::planner::catalog::partition::{Partitioning, TablePartition};
+use shardforge_core::planner::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
-use shardforge_core::sql::catalog::security::{PolicyCondition, Protection, RowPolicy};
-use shardforge_core::sql::catalog::statistics::{ColumnStatistics, TableStatistics};
-use shardforge_core::sql::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
-use shardforge_core::sql::catalog::system_table::Described;
-use shardforge_core::sql::parse::ast::{
-    ParameterMode, PartitionBound, RoutineOptions, TriggerKind,
-};
+use shardforge_core::planner::catalog::security::{PolicyCondition, Protection, RowPolicy};
+use shardforge_core::planner::catalog::statistics::{ColumnStatistics, TableStatistics};
+use shardforge_core::planner::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
+use shardforge_core::planner::catalog::system_table::Described;
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::types::DataType;
 
 const RULES: TypeRules = TypeRules { precision: Some(3), domain: Some(16_440) };
 

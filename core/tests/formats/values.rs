@@ -1,7 +1,7 @@
 //! The value that the samples of each format contain.
 
-use shardforge_core::sql::catalog::index::IndexOptions;
-use shardforge_core::sql::catalog::objects::TypeShape;
+use shardforge_core::planner::catalog::index::IndexOptions;
+use shardforge_core::planner::catalog::objects::TypeShape;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,6 +21,16 @@ use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::mvcc::load::LoadPacker;
 use shardforge_core::mvcc::version::{self, VersionHeader};
 use shardforge_core::node::message::PeerMessage;
+use shardforge_core::planner::catalog::descriptor::{
+    CheckDescriptor, ColumnDescriptor, DatabaseDescriptor, DroppedColumn, Generated, IndexColumn,
+    IndexDescriptor, SequenceDescriptor, TableDescriptor,
+};
+use shardforge_core::planner::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
+use shardforge_core::planner::catalog::objects::{
+    CommentDescriptor, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, ViewDescriptor,
+    ViewField, ViewTable, ViewUse,
+};
+use shardforge_core::planner::catalog::system_table::{Described, relation_key};
 use shardforge_core::raft::{Ballot, Membership, StoredMembership};
 use shardforge_core::replica::command::{Command, Part, VersionWrite};
 use shardforge_core::replica::intent::PreparedPart;
@@ -29,30 +39,20 @@ use shardforge_core::replica::request::{
     ClientSequence, CommitBody, Expect, LockToken, LockedKey, Participant, RequestBody,
     ShardRequest, ShardWrite, TxnRef, Wait,
 };
-use shardforge_core::row::codec::{
-    KeyReader, RowDecoder, RowEncoder, decode_key_column, encode_key_column, encode_key_prefix,
-};
-use shardforge_core::row::datum::Datum;
-use shardforge_core::row::enums::{EnumLabel, EnumType};
-use shardforge_core::row::interval::Interval;
-use shardforge_core::row::numeric::Numeric;
-use shardforge_core::row::types::DataType;
-use shardforge_core::sql::catalog::descriptor::{
-    CheckDescriptor, ColumnDescriptor, DatabaseDescriptor, DroppedColumn, Generated, IndexColumn,
-    IndexDescriptor, SequenceDescriptor, TableDescriptor,
-};
-use shardforge_core::sql::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
-use shardforge_core::sql::catalog::objects::{
-    CommentDescriptor, ExtensionDescriptor, SchemaDescriptor, TypeDescriptor, ViewDescriptor,
-    ViewField, ViewTable, ViewUse,
-};
-use shardforge_core::sql::catalog::system_table::{Described, relation_key};
 use shardforge_core::sql::store::upgrade::present_key;
 use shardforge_core::storage::chunk::{ChunkReader, chunks_of};
 use shardforge_core::storage::log::{
     EntryKind, LogConfig, LogEntry, LogFile, LogPosition, LogRecord, LogWriter, NODE, recover,
 };
 use shardforge_core::storage::port::Family;
+use shardforge_core::value::codec::{
+    KeyReader, RowDecoder, RowEncoder, decode_key_column, encode_key_column, encode_key_prefix,
+};
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::types::DataType;
+use shardforge_core::value::types::enums::{EnumLabel, EnumType};
+use shardforge_core::value::types::interval::Interval;
+use shardforge_core::value::types::numeric::Numeric;
 
 use crate::Case;
 use crate::{cluster, objects};

@@ -1,17 +1,17 @@
 //! Expensive arguments for SQL functions: long strings, many digits, deep and wide documents, large arrays and
 //! extreme numbers.
 
-use shardforge_core::row::datetime::Zone;
-use shardforge_core::row::eval::EvalContext;
-use shardforge_core::row::text::parse_text;
+use shardforge_core::value::codec::text::parse_text;
+use shardforge_core::value::expr::EvalContext;
+use shardforge_core::value::types::datetime::Zone;
 use std::collections::BTreeMap;
 
-use shardforge_core::row::datum::Datum;
-use shardforge_core::row::functions::FunctionDef;
-use shardforge_core::row::interval::Interval;
-use shardforge_core::row::json::canonical;
-use shardforge_core::row::numeric::Numeric;
-use shardforge_core::row::types::DataType;
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::functions::FunctionDef;
+use shardforge_core::value::types::DataType;
+use shardforge_core::value::types::interval::Interval;
+use shardforge_core::value::types::json::canonical;
+use shardforge_core::value::types::numeric::Numeric;
 
 /// The number of argument sets for each function.
 pub const SETS: usize = 24;

@@ -5,7 +5,7 @@ use std::fs;
 
 use syn::visit::{self, Visit};
 
-use crate::{is_test, rust_files, workspace};
+use crate::{core_files, is_test, workspace};
 
 /// Names that several types share. The list may only become shorter.
 const SHARED: &[&str] = &[
@@ -68,11 +68,9 @@ fn types_of(text: &str) -> Vec<String> {
 
 #[test]
 fn public_types_have_names_of_their_own() {
-    let root = workspace().join("core/src");
-    let mut files = Vec::new();
-    rust_files(&root, &mut files);
+    let root = workspace();
     let mut places: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for path in files {
+    for path in core_files() {
         let text = fs::read_to_string(&path).expect("the source is readable");
         let place = path.strip_prefix(&root).expect("below the root").display().to_string();
         for name in types_of(&text) {

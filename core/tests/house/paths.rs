@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::{rust_files, workspace};
+use crate::{CRATES, core_files, rust_files, workspace};
 
-/// Folders that paths may be relative to.
-const ROOTS: &[&str] = &["", "core/src", "core", "docs"];
+/// Folders that paths may be relative to, beside the sources of the core's crates.
+const ROOTS: &[&str] = &["", "core", "docs"];
 
-/// Folders with the types that the documentation may name.
-const SOURCES: &[&str] = &["core/src", "io-real/src", "io-sim/src", "proto/src", "sim-tests/src"];
+/// Folders outside of the core with the types that the documentation may name.
+const SOURCES: &[&str] = &["io-real/src", "io-sim/src", "proto/src", "sim-tests/src"];
 
 /// The texts between backquotes.
 fn quoted(text: &str) -> impl Iterator<Item = &str> {
@@ -42,7 +42,10 @@ fn paths(text: &str) -> Vec<&str> {
 }
 
 fn exists(workspace: &Path, path: &str) -> bool {
-    ROOTS.iter().any(|root| workspace.join(root).join(path).exists())
+    ROOTS
+        .iter()
+        .chain(CRATES.iter().map(|(folder, _)| folder))
+        .any(|root| workspace.join(root).join(path).exists())
 }
 
 /// Whether a path begins with a folder of the repository. Others are below a data directory.
@@ -76,7 +79,7 @@ fn documented_paths_exist() {
 #[test]
 fn documented_types_exist() {
     let workspace = workspace();
-    let mut files = Vec::new();
+    let mut files = core_files();
     SOURCES.iter().for_each(|folder| rust_files(&workspace.join(folder), &mut files));
     let mut words = BTreeSet::new();
     for path in files {

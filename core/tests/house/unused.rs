@@ -8,7 +8,7 @@ use std::fs;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-use crate::{rust_files, workspace};
+use crate::{CRATES, rust_files, workspace};
 
 /// Words before the name of an item.
 const DECLARING: &[&str] = &["fn", "struct", "enum", "trait", "type", "const", "static", "mod"];
@@ -88,7 +88,8 @@ fn public_items_are_used() {
         rust_files(&workspace.join(folder), &mut files);
         for path in files {
             let place = path.strip_prefix(&workspace).expect("below the root").to_owned();
-            let is_unit_test = place.starts_with("core/src")
+            let is_core = CRATES.iter().any(|(folder, _)| place.starts_with(folder));
+            let is_unit_test = is_core
                 && place.iter().any(|part| {
                     part == "tests"
                         || part == "tests.rs"
@@ -102,7 +103,7 @@ fn public_items_are_used() {
             for (name, count) in names.used {
                 *used.entry(name).or_default() += count;
             }
-            if place.starts_with("core/src") {
+            if is_core {
                 declared.extend(names.declared.into_iter().map(|name| (name, place.clone())));
             }
         }

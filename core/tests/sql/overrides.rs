@@ -3,7 +3,7 @@
 use shardforge_core::node::CoreConfig;
 use shardforge_core::node::config::Tuning;
 use shardforge_core::node::input::Input;
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 
 use crate::harness::{Client, World};
 

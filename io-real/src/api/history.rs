@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use shardforge_core::sql::statement::telemetry::{StatementRecord, query_id};
+use shardforge_core::sql::context::telemetry::{StatementRecord, query_id};
 use shardforge_proto::api::cluster;
 use tokio::time::{Instant, sleep};
 

@@ -16,11 +16,11 @@ use parquet::arrow::ArrowWriter;
 use parquet::basic::Compression;
 use parquet::file::properties::WriterProperties;
 use shardforge_client::v1;
-use shardforge_core::row::datetime::Zone;
-use shardforge_core::row::datum::Datum;
-use shardforge_core::row::interval::Interval;
-use shardforge_core::row::text::RenderOptions;
-use shardforge_core::row::types::DataType;
+use shardforge_core::value::codec::text::RenderOptions;
+use shardforge_core::value::datum::Datum;
+use shardforge_core::value::types::DataType;
+use shardforge_core::value::types::datetime::Zone;
+use shardforge_core::value::types::interval::Interval;
 
 use super::transfer::{Api, FileFormat, Node, Transfer, progress};
 use crate::security::Fallible;

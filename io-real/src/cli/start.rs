@@ -12,8 +12,8 @@ use shardforge_core::base::stack;
 use shardforge_core::node::effect::HaltReason;
 use shardforge_core::node::input::{DiskImage, Input};
 use shardforge_core::node::{CoreConfig, Node, Seed};
+use shardforge_core::sql::context::server::ConfiguredKey;
 use shardforge_core::sql::protocol::ScramVerifier;
-use shardforge_core::sql::statement::server::ConfiguredKey;
 use tokio::sync::{Notify, watch};
 
 use super::exit::{Exit, fail};

@@ -18,7 +18,7 @@ use ::config::{Config, ConfigError};
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::node::config::Tuning;
 use shardforge_core::shard::placement::Policy;
-use shardforge_core::sql::statement::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
+use shardforge_core::sql::context::server::{AnalyticSettings, ConfiguredKey, ServerSettings};
 
 use crate::api::ApiSettings;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use shardforge_core::node::config::Tuning;
 use shardforge_core::node::input::Input;
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 

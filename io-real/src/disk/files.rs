@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use shardforge_core::base::limit;
 use shardforge_core::base::time::Wall;
-use shardforge_core::sql::statement::server::SegmentFile;
+use shardforge_core::sql::context::server::SegmentFile;
 use shardforge_core::storage::log::{LogFile, LogWrite};
 
 use super::directory::sync_directory;

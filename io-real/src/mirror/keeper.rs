@@ -12,7 +12,7 @@ use shardforge_core::auth::token::Credential;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::id::{ClusterId, Token};
 use shardforge_core::node::admin::{GetLayout, GetPulse};
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 

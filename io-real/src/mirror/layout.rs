@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::node::admin::ClusterLayout;
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 use toml::{Table, Value};
 
 use super::folder::{Files, NOTE};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
-use shardforge_core::sql::statement::telemetry::{StatementRecord, query_id};
+use shardforge_core::sql::context::telemetry::{StatementRecord, query_id};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 

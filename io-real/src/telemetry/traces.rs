@@ -6,7 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use reqwest::Url;
 use serde_json::{Value, json};
 use shardforge_core::base::time::Mono;
-use shardforge_core::sql::statement::telemetry::StatementRecord;
+use shardforge_core::sql::context::telemetry::StatementRecord;
 use tokio::sync::mpsc;
 
 use crate::front::scram::random;

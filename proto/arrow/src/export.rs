@@ -22,8 +22,8 @@ use arrow_schema::{
 };
 use bytes::Buf;
 use shardforge_core::base::error::{SqlError, sqlstate};
-use shardforge_core::row::types::DataType;
 use shardforge_core::sql::protocol::{DataRows, FieldDescription};
+use shardforge_core::value::types::DataType;
 
 use crate::{DAY_MICROS, EPOCH_DAYS, EPOCH_MICROS, placed};
 

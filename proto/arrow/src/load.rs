@@ -6,8 +6,8 @@ use bytes::BufMut;
 use shardforge_core::api::bulk::binary_header;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::limit;
-use shardforge_core::row::types::DataType;
 use shardforge_core::sql::protocol::FieldDescription;
+use shardforge_core::value::types::DataType;
 
 use crate::value::ValueWriter;
 use crate::{malformed, placed};

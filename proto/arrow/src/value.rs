@@ -9,7 +9,7 @@ use arrow_array::{Array, ArrowPrimitiveType};
 use arrow_buffer::NullBuffer;
 use arrow_schema::{DataType as ArrowType, IntervalUnit, TimeUnit};
 use bytes::BufMut;
-use shardforge_core::row::types::DataType;
+use shardforge_core::value::types::DataType;
 
 use crate::{DAY_MICROS, EPOCH_MICROS};
 

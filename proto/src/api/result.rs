@@ -1,8 +1,8 @@
 //! Converts the results of the core to messages.
 
 use shardforge_core::api::message::{ApiEvent, ApiResult};
-use shardforge_core::row::types::DataType;
 use shardforge_core::sql::protocol::DataRows;
+use shardforge_core::value::types::DataType;
 
 use crate::v1::stream_query_response::Result as Item;
 use crate::v1::value::Kind;

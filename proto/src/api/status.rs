@@ -9,7 +9,7 @@ use shardforge_core::node::admin::{
 };
 use shardforge_core::raft::TransferStatus;
 use shardforge_core::shard::topology::{NodeState, Replicas};
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 
 use super::error::invalid;
 use crate::v1;

@@ -2,7 +2,7 @@
 //!
 //! # Source
 //!
-//! Ongaro 2014, section 6.4.1. See `core/src/raft/gate.rs` for the margins that ensure it.
+//! Ongaro 2014, section 6.4.1. See `core/kv/src/raft/gate.rs` for the margins that ensure it.
 
 use std::collections::BTreeMap;
 

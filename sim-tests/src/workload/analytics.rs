@@ -7,7 +7,7 @@ use std::time::Duration;
 use shardforge_core::base::error::{SqlError, sqlstate};
 use shardforge_core::base::rng::Rng;
 use shardforge_core::node::CoreConfig;
-use shardforge_core::sql::statement::server::AnalyticSettings;
+use shardforge_core::sql::context::server::AnalyticSettings;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shardforge_core::sql::statement::server::ConfiguredKey;
+use shardforge_core::sql::context::server::ConfiguredKey;
 use shardforge_io_sim::{Fault, World};
 
 use crate::elastic::{SECOND, n, start};

@@ -16,12 +16,12 @@ use super::split::SplitShard;
 use super::status::{ClusterStatus, GetStatus};
 use super::{CancelRemoval, Finalize, RemovalProgress, RemoveNode, ReserveNumber, SetFactor};
 use crate::api::message::Clearance;
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::format::ClusterVersion;
-use crate::base::id::{NodeId, Token};
 use crate::node::salvage::Inventory;
-use crate::shard::merge::Merge;
-use crate::shard::split::Split;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{NodeId, Token};
+use shardforge_kv::shard::merge::Merge;
+use shardforge_kv::shard::split::Split;
 
 /// What a call returns: any number of progress reports, then one answer.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use super::super::shared::Shared;
 use super::super::{moves, topology};
 use super::call::{Reply, refused};
-use crate::base::error::SqlError;
-use crate::base::format::ClusterVersion;
-use crate::bug;
-use crate::shard::topology::{FACTOR_MAX, NodeState, Topology};
+use shardforge_base::bug;
+use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
+use shardforge_kv::shard::topology::{FACTOR_MAX, NodeState, Topology};
 
 /// Raises the version of the cluster to the newest one of the called node. Older programs cannot return afterwards.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::super::shared::Shared;
 use super::call::{Reply, refused};
-use crate::base::id::ShardId;
+use shardforge_base::id::ShardId;
 
 /// Requests a flush of this shard's store. The answer does not wait for the flush.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::super::effect::{Effect, HaltReason, LogLevel};
 use super::super::shared::Shared;
 use super::call::{Reply, refused};
-use crate::base::error::{SqlError, sqlstate};
-use crate::base::time::Mono;
 use crate::node::{monitor, topology};
-use crate::shard::topology::{NodeState, Topology};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::time::Mono;
+use shardforge_kv::shard::topology::{NodeState, Topology};
 
 /// How long to wait for the end of running statements.
 const SESSIONS_WAIT: Duration = Duration::from_secs(10);

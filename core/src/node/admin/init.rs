@@ -4,12 +4,12 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::super::found;
+use super::super::bootstrap;
 use super::super::shared::Shared;
 use super::call::{Reply, refused};
-use crate::base::error::SqlError;
-use crate::base::id::ClusterId;
-use crate::sql::protocol::ScramVerifier;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::ClusterId;
+use shardforge_sql::protocol::ScramVerifier;
 
 /// Interval at which the conditions that `init` waits for are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -87,11 +87,11 @@ async fn create(
         }
         shared.step.sleep(CHECK_EVERY).await;
     };
-    found::persist(shared, record).await;
+    bootstrap::persist(shared, record).await;
     reply.progress(InitProgress::Created);
     // A task of its own, because the cluster must become complete after a timeout, too.
     let starting = Rc::clone(shared);
-    shared.step.spawn_detached(async move { found::start_cluster(&starting).await });
+    shared.step.spawn_detached(async move { bootstrap::start_cluster(&starting).await });
     while !shared.serving.get() {
         if until <= shared.step.now().mono {
             return Err(refused(
@@ -106,12 +106,12 @@ async fn create(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::id::{NodeId, Token};
-    use crate::base::time::Now;
     use crate::node::admin::{CallEvent, OperatorCall};
     use crate::node::effect::Effect;
     use crate::node::input::{DiskImage, Input};
     use crate::node::{CoreConfig, Node, Seed};
+    use shardforge_base::id::{NodeId, Token};
+    use shardforge_base::time::Now;
 
     /// Passes an input to the node and returns the events of `init`.
     fn handle(

@@ -7,11 +7,11 @@ use super::super::message::PeerMessage;
 use super::super::moves;
 use super::super::shared::Shared;
 use super::call::Reply;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{ClusterId, Incarnation, NodeId};
-use crate::shard::map::ShardDescriptor;
-use crate::shard::placement::LIVE_SILENCE_MAX;
-use crate::shard::topology::Topology;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{ClusterId, Incarnation, NodeId};
+use shardforge_kv::shard::map::ShardDescriptor;
+use shardforge_kv::shard::placement::LIVE_SILENCE_MAX;
+use shardforge_kv::shard::topology::Topology;
 
 /// Requests the identity of this node. No other node is asked.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -10,10 +10,10 @@ use std::time::Duration;
 use super::super::shared::Shared;
 use super::super::{moves, topology};
 use super::call::{Reply, refused};
-use crate::base::error::SqlError;
-use crate::base::id::NodeId;
-use crate::shard::placement::NodeReports;
-use crate::shard::topology::{NodeState, ShardRecord, Topology};
+use shardforge_base::error::SqlError;
+use shardforge_base::id::NodeId;
+use shardforge_kv::shard::placement::NodeReports;
+use shardforge_kv::shard::topology::{NodeState, ShardRecord, Topology};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Shards that a message names.

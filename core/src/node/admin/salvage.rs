@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use super::call::{Reply, refused};
-use crate::base::error::SqlError;
 use crate::node::salvage::{self, Directory, Inventory};
 use crate::node::shared::Shared;
+use shardforge_base::error::SqlError;
 
 /// Lists the replicas in the data directory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::call::{Reply, refused};
-use crate::base::error::SqlError;
-use crate::base::id::ShardId;
 use crate::node::shared::Shared;
 use crate::node::{oversize, topology};
-use crate::shard::split::Split;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::ShardId;
+use shardforge_kv::shard::split::Split;
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// How long the call waits for the end of the split.

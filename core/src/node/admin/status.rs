@@ -14,14 +14,14 @@ use super::super::message::PeerMessage;
 use super::super::moves;
 use super::super::shared::Shared;
 use super::call::Reply;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{ClusterId, NodeId, ShardId};
-use crate::raft::{Role, TransferStatus};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{ClusterId, NodeId, ShardId};
+use shardforge_kv::raft::{Role, TransferStatus};
 
-use crate::shard::topology::{NodeState, Replicas, Topology};
-use crate::sql::statement::server::ConfiguredKey;
+use shardforge_kv::shard::topology::{NodeState, Replicas, Topology};
+use shardforge_sql::context::server::ConfiguredKey;
 
-use crate::storage::log::LogPosition;
+use shardforge_kv::storage::log::LogPosition;
 
 /// The role of a replica that does not run.
 const UNKNOWN: &str = "unknown";

@@ -6,27 +6,27 @@ use bytes::Bytes;
 
 use super::inventory::{Directory, Inventory, Opened, cluster_of, open, store_of};
 use super::plan::{Loss, SalvagePlan, ShardSalvage};
-use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
-use crate::base::key::Key;
-use crate::base::limit;
-use crate::base::timestamp::Timestamp;
-use crate::mvcc::read::{expect_rows, scan_at};
-use crate::mvcc::version::{self, VersionHeader};
 use crate::node::boot::meta;
 use crate::node::identity::{ClusterRecord, KEY_CLUSTER};
 use crate::node::replicas;
 use crate::node::shared::Shared;
 use crate::node::wiring::store::OutboxStore;
-use crate::raft::{
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId, TxnId};
+use shardforge_base::key::Key;
+use shardforge_base::limit;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::mvcc::read::{expect_rows, scan_at};
+use shardforge_kv::mvcc::version::{self, VersionHeader};
+use shardforge_kv::raft::{
     ApplyEntry, ApplyPayload, Ballot, MemberInfo, Membership, RecoveredLog, ReplicaRecord,
 };
-use crate::replica::command::{Command, Part, VersionWrite};
-use crate::replica::machine::Machine;
-use crate::replica::ports::StoreHandle;
-use crate::shard::map::FIRST_EPOCH;
-use crate::sql::store::numbers::{NUMBER_TABLES, skip_numbers};
-use crate::storage::log::{LogPosition, LogRecord, NODE};
-use crate::storage::port::{Family, StorageError};
+use shardforge_kv::replica::command::{Command, Part, VersionWrite};
+use shardforge_kv::replica::machine::Machine;
+use shardforge_kv::replica::ports::StoreHandle;
+use shardforge_kv::shard::map::FIRST_EPOCH;
+use shardforge_kv::storage::log::{LogPosition, LogRecord, NODE};
+use shardforge_kv::storage::port::{Family, StorageError};
+use shardforge_sql::store::numbers::{NUMBER_TABLES, skip_numbers};
 
 /// Applies the plan of these inventories. The error is a sentence for the operator.
 pub(in super::super) async fn apply(

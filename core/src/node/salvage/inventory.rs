@@ -5,20 +5,20 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::codec::CodecError;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{ClusterId, NodeId, ShardId};
-use crate::base::timestamp::Timestamp;
 use crate::node::identity::ClusterRecord;
 use crate::node::shared::Shared;
 use crate::node::wiring::store::OutboxStore;
-use crate::raft::{ApplyEntry, ApplyPayload, Membership, RecoveredLog};
-use crate::replica::command::{Command, Part};
-use crate::replica::machine::Machine;
-use crate::shard::merge::Merge;
-use crate::shard::split::Split;
-use crate::shard::topology::Topology;
-use crate::storage::log::{EntryKind, LogEntry, LogPosition, RecoveredGroup};
+use shardforge_base::codec::CodecError;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{ClusterId, NodeId, ShardId};
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::raft::{ApplyEntry, ApplyPayload, Membership, RecoveredLog};
+use shardforge_kv::replica::command::{Command, Part};
+use shardforge_kv::replica::machine::Machine;
+use shardforge_kv::shard::merge::Merge;
+use shardforge_kv::shard::split::Split;
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::storage::log::{EntryKind, LogEntry, LogPosition, RecoveredGroup};
 
 /// What one surviving node has.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]

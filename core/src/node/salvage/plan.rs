@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::inventory::{Inventory, Remains};
-use crate::base::format::ClusterVersion;
-use crate::base::id::{ClusterId, NodeId, SYSTEM_SHARD, ShardId};
-use crate::base::key::HashRange;
-use crate::base::timestamp::Timestamp;
-use crate::replica::oracle::AHEAD_MS;
-use crate::shard::map::{DATA_SHARDS_MAX, ShardDescriptor, ShardMap, Succession};
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{ClusterId, NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_base::key::HashRange;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::replica::oracle::AHEAD_MS;
+use shardforge_kv::shard::map::{DATA_SHARDS_MAX, ShardDescriptor, ShardMap, Succession};
 
-use crate::shard::topology::{NodeState, Replicas, ShardRecord, Topology};
-use crate::storage::log::LogPosition;
+use shardforge_kv::shard::topology::{NodeState, Replicas, ShardRecord, Topology};
+use shardforge_kv::storage::log::LogPosition;
 
 /// The acknowledged writes that a shard may lose.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -15,38 +15,38 @@ use futures_util::future::LocalBoxFuture;
 
 use super::super::message::PeerMessage;
 use super::super::shared::Shared;
-use crate::auth::audit::AuditRecord;
-use crate::base::border::{Critical, callback, critical};
-use crate::base::error::SqlError;
-use crate::base::format::ClusterVersion;
-use crate::base::id::{NodeId, SYSTEM_SHARD, ShardId};
-use crate::base::key::Span;
-use crate::base::time::Mono;
 use crate::node::closing;
 use crate::node::effect::{Counted, Effect, LogLevel};
 use crate::node::membership::Peer;
 use crate::node::moves;
 use crate::node::{boot, overrides, scrub};
-use crate::recovery::error::DatabaseError;
-use crate::replica::error::ReplicaError;
-use crate::replica::liveness::SILENCE_MAX;
-use crate::replica::ranges::RowRef;
-use crate::replica::request::{
+use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::border::{Critical, callback, critical};
+use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_base::key::Span;
+use shardforge_base::time::Mono;
+use shardforge_kv::recovery::error::DatabaseError;
+use shardforge_kv::replica::error::ReplicaError;
+use shardforge_kv::replica::liveness::SILENCE_MAX;
+use shardforge_kv::replica::range_cache::RowRef;
+use shardforge_kv::replica::request::{
     BeatBody, KeyRead, RequestBody, ShardRequest, ShardResponse, SpanRead, StoredVersion,
 };
-use crate::shard::placement::NodeReports;
-use crate::shard::topology::Topology;
-use crate::sql::session::instance::is_process_of;
-use crate::sql::statement::activity::{InterruptOrder, SessionView};
-use crate::sql::statement::server::{KeyOverrides, NodeServices, SegmentFile};
-use crate::sql::statement::telemetry::StatementRecord;
-use crate::step::TaskHandle;
-use crate::step::channel::oneshot;
-use crate::storage::compute::WorkerRequest;
-use crate::storage::port::{StorageEffect, StorageError, StorageEvent};
-use crate::txn::error::TxnError;
-use crate::txn::ports::{CallError, ShardCalls};
-use crate::txn::router::Repeat;
+use shardforge_kv::shard::placement::NodeReports;
+use shardforge_kv::shard::topology::Topology;
+use shardforge_kv::step::TaskHandle;
+use shardforge_kv::step::channel::oneshot;
+use shardforge_kv::storage::compute::WorkerRequest;
+use shardforge_kv::storage::port::{StorageEffect, StorageError, StorageEvent};
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::ports::{CallError, ShardCalls};
+use shardforge_kv::txn::router::Repeat;
+use shardforge_sql::context::activity::{InterruptOrder, SessionView};
+use shardforge_sql::context::server::{KeyOverrides, NodeServices, SegmentFile};
+use shardforge_sql::context::telemetry::StatementRecord;
+use shardforge_sql::session::instance::is_process_of;
 
 /// Maximum number of requests that are served at the same time. Further ones are refused as "not ready".
 const SERVED_MAX: usize = 10_000;

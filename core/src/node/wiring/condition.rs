@@ -9,11 +9,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use crate::base::id::{NodeId, ShardId};
-use crate::base::time::Mono;
-use crate::raft::{ApplyAnswer, ProposeError, RaftGroup, ReadError};
-use crate::replica::ports::Consensus;
-use crate::storage::port::StorageError;
+use shardforge_base::id::{NodeId, ShardId};
+use shardforge_base::time::Mono;
+use shardforge_kv::raft::{ApplyAnswer, ProposeError, RaftGroup, ReadError};
+use shardforge_kv::replica::ports::Consensus;
+use shardforge_kv::storage::port::StorageError;
 
 /// The state of one store.
 #[derive(Debug, Default)]

@@ -9,20 +9,20 @@ use super::super::effect::Effect;
 use super::pace::Pace;
 use super::snapshot;
 use super::store::OutboxStore;
-use crate::base::buggify::Faults;
-use crate::base::id::ShardId;
-use crate::base::key::HashRange;
 use crate::node::scrub::Scrubber;
-use crate::raft::ports::OpenSnapshot;
-use crate::raft::{
+use shardforge_base::buggify::Faults;
+use shardforge_base::id::ShardId;
+use shardforge_base::key::HashRange;
+use shardforge_kv::raft::ports::OpenSnapshot;
+use shardforge_kv::raft::{
     AppliedState, ApplyAnswer, ApplyEntry, ApplyPayload, SnapshotError, SnapshotMeta, SnapshotSink,
     StateMachine,
 };
-use crate::replica::command::{Command, ScrubOrder};
-use crate::replica::machine::Machine;
-use crate::step::Mutex;
-use crate::step::channel::oneshot;
-use crate::storage::port::{Family, StorageEffect, WriteOp};
+use shardforge_kv::replica::command::{Command, ScrubOrder};
+use shardforge_kv::replica::machine::Machine;
+use shardforge_kv::step::Mutex;
+use shardforge_kv::step::channel::oneshot;
+use shardforge_kv::storage::port::{Family, StorageEffect, WriteOp};
 
 /// One shard's state machine.
 #[derive(Clone)]
@@ -70,7 +70,8 @@ impl StateMachine for ShardMachine {
     }
 
     fn open_snapshot(&self) -> LocalBoxFuture<'_, Result<OpenSnapshot, SnapshotError>> {
-        if self.store.condition.is_damaged() && crate::bug!(self.faults, 35, false, true) {
+        if self.store.condition.is_damaged() && shardforge_base::bug!(self.faults, 35, false, true)
+        {
             return Box::pin(async { Err(SnapshotError("the store is damaged".to_owned())) });
         }
         let state = self.machine.applied();

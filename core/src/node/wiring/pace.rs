@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::base::time::Mono;
-use crate::step::StepHandle;
+use shardforge_base::time::Mono;
+use shardforge_kv::step::StepHandle;
 
 /// The bytes of so much time may be sent at once after a pause.
 const BURST: Duration = Duration::from_millis(250);

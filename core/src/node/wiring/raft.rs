@@ -2,9 +2,9 @@
 
 use super::super::message::PeerMessage;
 use super::super::outbox::{OnDurable, Outbox};
-use crate::base::id::{NodeId, ShardId};
-use crate::raft::{Durable, LogSink, RaftMessage, Transport};
-use crate::storage::log::LogRecord;
+use shardforge_base::id::{NodeId, ShardId};
+use shardforge_kv::raft::{Durable, LogSink, RaftMessage, Transport};
+use shardforge_kv::storage::log::LogRecord;
 
 impl LogSink for Outbox {
     fn append(&self, group: ShardId, records: Vec<LogRecord>, durable: Durable) {

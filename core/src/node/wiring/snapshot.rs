@@ -13,15 +13,17 @@ use super::super::effect::{Effect, HaltReason, LogLevel};
 use super::super::outbox::Outbox;
 use super::machine::ShardMachine;
 use super::pace::Pace;
-use crate::base::buggify::Faults;
-use crate::base::id::Token;
-use crate::base::limit;
-use crate::bug;
-use crate::raft::ports::OpenSnapshot;
-use crate::raft::{AppliedState, SnapshotError, SnapshotMeta, SnapshotSink, SnapshotSource};
-use crate::replica::machine::Machine;
-use crate::storage::chunk::{ChunkReader, ChunkWriter};
-use crate::storage::port::{StorageEffect, StorageEvent};
+use shardforge_base::bug;
+use shardforge_base::buggify::Faults;
+use shardforge_base::id::Token;
+use shardforge_base::limit;
+use shardforge_kv::raft::ports::OpenSnapshot;
+use shardforge_kv::raft::{
+    AppliedState, SnapshotError, SnapshotMeta, SnapshotSink, SnapshotSource,
+};
+use shardforge_kv::replica::machine::Machine;
+use shardforge_kv::storage::chunk::{ChunkReader, ChunkWriter};
+use shardforge_kv::storage::port::{StorageEffect, StorageEvent};
 
 fn failed(what: impl ToString) -> SnapshotError {
     SnapshotError(what.to_string())

@@ -9,11 +9,11 @@ use futures_util::future::LocalBoxFuture;
 use super::super::effect::Effect;
 use super::super::outbox::Outbox;
 use super::condition::StoreCondition;
-use crate::base::id::{ShardId, Token};
-use crate::base::key::{Key, Span};
-use crate::base::limit;
-use crate::replica::ports::StoreHandle;
-use crate::storage::port::{
+use shardforge_base::id::{ShardId, Token};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
+use shardforge_kv::replica::ports::StoreHandle;
+use shardforge_kv::storage::port::{
     Family, ReadReply, ReadRequest, StorageEffect, StorageError, StorageEvent, WriteBatch,
 };
 

@@ -1,0 +1,154 @@
+//! Stored verifiers for SCRAM-SHA-256 (RFC 5802, section 3). A verifier can check a password but cannot be used to
+//! log in. The shell performs the exchange with the client.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use hmac::{Hmac, KeyInit, Mac};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::map::stable_hash;
+use crate::rng::Rng;
+
+/// Minimum number of PBKDF2 iterations in a verifier.
+pub const ITERATIONS_MIN: u32 = 4_096;
+/// Number of iterations in the mock verifiers of unknown users. Must equal that of new verifiers.
+pub const ITERATIONS: u32 = 15_000;
+/// Maximum number of iterations in a verifier. The client has to run them.
+const ITERATIONS_MAX: u32 = 10_000_000;
+const KEY_BYTES: usize = 32;
+
+/// A stored verifier. The fields have the names of the RFC.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Verifier {
+    /// The salt.
+    pub salt: Bytes,
+    /// PBKDF2 iterations.
+    pub iterations: u32,
+    /// StoredKey.
+    pub stored_key: Bytes,
+    /// ServerKey.
+    pub server_key: Bytes,
+}
+
+/// Returns a verifier for a user that does not exist or has no password. No password matches it, because its keys are
+/// random. The result depends only on `secret` and the name. If the secret never changes, a client cannot distinguish
+/// it from the verifier of an existing user.
+pub fn mock(secret: u64, user: &str) -> Verifier {
+    // The hash keeps the secret from a client that compares the salts of several names.
+    let digest = Sha256::new().chain_update(secret.to_be_bytes()).chain_update(user).finalize();
+    let mut rng = Rng::new(stable_hash(&digest));
+    let mut draw = |len: usize| -> Bytes {
+        (0..len.div_ceil(8)).flat_map(|_| rng.next_u64().to_be_bytes()).take(len).collect()
+    };
+    let (salt, stored_key, server_key) = (draw(16), draw(KEY_BYTES), draw(KEY_BYTES));
+    Verifier { salt, iterations: ITERATIONS, stored_key, server_key }
+}
+
+/// Parses PostgreSQL's text form, `SCRAM-SHA-256$iterations:salt$StoredKey:ServerKey` in Base64. Returns `None` if
+/// the text is invalid or the number of iterations is out of range.
+pub fn parse(text: &str) -> Option<Verifier> {
+    let rest = text.strip_prefix("SCRAM-SHA-256$")?;
+    let (head, keys) = rest.split_once('$')?;
+    let (iterations, salt) = head.split_once(':')?;
+    let (stored_key, server_key) = keys.split_once(':')?;
+    let verifier = Verifier {
+        salt: base64(salt)?,
+        iterations: iterations.parse().ok()?,
+        stored_key: base64(stored_key)?,
+        server_key: base64(server_key)?,
+    };
+    let sound = (ITERATIONS_MIN..=ITERATIONS_MAX).contains(&verifier.iterations)
+        && verifier.stored_key.len() == KEY_BYTES
+        && verifier.server_key.len() == KEY_BYTES
+        && !verifier.salt.is_empty();
+    sound.then_some(verifier)
+}
+
+fn base64(text: &str) -> Option<Bytes> {
+    BASE64_STANDARD.decode(text).ok().map(Bytes::from)
+}
+
+/// The text form that [`parse`] reads.
+pub fn to_text(verifier: &Verifier) -> String {
+    let [salt, stored, server] = [&verifier.salt, &verifier.stored_key, &verifier.server_key]
+        .map(|bytes| BASE64_STANDARD.encode(bytes));
+    format!("SCRAM-SHA-256${}:{salt}${stored}:{server}", verifier.iterations)
+}
+
+pub(super) fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
+}
+
+/// ClientKey. It is sufficient to log in.
+pub type ClientKey = [u8; KEY_BYTES];
+
+impl Verifier {
+    /// Whether a key is that of the password. A comparison of hashes need not take constant time.
+    pub(super) fn accepts(&self, key: &ClientKey) -> bool {
+        Sha256::digest(key)[..] == self.stored_key[..]
+    }
+
+    /// Returns the key of a password, or `None` if the password is wrong. It takes some milliseconds.
+    pub fn key_of(&self, password: &str) -> Option<ClientKey> {
+        let [key, _] = keys(password, &self.salt, self.iterations, async || ()).now_or_never()?;
+        self.accepts(&key).then_some(key)
+    }
+}
+
+/// Returns ClientKey and ServerKey.
+async fn keys(
+    password: &str,
+    salt: &[u8],
+    iterations: u32,
+    pause: impl AsyncFn(),
+) -> [ClientKey; 2] {
+    let key = keyed(stringprep::saslprep(password).as_deref().unwrap_or(password).as_bytes());
+    let mut last =
+        key.clone().chain_update(salt).chain_update(1_u32.to_be_bytes()).finalize().into_bytes();
+    let mut salted = last;
+    for _ in 1..iterations {
+        last = key.clone().chain_update(last).finalize().into_bytes();
+        salted.iter_mut().zip(last).for_each(|(sum, byte)| *sum ^= byte);
+        pause().await;
+    }
+    ["Client Key", "Server Key"]
+        .map(|name| keyed(&salted).chain_update(name).finalize().into_bytes().into())
+}
+
+/// Computes the verifier of a password. It takes some milliseconds, so `pause` is awaited after each iteration.
+pub async fn derive(password: &str, salt: Bytes, pause: impl AsyncFn()) -> Verifier {
+    let [client, server] = keys(password, &salt, ITERATIONS, pause).await;
+    Verifier {
+        salt,
+        iterations: ITERATIONS,
+        stored_key: Sha256::digest(client).to_vec().into(),
+        server_key: server.to_vec().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mock_is_the_same_for_the_same_user_only() {
+        assert_eq!(mock(1, "a"), mock(1, "a"));
+        assert_ne!(mock(1, "a").salt, mock(1, "b").salt);
+        assert_ne!(mock(1, "a").salt, mock(2, "a").salt);
+    }
+
+    #[test]
+    fn postgresqls_text_form_is_read() {
+        let text = "SCRAM-SHA-256$4096:AAECAwQFBgcICQoLDA0ODw==$\
+                    AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=:\
+                    //////////////////////////////////////////8=";
+        let verifier = parse(text).unwrap();
+        assert_eq!(verifier.iterations, 4096);
+        assert_eq!(&verifier.salt[..], &(0..16).collect::<Vec<u8>>()[..]);
+        assert_eq!(&verifier.server_key[..], &[0xff; 32]);
+        assert_eq!(parse("md5abc"), None);
+        assert_eq!(parse(&text.replace("4096", "1")), None);
+    }
+}

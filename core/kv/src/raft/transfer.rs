@@ -1,0 +1,175 @@
+//! Sending snapshots to followers that need purged entries.
+//!
+//! A chunk or an installation may take any time, as long as the follower replies. A transfer fails only if the
+//! follower is silent. The log entries that the follower needs after its snapshot are kept until it has caught
+//! up (see `keep`).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::errors::{NetworkError, StreamingError, Timeout, Unreachable};
+use openraft::network::RPCTypes;
+use openraft::raft::SnapshotResponse;
+
+use super::convert;
+use super::message::{RaftReply, RaftRequest, RequestId};
+use super::network::{Client, Peers, Silence};
+use super::ports::SnapshotError;
+use super::status::TransferStatus;
+use super::types::{TypeConfig, Vote};
+use crate::storage::log::LogPosition;
+use shardforge_base::id::NodeId;
+use shardforge_base::limit;
+use shardforge_base::time::Mono;
+
+/// A transfer fails after this time without a reply. The follower gets a new snapshot later.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Timeout of the first request of a transfer. Until the follower replies, no snapshot is opened.
+const ABSENCE: Duration = Duration::from_secs(1);
+/// Longest time between two copies of a request.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+type Sent<T> = Result<T, StreamingError<TypeConfig>>;
+
+/// A follower that receives a snapshot or catches up after one.
+pub(super) struct Transfer {
+    /// The follower needs the log entries after this one.
+    pub(super) after: Option<LogPosition>,
+    /// The last time at which the follower accepted entries after it had installed the snapshot. `None` until
+    /// the snapshot is installed.
+    pub(super) following: Option<Mono>,
+    pub(super) status: TransferStatus,
+}
+
+/// The transfers of a leader, by follower.
+pub(super) type Transfers = RefCell<BTreeMap<NodeId, Transfer>>;
+
+/// Removes a transfer when dropped, unless the snapshot was installed.
+struct Sending<'a> {
+    peers: &'a Peers,
+    target: NodeId,
+}
+
+impl<'a> Sending<'a> {
+    fn begin(peers: &'a Peers, target: NodeId, after: Option<LogPosition>) -> Self {
+        let transfer = Transfer { after, following: None, status: TransferStatus::default() };
+        peers.transfers.borrow_mut().insert(target, transfer);
+        Self { peers, target }
+    }
+
+    fn note(&self, note: impl FnOnce(&mut Transfer)) {
+        if let Some(transfer) = self.peers.transfers.borrow_mut().get_mut(&self.target) {
+            note(transfer);
+        }
+    }
+}
+
+impl Drop for Sending<'_> {
+    fn drop(&mut self) {
+        let mut transfers = self.peers.transfers.borrow_mut();
+        if transfers.get(&self.target).is_some_and(|transfer| transfer.following.is_none()) {
+            transfers.remove(&self.target);
+        }
+    }
+}
+
+fn local_error(error: SnapshotError) -> StreamingError<TypeConfig> {
+    Unreachable::<TypeConfig>::from_string(error.to_string()).into()
+}
+
+impl Client {
+    /// Sends a snapshot, one chunk in each round trip, and waits until it is installed. openraft then sends the
+    /// log entries after `after`.
+    pub(super) async fn send_snapshot(
+        &self,
+        vote: Vote,
+        after: Option<LogPosition>,
+        wait: Duration,
+    ) -> Sent<SnapshotResponse<TypeConfig>> {
+        let peers = &self.peers;
+        self.ask_on((peers.next_id(), RaftRequest::LogEnd), wait, ABSENCE, |_| ()).await?;
+        let sending = Sending::begin(peers, self.target, after);
+        let mut open = peers.machine.open_snapshot().await.map_err(local_error)?;
+        let transfer = peers.next_id();
+        let begin =
+            RaftRequest::SnapshotBegin { ballot: convert::ballot(&vote), meta: open.meta.clone() };
+        self.expect_taken(self.ask_on((transfer, begin), wait, SILENCE_MAX, |_| ()).await?)?;
+        let mut chunks = 0;
+        while let Some(bytes) = open.source.next_chunk().await.map_err(local_error)? {
+            assert!(bytes.len() <= limit::SNAPSHOT_CHUNK_BYTES, "a chunk exceeds its maximum size");
+            let sent = bytes.len() as u64;
+            let chunk = RaftRequest::SnapshotChunk { transfer, number: chunks, bytes };
+            let asked = (peers.next_id(), chunk);
+            self.expect_taken(self.ask_on(asked, wait, SILENCE_MAX, |_| ()).await?)?;
+            sending.note(|transfer| transfer.status.sent_bytes += sent);
+            chunks += 1;
+        }
+        // Release the pinned state of the store.
+        drop(open);
+        let end = (peers.next_id(), RaftRequest::SnapshotEnd { transfer, chunks });
+        sending.note(|transfer| transfer.status.left_bytes = Some(transfer.status.sent_bytes));
+        let progress = |left| sending.note(|transfer| transfer.status.left_bytes = Some(left));
+        match self.ask_on(end, wait, SILENCE_MAX, progress).await? {
+            RaftReply::SnapshotInstalled(ballot) => {
+                let now = peers.step.now().mono;
+                sending.note(|transfer| transfer.following = Some(now));
+                Ok(SnapshotResponse::new(convert::vote(ballot)))
+            }
+            _ => Err(NetworkError::from_string("snapshot was not installed").into()),
+        }
+    }
+
+    /// Sends a request again and again until the final reply arrives. While the follower is still working, it
+    /// replies with the number of bytes left, which is passed to `progress`. Fails if the follower does not
+    /// reply for `silence_max`.
+    async fn ask_on(
+        &self,
+        (id, request): (RequestId, RaftRequest),
+        wait: Duration,
+        silence_max: Duration,
+        progress: impl Fn(u64),
+    ) -> Sent<RaftReply> {
+        let peers = &self.peers;
+        let (mut heard, mut pause) = (peers.step.now().mono, wait);
+        loop {
+            let mut answer = peers.ask(self.target, id, request.clone(), pause).await;
+            while let Ok(RaftReply::SnapshotUnderWay { left_bytes }) = answer {
+                heard = peers.step.now().mono;
+                progress(left_bytes);
+                answer = peers.listen(self.target, id, pause).await;
+            }
+            match answer {
+                Ok(reply) => return Ok(reply),
+                Err(silence) if silence_max <= peers.step.now().mono.since(heard) => {
+                    return Err(self.silence_error(silence));
+                }
+                Err(Silence::Unreachable) => peers.step.sleep(pause).await,
+                Err(Silence::Timeout(_)) => {}
+            }
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+
+    fn expect_taken(&self, reply: RaftReply) -> Sent<()> {
+        match reply {
+            RaftReply::SnapshotTaken => Ok(()),
+            _ => Err(NetworkError::from_string("peer refused the snapshot").into()),
+        }
+    }
+
+    fn silence_error(&self, silence: Silence) -> StreamingError<TypeConfig> {
+        match silence {
+            Silence::Timeout(timeout) => Timeout {
+                action: RPCTypes::InstallSnapshot,
+                id: self.peers.node,
+                target: self.target,
+                timeout,
+            }
+            .into(),
+            Silence::Unreachable => {
+                Unreachable::<TypeConfig>::from_string("peer is unreachable").into()
+            }
+        }
+    }
+}

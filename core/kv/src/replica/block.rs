@@ -1,0 +1,71 @@
+//! Reads for column blocks: large pieces of a table, and the times at which they were last written.
+//!
+//! A node that has read a span at one timestamp may use the rows at a later one if the span was last written before both.
+
+use super::error::ReplicaError;
+use super::replica::Replica;
+use super::request::{ScanBody, ShardResponse};
+use crate::storage::packed::Packer;
+use crate::storage::port::{ReadReply, ReadRequest};
+use shardforge_base::bug;
+use shardforge_base::limit;
+use shardforge_base::timestamp::Timestamp;
+
+impl Replica {
+    /// Takes the steps of a read that precede the store.
+    async fn protect(&self, body: &ScanBody) -> Result<u64, ReplicaError> {
+        let term = self.enter().await?;
+        self.confirm(term).await?;
+        self.leader.borrow_mut().tscache.raise_span(&body.span, body.at, Some(body.txn.id));
+        self.wait_for_span(term, &body.span, body.at).await?;
+        Ok(term)
+    }
+
+    pub(super) async fn write_times(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
+        // B83: a reader of cached blocks neither waits for earlier commits nor excludes them.
+        let term = bug!(self.config.faults, 83, self.enter().await?, self.protect(body).await?);
+        self.confirm(term).await?;
+        self.check_age(body.at)?;
+        // The writes of earlier leaders and of spilled transactions are not recorded by key.
+        let floor = if self.is_spilled(&body.span.start, body.at) {
+            Timestamp::MAX
+        } else {
+            self.leader.borrow().began
+        };
+        Ok(ShardResponse::WriteTimes(
+            self.ports.machine.dead_versions().write_times(&body.span.start, floor),
+        ))
+    }
+
+    pub(super) async fn read_block(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
+        let term = self.protect(body).await?;
+        let (machine, ScanBody { span, at, .. }) = (&self.ports.machine, body);
+        if !self.is_spilled(&span.start, *at) {
+            let purges = machine.spills().purges;
+            let request = ReadRequest::Block {
+                span: span.clone(),
+                at: *at,
+                rows_max: (body.rows_max as usize).clamp(1, 2 * limit::SCAN_ROWS_MAX),
+            };
+            let reply = self.pinned(term, request).await?;
+            self.check_age(*at)?;
+            // The worker may have seen later writes. Only provisional versions can be among them and not above `at`.
+            if let ReadReply::Block(rows, resume) = reply
+                && !self.is_spilled(&span.start, *at)
+                && purges == machine.spills().purges
+            {
+                machine.dead_versions().divide(&span.start);
+                return Ok(ShardResponse::Block(rows, resume));
+            }
+        }
+        self.scan(body).await.map(as_block)
+    }
+}
+
+/// Converts the response to a scan into that to `Block`.
+pub(super) fn as_block(response: ShardResponse) -> ShardResponse {
+    let ShardResponse::Rows { rows, resume, .. } = response else { return response };
+    let mut packer = Packer::default();
+    rows.iter().for_each(|(key, version)| packer.put([&key.0, &[]], [&version.value, &[]]));
+    ShardResponse::Block(packer.take(), resume.map(|rest| rest.start))
+}

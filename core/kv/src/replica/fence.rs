@@ -1,0 +1,138 @@
+//! Fences: the lowest version of a table's descriptor that a shard accepts from writers.
+//!
+//! A schema change places a fence above the present descriptor version before it reads the table. It then commits a
+//! descriptor with at least the fence's version. A fence is never removed. If the change fails, the old descriptor is
+//! published again under the fence's version. The schema change does this itself. If its node is dead, the node that
+//! leads the shard does it ([`Replica::abandoned_fences`]).
+//!
+//! # Invariants
+//!
+//! * The version of a fence only rises, so a writer that was refused once is never accepted with the same descriptor.
+
+use std::collections::BTreeMap;
+
+use super::command::Part;
+use super::error::ReplicaError;
+use super::lock::KEEP;
+use super::proposer::Tail;
+use super::replica::{Leader, Replica};
+use super::request::{FenceBody, ShardResponse};
+use shardforge_base::bug;
+use shardforge_base::id::{TableId, TxnId};
+use shardforge_base::routing::IndexRef;
+use shardforge_base::time::Mono;
+
+/// The leader's volatile state of its fences. A new leader starts with an empty one.
+#[derive(Debug, Default)]
+pub(super) struct Fences {
+    /// Versions of fences that are proposed and not applied yet.
+    proposed: BTreeMap<TableId, u32>,
+    /// Descriptor versions that are known to be published.
+    published: BTreeMap<TableId, u32>,
+    /// For fences without a published descriptor: the transaction that placed the fence, and when its coordinator
+    /// last reported it as running. The time is `None` if the transaction has ended.
+    owners: BTreeMap<TableId, (TxnId, Option<Mono>)>,
+}
+
+impl Fences {
+    /// Records that the coordinator of these transactions reports them as running.
+    pub(super) fn keep(&mut self, txns: &[TxnId], now: Mono) {
+        for (owner, last_report) in self.owners.values_mut() {
+            if last_report.is_some() && txns.contains(owner) {
+                *last_report = Some(now);
+            }
+        }
+    }
+
+    /// Marks a transaction as ended.
+    pub(super) fn release(&mut self, txn: TxnId) {
+        for (owner, last_report) in self.owners.values_mut() {
+            if *owner == txn {
+                *last_report = None;
+            }
+        }
+    }
+}
+
+impl Replica {
+    pub(super) async fn place_fence(
+        &self,
+        body: &FenceBody,
+    ) -> Result<ShardResponse, ReplicaError> {
+        let term = self.enter().await?;
+        let FenceBody { table, version, txn } = *body;
+        {
+            let now = self.ports.clock.now().mono;
+            let fences = &mut self.leader.borrow_mut().fences;
+            fences.owners.insert(table, (txn, Some(now)));
+            // Commits evaluated from now on see this version. Those evaluated earlier precede the fence in the log.
+            let proposed = fences.proposed.entry(table).or_default();
+            *proposed = (*proposed).max(version);
+        }
+        let placed = self.propose(term, Part::PlaceFence { table, version, txn }, Tail::default());
+        let placed = placed.await;
+        let mut leader = self.leader.borrow_mut();
+        if leader.term == term && leader.fences.proposed.get(&table) == Some(&version) {
+            leader.fences.proposed.remove(&table);
+        }
+        drop(leader);
+        placed.map(|()| ShardResponse::Done)
+    }
+
+    /// Checks that a request's descriptor version is not below the table's fence, applied or only proposed.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicaError::WrongSchema`] if it is older.
+    pub(super) fn check_fence(&self, place: IndexRef) -> Result<(), ReplicaError> {
+        self.check_fence_of(&self.leader.borrow(), place)
+    }
+
+    pub(super) fn check_fence_of(
+        &self,
+        leader: &Leader,
+        place: IndexRef,
+    ) -> Result<(), ReplicaError> {
+        let proposed = leader.fences.proposed.get(&place.table).copied().unwrap_or(0);
+        let fence = proposed.max(self.ports.machine.fence(place.table));
+        // B43: the fence is not checked.
+        let fence = bug!(self.config.faults, 43, 0, fence);
+        if place.version < fence { Err(ReplicaError::WrongSchema) } else { Ok(()) }
+    }
+
+    /// Returns fences that may block all writers of their tables for ever: the transaction that placed the fence has
+    /// ended or its node is dead, and no descriptor of the fence's version is known to be published. Returns none
+    /// unless this replica is the serving leader.
+    pub fn abandoned_fences(&self) -> Vec<(TableId, u32)> {
+        // B63: no fence counts as abandoned.
+        if !self.is_serving() || bug!(self.config.faults, 63, true, false) {
+            return Vec::new();
+        }
+        let now = self.ports.clock.now().mono;
+        let Fences { published, owners, .. } = &mut self.leader.borrow_mut().fences;
+        let is_open = |table, version| published.get(&table).is_none_or(|known| *known < version);
+        let mut fences = self.ports.machine.fences(is_open);
+        fences.retain(|(table, _, owner)| {
+            let Some(owner) = *owner else { return true };
+            let known = owners.entry(*table).or_insert((owner, Some(now)));
+            if known.0 != owner {
+                *known = (owner, Some(now));
+            }
+            // A live coordinator reports its transactions every second, to a new leader too.
+            self.is_over(owner) || known.1.is_none_or(|last_report| KEEP <= now.since(last_report))
+        });
+        fences.into_iter().map(|(table, version, _)| (table, version)).collect()
+    }
+
+    /// Whether the incarnation of the node in which a transaction began has ended.
+    pub(super) fn is_over(&self, txn: TxnId) -> bool {
+        self.over.borrow().get(&txn.node).is_some_and(|last_ended| txn.incarnation <= *last_ended)
+    }
+
+    /// Records that a descriptor of this version is published for the table. Its fence no longer blocks writers.
+    pub fn fence_published(&self, table: TableId, version: u32) {
+        let fences = &mut self.leader.borrow_mut().fences;
+        fences.published.insert(table, version);
+        fences.owners.remove(&table);
+    }
+}

@@ -1,0 +1,511 @@
+//! Lock table: which transactions hold and await locks on keys, and deadlock detection.
+//!
+//! The table is in the leader's memory and is lost with its leadership, unless that is handed over. Correctness does not depend on it: a commit
+//! checks the versions that its transaction has seen. So a lock may also be released early.
+//!
+//! Locks are granted in the order of the requests, unless they are compatible. A holder that requests a stronger mode
+//! goes first. A request waits for a limited time (a slice). The transaction keeps its place in the queue for its next
+//! request.
+//!
+//! A schema change also waits, at each node, for transactions that use its table. It registers these waits here
+//! ([`LockTable::wait_elsewhere`]), so that deadlocks with lock waits are found.
+//!
+//! # Invariants
+//!
+//! * The modes of a key's holders are compatible with each other.
+//! * A transaction waits for at most one key, and the waits form no cycle.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::error::ReplicaError;
+use super::request::{LockMode, LockToken, TxnRef};
+use super::wait::{Answer, Resolver, promise};
+use shardforge_base::border::PanicSite;
+use shardforge_base::bug;
+use shardforge_base::buggify::Faults;
+use shardforge_base::id::{Incarnation, NodeId, TxnId};
+use shardforge_base::key::Key;
+use shardforge_base::limit;
+use shardforge_base::map::{FixedMap, FixedSet};
+use shardforge_base::time::Mono;
+
+/// Keys that are locked or waited for at one leader.
+pub const LOCKS_MAX: usize = 1_000_000;
+/// If the coordinator of a transaction has not reported it for this time, its locks may be released when other
+/// transactions wait for them.
+pub const KEEP: Duration = Duration::from_secs(5);
+/// Ended transactions that are kept, to refuse their late requests. Also the limit of `victims`.
+const ENDED_MAX: usize = 4_096;
+
+/// The result of waiting for a lock.
+pub type LockResult = Result<LockToken, ReplicaError>;
+
+#[derive(Debug)]
+struct Holder {
+    txn: TxnId,
+    mode: LockMode,
+    token: LockToken,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    txn: TxnRef,
+    mode: LockMode,
+    resolver: Resolver<LockResult>,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    holders: SmallVec<[Holder; 1]>,
+    waiters: VecDeque<Waiter>,
+}
+
+/// The keys that a transaction has locked, and when its coordinator last reported it or requested a lock.
+#[derive(Debug, Default)]
+struct Held {
+    keys: Vec<Key>,
+    at: Mono,
+}
+
+/// The result of [`LockTable::acquire`].
+#[derive(Debug)]
+pub enum Acquired {
+    /// The transaction holds the lock.
+    Granted(LockToken),
+    /// The transaction waits in the lock's queue. The answer arrives when the wait ends.
+    Queued(Answer<LockResult>),
+}
+
+/// The locks of one leader.
+#[derive(Debug, Default)]
+pub struct LockTable {
+    faults: Faults,
+    term: u64,
+    next: u64,
+    now: Mono,
+    locks: FixedMap<Key, Entry>,
+    held: FixedMap<TxnId, Held>,
+    waiting: FixedMap<TxnId, Key>,
+    /// Transactions that wait for others, but not for a lock of this table.
+    elsewhere: FixedMap<TxnId, (TxnRef, Vec<TxnId>)>,
+    /// Sessions with advisory locks and their open transactions, in both directions.
+    links: FixedMap<TxnId, TxnId>,
+    /// Victims of deadlocks that had no waiting request. Their next request fails with this description.
+    victims: FixedMap<TxnId, String>,
+    ended: FixedSet<TxnId>,
+    ended_order: VecDeque<TxnId>,
+}
+
+impl Entry {
+    fn holder(&self, txn: TxnId) -> Option<&Holder> {
+        self.holders.iter().find(|holder| holder.txn == txn)
+    }
+
+    fn admits(&self, txn: TxnId, mode: LockMode) -> bool {
+        self.holders.iter().all(|holder| holder.txn == txn || holder.mode.is_compatible(mode))
+    }
+
+    /// Returns the strongest mode that a transaction waits for. A mode that is compatible with it is compatible with
+    /// those of all waiters.
+    fn strongest_waiter(&self) -> LockMode {
+        let mut strongest = LockMode::None;
+        for waiter in &self.waiters {
+            if !strongest.covers(waiter.mode) {
+                strongest = waiter.mode;
+            }
+            if strongest == LockMode::Exclusive {
+                break;
+            }
+        }
+        strongest
+    }
+
+    /// Returns the position of the first waiter that neither the holders nor the waiters before it exclude.
+    fn first_free_waiter(&self) -> Option<usize> {
+        let mut before = LockMode::None;
+        for (at, waiter) in self.waiters.iter().enumerate() {
+            if waiter.mode.is_compatible(before) && self.admits(waiter.txn.id, waiter.mode) {
+                return Some(at);
+            }
+            if !before.covers(waiter.mode) {
+                before = waiter.mode;
+            }
+            if before == LockMode::Exclusive {
+                return None;
+            }
+        }
+        None
+    }
+
+    /// Returns the transactions that `txn` waits for with this mode: holders, and waiters before position `ahead`.
+    fn blockers(&self, txn: TxnId, mode: LockMode, ahead: usize) -> Vec<TxnId> {
+        let holders = self.holders.iter().map(|holder| (holder.txn, holder.mode));
+        let waiters = self.waiters.iter().take(ahead).map(|waiter| (waiter.txn.id, waiter.mode));
+        // A waiter without a stronger mode only waits for those that this transaction waits for too. With these waiters, the
+        // number of edges would grow with the square of the queue's length.
+        let is_holder = self.holder(txn).is_some();
+        let all = holders.chain(waiters.filter(|(_, wanted)| is_holder || !mode.covers(*wanted)));
+        all.filter(|(id, held)| *id != txn && !held.is_compatible(mode)).map(|(id, _)| id).collect()
+    }
+}
+
+impl LockTable {
+    /// Creates the empty table of the leader of `term`.
+    pub fn new(term: u64) -> Self {
+        Self { term, ..Self::default() }
+    }
+
+    /// Enables planted bugs.
+    pub fn with_faults(self, faults: &Faults) -> Self {
+        Self { faults: faults.clone(), ..self }
+    }
+
+    /// Grants a lock, or adds the transaction to the lock's queue. A request may be repeated.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicaError::LockTimeout`] if the lock is taken and `may_wait` is false, [`ReplicaError::Deadlock`] if
+    /// waiting would close a cycle and this transaction is the victim, [`ReplicaError::Refused`] if it has ended,
+    /// [`ReplicaError::Limit`] if the table is full.
+    pub fn acquire(
+        &mut self,
+        txn: TxnRef,
+        key: &Key,
+        mode: LockMode,
+        may_wait: bool,
+        now: Mono,
+    ) -> Result<Acquired, ReplicaError> {
+        PanicSite::RowLock.pass();
+        self.now = self.now.max(now);
+        if let Some(held) = self.held.get_mut(&txn.id) {
+            held.at = self.now;
+        }
+        if let Some(cycle) = self.victims.remove(&txn.id) {
+            return Err(ReplicaError::Deadlock(cycle));
+        }
+        if self.ended.contains(&txn.id) {
+            return Err(ReplicaError::Refused("the transaction has ended".to_owned()));
+        }
+        if self.waiting.get(&txn.id).is_some_and(|other| other != key) {
+            // The statement that waited there was cancelled.
+            self.stop_waiting(txn.id);
+        }
+        if LOCKS_MAX <= self.locks.len() && !self.locks.contains_key(key) {
+            return Err(ReplicaError::Limit("locks of one shard".to_owned()));
+        }
+        let entry = self.locks.entry(key.clone()).or_default();
+        let held = entry.holder(txn.id).map(|holder| (holder.mode, holder.token));
+        if let Some((had, token)) = held
+            && had.covers(mode)
+        {
+            return Ok(Acquired::Granted(token));
+        }
+        // A holder that requests a stronger mode goes before the waiters, because they wait for this holder.
+        let free = held.is_some() || mode.is_compatible(entry.strongest_waiter());
+        if free && entry.admits(txn.id, mode) {
+            let has_waited = self.leave_queue(txn.id).is_some();
+            let token = self.grant(txn.id, key, mode);
+            if has_waited {
+                // Others may have waited only for the stronger mode that it had requested before.
+                self.grant_waiters(key);
+            }
+            return Ok(Acquired::Granted(token));
+        }
+        if !may_wait {
+            self.remove_if_unused(key);
+            return Err(ReplicaError::LockTimeout);
+        }
+        self.enqueue(txn, key, mode, held.is_some())
+    }
+
+    fn enqueue(
+        &mut self,
+        txn: TxnRef,
+        key: &Key,
+        mode: LockMode,
+        first: bool,
+    ) -> Result<Acquired, ReplicaError> {
+        let entry = self.locks.entry(key.clone()).or_default();
+        let (resolver, answer) = promise();
+        if let Some(waiter) = entry.waiters.iter_mut().find(|waiter| waiter.txn.id == txn.id) {
+            waiter.resolver = resolver;
+            waiter.mode = mode;
+        } else if limit::LOCK_WAITERS_MAX <= entry.waiters.len() {
+            return Err(ReplicaError::Limit("waiters of one lock".to_owned()));
+        } else {
+            let waiter = Waiter { txn, mode, resolver };
+            if first { entry.waiters.push_front(waiter) } else { entry.waiters.push_back(waiter) }
+        }
+        self.elsewhere.remove(&txn.id);
+        self.waiting.insert(txn.id, key.clone());
+        // A waiter may have changed to a weaker mode that can be granted now.
+        self.grant_waiters(key);
+        // The transaction may be part of several cycles.
+        while self.waiting.contains_key(&txn.id) {
+            let Some(cycle) = self.find_cycle(txn.id) else { break };
+            self.break_cycle(&cycle);
+        }
+        Ok(Acquired::Queued(answer))
+    }
+
+    /// Registers that a transaction waits for `blockers`, though not for a lock. An empty list ends the wait.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicaError::Deadlock`] if that closes a cycle and this transaction is the victim.
+    pub fn wait_elsewhere(&mut self, txn: TxnRef, blockers: &[TxnId]) -> Result<(), ReplicaError> {
+        self.elsewhere.remove(&txn.id);
+        if !blockers.is_empty() && !self.victims.contains_key(&txn.id) {
+            self.elsewhere.insert(txn.id, (txn, blockers.to_vec()));
+            while let Some(cycle) = self.find_cycle(txn.id) {
+                self.break_cycle(&cycle);
+            }
+        }
+        match self.victims.remove(&txn.id) {
+            Some(cycle) => Err(ReplicaError::Deadlock(cycle)),
+            None => Ok(()),
+        }
+    }
+
+    fn grant(&mut self, txn: TxnId, key: &Key, mode: LockMode) -> LockToken {
+        self.next += 1;
+        let token = LockToken { term: self.term, number: self.next };
+        let entry = self.locks.entry(key.clone()).or_default();
+        match entry.holders.iter_mut().find(|holder| holder.txn == txn) {
+            // The token shows since when the key is locked.
+            Some(holder) => {
+                holder.mode = mode;
+                return holder.token;
+            }
+            None => {
+                entry.holders.push(Holder { txn, mode, token });
+                let held = self.held.entry(txn).or_default();
+                held.keys.push(key.clone());
+                held.at = self.now;
+            }
+        }
+        token
+    }
+
+    /// Grants the lock to the waiters that nothing before them excludes.
+    fn grant_waiters(&mut self, key: &Key) {
+        while let Some(entry) = self.locks.get_mut(key)
+            && let Some(at) = entry.first_free_waiter()
+            && let Some(waiter) = entry.waiters.remove(at)
+        {
+            self.waiting.remove(&waiter.txn.id);
+            let token = self.grant(waiter.txn.id, key, waiter.mode);
+            // If no request of the transaction waits at the moment, its next one finds the lock granted.
+            waiter.resolver.resolve(Ok(token));
+        }
+        self.remove_if_unused(key);
+    }
+
+    /// Removes a key's entry if it has neither holders nor waiters.
+    fn remove_if_unused(&mut self, key: &Key) {
+        if self.locks.get(key).is_some_and(|e| e.holders.is_empty() && e.waiters.is_empty()) {
+            self.locks.remove(key);
+        }
+    }
+
+    /// Removes a transaction from the queue in which it waits. Returns the resolver of its request, or `None` if it
+    /// does not wait.
+    pub fn stop_waiting(&mut self, txn: TxnId) -> Option<Resolver<LockResult>> {
+        let (key, waiter) = self.leave_queue(txn)?;
+        self.grant_waiters(&key);
+        Some(waiter.resolver)
+    }
+
+    fn leave_queue(&mut self, txn: TxnId) -> Option<(Key, Waiter)> {
+        let key = self.waiting.remove(&txn)?;
+        let entry = self.locks.get_mut(&key)?;
+        let at = entry.waiters.iter().position(|waiter| waiter.txn.id == txn)?;
+        Some((key, entry.waiters.remove(at)?))
+    }
+
+    /// Releases all locks of a transaction that has ended. It gets no further locks.
+    pub fn release(&mut self, txn: TxnId) {
+        self.release_keys(txn);
+        self.unlink(txn);
+        self.victims.remove(&txn);
+        if self.ended.insert(txn) {
+            self.ended_order.push_back(txn);
+            if ENDED_MAX < self.ended_order.len()
+                && let Some(oldest) = self.ended_order.pop_front()
+            {
+                self.ended.remove(&oldest);
+            }
+        }
+    }
+
+    /// Whether a transaction has ended recently.
+    pub fn has_ended(&self, txn: TxnId) -> bool {
+        self.ended.contains(&txn)
+    }
+
+    fn release_keys(&mut self, txn: TxnId) {
+        self.elsewhere.remove(&txn);
+        if let Some(resolver) = self.stop_waiting(txn) {
+            resolver.resolve(Err(ReplicaError::Refused("the transaction has ended".to_owned())));
+        }
+        for key in self.held.remove(&txn).unwrap_or_default().keys {
+            if let Some(entry) = self.locks.get_mut(&key) {
+                entry.holders.retain(|holder| holder.txn != txn);
+                self.grant_waiters(&key);
+            }
+        }
+    }
+
+    /// Records that the coordinator reports these transactions as running.
+    pub fn keep(&mut self, txns: &[TxnId], now: Mono) {
+        self.now = self.now.max(now);
+        for txn in txns {
+            if let Some(held) = self.held.get_mut(txn) {
+                held.at = self.now;
+            }
+        }
+    }
+
+    /// Releases the locks of transactions that `txn` waits for, if their coordinators have not reported them for
+    /// [`KEEP`]. Such a lock comes from a request that arrived after the end of its transaction.
+    pub fn expire_blockers(&mut self, txn: TxnId, now: Mono) {
+        self.now = self.now.max(now);
+        for blocker in self.blockers_of(txn) {
+            let silent =
+                self.held.get(&blocker).is_some_and(|held| KEEP <= self.now.since(held.at));
+            if silent {
+                self.release_keys(blocker);
+            }
+        }
+    }
+
+    /// Releases all locks of transactions that began in this or an earlier incarnation of a node.
+    pub fn coordinator_dead(&mut self, node: NodeId, incarnation: Incarnation) {
+        let dead = |txn: &TxnId| txn.node == node && txn.incarnation <= incarnation;
+        let holders = self.held.keys().filter(|txn| dead(txn));
+        let waiters = self.waiting.keys().chain(self.elsewhere.keys()).filter(|txn| dead(txn));
+        let gone: BTreeSet<TxnId> = holders.chain(waiters).copied().collect();
+        for txn in gone {
+            self.release_keys(txn);
+        }
+    }
+
+    /// Whether another transaction's lock prevents `txn` from writing a key.
+    pub fn is_held_by_other(&self, key: &Key, txn: TxnId) -> bool {
+        let Some(entry) = self.locks.get(key) else { return false };
+        // An UPDATE has already locked its rows, in the mode that its changes need.
+        let own = entry.holder(txn).map_or(LockMode::None, |holder| holder.mode);
+        !own.covers(LockMode::NoKeyExclusive) && !entry.admits(txn, LockMode::Exclusive)
+    }
+
+    /// Whether a transaction still holds the lock with this token.
+    pub fn holds(&self, txn: TxnId, key: &Key, token: LockToken) -> bool {
+        let holder = self.locks.get(key).and_then(|entry| entry.holder(txn));
+        holder.is_some_and(|holder| holder.token == token)
+    }
+
+    /// Returns the number of keys that are locked or waited for.
+    pub fn len(&self) -> usize {
+        self.locks.len()
+    }
+
+    /// Whether nothing is locked.
+    pub fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    /// Removes all waiters and returns the resolvers of their requests, in the order of the transactions. Used when
+    /// the leader's term ends.
+    pub fn abandon(&mut self) -> Vec<Resolver<LockResult>> {
+        let entries = self.locks.drain().flat_map(|(_, entry)| entry.waiters);
+        let mut waiters: Vec<Waiter> = entries.collect();
+        waiters.sort_by_key(|waiter| waiter.txn.id);
+        waiters.into_iter().map(|waiter| waiter.resolver).collect()
+    }
+
+    /// Returns the transactions that `txn` waits for, or that its session waits for.
+    pub fn blockers_of(&self, txn: TxnId) -> Vec<TxnId> {
+        if let Some((_, blockers)) = self.elsewhere.get(&txn) {
+            return blockers.clone();
+        }
+        let Some(entry) = self.waiting.get(&txn).and_then(|key| self.locks.get(key)) else {
+            return self.links.get(&txn).copied().into_iter().collect();
+        };
+        let Some(at) = entry.waiters.iter().position(|waiter| waiter.txn.id == txn) else {
+            return Vec::new();
+        };
+        entry.blockers(txn, entry.waiters[at].mode, at)
+    }
+
+    /// Returns a cycle of waits through `start`, if there is one. Each transaction waits for the next one, and the
+    /// last one for the first.
+    fn find_cycle(&self, start: TxnId) -> Option<Vec<TxnId>> {
+        let mut seen = BTreeSet::from([start]);
+        // B33: no deadlock is found.
+        let mut path = bug!(self.faults, 33, Vec::new(), vec![(start, self.blockers_of(start))]);
+        while let Some((_, blockers)) = path.last_mut() {
+            match blockers.pop() {
+                Some(next) if next == start => {
+                    return Some(path.into_iter().map(|(txn, _)| txn).collect());
+                }
+                Some(next) => {
+                    if seen.insert(next) {
+                        path.push((next, self.blockers_of(next)));
+                    }
+                }
+                None => {
+                    path.pop();
+                }
+            }
+        }
+        None
+    }
+
+    fn waiter(&self, txn: TxnId) -> Option<&Waiter> {
+        let entry = self.locks.get(self.waiting.get(&txn)?)?;
+        entry.waiters.iter().find(|waiter| waiter.txn.id == txn)
+    }
+
+    /// Breaks a deadlock by ending one wait with an error. The victim is the youngest transaction that was not
+    /// replayed. If all were, it is the youngest one.
+    fn break_cycle(&mut self, cycle: &[TxnId]) {
+        let waiting = |txn: &TxnId| match self.elsewhere.get(txn) {
+            Some((waiter, _)) => Some(*waiter),
+            None => self.waiter(*txn).map(|waiter| waiter.txn),
+        };
+        let victim = cycle
+            .iter()
+            .filter_map(waiting)
+            .map(|waiter| (waiter.replays == 0, waiter.start, waiter.id))
+            .max()
+            .map(|(_, _, txn)| txn);
+        let Some(victim) = victim else { return };
+        let mut description = String::new();
+        for (at, txn) in cycle.iter().enumerate() {
+            let next = cycle[(at + 1) % cycle.len()];
+            let comma = if at == 0 { "" } else { "; " };
+            let _ = write!(description, "{comma}{txn} waits for {next}");
+        }
+        let notified = match self.elsewhere.remove(&victim) {
+            Some(_) => false, // reported with its next request
+            None => self.stop_waiting(victim).is_none_or(|resolver| {
+                resolver.resolve(Err(ReplicaError::Deadlock(description.clone())))
+            }),
+        };
+        if !notified && self.victims.len() < ENDED_MAX {
+            self.victims.insert(victim, description);
+        }
+    }
+}
+
+mod held;
+mod inherited;
+mod savepoint;
+
+pub use inherited::GrantedLocks;
+#[cfg(test)]
+mod tests;

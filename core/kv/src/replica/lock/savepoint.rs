@@ -1,0 +1,58 @@
+//! Releases the locks that a transaction has taken since a savepoint, or no longer needs.
+
+use super::LockTable;
+use crate::replica::error::ReplicaError;
+use crate::replica::request::{LockMode, LockToken};
+use shardforge_base::id::TxnId;
+use shardforge_base::key::Key;
+use shardforge_base::map::FixedSet;
+
+impl LockTable {
+    /// Returns the locks of a transaction on these keys to weaker modes, or releases them.
+    pub fn restore(&mut self, txn: TxnId, keys: &[Key], modes: &[LockMode]) {
+        let mut released = Vec::new();
+        for (key, mode) in keys.iter().zip(modes) {
+            match mode {
+                LockMode::None => released.push(key.clone()),
+                _ => self.weaken(txn, key, *mode),
+            }
+        }
+        self.release_some(txn, &released, LockToken::default());
+    }
+
+    /// Releases the locks of a transaction on these keys, unless their token is at most `kept`.
+    pub fn release_some(&mut self, txn: TxnId, keys: &[Key], kept: LockToken) {
+        let Some(held) = self.held.get_mut(&txn) else { return };
+        let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.token);
+        let released: FixedSet<&Key> = keys.iter().filter(|key| Some(kept) < token(key)).collect();
+        let Some(first) = released.iter().map(|key| token(key)).min() else { return };
+        let from = held.keys.partition_point(|key| token(key) < first);
+        let keys: Vec<Key> =
+            held.keys.extract_if(from.., |key| released.contains(&&*key)).collect();
+        self.remove_holder(txn, keys);
+    }
+
+    /// Releases the locks of a running transaction that it took after the one with the token `since`. A lock that was
+    /// held before and has a stronger mode now is kept.
+    pub fn release_since(&mut self, txn: TxnId, since: LockToken) {
+        self.elsewhere.remove(&txn);
+        if let Some(resolver) = self.stop_waiting(txn) {
+            resolver.resolve(Err(ReplicaError::Refused("the statement has ended".to_owned())));
+        }
+        let Some(held) = self.held.get_mut(&txn) else { return };
+        // The keys are in the order in which they were locked.
+        let token = |key: &Key| Some(self.locks.get(key)?.holder(txn)?.token);
+        let kept = held.keys.partition_point(|key| token(key) <= Some(since));
+        let keys = held.keys.split_off(kept);
+        self.remove_holder(txn, keys);
+    }
+
+    fn remove_holder(&mut self, txn: TxnId, keys: Vec<Key>) {
+        for key in keys {
+            if let Some(entry) = self.locks.get_mut(&key) {
+                entry.holders.retain(|holder| holder.txn != txn);
+                self.grant_waiters(&key);
+            }
+        }
+    }
+}

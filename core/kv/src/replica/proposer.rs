@@ -1,0 +1,225 @@
+//! Group commit: batches proposals into Raft log entries.
+//!
+//! Only a few entries are in flight at a time. Parts that arrive meanwhile are collected into the next entry. Latches
+//! and locks are released by a task of its own, so this also happens if the statement is cancelled.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::command::{Command, Part, ScrubOrder};
+use super::error::ReplicaError;
+use super::latch::LatchGuard;
+use super::replica::Replica;
+use super::wait::{Answer, Resolver, promise};
+use crate::raft::{ApplyAnswer, ProposeError};
+use crate::shard::map::FIRST_EPOCH;
+use shardforge_base::id::TxnId;
+use shardforge_base::limit;
+
+/// Entries in flight.
+const IN_FLIGHT_MAX: usize = 2;
+/// Parts of one entry.
+const PARTS_MAX: usize = 1_024;
+/// Space for the command's other fields, in bytes.
+const FRAME_BYTES: usize = 1_024;
+/// Bytes of all parts that wait to be proposed.
+const QUEUED_BYTES_MAX: usize = 256 << 20;
+
+/// How long a part that no client waits for may wait for the entry of another part.
+const SHARING_WAIT: Duration = Duration::from_millis(20);
+
+/// The largest part that fits into an entry, in bytes.
+pub(super) const PART_BYTES_MAX: usize = limit::ENTRY_BYTES_MAX - FRAME_BYTES;
+
+struct Proposal {
+    term: u64,
+    part: Part,
+    tail: Tail,
+}
+
+/// What to do when the outcome of a proposal is known.
+#[derive(Default)]
+pub(super) struct Tail {
+    /// The latches to release.
+    pub(super) latch: Option<LatchGuard>,
+    /// The transaction whose locks are released if the part was applied.
+    pub(super) ended: Option<TxnId>,
+    /// Whether the part prepares a transaction, whose outcome must be found out later.
+    prepares: bool,
+    resolver: Option<Resolver<Result<(), ReplicaError>>>,
+}
+
+impl Tail {
+    pub(super) fn new(latch: LatchGuard, ended: TxnId) -> Self {
+        Self { latch: Some(latch), ended: Some(ended), ..Self::default() }
+    }
+
+    /// For a part that does not end its transaction.
+    pub(super) fn latched(latch: LatchGuard) -> Self {
+        Self { latch: Some(latch), ..Self::default() }
+    }
+
+    /// For a part that prepares a transaction. It keeps its locks, because it may have to try again.
+    pub(super) fn preparing(latch: LatchGuard) -> Self {
+        Self { latch: Some(latch), prepares: true, ..Self::default() }
+    }
+}
+
+/// Parts that wait to be proposed, and the number of entries in flight.
+#[derive(Default)]
+pub(super) struct Proposer {
+    queue: VecDeque<Proposal>,
+    queued_bytes: usize,
+    in_flight: usize,
+    /// Whether a part in the queue needs an entry now.
+    is_due: bool,
+}
+
+impl Proposer {
+    /// Whether the outcome of each proposal is known.
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight == 0 && self.queue.is_empty()
+    }
+
+    /// Removes the parts of the next entry from the queue. Returns `None` if none is due or too many entries are
+    /// in flight.
+    fn next_batch(&mut self) -> Option<(u64, Vec<Part>, Vec<Tail>)> {
+        if !self.is_due || IN_FLIGHT_MAX <= self.in_flight {
+            return None;
+        }
+        let term = self.queue.front()?.term;
+        let (mut parts, mut tails, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some(next) = self.queue.front() {
+            let size = next.part.size();
+            let full = PARTS_MAX <= parts.len() || PART_BYTES_MAX < bytes + size;
+            if next.term != term || (full && !parts.is_empty()) {
+                break;
+            }
+            let Some(next) = self.queue.pop_front() else { break };
+            bytes += size;
+            self.queued_bytes -= size;
+            parts.push(next.part);
+            tails.push(next.tail);
+        }
+        self.in_flight += 1;
+        self.is_due = !self.queue.is_empty();
+        Some((term, parts, tails))
+    }
+}
+
+impl Replica {
+    /// Proposes a part that was evaluated in `term`, and waits for its outcome. The proposal and its `tail` complete
+    /// even if this future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// After any error but [`ReplicaError::Unknown`], the part has no effect and never will.
+    pub(super) async fn propose(
+        &self,
+        term: u64,
+        part: Part,
+        tail: Tail,
+    ) -> Result<(), ReplicaError> {
+        let answer = self.enqueue(term, part, tail)?;
+        self.propose_queued();
+        answer.await.unwrap_or(Err(ReplicaError::Unknown))
+    }
+
+    /// As [`Self::propose`], but the part travels in the entry of the next proposal if one follows soon. If this
+    /// future is dropped, it may wait for that proposal for any time.
+    pub(super) async fn propose_with_next(
+        &self,
+        term: u64,
+        part: Part,
+    ) -> Result<(), ReplicaError> {
+        let mut answer = self.enqueue(term, part, Tail::default())?;
+        let answer = match self.ports.clock.timeout(SHARING_WAIT, &mut answer).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                self.propose_queued();
+                answer.await
+            }
+        };
+        answer.unwrap_or(Err(ReplicaError::Unknown))
+    }
+
+    fn enqueue(
+        &self,
+        term: u64,
+        part: Part,
+        mut tail: Tail,
+    ) -> Result<Answer<Result<(), ReplicaError>>, ReplicaError> {
+        // The locks that the leader has exported would not cover the part, and no part may follow the last one in its entry.
+        let is_last = matches!(part, Part::Retire(_) | Part::Freeze(_));
+        if self.handover.successor_in(term).is_some() && !is_last
+            || !self.ports.machine.accepts(std::slice::from_ref(&part))
+        {
+            return Err(ReplicaError::NotReady);
+        }
+        let size = part.size();
+        if PART_BYTES_MAX < size {
+            return Err(ReplicaError::Limit("bytes of one log entry".to_owned()));
+        }
+        let mut proposer = self.proposer.borrow_mut();
+        if QUEUED_BYTES_MAX < proposer.queued_bytes + size {
+            return Err(ReplicaError::Limit("bytes that wait to be replicated".to_owned()));
+        }
+        let (resolver, answer) = promise();
+        tail.resolver = Some(resolver);
+        proposer.queued_bytes += size;
+        proposer.queue.push_back(Proposal { term, part, tail });
+        Ok(answer)
+    }
+
+    /// Proposes all parts of the queue as soon as the limits allow it.
+    pub(super) fn propose_queued(&self) {
+        {
+            let mut proposer = self.proposer.borrow_mut();
+            proposer.is_due = !proposer.queue.is_empty();
+        }
+        self.propose_batches();
+    }
+
+    /// Proposes entries as long as the limits allow it.
+    fn propose_batches(&self) {
+        loop {
+            let batch = self.proposer.borrow_mut().next_batch();
+            let (Some((term, parts, tails)), Some(me)) = (batch, self.me()) else { return };
+            self.ports.clock.spawn_detached(me.run_batch(term, parts, tails));
+        }
+    }
+
+    async fn run_batch(self: Rc<Self>, term: u64, parts: Vec<Part>, tails: Vec<Tail>) {
+        let command = Command { term, epoch: FIRST_EPOCH, parts }.encode();
+        let result = match self.ports.consensus.propose(term, command).await {
+            Ok(ApplyAnswer::Applied) => Ok(()),
+            Ok(ApplyAnswer::NotApplied) => Err(ProposeError::TermChanged),
+            Err(error) => Err(error),
+        };
+        let result = result.map_err(ReplicaError::from);
+        self.proposer.borrow_mut().in_flight -= 1;
+        if result.is_ok() && tails.iter().any(|tail| tail.prepares) {
+            self.watch_prepared(term);
+        }
+        self.watch_spills(term);
+        for Tail { latch, ended, resolver, .. } in tails {
+            if let (Some(txn), Ok(())) = (ended, &result) {
+                self.leader.borrow_mut().locks.release(txn);
+            }
+            drop(latch);
+            if let Some(resolver) = resolver {
+                resolver.resolve(result.clone());
+            }
+        }
+        self.propose_batches();
+    }
+
+    /// Proposes a scrub, in a log entry of its own.
+    pub async fn order_scrub(&self, order: ScrubOrder) -> Result<(), ReplicaError> {
+        let term = self.enter().await?;
+        let command = Command { term, epoch: FIRST_EPOCH, parts: vec![Part::Scrub(order)] };
+        self.ports.consensus.propose(term, command.encode()).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,583 @@
+//! Reads, locks and refreshes at a leader.
+//!
+//! A read takes these steps, in this order:
+//!
+//! * prove the leadership,
+//! * raise the timestamp cache,
+//! * wait for latched commits with timestamps at or below the read's,
+//! * read from the store, which fixes its state at once,
+//! * prove the leadership again, because it may have ended in the meantime,
+//! * check that no versions were removed which the read needs.
+
+use super::error::ReplicaError;
+use super::intent::Intents;
+use super::lock::Acquired;
+use super::range_cache::RowRef;
+use super::replica::Replica;
+use super::request::{
+    GetBody, KeyRead, LockMode, LockToken, RefreshBody, RefreshSpan, ScanBody, ShardResponse,
+    SpanRead, StoredVersion, TxnRef, Wait,
+};
+use super::row_cache::NewestVersion;
+use super::spill::table_of;
+use super::wait::Event;
+use crate::mvcc::read::{
+    expect_changed, expect_rows, expect_versions, family_of, scan_at, versions_at,
+};
+use crate::mvcc::version::is_tombstone;
+use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
+use crate::storage::provisional::BatchReader;
+use bytes::Bytes;
+use shardforge_base::border::PanicSite;
+use shardforge_base::bug;
+use shardforge_base::id::TxnId;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
+use shardforge_base::routing::IndexRef;
+use shardforge_base::timestamp::Timestamp;
+use smallvec::SmallVec;
+
+/// The results of reads with more keys are not cached, because such reads are seldom repeated.
+const CACHED_KEYS_MAX: usize = 16;
+/// Reads of the store for one refresh, so that it ends within the time limit of a request.
+const REFRESH_READS_MAX: usize = 160;
+
+/// The result of a scan: live rows, and the rest of the span.
+struct Piece {
+    rows: Vec<(Key, StoredVersion)>,
+    resume: Option<Span>,
+}
+
+/// The versions that a scan has found, possibly with tombstones, and the rest of the span.
+type Scanned = (Vec<(Bytes, Version)>, Option<Span>);
+
+pub(super) fn stored(version: Version) -> StoredVersion {
+    StoredVersion { at: version.timestamp, value: version.value }
+}
+
+impl Replica {
+    pub(super) async fn get(&self, body: &GetBody) -> Result<ShardResponse, ReplicaError> {
+        let term = self.enter().await?;
+        if body.lock == LockMode::None {
+            let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
+            let versions = self.read_keys(term, body.place, &body.keys, body.at, reader).await?;
+            return Ok(ShardResponse::Versions { versions, tokens: Vec::new() });
+        }
+        self.check_fence(body.place)?;
+        let (versions, tokens) = self.lock_and_read(term, body).await?;
+        Ok(ShardResponse::Versions { versions, tokens })
+    }
+
+    /// Reads a key at a leader on the same node and raises the timestamp cache. The inner `None` means that the key
+    /// has no version. Returns `None` if it would have to wait or the version is not cached; use [`Self::serve`]
+    /// then.
+    pub fn try_read(&self, read: &KeyRead<'_>) -> Option<Option<StoredVersion>> {
+        PanicSite::Replica.pass();
+        self.certain_term(read.shard)?;
+        self.check_age(read.at).ok()?;
+        if self.config.row_cache_bytes == 0
+            || self.latched([read.key], read.at).is_some()
+            || self.is_spilled(read.key, read.at)
+        {
+            return None;
+        }
+        let version = self.ports.machine.newest().borrow().version(read.key, read.at)?;
+        self.leader.borrow_mut().tscache.raise(read.key, read.at, Some(read.reader));
+        Some(version.map(stored))
+    }
+
+    /// Scans a span at a leader on the same node, passes the rows to `visit` and raises the timestamp cache. The
+    /// inner value is the rest of the span. Returns `None` if it would have to wait or the rows are not cached; use
+    /// [`Self::serve`] then.
+    pub fn try_scan(
+        &self,
+        read: &SpanRead<'_>,
+        visit: &mut dyn FnMut(RowRef<'_>),
+    ) -> Option<Option<Span>> {
+        self.certain_term(read.shard)?;
+        self.check_age(read.at).ok()?;
+        if self.latched_in(read.span, read.at).is_some()
+            || self.is_spilled(&read.span.start, read.at)
+        {
+            return None;
+        }
+        let newest = self.ports.machine.newest().borrow();
+        let piece = newest.ranges().scan(read.span, read.at, read.reverse, read.rows_max)?;
+        let covered = read.span.scanned(piece.resume.as_ref(), read.reverse);
+        self.leader.borrow_mut().tscache.raise_span(&covered, read.at, Some(read.reader));
+        piece.rows().for_each(visit);
+        Some(piece.resume)
+    }
+
+    /// Like [`Self::get`] for one key, for a leader with a valid lease. Returns `None` if it would have to wait.
+    pub(super) fn try_get(
+        &self,
+        term: u64,
+        body: &GetBody,
+    ) -> Option<Result<ShardResponse, ReplicaError>> {
+        let [key] = body.keys.as_slice() else { return None };
+        self.check_age(body.at).ok()?;
+        let locking = body.lock != LockMode::None;
+        let at = if locking { Timestamp::MAX } else { body.at };
+        if self.config.row_cache_bytes == 0
+            || self.latched([key], at).is_some()
+            || self.is_spilled(key, body.at)
+            || (locking
+                && self.guard_of(body.txn.id, [key].into_iter(), LockMode::Exclusive).is_some())
+        {
+            return None;
+        }
+        let version = self.ports.machine.newest().borrow().version(key, at)?;
+        if version.as_ref().is_some_and(|version| body.at < version.timestamp)
+            && self.may_have_moves(&body.keys, body.at)
+        {
+            return None;
+        }
+        let mut tokens = Vec::new();
+        let mut leader = self.leader.borrow_mut();
+        if locking {
+            self.check_fence_of(&leader, body.place).ok()?;
+            let now = self.ports.clock.now().mono;
+            match leader.locks.acquire(body.txn, key, body.lock, false, now) {
+                Ok(Acquired::Granted(token)) if token.term == term => tokens.push(token),
+                Ok(_) | Err(ReplicaError::LockTimeout) => return None,
+                // The lock table reports a deadlock only once, so the error must not be dropped.
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        leader.tscache.raise(key, body.at, Some(body.txn.id));
+        Some(Ok(ShardResponse::Versions { versions: vec![version.map(stored)], tokens }))
+    }
+
+    /// Returns the newest versions at or below `at`, and protects them in the timestamp cache.
+    async fn read_keys(
+        &self,
+        term: u64,
+        place: IndexRef,
+        keys: &[Key],
+        at: Timestamp,
+        reader: BatchReader,
+    ) -> Result<Vec<Option<StoredVersion>>, ReplicaError> {
+        self.confirm(term).await?;
+        {
+            let mut leader = self.leader.borrow_mut();
+            for key in keys {
+                leader.tscache.raise(key, at, Some(reader.txn));
+            }
+        }
+        self.wait_for_keys(term, keys, at).await?;
+        let family = family_of(place.index);
+        let versions = match self.newest_below(term, family, keys, at).await? {
+            Some(versions) => versions,
+            None => self.stored_versions(term, family, keys, reader, at).await?,
+        };
+        self.check_age(at)?;
+        Ok(versions.into_iter().map(|version| version.map(stored)).collect())
+    }
+
+    /// Returns the newest versions of a few keys, and caches them. Returns `None` if one of them is above `at`, which
+    /// is rare, or if there are too many keys.
+    async fn newest_below(
+        &self,
+        term: u64,
+        family: Family,
+        keys: &[Key],
+        at: Timestamp,
+    ) -> Result<Option<Vec<Option<Version>>>, ReplicaError> {
+        if CACHED_KEYS_MAX < keys.len() || self.are_spilled(keys, at) {
+            return Ok(None);
+        }
+        let versions = self.newest_of_keys(term, family, keys, at).await?;
+        let above = versions.iter().flatten().any(|version| at < version.timestamp);
+        Ok((!above).then_some(versions))
+    }
+
+    /// Returns the newest versions of keys, from the cache or from the store. Cached versions are used only if none
+    /// is above `at`.
+    async fn newest_of_keys(
+        &self,
+        term: u64,
+        family: Family,
+        keys: &[Key],
+        at: Timestamp,
+    ) -> Result<Vec<Option<Version>>, ReplicaError> {
+        let (known, stamp) = {
+            let newest = self.ports.machine.newest().borrow();
+            let cached = 0 < self.config.row_cache_bytes;
+            let known = if cached { newest.versions(keys, at) } else { None };
+            (known, newest.stamp())
+        };
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let mut versions = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(limit::KEYS_READ_MAX) {
+            let reply = self.pinned(term, versions_at(family, keys, Timestamp::MAX)).await?;
+            versions.extend(expect_versions(reply, keys.len()));
+        }
+        let mut newest = self.ports.machine.newest().borrow_mut();
+        for (key, version) in keys.iter().zip(&versions) {
+            newest.found(stamp, key, version.as_ref());
+        }
+        Ok(versions)
+    }
+
+    /// Locks keys and returns their newest versions. Protects them up to the reader's timestamp in the timestamp cache.
+    async fn lock_and_read(
+        &self,
+        term: u64,
+        body: &GetBody,
+    ) -> Result<(Vec<Option<StoredVersion>>, Vec<LockToken>), ReplicaError> {
+        let GetBody { txn, place, ref keys, at, last_batch, lock, wait } = *body;
+        if wait == Wait::No {
+            // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
+            self.wait_for_keys(term, keys, Timestamp::MAX).await?;
+        }
+        loop {
+            let mode_of = |key| self.leader.borrow().locks.mode_of(txn.id, key);
+            let mut before: SmallVec<[LockMode; 8]> = keys.iter().map(mode_of).collect();
+            let tokens = self.lock_keys(term, txn, keys, lock, wait).await?;
+            self.confirm(term).await?;
+            self.leader.borrow_mut().tscache.raise_keys(keys.iter(), at, txn.id);
+            self.wait_for_keys(term, keys, Timestamp::MAX).await?;
+            let mut blocker = self.guard_of(txn.id, keys.iter(), LockMode::KeyShared);
+            // Between two reads of the store a batch may be applied, so only a single read can omit the states.
+            let mut versions = if self.are_spilled(keys, at) || limit::KEYS_READ_MAX < keys.len() {
+                let reader = BatchReader { txn: txn.id, last_batch };
+                let newest = Box::pin(self.newest_filtered(term, keys, reader, at)).await?;
+                for ((_, owner), before) in newest.iter().zip(&mut before) {
+                    blocker = blocker.or(*owner);
+                    // A stronger lock on a pending version was granted to an earlier copy of this request.
+                    if owner.is_some() && *before != LockMode::KeyShared {
+                        *before = LockMode::None;
+                    }
+                }
+                newest.into_iter().map(|(version, _)| version).collect()
+            } else {
+                self.newest_of_keys(term, family_of(place.index), keys, Timestamp::MAX).await?
+            };
+            if blocker.is_none() && self.may_have_moves(keys, at) {
+                Box::pin(self.mark_moves(term, body, &mut versions)).await?;
+            }
+            self.check_age(at)?;
+            let Some(owner) = blocker else {
+                return Ok((
+                    versions.into_iter().map(|version| version.map(stored)).collect(),
+                    tokens,
+                ));
+            };
+            // The spilled transaction may need these locks before it ends.
+            self.leader.borrow_mut().locks.restore(txn.id, keys, &before);
+            Box::pin(self.await_spill(term, txn, owner, wait)).await?;
+        }
+    }
+
+    pub(super) fn are_spilled(&self, keys: &[Key], at: Timestamp) -> bool {
+        keys.first().is_some_and(|key| self.is_spilled(key, at))
+    }
+
+    /// Reads versions of a key's table from the store, as a reader at `at` finds them.
+    pub(super) async fn read_at(
+        &self,
+        term: u64,
+        request: ReadRequest,
+        (key, reader, at): (&Key, BatchReader, Timestamp),
+    ) -> Result<ReadReply, ReplicaError> {
+        match self.is_spilled(key, at) {
+            true => Ok(Box::pin(self.read_filtered(term, request, reader, at)).await?.0),
+            false => self.pinned(term, request).await,
+        }
+    }
+
+    pub(super) async fn wait_for_keys(
+        &self,
+        term: u64,
+        keys: &[Key],
+        at: Timestamp,
+    ) -> Result<(), ReplicaError> {
+        while let Some(event) = self.latched(keys, at) {
+            event.wait().await;
+            self.still(term)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the end of a latched commit or an intent of one of these keys that a read at `at` has to wait for.
+    pub(super) fn latched<'a>(
+        &self,
+        keys: impl IntoIterator<Item = &'a Key> + Clone,
+        at: Timestamp,
+    ) -> Option<Event> {
+        // B37: a reader ignores a proposal in flight.
+        let latch =
+            bug!(self.config.faults, 37, None, self.latches.decided(keys.clone().into_iter(), at));
+        latch.or_else(|| self.intent(|intents| intents.on(keys.into_iter(), at)))
+    }
+
+    fn intent(&self, find: impl FnOnce(&Intents) -> Option<(Timestamp, Event)>) -> Option<Event> {
+        let found = self.ports.machine.with_intents(|intents| find(intents));
+        // B39: a reader ignores intents and returns versions that may be removed.
+        bug!(self.config.faults, 39, None, found.map(|(_, settled)| settled))
+    }
+
+    pub(super) async fn wait_for_span(
+        &self,
+        term: u64,
+        span: &Span,
+        at: Timestamp,
+    ) -> Result<(), ReplicaError> {
+        while let Some(event) = self.latched_in(span, at) {
+            event.wait().await;
+            self.still(term)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::latched`], for all keys of a span.
+    fn latched_in(&self, span: &Span, at: Timestamp) -> Option<Event> {
+        let latch = bug!(self.config.faults, 37, None, self.latches.decided_in(span, at));
+        latch.or_else(|| self.intent(|intents| intents.within(span, at)))
+    }
+
+    /// Reads from the store, which fixes its state at the time of the call. Proves the leadership again afterwards.
+    pub(super) async fn pinned(
+        &self,
+        term: u64,
+        request: ReadRequest,
+    ) -> Result<ReadReply, ReplicaError> {
+        let reply = self.read_store(request).await?;
+        self.confirm(term).await?;
+        Ok(reply)
+    }
+
+    pub(super) async fn scan(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
+        let term = self.enter().await?;
+        if body.span.is_empty() {
+            return Ok(ShardResponse::Rows { rows: vec![], tokens: vec![], resume: None });
+        }
+        if body.lock != LockMode::None {
+            self.check_fence(body.place)?;
+        }
+        let Piece { rows, resume } = self.scan_piece(term, body).await?;
+        if body.lock == LockMode::None || rows.is_empty() {
+            return Ok(ShardResponse::Rows { rows, tokens: Vec::new(), resume });
+        }
+        let keys: Vec<Key> = rows.iter().map(|(key, _)| key.clone()).collect();
+        let ScanBody { txn, place, at, last_batch, lock, wait, .. } = *body;
+        let (newest, tokens) = self
+            .lock_and_read(term, &GetBody { txn, place, keys, at, last_batch, lock, wait })
+            .await?;
+        let newer = newest.iter().flatten().map(|version| version.at).max();
+        if let Some(newer) = newer.filter(|newer| body.at < *newer) {
+            return Ok(ShardResponse::Newer(newer));
+        }
+        Ok(ShardResponse::Rows { rows, tokens, resume })
+    }
+
+    /// Returns the live rows of the first part of a span. Only this part stays in the timestamp cache.
+    async fn scan_piece(&self, term: u64, body: &ScanBody) -> Result<Piece, ReplicaError> {
+        self.confirm(term).await?;
+        let reader = Some(body.txn.id);
+        let mark = self.leader.borrow_mut().tscache.raise_span(&body.span, body.at, reader);
+        self.wait_for_span(term, &body.span, body.at).await?;
+        let rows_max = usize::try_from(body.rows_max).unwrap_or(usize::MAX);
+        let (rows, resume) = match self.scan_memory(body, rows_max) {
+            Some(scanned) => scanned,
+            None => self.scan_store(term, body, rows_max).await?,
+        };
+        self.check_age(body.at)?;
+        if resume.is_some() {
+            let covered = body.span.scanned(resume.as_ref(), body.reverse);
+            self.leader.borrow_mut().tscache.shrink(mark, covered);
+        }
+        let live = rows.into_iter().filter(|(_, version)| !is_tombstone(&version.value));
+        let rows = live.map(|(key, version)| (Key(key), stored(version))).collect();
+        Ok(Piece { rows, resume })
+    }
+
+    fn scan_memory(&self, body: &ScanBody, rows_max: usize) -> Option<Scanned> {
+        if self.is_spilled(&body.span.start, body.at) {
+            return None;
+        }
+        let newest = self.ports.machine.newest().borrow();
+        let piece = newest.ranges().scan(&body.span, body.at, body.reverse, rows_max)?;
+        Some((piece.to_rows(), piece.resume))
+    }
+
+    /// Scans the store, and caches the result if it consists of the newest versions.
+    async fn scan_store(
+        &self,
+        term: u64,
+        body: &ScanBody,
+        rows_max: usize,
+    ) -> Result<Scanned, ReplicaError> {
+        let stamp = self.ports.machine.newest().borrow().ranges().stamp();
+        let family = family_of(body.place.index);
+        let request = scan_at(family, body.span.clone(), body.at, body.reverse, rows_max);
+        let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
+        let reply = self.read_at(term, request, (&body.span.start, reader, body.at)).await?;
+        let (rows, resume, newest) = expect_rows(reply);
+        if newest {
+            let covered = body.span.scanned(resume.as_ref(), body.reverse);
+            self.ports.machine.newest().borrow_mut().ranges_mut().found(stamp, &covered, &rows);
+        }
+        Ok((rows, resume))
+    }
+
+    /// Locks keys in key order, which avoids most deadlocks between statements that lock the same rows.
+    pub(super) async fn lock_keys(
+        &self,
+        term: u64,
+        txn: TxnRef,
+        keys: &[Key],
+        mode: LockMode,
+        wait: Wait,
+    ) -> Result<Vec<LockToken>, ReplicaError> {
+        let mut order: Vec<usize> = (0..keys.len()).collect();
+        order.sort_by_key(|at| &keys[*at]);
+        let mut tokens = vec![LockToken::default(); keys.len()];
+        for at in order {
+            tokens[at] = self.lock_key(term, txn, &keys[at], mode, wait).await?;
+        }
+        Ok(tokens)
+    }
+
+    pub(super) async fn lock_key(
+        &self,
+        term: u64,
+        txn: TxnRef,
+        key: &Key,
+        mode: LockMode,
+        wait: Wait,
+    ) -> Result<LockToken, ReplicaError> {
+        let may_wait = wait != Wait::No;
+        let now = self.ports.clock.now().mono;
+        let acquired = self.leader.borrow_mut().locks.acquire(txn, key, mode, may_wait, now)?;
+        let answer = match acquired {
+            Acquired::Granted(token) => return Ok(token),
+            Acquired::Queued(answer) => answer,
+        };
+        let until = now + wait.duration();
+        let waited = self.ports.clock.timeout_at(until, answer).await.ok();
+        if waited.is_none() {
+            self.still(term)?;
+            let now = self.ports.clock.now().mono;
+            // B18: the locks of a failed coordinator remain.
+            bug!(
+                self.config.faults,
+                18,
+                (),
+                self.leader.borrow_mut().locks.expire_blockers(txn.id, now)
+            );
+        }
+        match waited {
+            Some(Some(result)) => {
+                let token = result?;
+                self.still(term)?;
+                Ok(token)
+            }
+            Some(None) => Err(self.not_leader()),
+            None if matches!(wait, Wait::Slice { .. }) => Err(ReplicaError::StillWaiting),
+            None => {
+                self.leader.borrow_mut().locks.stop_waiting(txn.id);
+                Err(ReplicaError::LockTimeout)
+            }
+        }
+    }
+
+    pub(super) async fn refresh(&self, body: &RefreshBody) -> Result<ShardResponse, ReplicaError> {
+        let term = self.enter().await?;
+        self.confirm(term).await?;
+        {
+            let mut leader = self.leader.borrow_mut();
+            let spans = body.spans.iter().map(|read| &read.span);
+            let points = spans.clone().filter(|span| span.is_point()).map(|span| &span.start);
+            leader.tscache.raise_keys(points, body.to, body.txn);
+            for span in spans.filter(|span| !span.is_point()) {
+                leader.tscache.raise_span(span, body.to, Some(body.txn));
+            }
+        }
+        let mut rest = body.spans.clone();
+        for _ in 0..REFRESH_READS_MAX {
+            let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
+            self.wait_for_span(term, &read.span, body.to).await?;
+            let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
+            self.check_age(read.from)?;
+            if has_changed {
+                return Ok(ShardResponse::Refreshed(false));
+            }
+            rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
+        }
+        Ok(ShardResponse::Unsearched(rest))
+    }
+
+    /// Searches the first part of a span for a version above the timestamp of its read, up to `up_to`. Returns whether
+    /// there is one, and the rest of the span.
+    async fn search_changes(
+        &self,
+        term: u64,
+        txn: TxnId,
+        read: &RefreshSpan,
+        up_to: Timestamp,
+    ) -> Result<(bool, Option<Span>), ReplicaError> {
+        // B65: the whole span is searched, in one step.
+        if bug!(self.config.faults, 65, false, self.is_unwritten(txn, read)) {
+            return Ok((false, None));
+        }
+        let versions_max = bug!(self.config.faults, 65, usize::MAX, limit::VERSIONS_READ_MAX);
+        let (family, span, after) = (family_of(read.place.index), read.span.clone(), read.from);
+        let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
+        let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {
+            true => {
+                Box::pin(self.read_filtered(term, request, BatchReader::of(txn), up_to)).await?
+            }
+            false => (self.pinned(term, request).await?, false),
+        };
+        let (found, resume) = expect_changed(reply);
+        // The reads of PREPARE TRANSACTION must stay valid until an unknown time.
+        let is_guarded =
+            || self.ports.machine.spills().record(txn).is_some_and(|own| own.guards.is_some());
+        Ok((found.is_some() || (has_skipped && is_guarded()), resume))
+    }
+
+    /// Whether it is certain without a search that no other transaction has written to the table or index of a read since.
+    fn is_unwritten(&self, txn: TxnId, read: &RefreshSpan) -> bool {
+        let (machine, key) = (&self.ports.machine, &read.span.start);
+        self.leader.borrow().began <= read.from
+            && !machine.dead_versions().is_written_after(
+                family_of(read.place.index),
+                &key.0,
+                read.from,
+            )
+            && machine
+                .spills()
+                .unfinished()
+                .all(|other| other.txn == txn || !other.tables.contains_key(&table_of(key)))
+    }
+
+    /// Returns the newest versions of keys at or below `at` from the store, which reads them in pieces.
+    async fn stored_versions(
+        &self,
+        term: u64,
+        family: Family,
+        keys: &[Key],
+        reader: BatchReader,
+        at: Timestamp,
+    ) -> Result<Vec<Option<Version>>, ReplicaError> {
+        let mut all = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(limit::KEYS_READ_MAX) {
+            let reply =
+                self.read_at(term, versions_at(family, keys, at), (&keys[0], reader, at)).await?;
+            all.extend(expect_versions(reply, keys.len()));
+        }
+        Ok(all)
+    }
+}
+
+/// Returns timestamp and kind of a version that the store has returned.
+pub(super) fn newest_of(version: Option<&Version>) -> NewestVersion {
+    match version {
+        Some(v) => NewestVersion { at: Some(v.timestamp), live: !is_tombstone(&v.value) },
+        None => NewestVersion::default(),
+    }
+}

@@ -1,0 +1,275 @@
+//! Duties of the system shard's leader: grant timestamps, declare silent nodes dead, and store the topology.
+
+use std::rc::Rc;
+
+use super::command::Part;
+use super::error::ReplicaError;
+use super::liveness::BEAT_EVERY;
+use super::oracle::{Granting, Oracle};
+use super::proposer::Tail;
+use super::replica::Replica;
+use super::request::{BeatBody, GetBody, Grant, RequestBody, ShardResponse, TimestampBody};
+use super::wait::Event;
+use crate::shard::topology::Topology;
+use shardforge_base::bug;
+use shardforge_base::id::{NodeId, SYSTEM_SHARD};
+use shardforge_base::time::Wall;
+use shardforge_base::timestamp::Timestamp;
+
+/// Timestamps in one request.
+const COUNT_MAX: u32 = 1 << 16;
+/// A catalog version consists of the leader's term and, below this bit, a counter. So two leaders never return the
+/// same version.
+const TERM_SHIFT: u32 = 32;
+
+impl Replica {
+    pub(super) fn only_system(&self) -> Result<(), ReplicaError> {
+        if self.shard() == SYSTEM_SHARD {
+            return Ok(());
+        }
+        Err(ReplicaError::Refused("only the system shard serves this request".to_owned()))
+    }
+
+    /// Starts the oracle of a new leader. Returns the first timestamp that no earlier leader can have granted, or
+    /// `None` if the leadership has ended.
+    pub(super) async fn open_oracle(self: &Rc<Self>, term: u64) -> Option<Timestamp> {
+        let limit = self.ports.machine.oracle_limit();
+        let mut oracle = Oracle::new(limit, self.ports.clock.now());
+        let first = oracle.first_limit();
+        let part = Part::OracleLimit(first);
+        self.propose(term, part, Tail::default()).await.ok()?;
+        oracle.extended(first);
+        {
+            let mut leader = self.leader.borrow_mut();
+            if leader.term != term {
+                return None;
+            }
+            leader.oracle = Some(oracle);
+            leader.advisory.begin(self.ports.clock.now().mono);
+            leader.sequencer = self.open_sequencer();
+            // A node that stopped together with the former leader may never send a heartbeat to this one.
+            let now = self.ports.clock.now().mono;
+            for (node, (incarnation, heard)) in &*self.lives.borrow() {
+                leader.liveness.expect(*node, *incarnation, *heard, now);
+            }
+        }
+        self.ports.clock.spawn_detached(self.clone().judge_nodes(term));
+        Some(limit.next())
+    }
+
+    /// Returns the nodes that may run transactions.
+    pub(super) fn gateways(&self) -> Vec<NodeId> {
+        // B91: old versions are removed although a node that has joined needs them.
+        match bug!(self.config.faults, 91, None::<Rc<Topology>>, self.ports.machine.topology()) {
+            Some(topology) => topology.gateways().collect(),
+            None => self.config.nodes.clone(),
+        }
+    }
+
+    /// Stores a topology if it is the next revision. Returns the newest one.
+    pub(super) async fn topology(
+        &self,
+        next: Option<&Topology>,
+    ) -> Result<ShardResponse, ReplicaError> {
+        self.only_system()?;
+        let term = self.enter().await?;
+        let revision = self.ports.machine.topology().map_or(0, |stored| stored.revision);
+        match next.filter(|next| next.revision == revision + 1) {
+            Some(next) => {
+                self.propose(term, Part::Topology(next.encode()), Tail::default()).await?
+            }
+            None => self.confirm(term).await?,
+        }
+        let stored = self.ports.machine.topology();
+        Ok(ShardResponse::Topology(stored.map(|stored| Box::new(Topology::clone(&stored)))))
+    }
+
+    /// Declares silent nodes dead until the term ends.
+    async fn judge_nodes(self: Rc<Self>, term: u64) {
+        loop {
+            let until = self.ports.clock.now().mono + BEAT_EVERY;
+            self.ports.clock.sleep_until(until).await;
+            let now = self.ports.clock.now().mono;
+            let me = self.ports.consensus.leader();
+            let dead = {
+                let mut leader = self.leader.borrow_mut();
+                if leader.term != term {
+                    return;
+                }
+                leader.liveness.judge(now, me)
+            };
+            for (node, incarnation) in dead {
+                let part = Part::NodeDead { node, incarnation };
+                // If the leadership has ended, the next leader finds the same silence.
+                let _ = self.propose(term, part, Tail::default()).await;
+            }
+        }
+    }
+
+    /// Records a heartbeat. The response is how a node finds out that it was declared dead, because not every node
+    /// applies that log entry.
+    pub(super) async fn beat(&self, body: &BeatBody) -> Result<ShardResponse, ReplicaError> {
+        self.only_system()?;
+        let term = self.enter().await?;
+        let now = self.ports.clock.now().mono;
+        let mut leader = self.leader.borrow_mut();
+        leader.liveness.hear(body.node, body.incarnation, now);
+        let wall_us = i64::try_from(body.wall_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
+        if let Some(oracle) = &mut leader.oracle {
+            oracle.hear_wall(body.node, Wall(wall_us), now);
+        }
+        let is_dead = Some(body.incarnation) <= self.ports.machine.dead(body.node);
+        Ok(if is_dead { ShardResponse::DeclaredDead } else { ShardResponse::Led(term) })
+    }
+
+    pub(super) async fn timestamps(
+        &self,
+        body: &TimestampBody,
+    ) -> Result<ShardResponse, ReplicaError> {
+        self.only_system()?;
+        if body.count == 0 || COUNT_MAX < body.count {
+            return Err(ReplicaError::Refused("invalid number of timestamps".to_owned()));
+        }
+        let term = self.enter().await?;
+        let now = self.ports.clock.now().mono;
+        let limit =
+            self.leader.borrow().oracle.as_ref().and_then(|oracle| oracle.limit_after_pause(now));
+        if let Some(limit) = limit {
+            self.extend(term, limit).wait().await;
+        }
+        loop {
+            let term = self.enter().await?;
+            self.confirm(term).await?;
+            let now = self.ports.clock.now();
+            let granting = {
+                let mut leader = self.leader.borrow_mut();
+                let Some(oracle) = &mut leader.oracle else { return Err(ReplicaError::NotReady) };
+                oracle.grant(now, body.count, body.at_least, body.hold)
+            };
+            match granting {
+                Granting::Granted(first) => {
+                    if body.hold.is_some() {
+                        self.leader.borrow_mut().hold_over.get_or_insert_default();
+                    }
+                    self.extend_in_time(term);
+                    let catalog_version = self.catalog_version();
+                    return Ok(ShardResponse::Granted(Grant { first, catalog_version }));
+                }
+                Granting::Extend(limit) => {
+                    self.extend(term, limit).wait().await;
+                    if self.ports.machine.oracle_limit() < limit {
+                        return Err(ReplicaError::NotReady);
+                    }
+                }
+                Granting::Held(until) => {
+                    let event = self.leader.borrow().hold_over.clone().unwrap_or_default();
+                    // Ask again in any case.
+                    let _ = self.ports.clock.timeout_at(until, event.wait()).await;
+                }
+                Granting::Refused => {
+                    return Err(ReplicaError::Refused(
+                        "the requested timestamp is too far ahead".to_owned(),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Like [`Self::timestamps`] for one timestamp, for a leader with a valid lease. Returns `None` if it would have
+    /// to wait.
+    pub(super) fn try_timestamps(&self, term: u64, body: &TimestampBody) -> Option<ShardResponse> {
+        if self.shard() != SYSTEM_SHARD || body.count != 1 || body.hold.is_some() {
+            return None;
+        }
+        let now = self.ports.clock.now();
+        let granting = {
+            let mut leader = self.leader.borrow_mut();
+            leader
+                .oracle
+                .as_mut()
+                .filter(|oracle| oracle.limit_after_pause(now.mono).is_none())?
+                .grant(now, body.count, body.at_least, None)
+        };
+        let Granting::Granted(first) = granting else { return None };
+        self.extend_in_time(term);
+        let catalog_version = self.catalog_version();
+        Some(ShardResponse::Granted(Grant { first, catalog_version }))
+    }
+
+    /// Gets a timestamp from the system shard and reads keys of this shard at it.
+    pub(super) async fn begin_and_get(
+        &self,
+        read: &GetBody,
+        catalog_version: u64,
+    ) -> Result<ShardResponse, ReplicaError> {
+        self.enter().await?;
+        let body = RequestBody::Timestamp(TimestampBody {
+            count: 1,
+            at_least: Timestamp::ZERO,
+            hold: None,
+        });
+        let Ok(ShardResponse::Granted(grant)) = self.ports.cluster.ask(SYSTEM_SHARD, body).await
+        else {
+            return Err(ReplicaError::NotReady);
+        };
+        if grant.catalog_version != catalog_version {
+            return Ok(ShardResponse::Begun(grant, None));
+        }
+        // After an error the statement sends the read by itself, and can wait for locks.
+        let response = self.get(&GetBody { at: grant.first, ..read.clone() }).await;
+        Ok(ShardResponse::Begun(grant, response.ok().map(Box::new)))
+    }
+
+    fn catalog_version(&self) -> u64 {
+        let leader = self.leader.borrow();
+        (leader.term << TERM_SHIFT) + leader.catalog_changes
+    }
+
+    fn extend_in_time(&self, term: u64) {
+        let now = self.ports.clock.now();
+        let limit = {
+            let mut leader = self.leader.borrow_mut();
+            if leader.extending.is_some() {
+                return;
+            }
+            leader.oracle.as_mut().and_then(|oracle| oracle.wants_extension(now))
+        };
+        if let Some(limit) = limit {
+            self.extend(term, limit);
+        }
+    }
+
+    /// Raises the limit in a task of its own. The returned event occurs when the task has ended, also after a failure.
+    fn extend(&self, term: u64, limit: Timestamp) -> Event {
+        let event = {
+            let mut leader = self.leader.borrow_mut();
+            if let Some(event) = &leader.extending {
+                return event.clone();
+            }
+            let event = Event::default();
+            leader.extending = Some(event.clone());
+            event
+        };
+        if let Some(me) = self.me() {
+            self.ports.clock.spawn_detached(me.run_extension(term, limit));
+        }
+        event
+    }
+
+    async fn run_extension(self: Rc<Self>, term: u64, limit: Timestamp) {
+        let result = self.propose(term, Part::OracleLimit(limit), Tail::default()).await;
+        let event = {
+            let mut leader = self.leader.borrow_mut();
+            if leader.term != term {
+                return; // the event was set when the term ended
+            }
+            if let (Ok(()), Some(oracle)) = (result, &mut leader.oracle) {
+                oracle.extended(limit);
+            }
+            leader.extending.take()
+        };
+        if let Some(event) = event {
+            event.set();
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! A gateway's cached shard map and shard leaders.
+//!
+//! Both may be out of date. A retired shard refuses a request and names its children. A node that does
+//! not lead the shard refuses it too.
+
+use std::cell::{Ref, RefCell};
+use std::collections::BTreeMap;
+
+use super::map::{ShardMap, Succession};
+use super::topology::{ShardRecord, Topology};
+use shardforge_base::id::{NodeId, ShardId};
+
+/// The cached shard map and leaders.
+#[derive(Debug)]
+pub struct ShardCache {
+    map: RefCell<ShardMap>,
+    leaders: RefCell<BTreeMap<ShardId, NodeId>>,
+}
+
+impl ShardCache {
+    /// Creates a cache with a map and no leaders.
+    pub fn new(map: ShardMap) -> Self {
+        Self { map: RefCell::new(map), leaders: RefCell::default() }
+    }
+
+    /// Returns the map. Do not hold the reference over an `.await`.
+    pub fn map(&self) -> Ref<'_, ShardMap> {
+        self.map.borrow()
+    }
+
+    /// Takes over the history and the replicas of a topology. Removes the cached leaders that have no replica.
+    pub fn follow(&self, topology: &Topology) {
+        topology.history().into_iter().for_each(|succession| self.replace(succession));
+        let holders = |shard: ShardId| {
+            let merge = topology.running_merge().filter(|merge| merge.child == shard);
+            topology
+                .shards
+                .get(&merge.map_or(shard, |merge| merge.parents[0].0))
+                .map(ShardRecord::holders)
+        };
+        self.leaders
+            .borrow_mut()
+            .retain(|shard, leader| holders(*shard).is_none_or(|nodes| nodes.contains(leader)));
+        self.map.borrow_mut().set_replicas(|shard| holders(shard).map(Vec::from_iter));
+    }
+
+    /// Replaces retired shards by their children. The leader of a parent is their probable first one.
+    pub fn replace(&self, succession: Succession) {
+        let parents = succession.parents();
+        if self.map().is_retired(parents[0].0) || !self.map.borrow_mut().replace(succession) {
+            return;
+        }
+        let mut leaders = self.leaders.borrow_mut();
+        for (parent, _) in parents {
+            let Some(leader) = leaders.remove(&parent) else { continue };
+            for (child, _) in succession.children() {
+                leaders.entry(child).or_insert(leader);
+            }
+        }
+    }
+
+    /// Returns the cached leader of a shard.
+    pub fn leader(&self, shard: ShardId) -> Option<NodeId> {
+        self.leaders.borrow().get(&shard).copied()
+    }
+
+    /// Caches the leader of a shard.
+    pub fn set_leader(&self, shard: ShardId, leader: NodeId) {
+        self.leaders.borrow_mut().insert(shard, leader);
+    }
+
+    /// Removes the cached leader of a shard, if it is still `leader`.
+    pub fn forget_leader(&self, shard: ShardId, leader: NodeId) {
+        let mut leaders = self.leaders.borrow_mut();
+        if leaders.get(&shard) == Some(&leader) {
+            leaders.remove(&shard);
+        }
+    }
+
+    /// Returns the nodes with a replica of a shard, according to the map.
+    pub fn replicas(&self, shard: ShardId) -> Vec<NodeId> {
+        self.map.borrow().shard(shard).map(|s| s.replicas.clone()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cached_leader_is_removed() {
+        let (one, two) = (NodeId::machine(1), NodeId::machine(2));
+        let cache = ShardCache::new(ShardMap::initial(1, &[one, two]));
+        cache.set_leader(ShardId(1), two);
+        cache.forget_leader(ShardId(1), one);
+        assert_eq!(cache.leader(ShardId(1)), Some(two));
+        cache.forget_leader(ShardId(1), two);
+        assert_eq!(cache.leader(ShardId(1)), None);
+        assert_eq!(cache.replicas(ShardId(1)), [one, two]);
+        assert!(cache.replicas(ShardId(9)).is_empty());
+    }
+}

@@ -1,0 +1,332 @@
+//! The topology: the nodes of a cluster, and the replicas of each shard.
+//!
+//! It is state of the system shard, and is replaced as a whole by compare-and-set. It contains where the replicas should be.
+//! The leader of each shard changes its Raft group accordingly, and then records that the shard is settled.
+//!
+//! # Invariants
+//!
+//! * A node's record is never removed, so its id is never used again.
+//! * Each member of a shard's Raft group is among [`ShardRecord::holders`].
+//! * A shard that splits does not move, so its children begin with its settled replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bytes::Bytes;
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::map::Succession;
+use super::merge::Merges;
+use super::split::Split;
+use shardforge_base::codec::{CodecError, from_versioned, to_versioned};
+use shardforge_base::format::{self, ClusterVersion};
+use shardforge_base::id::{NodeId, SYSTEM_SHARD, ShardId};
+use shardforge_base::key::HashRange;
+
+/// Nodes that are not removed. Each node sends its heartbeats to all others.
+pub const NODES_MAX: usize = 64;
+/// Records of nodes, with those of removed ones.
+pub const RECORDS_MAX: usize = 4_096;
+/// The highest replication factor.
+pub const FACTOR_MAX: u8 = 9;
+
+/// The data about a node that other nodes need.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its address for other nodes.
+    pub peer_addr: String,
+    /// Its address for SQL clients.
+    pub sql_addr: String,
+    /// Whether it accepts clients without a password.
+    pub insecure: bool,
+}
+
+/// The stages of a node's membership, in their order. Only `Leaving` can return to `Active`.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    /// It has an id, and has not used it yet.
+    Joining,
+    /// It runs transactions and gets replicas.
+    #[default]
+    Active,
+    /// Its replicas move to other nodes.
+    Leaving,
+    /// It has no replica, and ends its sessions.
+    Stopping,
+    /// The other nodes ignore it.
+    Removed,
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// A node in the topology.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct NodeRecord {
+    /// Its addresses.
+    pub member: Member,
+    /// Nodes of one zone may fail together. Empty if none is configured.
+    pub zone: String,
+    /// The stage of its membership.
+    pub state: NodeState,
+    /// The random id of the data directory with which it has joined. 0 for the nodes of `init`.
+    pub directory: u64,
+}
+
+/// The members of a shard's Raft group.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Replicas {
+    /// The nodes that vote.
+    pub voters: BTreeSet<NodeId>,
+    /// The nodes that only receive the log.
+    pub learners: BTreeSet<NodeId>,
+}
+
+impl Replicas {
+    /// Returns voters and learners.
+    pub fn all(&self) -> BTreeSet<NodeId> {
+        &self.voters | &self.learners
+    }
+
+    /// Whether more than half of the voters satisfy a condition.
+    pub fn has_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.voters.len() < 2 * self.voters.iter().filter(|node| holds(**node)).count()
+    }
+}
+
+/// A change of a shard's replicas that is in progress.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Move {
+    /// The replicas afterwards.
+    pub to: Replicas,
+    /// The revision that has chosen them.
+    pub revision: u64,
+    /// The nodes of earlier choices since the shard was settled. They may have become members.
+    pub abandoned: BTreeSet<NodeId>,
+}
+
+/// A shard in the topology.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ShardRecord {
+    /// The replicas that its leader has last confirmed.
+    pub settled: Replicas,
+    /// The change in progress.
+    pub moving: Option<Move>,
+}
+
+impl ShardRecord {
+    /// Returns the replicas that the shard should have.
+    pub fn target(&self) -> &Replicas {
+        self.moving.as_ref().map_or(&self.settled, |moving| &moving.to)
+    }
+
+    /// Returns all nodes that may be members of the shard's group.
+    pub fn holders(&self) -> BTreeSet<NodeId> {
+        let mut holders = self.settled.all();
+        if let Some(moving) = &self.moving {
+            holders.extend(moving.to.all().iter().chain(&moving.abandoned));
+        }
+        holders
+    }
+
+    /// Whether a majority of the voters before or after the change satisfies a condition.
+    pub fn has_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.settled.has_majority(&holds) || self.target().has_majority(&holds)
+    }
+}
+
+/// The nodes and shards of a cluster.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Topology {
+    /// Counts the changes. Revision 0 is the cluster of `init`, and is not stored.
+    pub revision: u64,
+    /// The version of the cluster.
+    pub version: ClusterVersion,
+    /// The number of voters that a data shard should have.
+    pub factor: u8,
+    /// All nodes that have ever been members.
+    pub nodes: BTreeMap<NodeId, NodeRecord>,
+    /// The shards, without the children of a split in progress, and without retired ones.
+    pub shards: BTreeMap<ShardId, ShardRecord>,
+    /// The random id of the last request for an unused machine number, and that number.
+    pub reserved: (u64, u32),
+    /// All splits in the order in which they began. One is in progress while its parent is among the shards.
+    pub splits: Vec<Split>,
+    /// The merges.
+    pub merges: Merges,
+}
+
+impl Topology {
+    /// Encodes the topology.
+    pub fn encode(&self) -> Bytes {
+        let lacking = [ClusterVersion::SPLITS, ClusterVersion::MERGES]
+            .map(|since| u8::from(self.version < since));
+        let version = format::TOPOLOGY.version - lacking.iter().sum::<u8>();
+        to_versioned(format::Format { version, ..format::TOPOLOGY }, self)
+    }
+
+    /// Decodes the output of [`Self::encode`].
+    ///
+    /// # Errors
+    ///
+    /// [`CodecError`] if the bytes are not a topology.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        from_versioned(format::TOPOLOGY, bytes)
+    }
+
+    /// Returns the state of a node, or `None` if it has never joined.
+    pub fn state(&self, node: NodeId) -> Option<NodeState> {
+        self.nodes.get(&node).map(|record| record.state)
+    }
+
+    /// Returns the nodes that are not removed.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+        let members = self.nodes.iter().filter(|(_, record)| record.state != NodeState::Removed);
+        members.map(|(id, record)| (*id, record))
+    }
+
+    /// Returns the nodes in one state.
+    pub fn in_state(&self, state: NodeState) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().filter(move |(_, record)| record.state == state).map(|(id, _)| *id)
+    }
+
+    /// Returns the nodes that may run transactions.
+    pub fn gateways(&self) -> impl Iterator<Item = NodeId> {
+        self.members().filter(|(_, record)| record.state != NodeState::Joining).map(|(id, _)| id)
+    }
+
+    /// Returns the last node with a machine number.
+    pub fn named(&self, machine: u32) -> Option<NodeId> {
+        self.nodes.keys().rev().copied().find(|id| id.machine_number() == machine)
+    }
+
+    /// Whether another node has taken over the name of this one.
+    pub fn is_replaced(&self, node: NodeId) -> bool {
+        node.successor().is_some_and(|next| self.nodes.contains_key(&next))
+    }
+
+    /// Returns the shards of which a node may have a replica.
+    pub fn shards_on(&self, node: NodeId) -> Vec<ShardId> {
+        let held = self.shards.iter().filter(|(_, shard)| shard.holders().contains(&node));
+        held.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the shards other than the system shard.
+    pub fn data_shards(&self) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
+        self.shards.iter().filter(|(id, _)| **id != SYSTEM_SHARD).map(|(id, shard)| (*id, shard))
+    }
+
+    /// Changes the state of a node, if it has a record.
+    pub fn set_state(&mut self, node: NodeId, state: NodeState) {
+        self.nodes.entry(node).and_modify(|record| record.state = state);
+    }
+
+    /// Chooses other replicas for a shard. The change belongs to the next revision.
+    pub fn begin_move(&mut self, shard: ShardId, to: Replicas) {
+        let Some(record) = self.shards.get_mut(&shard) else { return };
+        let abandoned = &record.holders() - &record.settled.all();
+        record.moving = Some(Move { to, revision: self.revision + 1, abandoned });
+    }
+
+    /// Records that a shard has the replicas that `revision` has chosen, unless a later one has chosen others.
+    pub fn settle(&mut self, shard: ShardId, revision: u64) {
+        if let Some(record) = self.shards.get_mut(&shard)
+            && let Some(done) = record.moving.take_if(|moving| moving.revision == revision)
+        {
+            record.settled = done.to;
+        }
+    }
+
+    /// Returns the split of a shard, whether it is in progress or complete.
+    pub fn split_of(&self, shard: ShardId) -> Option<Split> {
+        self.splits.iter().rfind(|split| split.parent == shard).copied()
+    }
+
+    /// Returns the splits that are in progress.
+    pub fn running_splits(&self) -> impl Iterator<Item = &Split> {
+        self.splits.iter().filter(|split| self.shards.contains_key(&split.parent))
+    }
+
+    /// Returns the complete splits and the decided merges, each after those that have created its parents.
+    pub fn history(&self) -> Vec<Succession> {
+        let splits = self.splits.iter().filter(|split| !self.shards.contains_key(&split.parent));
+        let merges = self.merges.decided.iter().copied().map(Succession::Merge);
+        let mut all: Vec<_> = splits.copied().map(Succession::Split).chain(merges).collect();
+        all.sort_by_key(Succession::first_child);
+        all
+    }
+
+    /// Returns the lowest id above all that were given to a shard.
+    pub(super) fn unused_shard(&self) -> ShardId {
+        let used = self.splits.iter().flat_map(Split::ids).chain(self.shards.keys().copied());
+        ShardId(used.fold(self.merges.last_child, ShardId::max).0 + 1)
+    }
+
+    /// Begins the split of a settled shard into these parts. It cannot be cancelled.
+    pub fn begin_split(&mut self, parent: ShardId, [low, high]: [HashRange; 2]) -> Split {
+        let first = self.unused_shard();
+        let split = Split { parent, children: [(first, low), (ShardId(first.0 + 1), high)] };
+        self.splits.push(split);
+        split
+    }
+
+    /// Replaces the parent of a split by its children, unless that is done already.
+    pub fn complete_split(&mut self, split: Split) {
+        if let Some(record) = self.shards.remove(&split.parent) {
+            self.shards.extend(split.ids().map(|child| (child, record.clone())));
+        }
+    }
+}
+
+/// The number of fields of a topology. Older cluster versions lack the last ones.
+const FIELDS: usize = 8;
+
+impl Serialize for Topology {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { revision, version, factor, nodes, shards, reserved, splits, merges } = self;
+        if *version < ClusterVersion::SPLITS {
+            (revision, version, factor, nodes, shards, reserved).serialize(serializer)
+        } else if *version < ClusterVersion::MERGES {
+            (revision, version, factor, nodes, shards, reserved, splits).serialize(serializer)
+        } else {
+            (revision, version, factor, nodes, shards, reserved, splits, merges)
+                .serialize(serializer)
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Topology {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(FIELDS, Fields)
+    }
+}
+
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Topology;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a topology")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Topology, A::Error> {
+        fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
+            fields: &mut A,
+        ) -> Result<T, A::Error> {
+            fields.next_element()?.ok_or_else(|| serde::de::Error::custom("too few fields"))
+        }
+        let (revision, version) = (next(&mut fields)?, next(&mut fields)?);
+        let (factor, nodes) = (next(&mut fields)?, next(&mut fields)?);
+        let (shards, reserved) = (next(&mut fields)?, next(&mut fields)?);
+        let splits = if version < ClusterVersion::SPLITS { Vec::new() } else { next(&mut fields)? };
+        let merges =
+            if version < ClusterVersion::MERGES { Merges::default() } else { next(&mut fields)? };
+        Ok(Topology { revision, version, factor, nodes, shards, reserved, splits, merges })
+    }
+}

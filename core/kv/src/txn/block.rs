@@ -1,0 +1,209 @@
+//! Reads a table in large blocks, and finds out which blocks have changed.
+
+use futures_util::future::try_join_all;
+
+use super::command::ReadPoint;
+use super::error::TxnError;
+use super::successors::rerouted;
+use super::transaction::{Transaction, unexpected};
+use super::types::{CommandNumber, LockWait, ScanRequest};
+use crate::mvcc::version::{self, VersionHeader};
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse, Wait};
+use crate::storage::packed::{PackedPairs, Packer};
+use shardforge_base::codec::CodecError;
+use shardforge_base::id::ShardId;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::timestamp::Timestamp;
+
+/// The stored rows of a span, from all shards.
+#[derive(Debug)]
+pub struct StoredBlock {
+    parts: Vec<PackedPairs>,
+    /// The end of the span. Parts may contain rows beyond it.
+    pub end: Key,
+}
+
+impl StoredBlock {
+    /// Returns the live rows in key order.
+    pub fn rows(&self) -> Result<Vec<&[u8]>, CodecError> {
+        self.keyed_rows().map(|pair| Ok(pair?.1)).collect()
+    }
+
+    /// The same with their keys.
+    pub fn keyed_rows(&self) -> impl Iterator<Item = Result<(&[u8], &[u8]), CodecError>> {
+        let mut pairs: Vec<_> = self
+            .parts
+            .iter()
+            .flat_map(PackedPairs::iter)
+            .filter(|(_, value)| !version::is_tombstone(value))
+            .collect();
+        if 1 < self.parts.len() {
+            pairs.retain(|(key, _)| **key < *self.end.0);
+            pairs.sort_by_key(|(key, _)| *key);
+        }
+        pairs.into_iter().map(|(key, value)| Ok((key, version::split(value)?.1)))
+    }
+}
+
+/// When the parts of a table were written, as a reader at one timestamp finds it.
+#[derive(Debug, Default)]
+pub struct WriteTimes {
+    /// The timestamp of the reader.
+    pub at: Timestamp,
+    shards: Vec<Vec<(Key, Timestamp)>>,
+}
+
+impl WriteTimes {
+    /// Whether the span has the same rows at `other` as at the reader's timestamp. This is never certain for a later
+    /// timestamp, because the shards may have accepted further writes since they answered.
+    pub fn is_unchanged(&self, start: &Key, end: &Key, other: Timestamp) -> bool {
+        self.unchanged_since(start, end).is_some_and(|since| (since..=self.at).contains(&other))
+    }
+
+    /// Returns the earliest timestamp at which the span certainly had the rows that the reader finds.
+    pub fn unchanged_since(&self, start: &Key, end: &Key) -> Option<Timestamp> {
+        let parts = self.shards.iter().flat_map(|parts| {
+            let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
+            parts[first..].iter().take_while(|(key, _)| key < end)
+        });
+        // A transaction may commit at the timestamp at which it has read a block. So equal timestamps count as a change.
+        parts
+            .map(|(_, written)| *written)
+            .max()
+            .filter(|written| *written < self.at)
+            .map(Timestamp::next)
+    }
+}
+
+impl Transaction {
+    async fn ask_shards(
+        &self,
+        place: IndexRef,
+        span: &Span,
+        rows_max: usize,
+        command: CommandNumber,
+        request: fn(ScanBody) -> RequestBody,
+    ) -> Result<Vec<(ShardId, ShardResponse)>, TxnError> {
+        let (ReadPoint { at, last_batch }, shards) = (
+            self.read_point(command).await?,
+            self.source.router.cache().map().route(place, Route::All),
+        );
+        let body = ScanBody {
+            txn: self.as_ref(),
+            place,
+            span: span.clone(),
+            at,
+            last_batch,
+            reverse: false,
+            rows_max: rows_max.div_ceil(shards.len()) as u32,
+            lock: LockMode::None,
+            wait: Wait::No,
+        };
+        let ask = async |shard| {
+            Ok((
+                shard,
+                self.ask_waiting(shard, LockMode::None, LockWait::No, |_| request(body.clone()))
+                    .await?,
+            ))
+        };
+        try_join_all(shards.into_iter().map(&ask)).await
+    }
+
+    /// Returns when the parts of a span were written. The whole span counts as read.
+    pub async fn write_times(
+        &self,
+        place: IndexRef,
+        span: &Span,
+        command: CommandNumber,
+    ) -> Result<WriteTimes, TxnError> {
+        let mut times = WriteTimes { at: self.read_point(command).await?.at, shards: Vec::new() };
+        if self.is_stale {
+            // Only leaders record the times.
+            return Ok(WriteTimes { shards: vec![vec![(Key::MIN, Timestamp::MAX)]], ..times });
+        }
+        for (shard, response) in rerouted(async || {
+            self.ask_shards(place, span, 0, command, RequestBody::WriteTimes).await
+        })
+        .await?
+        {
+            let ShardResponse::WriteTimes(parts) = response else {
+                return Err(unexpected(&response));
+            };
+            times.shards.push(parts);
+            if !self.options.read_only {
+                self.state.borrow_mut().reads.note(shard, place, span.clone(), times.at);
+            }
+        }
+        Ok(times)
+    }
+
+    /// Whether the transaction has written a key of the span, or may find other rows than other readers for another reason.
+    pub fn may_have_written(&self, span: &Span) -> bool {
+        let state = self.state.borrow();
+        state.buffer.touches(span)
+            || !state.spill.shards.is_empty()
+            || !state.late_tables.is_empty()
+    }
+
+    /// Reads about `rows_max` rows from the start of a span, with the transaction's writes before a command. The commit does not
+    /// check this read, unless [`Self::write_times`] has covered it.
+    pub async fn read_block(
+        &self,
+        place: IndexRef,
+        span: Span,
+        rows_max: usize,
+        command: CommandNumber,
+    ) -> Result<StoredBlock, TxnError> {
+        let mut block = StoredBlock { parts: Vec::new(), end: span.end.clone() };
+        for (_, response) in rerouted(async || {
+            self.ask_shards(place, &span, rows_max, command, RequestBody::Block).await
+        })
+        .await?
+        {
+            let ShardResponse::Block(rows, resume) = response else {
+                return Err(unexpected(&response));
+            };
+            block.parts.push(rows);
+            if let Some(resume) = resume {
+                block.end = resume.min(block.end);
+            }
+        }
+        let span = Span { end: block.end.clone(), ..span };
+        if !self.state.borrow().buffer.touches(&span) && !self.state.borrow().hides(place, command)
+        {
+            return Ok(block);
+        }
+        let (mut rest, mut packer, header) = (
+            Some(span),
+            Packer::default(),
+            version::encode(
+                VersionHeader { tombstone: false, schema: place.version, hash: 0 },
+                &[],
+            ),
+        );
+        while let Some(span) = rest {
+            let batch = self
+                .scan_as_of(
+                    ScanRequest {
+                        place,
+                        route: Route::All,
+                        span,
+                        reverse: false,
+                        rows_max,
+                        lock: LockMode::None,
+                        wait: LockWait::Forever,
+                    },
+                    command,
+                )
+                .await?;
+            batch
+                .rows
+                .iter()
+                .for_each(|found| packer.put([&found.key.0, &[]], [&header, &found.row]));
+            rest = batch.resume;
+            self.source.router.clock().pause().await;
+        }
+        Ok(StoredBlock { parts: vec![packer.take()], ..block })
+    }
+}

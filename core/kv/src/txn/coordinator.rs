@@ -1,0 +1,524 @@
+//! Coordinator of COMMIT for transactions whose writes fit into one request to one shard, which becomes one log entry.
+//!
+//! The first attempt uses the transaction's read timestamp. If the leader returns `Pushed`, the coordinator gets a
+//! later timestamp, refreshes the transaction's reads to it and tries again.
+//!
+//! If a response is lost, the coordinator asks the shard whether any attempt has succeeded. This question also
+//! prevents that an earlier attempt succeeds afterwards. Without an answer before the deadline the result is
+//! [`TxnError::Unknown`], because the commit may have happened. Each answer renews the deadline.
+//!
+//! The module `distributed` commits larger transactions and those that have written in several shards.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::buffer::Share;
+use super::error::TxnError;
+use super::references::Purpose;
+use super::router::{Repeat, SLICE, SendError};
+
+use super::successors::rerouted;
+use super::transaction::{Locked, Phase, State, Transaction, unexpected};
+use super::types::Isolation;
+use crate::replica::error::ReplicaError;
+use crate::replica::request::{
+    CommitBody, CommitOutcome, LockedKey, RefreshSpan, RequestBody, ResolveBody, ShardResponse,
+    Wait,
+};
+use crate::storage::provisional::OWN_VERSION;
+use shardforge_base::border::{Critical, PanicSite};
+use shardforge_base::bug;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_base::work;
+
+/// Maximum number of attempts for one commit.
+pub(super) const TRIES_MAX: usize = 64;
+
+/// Minimum time to find out whether a failed commit has really not happened.
+const RESOLVE_TIME_MIN: Duration = Duration::from_millis(1_000);
+
+/// How long the commit of a single statement waits for a lock that the statement has not taken. This wait cannot be
+/// interrupted. After it the transaction locks its keys, and commits again.
+pub(super) const UNLOCKED_WAIT: Duration = Duration::from_millis(20);
+
+/// A transaction with more locks checks them before its commit, in requests of this size.
+pub(super) const LOCKS_IN_COMMIT_MAX: usize = 1_024;
+
+/// A commit in progress.
+struct Attempt {
+    share: Share,
+    locked: Vec<LockedKey>,
+    catalog: bool,
+    at: Timestamp,
+    tried: Vec<Timestamp>,
+    deadline: Mono,
+}
+
+/// The result of one commit request.
+enum Tried {
+    Outcome(CommitOutcome),
+    Lost,
+}
+
+impl Transaction {
+    /// Commits and returns the commit timestamp. The writes are then durable on a majority of the replicas. Without
+    /// writes and locks, this usually sends no request.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unknown`] if the commit may have happened. After any other error it has not.
+    pub async fn commit(&self) -> Result<Timestamp, TxnError> {
+        self.active()?;
+        if self.end_read_only() {
+            return Ok(self.read_timestamp());
+        }
+        Box::pin(Critical::new(self.commit_in_shards())).await
+    }
+
+    async fn commit_in_shards(&self) -> Result<Timestamp, TxnError> {
+        PanicSite::Commit.pass();
+        if !self.state.borrow().spill.shards.is_empty() {
+            self.release_savepoint(0);
+            Box::pin(self.interruptible(self.finish_spill())).await.inspect_err(|_| self.end())?;
+        }
+        {
+            let state = &mut *self.state.borrow_mut();
+            if !state.buffer.is_empty() || state.markers.is_some() {
+                state.phase = Phase::Committing;
+            }
+        }
+        if self.state.borrow().phase == Phase::Active {
+            return self.commit_reads().await;
+        }
+        let mut result = rerouted(async || self.commit_shares().await).await;
+        if result == Err(TxnError::LockTimeout) {
+            result = match self.is_unlocked() {
+                true => Box::pin(self.lock_and_commit()).await,
+                false => {
+                    Err(TxnError::Serialization("another transaction holds a lock that was lost"))
+                }
+            };
+        }
+        let result = match result {
+            Err(error @ TxnError::Duplicate { .. }) => Err(self.confirm_duplicate(error).await),
+
+            other => other,
+        };
+        {
+            let state = &mut *self.state.borrow_mut();
+            if result.is_ok() {
+                // The commit has released the locks in its own shards.
+                state.lock_shards.retain(|shard| !state.commit_shards.contains(shard));
+            }
+            state.phase = Phase::Active;
+        }
+        self.end();
+        result
+    }
+
+    /// Commits a single statement whose first attempt has met a lock. It waits for the locks as a statement does.
+    async fn lock_and_commit(&self) -> Result<Timestamp, TxnError> {
+        let lock = async || {
+            let shares = self.state.borrow().buffer.shares(&self.source.router.cache().map());
+            for share in &shares {
+                self.lock_share(share, self.lock_wait.get()).await?;
+            }
+            Ok(())
+        };
+        self.interruptible(rerouted(lock)).await?;
+        self.check_inserts_at_once();
+        rerouted(async || self.commit_shares().await).await
+    }
+
+    /// Commits in the shards of the present map. After [`TxnError::Retired`] no attempt has succeeded, and none will.
+    async fn commit_shares(&self) -> Result<Timestamp, TxnError> {
+        let has_markers = self.state.borrow().markers.is_some();
+        let markers = if has_markers { Box::pin(self.marker_shares()).await? } else { Vec::new() };
+        let mut shares = {
+            let state = &mut *self.state.borrow_mut();
+            let mut shares = state.buffer.shares(&self.source.router.cache().map());
+            shares.extend(markers);
+            if !state.commit_shards.is_empty() {
+                // The intents of the earlier attempt may still be there, so this one needs another timestamp.
+                state.locked_floor = state.locked_floor.max(state.at);
+            }
+            state.commit_shards = shares.iter().map(|share| share.shard).collect();
+            state.lock_shards.extend(&state.commit_shards);
+            shares
+        };
+        match (shares.pop(), shares.is_empty()) {
+            (Some(share), true) => self.commit_in(share).await,
+            (last, _) => self.commit_in_parts(shares.into_iter().chain(last).collect()).await,
+        }
+    }
+
+    /// Ends the transaction if it needs no request to a shard: it has no writes and no locks, and all its reads are
+    /// valid at its timestamp. Returns whether it has ended.
+    fn end_read_only(&self) -> bool {
+        let has_ended = {
+            let state = self.state.borrow();
+            state.buffer.is_empty()
+                && state.lock_shards.is_empty()
+                && (self.options.isolation != Isolation::Serializable
+                    || state.reads.all_hold_until(state.at))
+        };
+        if has_ended {
+            self.end();
+        }
+        has_ended
+    }
+
+    /// Commits a transaction without writes. Reads that are not yet valid at its timestamp are checked first; these
+    /// are reads of locked keys, which [`Self::advance`] skips.
+    async fn commit_reads(&self) -> Result<Timestamp, TxnError> {
+        let at = self.read_timestamp();
+        let held = self.holds_until(at).await;
+        self.end();
+        if held? { Ok(at) } else { Err(TxnError::Serialization("a row that was locked changed")) }
+    }
+
+    async fn commit_in(&self, share: Share) -> Result<Timestamp, TxnError> {
+        let mut attempt = self.attempt(share);
+        let locked = self.state.borrow().locked_floor;
+        if attempt.catalog || attempt.at <= locked {
+            // A commit at or below a version that it has locked would be pushed.
+            attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
+        } else if !self.holds_until(attempt.at).await? {
+            return Err(TxnError::Serialization("a row that was read changed"));
+        }
+        for _ in 0..TRIES_MAX {
+            attempt.deadline = self.commit_deadline();
+            let outcome = match self.try_commit(&attempt).await {
+                Ok(Tried::Outcome(outcome)) => outcome,
+                // B31: a commit without a response is reported as failed.
+                Ok(Tried::Lost) if bug!(self.source.config.faults, 31, true, false) => {
+                    return Err(pushed_too_often());
+                }
+                Ok(Tried::Lost) => {
+                    attempt.tried.push(attempt.at);
+                    // B38: the retry does not send the timestamps of earlier attempts.
+                    let forget = bug!(self.source.config.faults, 38, true, false);
+                    if forget {
+                        attempt.tried.clear();
+                    } else if let Some(at) = self.resolve_attempts(&attempt).await? {
+                        return Ok(at);
+                    }
+                    CommitOutcome::Pushed(attempt.at.next().next())
+                }
+                Err(error) => return self.report_failure(attempt, error).await,
+            };
+            match outcome {
+                CommitOutcome::Done(at) => return Ok(at),
+                // A repeated copy of the request cannot succeed at the old timestamp, because the reason for the push
+                // persists.
+                CommitOutcome::Pushed(floor) => {
+                    attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
+                }
+                CommitOutcome::Changed(_) => {
+                    let error = TxnError::Serialization("a row changed before the commit");
+                    return self.report_failure(attempt, error).await;
+                }
+                CommitOutcome::Duplicate(number) => {
+                    let error = duplicate(&attempt.share, number);
+                    return self.report_failure(attempt, error).await;
+                }
+            }
+        }
+        Err(pushed_too_often())
+    }
+
+    fn attempt(&self, share: Share) -> Attempt {
+        let locked = self.only_locked(share.shard);
+        let deadline = self.commit_deadline();
+        let state = self.state.borrow();
+        let catalog = state.changes_catalog && share.shard == SYSTEM_SHARD;
+        Attempt { share, locked, catalog, at: state.at, tried: Vec::new(), deadline }
+    }
+
+    /// Returns the deadline for the next step of a commit.
+    pub(super) fn commit_deadline(&self) -> Mono {
+        self.source.router.clock().now().mono + self.source.config.commit_patience
+    }
+
+    /// Returns the locked keys in a shard that the commit must check. Most written keys need no such check.
+    pub(super) fn only_locked(&self, shard: ShardId) -> Vec<LockedKey> {
+        let state = self.state.borrow();
+        let sends_all = state.sends_locks_to(shard);
+        // B100: a lock of a retired shard is not checked.
+        let is_related = |other| {
+            bug!(
+                self.source.config.faults,
+                100,
+                other == shard,
+                self.source.router.cache().map().are_related(other, shard)
+            )
+        };
+        let check_locks = sends_all && self.options.isolation != Isolation::Serializable;
+        let locked = state.locked.iter().filter(|(key, locked)| {
+            let is_needed = match locked.purpose {
+                Purpose::Row => check_locks && state.buffer.get(key).is_none(),
+                Purpose::Referenced(..) => sends_all && state.buffer.get(key).is_none(),
+                // Both children of a split have the lock. Other locks of a retired shard are checked before the commit.
+                Purpose::Removed => return is_related(locked.shard),
+            };
+            is_needed && locked.shard == shard
+        });
+        locked.map(|(key, locked)| locked.to_check(key)).collect()
+    }
+
+    /// Whether the transaction may have written keys without their locks.
+    pub fn is_unlocked(&self) -> bool {
+        self.checks_at_commit(&self.state.borrow())
+    }
+
+    /// How long one commit request waits for locks of other transactions.
+    fn commit_wait(&self) -> Wait {
+        match self.is_unlocked() {
+            true => Wait::Last { slice_ms: UNLOCKED_WAIT.as_millis() as u32 },
+            false => Wait::Slice { slice_ms: SLICE.as_millis() as u32 },
+        }
+    }
+
+    async fn try_commit(&self, attempt: &Attempt) -> Result<Tried, TxnError> {
+        loop {
+            let body = RequestBody::Commit(CommitBody {
+                txn: self.as_ref(),
+                at: attempt.at,
+                tried: attempt.tried.clone(),
+                writes: attempt.share.writes.clone(),
+                locked: attempt.locked.clone(),
+                catalog: attempt.catalog,
+                wait: self.commit_wait(),
+                client: None,
+                participants: Vec::new(),
+                piece: 0,
+            });
+            let router = &self.source.router;
+            let shard = attempt.share.shard;
+            let sent = router.send(shard, body, Repeat::AfterRefusal, attempt.deadline).await;
+            return match sent {
+                Ok(ShardResponse::Commit(outcome)) => Ok(Tried::Outcome(outcome)),
+                Ok(other) => Err(unexpected(&other)),
+                Err(SendError::Lost) => Ok(Tried::Lost),
+                Err(SendError::Refused(ReplicaError::StillWaiting))
+                    if router.clock().now().mono < attempt.deadline =>
+                {
+                    continue;
+                }
+                Err(SendError::Refused(error)) => Err(TxnError::from_refusal(error)),
+                Err(SendError::Unavailable) => {
+                    Err(TxnError::Unavailable(format!("{shard} has no leader")))
+                }
+            };
+        }
+    }
+
+    /// Returns `error` after making sure that the commit has not happened. The network may have repeated a request,
+    /// so an earlier copy may have succeeded, or a later one could still succeed.
+    async fn report_failure(
+        &self,
+        mut attempt: Attempt,
+        error: TxnError,
+    ) -> Result<Timestamp, TxnError> {
+        let is_certain = attempt.tried.is_empty() && self.source.router.is_single_node();
+        if bug!(self.source.config.faults, 38, true, is_certain) {
+            return Err(error);
+        }
+        attempt.tried.push(attempt.at);
+        match self.resolve_attempts(&attempt).await? {
+            Some(at) => Ok(at),
+            None => Err(error),
+        }
+    }
+
+    /// Returns the commit timestamp if one of the attempts has succeeded. `None` means that none has succeeded and
+    /// none ever will.
+    async fn resolve_attempts(&self, attempt: &Attempt) -> Result<Option<Timestamp>, TxnError> {
+        let first = &attempt.share.writes[0];
+        let body = RequestBody::Resolve(ResolveBody {
+            txn: self.id,
+            place: first.place,
+            key: first.key.clone(),
+            tried: attempt.tried.clone(),
+            prepared: false,
+        });
+        let router = &self.source.router;
+        let deadline = attempt.deadline.max(router.clock().now().mono + RESOLVE_TIME_MIN);
+        match router.send(attempt.share.shard, body, Repeat::Freely, deadline).await {
+            Ok(ShardResponse::Resolved(at)) => Ok(at),
+            Ok(_) | Err(_) => Err(TxnError::Unknown),
+        }
+    }
+
+    /// Returns a new commit timestamp of at least `floor` at which all reads are valid.
+    pub(super) async fn commit_timestamp(
+        &self,
+        floor: Timestamp,
+        catalog: bool,
+    ) -> Result<Timestamp, TxnError> {
+        self.delay_readers().await?;
+        let (oracle, deadline) = (&self.source.oracle, self.commit_deadline());
+        let grant = if catalog {
+            oracle.grant_held(self.id, floor, deadline).await?
+        } else {
+            oracle.grant(floor, deadline).await?
+        };
+        if catalog && !Box::pin(self.definitions_hold(&grant)).await? {
+            return Err(TxnError::Serialization("the catalog changed after locks were lost"));
+        }
+        if !self.holds_until(grant.first).await? {
+            return Err(TxnError::Serialization("a row that was read changed"));
+        }
+        Ok(grant.first)
+    }
+
+    /// Whether the isolation level and the locks allow a commit at `at`, which must have been granted before the call.
+    pub(super) async fn holds_until(&self, at: Timestamp) -> Result<bool, TxnError> {
+        self.check_brief_writes()?;
+        // B109: the advisory locks are confirmed only for the first timestamp.
+        let advisory_check = bug!(
+            self.source.config.faults,
+            109,
+            self.state.borrow_mut().advisory_check.take(),
+            self.state.borrow().advisory_check.clone()
+        );
+        if let Some(check) = advisory_check {
+            check().await?;
+        }
+        if !self.referenced_keys_hold(at).await? {
+            return Ok(false);
+        }
+        if self.options.isolation != Isolation::Serializable {
+            let has_tables = 0 < self.state.borrow().locked_tables.count();
+            if has_tables && !Box::pin(self.locked_tables_hold(at)).await? {
+                return Ok(false);
+            }
+            return self.locked_rows_hold(at).await;
+        }
+        // B21: spans that were read are not validated.
+        if bug!(self.source.config.faults, 21, true, false) {
+            Ok(true)
+        } else {
+            self.refresh(at).await
+        }
+    }
+
+    /// Whether no row has changed that the transaction has locked and not written. Asks only the shards that do not
+    /// get the locks with the writes.
+    async fn locked_rows_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
+        let is_elsewhere = |state: &State, key: &Key, locked: &Locked| {
+            locked.purpose == Purpose::Row
+                && !state.commit_shards.is_empty()
+                && !state.sends_locks_to(locked.shard)
+                && state.buffer.get(key).is_none()
+        };
+        self.locks_hold(to, is_elsewhere).await
+    }
+
+    /// Returns the error for a duplicate key, or for a conflict if a locked row has changed. The transaction has then lost
+    /// a lock, and the key may be that of a newer version of the same row.
+    pub(super) async fn confirm_duplicate(&self, duplicate: TxnError) -> TxnError {
+        let is_row = |_: &State, _: &Key, locked: &Locked| {
+            !matches!(locked.purpose, Purpose::Referenced(..)) && !locked.place.is_system()
+        };
+        match Box::pin(self.locks_hold_now(is_row)).await {
+            Ok(true) => duplicate,
+            Ok(false) => TxnError::Serialization("a row that was locked changed"),
+            Err(error) => error,
+        }
+    }
+
+    /// Checks that no other transaction has changed a row of the catalog that this one has locked. Otherwise this one
+    /// has lost its locks and cannot commit, and others may have written to the tables that it changes.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Serialization`] if a row has changed; [`TxnError::Unavailable`] if the system shard does not answer.
+    pub async fn confirm_catalog_locks(&self) -> Result<(), TxnError> {
+        match self.locks_hold_now(|_, _, locked| locked.place.is_system()).await? {
+            true => Ok(()),
+            false => Err(TxnError::Serialization("a locked object was changed")),
+        }
+    }
+
+    async fn locks_hold_now(
+        &self,
+        is_selected: impl Fn(&State, &Key, &Locked) -> bool,
+    ) -> Result<bool, TxnError> {
+        if self.state.borrow().locked.is_empty() {
+            return Ok(true);
+        }
+        let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        self.locks_hold(now.first, is_selected).await
+    }
+
+    /// Whether the selected locked keys have no new version up to `to`.
+    async fn locks_hold(
+        &self,
+        to: Timestamp,
+        is_selected: impl Fn(&State, &Key, &Locked) -> bool,
+    ) -> Result<bool, TxnError> {
+        let mut others: BTreeMap<ShardId, Vec<RefreshSpan>> = BTreeMap::new();
+        {
+            let state = self.state.borrow();
+            for (key, locked) in &state.locked {
+                if is_selected(&state, key, locked) && locked.seen != Some(OWN_VERSION) {
+                    let (span, from) = (Span::point(key.clone()), locked.valid_to);
+                    others.entry(locked.shard).or_default().push(RefreshSpan {
+                        place: locked.place,
+                        span,
+                        from,
+                    });
+                }
+            }
+        }
+        for (shard, spans) in others {
+            for spans in spans.chunks(LOCKS_IN_COMMIT_MAX) {
+                if !self.refresh_spans(shard, spans.to_vec(), to).await? {
+                    return Ok(false);
+                }
+                self.count_checked_keys(spans.len()).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Call this between the requests of a long check. Other tasks run, and readers of spilled rows stay delayed.
+    pub(super) async fn count_checked_keys(&self, count: usize) -> Result<(), TxnError> {
+        work::charge(work::WRITE * count as u64);
+        if count < LOCKS_IN_COMMIT_MAX {
+            return Ok(()); // the last request
+        }
+        let clock = self.source.router.clock();
+        if work::is_slice_spent() {
+            clock.pause().await;
+            clock.resume_foreground();
+        }
+        self.delay_readers().await
+    }
+}
+
+impl State {
+    /// Whether the commit sends its locks in a shard with its writes, so that the shard checks both at once.
+    pub(super) fn sends_locks_to(&self, shard: ShardId) -> bool {
+        self.locked.len() <= LOCKS_IN_COMMIT_MAX && self.commit_shards.contains(&shard)
+    }
+}
+
+pub(super) fn pushed_too_often() -> TxnError {
+    TxnError::Serialization("the commit was pushed to a later timestamp too often")
+}
+
+/// Returns the error for a shard's report that the key of a write exists.
+pub(super) fn duplicate(share: &Share, number: u32) -> TxnError {
+    let number = usize::try_from(number).unwrap_or(usize::MAX);
+    match (share.writes.get(number), share.tags.get(number)) {
+        (Some(write), Some(tag)) => TxnError::Duplicate { tag: *tag, key: write.key.clone() },
+        _ => TxnError::Unavailable(
+            "a shard reported a duplicate key for an unknown write".to_owned(),
+        ),
+    }
+}

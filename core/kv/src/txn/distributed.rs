@@ -1,0 +1,290 @@
+//! Coordinator of COMMIT for transactions with several parts: they have written in several shards, or too much for one
+//! log entry.
+//!
+//! The coordinator sends the parts to their shards, a few at the same time. A shard checks a part as it checks a whole
+//! commit, and replicates it as intents: the part is *prepared*. When all parts are prepared at the same timestamp, the
+//! transaction is committed, and the client gets its answer. The coordinator then reports the outcome to the shards,
+//! which end the intents.
+//!
+//! So a small commit in several shards takes one round trip and one log entry in each of them before the answer. There is
+//! no record of the transaction: any node can ask the shards and finds the same outcome (`replica::recover`).
+//!
+//! A shard that does not prepare a part never does so at this timestamp. The coordinator may then try again at a later
+//! one. While it waits for locks it has no intents.
+//!
+//! # Source
+//!
+//! CockroachDB's parallel commits (here the list of written shards is in every shard, not in a record) and Cornus (Guo
+//! et al., VLDB 2022), which also asks all participants instead of a coordinator's log.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::buffer::Share;
+use super::coordinator::{TRIES_MAX, UNLOCKED_WAIT, duplicate, pushed_too_often};
+use super::error::TxnError;
+use super::router::{BYTES_PER_MS, Repeat, SendError};
+use super::source::TxnSource;
+use super::transaction::{Transaction, unexpected};
+use super::types::LockWait;
+use crate::replica::error::ReplicaError;
+use crate::replica::request::{
+    CommitBody, CommitOutcome, Participant, RequestBody, ResolveBody, SettleBody, ShardResponse,
+    ShardWrite, Wait,
+};
+use shardforge_base::bug;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+
+/// Parts that are sent at the same time. Other commits are replicated between them.
+const PARTS_AT_ONCE: usize = 8;
+
+/// A commit in progress.
+struct Attempt {
+    shares: Vec<Share>,
+    participants: Vec<Participant>,
+    catalog: bool,
+    at: Timestamp,
+    /// For the parts that are being sent.
+    deadline: Mono,
+}
+
+/// The answer to one part.
+enum Answer {
+    /// The part is prepared.
+    Prepared,
+    /// The shard has not prepared the part, and never will at this timestamp.
+    Refused(Refusal),
+    /// The shard has returned an error. The network may have delivered another copy of the request.
+    Failed(Refusal),
+}
+
+/// Why a part is not prepared.
+enum Refusal {
+    /// Try again at this timestamp or a later one.
+    Pushed(Timestamp),
+    /// Another transaction has locked a key. Wait for it first.
+    Locked,
+    /// The transaction cannot commit.
+    Error(TxnError),
+}
+
+impl Transaction {
+    pub(super) async fn commit_in_parts(&self, shares: Vec<Share>) -> Result<Timestamp, TxnError> {
+        for share in &shares {
+            // The shards release the intents of a transaction that is not reported as running.
+            self.source.keep(self.id, share.shard);
+        }
+        let mut attempt = self.begin_attempt(shares);
+        let locked = self.state.borrow().locked_floor;
+        if attempt.catalog || attempt.at <= locked {
+            attempt.at = self.commit_timestamp(locked.next(), attempt.catalog).await?;
+        } else if !self.holds_until(attempt.at).await? {
+            return Err(TxnError::Serialization("a row that was read changed"));
+        }
+        for _ in 0..TRIES_MAX {
+            let refusals = self.prepare(&mut attempt).await?;
+            if refusals.is_empty() {
+                self.report(&attempt, true);
+                return Ok(attempt.at);
+            }
+            self.report(&attempt, false);
+            let mut floor = attempt.at.next();
+            for (piece, refusal) in refusals {
+                match refusal {
+                    Refusal::Error(error) => return Err(error),
+                    Refusal::Pushed(later) => floor = floor.max(later),
+                    Refusal::Locked => self.await_locks(&attempt, piece).await?,
+                }
+            }
+            attempt.at = self.commit_timestamp(floor, attempt.catalog).await?;
+        }
+        Err(pushed_too_often())
+    }
+
+    fn begin_attempt(&self, shares: Vec<Share>) -> Attempt {
+        let participants = shares.iter().map(|share| {
+            let first = &share.writes[0];
+            Participant { shard: share.shard, place: first.place, key: first.key.clone() }
+        });
+        let participants = participants.collect();
+        let deadline = self.commit_deadline();
+        let state = self.state.borrow();
+        let is_system = |share: &Share| share.shard == SYSTEM_SHARD;
+        let catalog = state.changes_catalog && shares.iter().any(is_system);
+        Attempt { shares, participants, catalog, at: state.at, deadline }
+    }
+
+    /// Prepares all parts. Returns the parts that are not prepared with the reasons, the worst ones first. If there are
+    /// none, the transaction is committed.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unknown`] if a shard does not answer, so that the transaction may be committed.
+    async fn prepare(&self, attempt: &mut Attempt) -> Result<Vec<(usize, Refusal)>, TxnError> {
+        let count = attempt.shares.len();
+        for first in (0..count).step_by(PARTS_AT_ONCE) {
+            let end = count.min(first + PARTS_AT_ONCE);
+            let writes = attempt.shares[first..end].iter().flat_map(|share| &share.writes);
+            let bytes = writes.map(write_bytes).sum::<usize>();
+            attempt.deadline =
+                self.commit_deadline() + Duration::from_millis((bytes / BYTES_PER_MS) as u64);
+            match self.prepare_some(attempt, first..end).await {
+                Ok(refusals) if refusals.is_empty() => {}
+                // Without the parts that are not sent yet, the transaction is certainly not committed.
+                Err(TxnError::Unknown) if end < count => {
+                    self.report(attempt, false);
+                    let what = "a shard does not answer the commit".to_owned();
+                    return Err(TxnError::Unavailable(what));
+                }
+                other => return other,
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn prepare_some(
+        &self,
+        attempt: &Attempt,
+        pieces: Range<usize>,
+    ) -> Result<Vec<(usize, Refusal)>, TxnError> {
+        let answers =
+            join_all(pieces.clone().map(|piece| self.prepare_piece(attempt, piece))).await;
+        // B19: the commit is reported when one part is prepared.
+        if bug!(
+            self.source.config.faults,
+            19,
+            answers.iter().any(|answer| matches!(answer, Answer::Prepared)),
+            false
+        ) {
+            return Ok(Vec::new());
+        }
+        let is_aborted = answers.iter().any(|answer| matches!(answer, Answer::Refused(_)));
+        let (mut refusals, mut unknown) = (Vec::new(), false);
+        for (piece, answer) in pieces.zip(answers) {
+            match answer {
+                Answer::Prepared => {}
+                Answer::Refused(refusal) => refusals.push((piece, refusal)),
+                Answer::Failed(refusal) if is_aborted => refusals.push((piece, refusal)),
+                Answer::Failed(refusal) => match self.is_prepared(attempt, piece).await {
+                    Some(true) => {}
+                    Some(false) => refusals.push((piece, refusal)),
+                    None => unknown = true,
+                },
+            }
+        }
+        // One part that is never prepared is enough to be certain.
+        if unknown && refusals.is_empty() {
+            return Err(TxnError::Unknown);
+        }
+        refusals.sort_by_key(|(_, refusal)| match refusal {
+            Refusal::Error(_) => 0,
+            Refusal::Locked => 1,
+            Refusal::Pushed(_) => 2,
+        });
+        Ok(refusals)
+    }
+
+    async fn prepare_piece(&self, attempt: &Attempt, piece: usize) -> Answer {
+        let share = &attempt.shares[piece];
+        let is_first = attempt.shares[..piece].iter().all(|other| other.shard != share.shard);
+        let locked = if is_first { self.only_locked(share.shard) } else { Vec::new() };
+        let body = RequestBody::Commit(CommitBody {
+            txn: self.as_ref(),
+            at: attempt.at,
+            tried: Vec::new(),
+            writes: share.writes.clone(),
+            locked,
+            catalog: attempt.catalog && is_first && share.shard == SYSTEM_SHARD,
+            wait: Wait::No,
+            client: None,
+            participants: attempt.participants.clone(),
+            piece: u32::try_from(piece).unwrap_or(u32::MAX),
+        });
+        let (router, shard) = (&self.source.router, share.shard);
+        let refusal = match router.send(shard, body, Repeat::AfterRefusal, attempt.deadline).await {
+            Ok(ShardResponse::Commit(outcome)) => {
+                return match outcome {
+                    CommitOutcome::Done(_) => Answer::Prepared,
+                    CommitOutcome::Pushed(floor) => Answer::Refused(Refusal::Pushed(floor)),
+                    CommitOutcome::Changed(_) => Answer::Refused(Refusal::Error(
+                        TxnError::Serialization("a row changed before the commit"),
+                    )),
+                    CommitOutcome::Duplicate(number) => {
+                        Answer::Refused(Refusal::Error(duplicate(share, number)))
+                    }
+                };
+            }
+            Ok(other) => Refusal::Error(unexpected(&other)),
+            Err(SendError::Lost) => Refusal::Pushed(attempt.at.next().next()),
+            Err(SendError::Refused(ReplicaError::LockTimeout)) => Refusal::Locked,
+            Err(SendError::Refused(error)) => Refusal::Error(TxnError::from_refusal(error)),
+            Err(SendError::Unavailable) => {
+                Refusal::Error(TxnError::Unavailable(format!("{shard} has no leader")))
+            }
+        };
+        Answer::Failed(refusal)
+    }
+
+    /// Whether a part is prepared. If not, it never will be at this timestamp. Returns `None` if its shard does not
+    /// answer.
+    async fn is_prepared(&self, attempt: &Attempt, piece: usize) -> Option<bool> {
+        // B31: an error of a shard is reported to the client without this question.
+        if bug!(self.source.config.faults, 31, true, false) {
+            return Some(false);
+        }
+        let share = &attempt.shares[piece];
+        let first = &share.writes[0];
+        let body = RequestBody::Resolve(ResolveBody {
+            txn: self.id,
+            place: first.place,
+            key: first.key.clone(),
+            tried: vec![attempt.at],
+            prepared: false,
+        });
+        let router = &self.source.router;
+        let deadline = attempt.deadline.max(self.source.deadline());
+        match router.send(share.shard, body, Repeat::Freely, deadline).await {
+            Ok(ShardResponse::Resolved(at)) => Some(at.is_some()),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// Waits for the locks of other transactions on the keys of a part, and takes them.
+    async fn await_locks(&self, attempt: &Attempt, piece: usize) -> Result<(), TxnError> {
+        let left = attempt.deadline.since(self.source.router.clock().now().mono);
+        let left = if self.is_unlocked() { left.min(UNLOCKED_WAIT) } else { left };
+        self.lock_share(&attempt.shares[piece], LockWait::Timeout(left)).await
+    }
+
+    /// Reports the outcome of an attempt to its shards, in a task of its own. If a report is lost, the shard finds out the
+    /// outcome itself.
+    fn report(&self, attempt: &Attempt, committed: bool) {
+        let shards: BTreeSet<ShardId> = attempt.shares.iter().map(|share| share.shard).collect();
+        for shard in shards {
+            let report = report_to(Rc::clone(&self.source), shard, self.id, attempt.at, committed);
+            self.source.router.clock().spawn_detached(report);
+        }
+    }
+}
+
+fn write_bytes(write: &ShardWrite) -> usize {
+    write.key.0.len() + write.row.as_ref().map_or(0, bytes::Bytes::len)
+}
+
+async fn report_to(
+    source: Rc<TxnSource>,
+    shard: ShardId,
+    txn: TxnId,
+    at: Timestamp,
+    committed: bool,
+) {
+    let deadline = source.deadline();
+    let body = RequestBody::Settle(SettleBody { txn, at, committed });
+    let _ = source.router.send(shard, body, Repeat::Freely, deadline).await;
+}

@@ -1,0 +1,150 @@
+//! Stored rows as they are, for backups.
+//!
+//! # Format
+//!
+//! A block is a version byte and a sequence of keys and values, each after its length (varint). A key is the shard of `init`
+//! (4 bytes, big-endian) and the key of a row or an index entry. So splits and merges change no key. A value is a version (`mvcc::version`). In an
+//! incremental backup an empty value marks a deleted row. Keys ascend within a block and from block to block.
+
+use bytes::Bytes;
+
+use super::error::TxnError;
+use super::scan::longer;
+use super::successors::rerouted;
+use super::transaction::{Transaction, unexpected};
+use super::types::LockWait;
+use crate::mvcc::version;
+use crate::replica::request::StoredVersion;
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
+use crate::storage::garbage::belongs_to;
+use shardforge_base::codec::{CodecError, Reader, put_blob, put_varint, split_version};
+use shardforge_base::id::SYSTEM_SHARD;
+use shardforge_base::id::ShardId;
+use shardforge_base::key::{HashRange, Key, Span};
+use shardforge_base::routing::IndexRef;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_base::{format, limit};
+
+/// A block ends with the row that reaches this size.
+pub const BLOCK_BYTES: usize = 1 << 20;
+
+/// Builds a block.
+#[derive(Debug)]
+pub struct BlockWriter(pub Vec<u8>);
+
+impl Default for BlockWriter {
+    fn default() -> Self {
+        Self(vec![format::BACKUP_BLOCK.version])
+    }
+}
+
+impl BlockWriter {
+    /// Appends a row whose key consists of two parts.
+    pub fn push(&mut self, [head, rest]: [&[u8]; 2], value: &[u8]) {
+        put_varint(&mut self.0, (head.len() + rest.len()) as u64);
+        self.0.extend_from_slice(head);
+        self.0.extend_from_slice(rest);
+        put_blob(&mut self.0, value);
+    }
+
+    /// Whether the block has no rows.
+    pub fn is_empty(&self) -> bool {
+        self.0.len() <= 1
+    }
+
+    /// Whether the block should end.
+    pub fn is_full(&self) -> bool {
+        BLOCK_BYTES <= self.0.len()
+    }
+}
+
+/// The keys and values of a block. Fails if the block is malformed or of an unknown version.
+pub fn block_rows(block: &Bytes) -> Result<Vec<(Bytes, Bytes)>, CodecError> {
+    let (mut reader, mut rows) =
+        (Reader::new(split_version(format::BACKUP_BLOCK, block)?.1), Vec::new());
+    while !reader.is_empty() {
+        let (key, value) =
+            (reader.blob(limit::KEY_BYTES_MAX + 4)?, reader.blob(limit::ENTRY_BYTES_MAX)?);
+        if key.len() < 12 {
+            return Err(CodecError::Malformed("key has no shard, table and index"));
+        }
+        rows.push((block.slice_ref(key), block.slice_ref(value)));
+    }
+    Ok(rows)
+}
+
+impl Transaction {
+    /// The block that follows the key `after`, with rows of the given tables and indexes in ascending order.
+    pub async fn export(&self, places: &[IndexRef], after: &[u8]) -> Result<BlockWriter, TxnError> {
+        let mut block = BlockWriter::default();
+        let (first, after) = after.split_first_chunk::<4>().unwrap_or((&[0; 4], &[]));
+        let shards = self.source.router.cache().map().first_shards();
+        for shard in shards.filter(|shard| u32::from_be_bytes(*first) <= shard.0) {
+            let head = shard.0.to_be_bytes();
+            for &place in places.iter().filter(|place| place.is_system() == (shard == SYSTEM_SHARD))
+            {
+                let mut span = Span::prefix(
+                    [place.table.0, place.index.0].map(u32::to_be_bytes).concat().into(),
+                );
+                if head == *first {
+                    span.start = span.start.max(Key::from(after.to_vec()).successor());
+                }
+                let mut left = Some(span);
+                while let Some(span) = left.filter(|span| !span.is_empty()) {
+                    let (rows, resume) =
+                        rerouted(async || self.stored_rows(shard, place, &span).await).await?;
+                    for (key, found) in
+                        rows.iter().filter(|(_, found)| !version::is_tombstone(&found.value))
+                    {
+                        block.push([&head, &key.0], &found.value);
+                        if block.is_full() {
+                            return Ok(block);
+                        }
+                    }
+                    left = resume;
+                    self.source.router.clock().pause().await;
+                }
+            }
+        }
+        Ok(block)
+    }
+
+    /// Returns the first rows of a span with the hashes of a shard, in key order, and the rest of the span.
+    async fn stored_rows(
+        &self,
+        shard: ShardId,
+        place: IndexRef,
+        span: &Span,
+    ) -> Result<(Vec<(Key, StoredVersion)>, Option<Span>), TxnError> {
+        let (at, txn, shards) = (self.timestamp().await?, self.as_ref(), self.successors([&shard]));
+        let hashes = self.source.router.cache().map().hashes(shard).unwrap_or(HashRange::ALL);
+        let (lock, rows_max) = (LockMode::None, (1_024 / shards.len() as u32).max(16));
+        let body = |wait| {
+            RequestBody::Scan(ScanBody {
+                last_batch: Timestamp::MAX,
+                txn,
+                place,
+                span: span.clone(),
+                at,
+                reverse: false,
+                rows_max,
+                lock,
+                wait,
+            })
+        };
+        let (mut all, mut rest) = (Vec::new(), None);
+        for shard in shards {
+            let response = self.ask_waiting(shard, lock, LockWait::Forever, body).await?;
+            let ShardResponse::Rows { rows, resume, .. } = response else {
+                return Err(unexpected(&response));
+            };
+            rest = longer(rest, resume, false);
+            all.extend(
+                rows.into_iter().filter(|(key, found)| belongs_to(hashes, &key.0, &found.value)),
+            );
+            all.retain(|(key, _)| rest.as_ref().is_none_or(|rest| *key < rest.start));
+        }
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok((all, rest))
+    }
+}

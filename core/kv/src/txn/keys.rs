@@ -1,0 +1,158 @@
+//! Reads and locks of single keys in several shards.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+
+use super::error::TxnError;
+use super::statement::{Others, Versions};
+use super::successors::rerouted;
+use super::transaction::Transaction;
+use super::types::{CommandNumber, Found, LockWait};
+use crate::replica::request::LockMode;
+use shardforge_base::bug;
+use shardforge_base::id::ShardId;
+use shardforge_base::key::Key;
+use shardforge_base::routing::IndexRef;
+
+/// A key and the hash of its sharding columns.
+pub type RoutedKey = (Key, u16);
+
+impl Transaction {
+    /// Reads keys of a table or index, in the requested order. Without a lock, returns the rows at the transaction's
+    /// timestamp. With a lock, returns the newest ones, and the timestamp does not change (see [`Self::lock`]). Each key
+    /// is requested only from its shard.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard cannot serve the read, or if a lock is not available.
+    pub async fn get_routed(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        lock: LockMode,
+        wait: LockWait,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        self.get_routed_as_of(place, keys, (lock, wait), CommandNumber::NEWEST).await
+    }
+
+    /// As [`Self::get_routed`], without the writes since a command began.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get_routed`].
+    pub async fn get_routed_as_of(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        if how.0 == LockMode::None {
+            return self.read_routed(place, keys, how, command).await;
+        }
+        rerouted(async || {
+            let mut found = vec![None; keys.len()];
+            for (shard, others) in self.others_by_shard(place, keys, command, &mut found) {
+                let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
+                others.place_into(&mut found, versions)?;
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// As [`Self::get_as_of`], but each key is requested only from its shard. A read without locks asks all these
+    /// shards at once. Locks are taken in the order of the shards.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::get`].
+    pub async fn read_routed(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        self.timestamp().await?;
+        rerouted(async || self.read_in_shards(place, keys, how, command).await).await
+    }
+
+    async fn read_in_shards(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<Vec<Option<Found>>, TxnError> {
+        let mut found = vec![None; keys.len()];
+        let shards = self.others_by_shard(place, keys, command, &mut found);
+        if how.0 == LockMode::None && 1 < shards.len() {
+            let read = |(shard, others)| self.read_others(shard, place, others, how, command);
+            for (others, versions) in try_join_all(shards.into_iter().map(read)).await? {
+                others.place_into(&mut found, versions)?;
+            }
+        } else {
+            for (shard, others) in shards {
+                let (others, versions) =
+                    self.read_others(shard, place, others, how, command).await?;
+                others.place_into(&mut found, versions)?;
+            }
+        }
+        if self.state.borrow().hides(place, command) {
+            found.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
+        }
+        Ok(found)
+    }
+
+    async fn read_others(
+        &self,
+        shard: ShardId,
+        place: IndexRef,
+        others: Others,
+        how: (LockMode, LockWait),
+        command: CommandNumber,
+    ) -> Result<(Others, Versions), TxnError> {
+        let versions = self.read_keys(shard, place, &others.keys, how, command).await?;
+        Ok((others, versions))
+    }
+
+    /// Whether the rows of tables are in several shards.
+    pub fn has_several_shards(&self) -> bool {
+        2 < self.source.router.cache().map().shards().len()
+    }
+
+    /// Whether another transaction has given the row of a key a new key. The key must have been locked just now, and its
+    /// row must have changed since it was read.
+    pub fn has_moved(&self, key: &Key) -> bool {
+        let is_moved = self.state.borrow().locked.get(key).is_some_and(|lock| lock.is_moved);
+        // B86: a row with a new key is taken for a deleted one.
+        is_moved && bug!(self.source.config.faults, 86, false, true)
+    }
+
+    /// Writes the rows that the transaction has written itself to `found`. Returns the other keys by shard.
+    fn others_by_shard(
+        &self,
+        place: IndexRef,
+        keys: &[RoutedKey],
+        command: CommandNumber,
+        found: &mut [Option<Found>],
+    ) -> BTreeMap<ShardId, Others> {
+        let mut others: BTreeMap<ShardId, Others> = BTreeMap::new();
+        let state = self.state.borrow();
+        for (at, (key, hash)) in keys.iter().enumerate() {
+            match state.buffer.as_of(key, command) {
+                Some(own) => {
+                    let row = |row| Found { key: key.clone(), row, version: None };
+                    found[at] = own.row.clone().map(row);
+                }
+                None => {
+                    let shard = self.source.router.cache().map().route_row(place, *hash);
+                    others.entry(shard).or_default().push(key.clone(), at);
+                }
+            }
+        }
+        others
+    }
+}

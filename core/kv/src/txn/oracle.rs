@@ -1,0 +1,219 @@
+//! Client of the timestamp oracle. It sends one request at a time for all transactions of the node.
+//!
+//! Transactions that ask while a request is in progress wait for the next one. So a timestamp is always granted after
+//! it was asked for, and the order of timestamps agrees with real time.
+
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+
+use super::error::TxnError;
+use super::router::{Repeat, Router, SendError};
+use crate::replica::ports::OtherShards;
+use crate::replica::request::{Grant, RequestBody, ShardResponse, TimestampBody};
+use crate::replica::wait::{Resolver, promise};
+use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+
+/// Maximum number of timestamps in one request.
+const BATCH_MAX: usize = 4_096;
+/// Time limit for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(5_000);
+/// Time limit for the first timestamp of a new leader.
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long the catalog version of a grant counts as the newest one, from the time of its request.
+const CATALOG_LEASE: Duration = Duration::from_millis(20);
+
+type Granted = Result<Grant, TxnError>;
+/// Waiting callers, each with its lowest acceptable timestamp.
+type Waiting = Vec<(Timestamp, Resolver<Granted>)>;
+
+#[derive(Default)]
+struct State {
+    is_requesting: bool,
+    waiting: Waiting,
+}
+
+/// The oracle's client on one node.
+pub struct OracleClient {
+    me: Weak<Self>,
+    router: Rc<Router>,
+    state: RefCell<State>,
+    /// The highest catalog version of all grants, and when the last one was requested.
+    catalog: Cell<(u64, Mono)>,
+}
+
+impl OracleClient {
+    /// Creates a client that sends its requests through `router`.
+    pub fn new(router: Rc<Router>) -> Rc<Self> {
+        let (state, catalog) = Default::default();
+        Rc::new_cyclic(|me| Self { me: me.clone(), router, state, catalog })
+    }
+
+    /// Returns a new timestamp of at least `at_least`.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unavailable`] if there is none at the deadline.
+    pub async fn grant(&self, at_least: Timestamp, deadline: Mono) -> Granted {
+        if let Some(granted) = self.try_grant(at_least) {
+            return Ok(granted);
+        }
+        let (resolver, answer) = promise();
+        let begin = {
+            let mut state = self.state.borrow_mut();
+            let begin = !std::mem::replace(&mut state.is_requesting, true);
+            if !begin {
+                state.waiting.push((at_least, resolver));
+                None
+            } else {
+                Some(resolver)
+            }
+        };
+        if let (Some(resolver), Some(me)) = (begin, self.me.upgrade()) {
+            let request = Box::pin(me.clone().request_many(1, at_least));
+            let first = (vec![(at_least, resolver)], request);
+            self.router.clock().spawn_detached(me.serve_waiting(first));
+        }
+        match self.router.clock().timeout_at(deadline, answer).await.ok() {
+            Some(Some(granted)) => granted,
+            Some(None) | None => Err(unavailable()),
+        }
+    }
+
+    /// As [`Self::grant`], without waiting. Returns `None` if the oracle is on another node or a request is in
+    /// progress.
+    pub fn try_grant(&self, at_least: Timestamp) -> Option<Grant> {
+        if self.state.borrow().is_requesting {
+            return None;
+        }
+        let body = RequestBody::Timestamp(TimestampBody { count: 1, at_least, hold: None });
+        match self.router.try_send(SYSTEM_SHARD, body) {
+            Some(Ok(ShardResponse::Granted(grant))) => {
+                Some(self.noted(grant, self.router.clock().now().mono))
+            }
+            Some(_) | None => None,
+        }
+    }
+
+    /// Returns a timestamp for a transaction that changes the catalog. The oracle then delays other requests for a
+    /// short time, so that the transaction can commit at the newest timestamp.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Unavailable`] if there is none at the deadline.
+    pub async fn grant_held(&self, txn: TxnId, at_least: Timestamp, deadline: Mono) -> Granted {
+        self.request(TimestampBody { count: 1, at_least, hold: Some(txn) }, deadline).await
+    }
+
+    async fn request(&self, body: TimestampBody, deadline: Mono) -> Granted {
+        let (body, asked) = (RequestBody::Timestamp(body), self.router.clock().now().mono);
+        match self.router.send(SYSTEM_SHARD, body, Repeat::Freely, deadline).await {
+            Ok(ShardResponse::Granted(grant)) => Ok(self.noted(grant, asked)),
+            Ok(_) => Err(TxnError::Unavailable(
+                "unexpected response from the timestamp oracle".to_owned(),
+            )),
+            Err(SendError::Refused(error)) => Err(TxnError::from_refusal(error)),
+            Err(SendError::Unavailable | SendError::Lost) => Err(unavailable()),
+        }
+    }
+
+    async fn request_many(self: Rc<Self>, count: u32, at_least: Timestamp) -> Granted {
+        let deadline = self.router.clock().now().mono + REQUEST_TIMEOUT;
+        self.request(TimestampBody { count, at_least, hold: None }, deadline).await
+    }
+
+    /// Waits for the response to a first request, then sends further requests until no caller waits.
+    async fn serve_waiting(
+        self: Rc<Self>,
+        first: (Waiting, Pin<Box<impl Future<Output = Granted>>>),
+    ) {
+        let (mut batch, request) = first;
+        let mut granted = request.await;
+        loop {
+            for (number, (_, resolver)) in (0u64..).zip(batch) {
+                resolver.resolve(
+                    granted
+                        .clone()
+                        .map(|grant| Grant { first: Timestamp(grant.first.0 + number), ..grant }),
+                );
+            }
+            batch = {
+                let mut state = self.state.borrow_mut();
+                state.waiting.retain(|(_, resolver)| !resolver.is_abandoned());
+                let len = state.waiting.len().min(BATCH_MAX);
+                if len == 0 {
+                    state.is_requesting = false;
+                    return;
+                }
+                state.waiting.drain(..len).collect()
+            };
+            let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
+            let at_least = batch.iter().map(|(floor, _)| *floor).max().unwrap_or_default();
+            granted = self.clone().request_many(count, at_least).await;
+        }
+    }
+}
+
+impl OracleClient {
+    /// Returns the newest catalog version, or `None` if the last grant is too old to show it.
+    pub fn leased_catalog_version(&self) -> Option<u64> {
+        let (version, asked) = self.catalog.get();
+        (self.router.clock().now().mono.since(asked) < CATALOG_LEASE).then_some(version)
+    }
+
+    /// Returns a catalog version that contains every change for which [`Self::await_catalog_leases`] has returned.
+    pub async fn catalog_version(&self, deadline: Mono) -> Result<u64, TxnError> {
+        match self.leased_catalog_version() {
+            Some(version) => Ok(version),
+            None => Ok(self.grant(Timestamp::ZERO, deadline).await?.catalog_version),
+        }
+    }
+
+    /// Waits until no node takes a catalog version from before this call for the newest one.
+    pub async fn await_catalog_leases(&self) {
+        if !self.router.is_alone() || self.try_grant(Timestamp::ZERO).is_none() {
+            self.router.clock().sleep(CATALOG_LEASE).await;
+        }
+    }
+
+    /// Keeps the catalog version of a grant that was requested at `asked`.
+    pub(super) fn noted(&self, grant: Grant, asked: Mono) -> Grant {
+        let (version, last) = self.catalog.get();
+        self.catalog.set((version.max(grant.catalog_version), last.max(asked)));
+        grant
+    }
+}
+
+fn unavailable() -> TxnError {
+    TxnError::Unavailable("no timestamp from the system shard".to_owned())
+}
+
+impl OtherShards for OracleClient {
+    fn timestamp(&self) -> LocalBoxFuture<'static, Result<Timestamp, ()>> {
+        let me = self.me.upgrade();
+        Box::pin(async move {
+            let me = me.ok_or(())?;
+            let deadline = me.router.clock().now().mono + NEW_LEADER_TIMEOUT;
+            let granted = me.grant(Timestamp::ZERO, deadline).await;
+            granted.map(|grant| grant.first).map_err(|_| ())
+        })
+    }
+
+    fn ask(
+        &self,
+        shard: ShardId,
+        body: RequestBody,
+    ) -> LocalBoxFuture<'static, Result<ShardResponse, ()>> {
+        let router = Rc::clone(&self.router);
+        Box::pin(async move {
+            let deadline = router.clock().now().mono + REQUEST_TIMEOUT;
+            router.send(shard, body, Repeat::Freely, deadline).await.map_err(|_| ())
+        })
+    }
+}

@@ -1,0 +1,220 @@
+//! Scans of a transaction: merges the rows of several shards with the transaction's own writes.
+
+use super::buffer::overlay;
+use super::command::ReadPoint;
+use super::error::TxnError;
+use super::statement::{MOVES_MAX, live_row};
+use super::successors::rerouted;
+use super::transaction::{Locked, Transaction, unexpected};
+use super::types::{CommandNumber, Found, ScanBatch, ScanRequest};
+use shardforge_base::id::ShardId;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
+use shardforge_base::timestamp::Timestamp;
+
+use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse};
+
+/// The answer of one shard to a scan.
+pub(super) struct ShardRows {
+    pub(super) rows: Vec<Found>,
+    /// The unread rest of the span.
+    pub(super) resume: Option<Span>,
+    /// The timestamp at which the rows were read.
+    at: Timestamp,
+}
+
+/// Returns the longer of two unread rests of one span.
+pub(super) fn longer(a: Option<Span>, b: Option<Span>, reverse: bool) -> Option<Span> {
+    match (a, b) {
+        (Some(a), Some(b)) if reverse => Some(if a.end < b.end { b } else { a }),
+        (Some(a), Some(b)) => Some(if a.start < b.start { a } else { b }),
+        (a, b) => a.or(b),
+    }
+}
+
+/// Returns the part of a span that a scan reads after a key.
+pub(super) fn after(span: &Span, last: &Key, reverse: bool) -> Span {
+    if reverse {
+        Span { start: span.start.clone(), end: last.clone() }
+    } else {
+        Span { start: last.successor(), end: span.end.clone() }
+    }
+}
+
+impl Transaction {
+    /// Reads the first part of a span.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard cannot serve the scan, or a locked row conflicts with earlier reads.
+    pub async fn scan(&self, request: ScanRequest) -> Result<ScanBatch, TxnError> {
+        self.scan_as_of(request, CommandNumber::NEWEST).await
+    }
+
+    /// As [`Self::scan`], without the writes since a command began.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::scan`].
+    pub async fn scan_as_of(
+        &self,
+        request: ScanRequest,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
+        // Boxed, so that the futures of operators stay small.
+        Box::pin(rerouted(async || self.scan_shards(&request, command).await)).await
+    }
+
+    async fn scan_shards(
+        &self,
+        request: &ScanRequest,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
+        self.timestamp().await?;
+        if request.span.is_empty() {
+            return Ok(ScanBatch::default());
+        }
+        let rows_max = request.rows_max.clamp(1, limit::SCAN_ROWS_MAX);
+        let shards = self.source.router.cache().map().route(request.place, request.route);
+        let ScanBatch { rows, mut resume } = if 1 < shards.len() && request.lock == LockMode::None {
+            Box::pin(self.scan_merged(request, &shards, rows_max, command)).await?
+        } else {
+            self.scan_in_turn(request, &shards, rows_max, command).await?
+        };
+        let covered = request.span.scanned(resume.as_ref(), request.reverse);
+        let own = self.state.borrow().buffer.within(&covered, command);
+        let mut rows = overlay(rows, own, request.reverse);
+        if rows_max < rows.len() {
+            rows.truncate(rows_max);
+            resume = rows.last().map(|last| after(&request.span, &last.key, request.reverse));
+        }
+        Ok(ScanBatch { rows, resume: resume.filter(|rest| !rest.is_empty()) })
+    }
+
+    /// Reads the first stored rows of a span from one shard after the other. So transactions take their locks in the
+    /// same order.
+    async fn scan_in_turn(
+        &self,
+        request: &ScanRequest,
+        shards: &[ShardId],
+        rows_max: usize,
+        command: CommandNumber,
+    ) -> Result<ScanBatch, TxnError> {
+        let (mut pieces, mut resume) = (Vec::with_capacity(shards.len()), None);
+        for shard in shards {
+            let span = request.span.clone();
+            let batch = self.scan_shard(*shard, request, span, rows_max, command).await?;
+            self.note_scan(*shard, request, batch.resume.as_ref(), batch.at);
+            resume = longer(resume, batch.resume, request.reverse);
+            pieces.push(batch.rows);
+        }
+        let mut rows = merge(pieces, request.reverse);
+        if 1 < shards.len() {
+            // Drop rows beyond the end of the shortest piece. The next batch reads them again.
+            let covered = request.span.scanned(resume.as_ref(), request.reverse);
+            rows.retain(|row| covered.contains(row.key.as_ref()));
+        }
+        Ok(ScanBatch { rows, resume })
+    }
+
+    /// Adds the part of a scan's span before `rest` to the read set.
+    pub(super) fn note_scan(
+        &self,
+        shard: ShardId,
+        request: &ScanRequest,
+        rest: Option<&Span>,
+        at: Timestamp,
+    ) {
+        // Scans of the catalog are not recorded. Other transactions may change the catalog meanwhile; a schema change
+        // locks the objects that it depends on.
+        if !self.options.read_only && !request.place.is_system() {
+            let covered = request.span.scanned(rest, request.reverse);
+            self.state.borrow_mut().reads.note(shard, request.place, covered, at);
+        }
+    }
+
+    /// Reads the first rows of `span` in a shard. The caller adds them to the read set.
+    pub(super) async fn scan_shard(
+        &self,
+        shard: ShardId,
+        request: &ScanRequest,
+        span: Span,
+        rows_max: usize,
+        command: CommandNumber,
+    ) -> Result<ShardRows, TxnError> {
+        let ScanRequest { place, reverse, lock, wait, .. } = *request;
+        for _ in 0..MOVES_MAX {
+            let ReadPoint { at, last_batch } = self.read_point(command).await?;
+            let txn = self.as_ref();
+            let rows_max = u32::try_from(rows_max).unwrap_or(u32::MAX);
+            let body = |wait| {
+                let span = span.clone();
+                RequestBody::Scan(ScanBody {
+                    txn,
+                    place,
+                    span,
+                    at,
+                    last_batch,
+                    reverse,
+                    rows_max,
+                    lock,
+                    wait,
+                })
+            };
+            let (stored, tokens, resume) = match self.ask_waiting(shard, lock, wait, body).await? {
+                ShardResponse::Rows { rows, tokens, resume } => (rows, tokens, resume),
+                ShardResponse::Newer(newer) => {
+                    self.advance_past(place, newer, command).await?;
+                    continue;
+                }
+                other => return Err(unexpected(&other)),
+            };
+            let mut state = self.state.borrow_mut();
+            let mut rows = Vec::with_capacity(stored.len());
+            for (number, (key, version)) in stored.into_iter().enumerate() {
+                let seen = Some(version.at);
+                if let Some(token) = tokens.get(number).copied() {
+                    state.note_lock(key.clone(), Locked::new(shard, place, (lock, token), seen))?;
+                }
+                if let Some(row) = live_row(version)? {
+                    rows.push(Found { key, row, version: seen });
+                }
+            }
+            if state.hides(place, command) {
+                rows.retain(Found::is_own);
+            }
+            return Ok(ShardRows { rows, resume, at });
+        }
+        Err(TxnError::Serialization("rows kept changing during a locking scan"))
+    }
+}
+
+/// Merges the rows of several shards, each in scan order. No key is in two shards.
+fn merge(mut pieces: Vec<Vec<Found>>, reverse: bool) -> Vec<Found> {
+    if pieces.len() == 1 {
+        return pieces.pop().unwrap_or_default();
+    }
+    let mut all: Vec<Found> = pieces.into_iter().flatten().collect();
+    all.sort_by(|a, b| if reverse { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn span(from: u8, to: u8) -> Span {
+        Span { start: Key(vec![from].into()), end: Key(vec![to].into()) }
+    }
+
+    #[test]
+    fn the_shortest_batch_determines_the_rest() {
+        let rest = longer(Some(span(5, 9)), Some(span(3, 9)), false);
+        assert_eq!(rest, Some(span(3, 9)));
+        assert_eq!(span(0, 9).scanned(rest.as_ref(), false), span(0, 3));
+        let rest = longer(Some(span(0, 5)), longer(None, Some(span(0, 7)), true), true);
+        assert_eq!(rest, Some(span(0, 7)));
+        assert_eq!(span(0, 9).scanned(rest.as_ref(), true), span(7, 9));
+        assert_eq!(span(0, 9).scanned(None, true), span(0, 9));
+    }
+}

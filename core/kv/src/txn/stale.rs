@@ -1,0 +1,221 @@
+//! Stale reads: read-only transactions at a closed timestamp, which need neither a leader nor a majority.
+//!
+//! Each node gets a timestamp once a second, and every node reports at which timestamps its replicas can read
+//! (`replica::closed`). A stale transaction takes the newest of the own timestamps at which each shard can be read. The node's own
+//! clock gives its age, so the bound of the staleness does not depend on other clocks.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::error::TxnError;
+use super::source::TxnSource;
+use super::transaction::Transaction;
+use super::types::{Isolation, TxnOptions};
+use crate::replica::error::ReplicaError;
+use crate::replica::request::{Grant, RequestBody, ShardResponse, StaleRead};
+use shardforge_base::id::{NodeId, ShardId};
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+
+/// The time between two closed timestamps.
+pub const CLOSE_EVERY: Duration = Duration::from_secs(1);
+/// A timestamp is closed at this age. An older transaction must move to a new timestamp for its commit.
+const CLOSE_AFTER: Duration = Duration::from_secs(3);
+/// The report of another node counts for this time.
+const REPORT_TTL: Duration = Duration::from_millis(2_500);
+/// A replica of this node is preferred unless it lags behind another one by more milliseconds.
+const OWN_LAG_MAX_MS: u64 = 2_500;
+/// For this time after a stale transaction, the versions for the next one are kept, also by VACUUM.
+const KEEP_FOR: Duration = Duration::from_mins(10);
+/// While no closed timestamp is new enough, the leaders serve a timestamp of this node up to this age.
+const UNCLOSED_AGE_MAX: Duration = Duration::from_secs(8);
+const GRANTS_MAX: usize = 32;
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// The timestamps at which the replicas of a node serve stale reads.
+pub type ReadableShards = BTreeMap<ShardId, RangeInclusive<Timestamp>>;
+
+/// What a node needs to begin stale transactions.
+#[derive(Debug, Default)]
+pub(super) struct StaleReads {
+    /// The last timestamps of this node, each with the time of its request. The newest one is the first.
+    grants: RefCell<VecDeque<(Grant, Mono)>>,
+    reports: RefCell<BTreeMap<NodeId, (Mono, ReadableShards)>>,
+    /// The timestamp of the next stale transaction.
+    snapshot: Cell<Option<(Grant, Mono)>>,
+    /// Timestamps that were requested before this time are older than a state that a stale transaction has read.
+    floor: Cell<Mono>,
+    kept_until: Cell<Mono>,
+    lacks_majority: Cell<bool>,
+}
+
+impl TxnSource {
+    /// Whether no majority of the system shard's voters is reachable. Then only stale transactions can begin.
+    pub fn lacks_majority(&self) -> bool {
+        self.stale.lacks_majority.get()
+    }
+
+    /// Sets the result of [`Self::lacks_majority`].
+    pub fn set_lacks_majority(&self, lacks_majority: bool) {
+        self.stale.lacks_majority.set(lacks_majority);
+    }
+
+    /// Returns as soon as no majority is reachable.
+    pub async fn loss_of_majority(&self) {
+        while !self.lacks_majority() {
+            self.router.clock().sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Returns as soon as a majority is reachable, or after the time that a request waits for a leader.
+    pub async fn return_of_majority(&self) {
+        let (clock, deadline) = (self.router.clock(), self.deadline());
+        while self.lacks_majority() && clock.now().mono < deadline {
+            clock.sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Gets a timestamp for later. Returns an earlier one that is due to be closed.
+    pub async fn next_closed(&self) -> Option<Timestamp> {
+        let asked = self.router.clock().now().mono;
+        let grant = self.oracle.grant(Timestamp::ZERO, asked + CLOSE_EVERY).await.ok()?;
+        let mut grants = self.stale.grants.borrow_mut();
+        grants.truncate(GRANTS_MAX - 1);
+        grants.push_front((grant, asked));
+        grants
+            .iter()
+            .find(|(_, then)| CLOSE_AFTER <= asked.since(*then))
+            .map(|(grant, _)| grant.first)
+    }
+
+    /// Records what the replicas of a node can read.
+    pub fn note_readable(&self, node: NodeId, readable: ReadableShards) {
+        let (now, mut reports) = (self.router.clock().now().mono, self.stale.reports.borrow_mut());
+        reports.insert(node, (now, readable));
+        reports.retain(|other, (at, _)| *other == self.node || now.since(*at) < REPORT_TTL);
+    }
+
+    /// Chooses the timestamp of the next stale transactions.
+    pub fn choose_snapshot(&self) {
+        let (reports, map) = (self.stale.reports.borrow(), self.router.cache().map());
+        let common =
+            map.shards().iter().try_fold(Timestamp::ZERO..=Timestamp::MAX, |all, shard| {
+                let ranges = reports
+                    .iter()
+                    .filter_map(|(node, (_, readable))| Some((*node, readable.get(&shard.id)?)));
+                let lead = |node: NodeId| if node == self.node { OWN_LAG_MAX_MS } else { 0 };
+                let (_, best) =
+                    ranges.max_by_key(|(node, range)| range.end().unix_ms() + lead(*node))?;
+                Some(*all.start().max(best.start())..=*all.end().min(best.end()))
+            });
+        let grants = self.stale.grants.borrow();
+        let mut candidates = grants.iter().copied().chain(self.stale.snapshot.get());
+        self.stale.snapshot.set(
+            common.and_then(|common| candidates.find(|(grant, _)| common.contains(&grant.first))),
+        );
+    }
+
+    /// Returns a closed timestamp that is at most so old, if there is one.
+    pub fn stale_snapshot(&self, age_max: Duration) -> Option<Grant> {
+        let (grant, asked) = self.stale.snapshot.get()?;
+        (self.router.clock().now().mono.since(asked) <= age_max).then_some(grant)
+    }
+
+    /// Returns the timestamp of a stale transaction that begins now, or `None` if it must read the newest state.
+    ///
+    /// While there is a majority, the result is never older than an earlier one. An unclosed timestamp stays in use
+    /// until the closed ones have passed it. If each transaction took the newest one, they would never pass it.
+    fn take_snapshot(&self, age_max: Duration) -> Option<Grant> {
+        if self.lacks_majority() {
+            return self.stale_snapshot(age_max);
+        }
+        let (now, floor) = (self.router.clock().now().mono, self.stale.floor.get());
+        let is_within = |asked: Mono, age: Duration| floor <= asked && now.since(asked) <= age;
+        let grants = self.stale.grants.borrow();
+        let closed = self.stale.snapshot.get().filter(|(_, asked)| is_within(*asked, age_max));
+        let unclosed = || {
+            let last = grants.iter().find(|(_, asked)| *asked == floor);
+            let mut candidates = last.into_iter().chain(grants.front()).copied();
+            candidates.find(|(_, asked)| is_within(*asked, age_max.min(UNCLOSED_AGE_MAX)))
+        };
+        let taken = closed.or_else(unclosed);
+        let above_all = || grants.front().map(|(_, asked)| *asked + Duration::from_nanos(1));
+        self.stale.floor.set(taken.map(|(_, asked)| asked).or_else(above_all).unwrap_or(floor));
+        taken.map(|(grant, _)| grant)
+    }
+
+    /// Returns the timestamp whose versions must be kept for the next stale transaction.
+    pub(super) fn kept_snapshot(&self) -> Option<Timestamp> {
+        let is_kept = self.router.clock().now().mono < self.stale.kept_until.get();
+        let oldest = self.stale.grants.borrow().back().copied();
+        self.stale.snapshot.get().or(oldest).filter(|_| is_kept).map(|(grant, _)| grant.first)
+    }
+
+    /// Begins a read-only transaction at an earlier timestamp. Returns `None` if each one is older than `age_max`.
+    pub fn begin_stale(self: &Rc<Self>, age_max: Duration) -> Option<Transaction> {
+        self.stale.kept_until.set(self.router.clock().now().mono + KEEP_FOR);
+        let grant = self.take_snapshot(age_max)?;
+        let options = TxnOptions {
+            isolation: Isolation::RepeatableRead,
+            read_only: true,
+            ..TxnOptions::default()
+        };
+        let mut txn = self.begin(options);
+        txn.is_stale = true;
+        txn.begin_at(grant);
+        Some(txn)
+    }
+
+    /// Returns the nodes whose replica of a shard can read at a timestamp, this node first.
+    fn readers(&self, shard: ShardId, at: Timestamp) -> Vec<NodeId> {
+        let reports = self.stale.reports.borrow();
+        let able = reports.iter().filter(|(_, (_, readable))| {
+            readable.get(&shard).is_some_and(|range| range.contains(&at))
+        });
+        let mut nodes: Vec<NodeId> = able.map(|(node, _)| *node).collect();
+        nodes.sort_by_key(|node| *node != self.node);
+        nodes
+    }
+}
+
+impl Transaction {
+    /// Whether [`TxnSource::begin_stale`] has begun it.
+    pub fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    /// Sends a read without locks to a replica that has the timestamp, or else to the leader.
+    pub(super) async fn ask_stale(
+        &self,
+        shard: ShardId,
+        body: RequestBody,
+    ) -> Result<ShardResponse, TxnError> {
+        let read = match body.clone() {
+            RequestBody::Get(body) => StaleRead::Get(body),
+            RequestBody::Scan(body) => StaleRead::Scan(body),
+            RequestBody::Block(body) => StaleRead::Block(body),
+            _ => return self.source.ask(shard, body).await, // only a leader serves it
+        };
+        for node in self.source.readers(shard, self.read_timestamp()) {
+            match self
+                .source
+                .router
+                .ask_replica(node, shard, RequestBody::Stale(read.clone()))
+                .await
+            {
+                Some(Ok(response)) => return Ok(response),
+                Some(Err(ReplicaError::TooOld)) => return Err(TxnError::TooOld),
+                Some(Err(_)) | None => {}
+            }
+        }
+        if self.source.lacks_majority() && !self.source.router.cache().map().is_retired(shard) {
+            return Err(TxnError::Unavailable(format!(
+                "no replica of {shard} with this state is reachable"
+            )));
+        }
+        self.source.ask(shard, body).await
+    }
+}

@@ -1,0 +1,405 @@
+//! Table locks: a schema change gets exclusive use of a table.
+//!
+//! It takes three steps. First the schema change locks the table in the system shard, where other schema changes of
+//! the table wait. Then it asks every node to close the table, and waits for the transactions that use it. At last it
+//! places a fence at the table's shards. The fence refuses writes of transactions that still use the old descriptor.
+//!
+//! # Invariants
+//!
+//! * A table lock can be lost: with the leader of the system shard, or at a node that restarts or does not answer. So the commit
+//!   checks what the holder has read in the table, at every isolation level. After a fence it need not.
+
+use super::error::TxnError;
+use super::reads::{DefinitionLock, LockedTables, Reads};
+use super::router::SLICE;
+use super::source::TxnSource;
+use super::transaction::{State, Transaction, covered, unexpected};
+use super::types::{Isolation, LockWait};
+use super::waits::Slices;
+use crate::replica::request::{
+    CloseBody, FenceBody, GetBody, Grant, LockMode, LockToken, RefreshSpan, RequestBody,
+    ShardResponse, TableUse, Wait,
+};
+use shardforge_base::border::critical;
+use shardforge_base::bug;
+use shardforge_base::id::{IndexId, SYSTEM_SHARD, TableId, TxnId};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::routing::{IndexRef, Route};
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+
+/// Table locks are locks of keys in the system shard. No table has these keys.
+const TABLE_LOCKS: IndexRef = IndexRef { table: TableId(0), version: u32::MAX, index: IndexId(0) };
+
+/// No object has this OID. All schema changes share its lock.
+const NO_OBJECT: u32 = 0;
+
+fn table_lock_key(table: TableId) -> Key {
+    [&[0; 8][..], &table.0.to_be_bytes()].concat().into()
+}
+
+/// Returns the key that is locked for an object of the catalog.
+fn object_lock_key(oid: u32) -> Key {
+    [&[0; 7][..], &[1], &oid.to_be_bytes()].concat().into()
+}
+
+impl TxnSource {
+    /// Whether a transaction has closed a table for this use.
+    pub fn has_closed(&self, table: TableId, what: TableUse) -> bool {
+        self.uses.is_closed(TxnId::default(), table, what)
+    }
+}
+
+impl Transaction {
+    /// Records that the transaction uses a table until it ends. Returns `false` if a schema change has closed the
+    /// table; call [`Self::await_table`] then.
+    pub fn use_table(&self, table: TableId, what: TableUse) -> bool {
+        critical(|| self.source.uses.enter(self.id, table, what))
+    }
+
+    /// Records that a table was created after the snapshot, so that commands find only the transaction's own rows in it.
+    /// Returns `false` if the transaction must move to a later timestamp instead, because its commit may be later.
+    pub fn use_late_table(&self, table: TableId) -> bool {
+        let keeps_snapshot = match self.options.isolation {
+            Isolation::RepeatableRead => true,
+            Isolation::Serializable => self.options.read_only,
+            Isolation::ReadCommitted => false,
+        };
+        self.state.borrow_mut().late_tables.extend(keeps_snapshot.then_some(table));
+        keeps_snapshot
+    }
+
+    /// Returns the tables that the transaction uses, and those that it has closed to others. The last value is `true`
+    /// for the closed ones.
+    pub fn used_tables(&self) -> Vec<(TableId, TableUse, bool)> {
+        self.source.uses.of(self.id)
+    }
+
+    /// Ends all uses of tables but the `earlier` ones, which the transaction had at a savepoint.
+    pub fn restore_table_uses(&self, earlier: &[(TableId, TableUse)]) {
+        self.source.uses.restore(self.id, earlier);
+    }
+
+    /// Whether another transaction has closed a table for this use.
+    pub fn is_closed(&self, table: TableId, what: TableUse) -> bool {
+        self.source.uses.is_closed(self.id, table, what)
+    }
+
+    /// Waits for the end of a schema change and moves the transaction to a new timestamp. A table remains closed until
+    /// its next use, so the change may have ended before the snapshot. The snapshot is kept then.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
+    pub async fn await_table(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+        let has_waited =
+            match self.queue_for(table_lock_key(table), LockMode::Shared, LockWait::No).await {
+                Err(TxnError::LockTimeout) => self
+                    .queue_for(table_lock_key(table), LockMode::Shared, wait)
+                    .await
+                    .map(|()| true)?,
+                other => other.map(|()| false)?,
+            };
+        critical(|| self.source.uses.open(table));
+        if self.state.borrow().late_tables.contains(&table) {
+            return Ok(());
+        }
+        if !has_waited && self.options.isolation != Isolation::ReadCommitted {
+            return self.follow_catalog().await;
+        }
+        self.advance(self.read_timestamp()).await.map(|_| ())
+    }
+
+    /// Moves the transaction to a new timestamp, so that it reads what others have committed while it waited for a lock.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if earlier reads are not valid at the new timestamp.
+    pub async fn renew_timestamp(&self) -> Result<(), TxnError> {
+        self.advance(self.read_timestamp()).await.map(|_| ())
+    }
+
+    /// As [`Self::renew_timestamp`], but only if the catalog has changed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::renew_timestamp`].
+    pub async fn follow_catalog(&self) -> Result<(), TxnError> {
+        let now = self.source.oracle.grant(Timestamp::ZERO, self.source.deadline()).await?;
+        if now.catalog_version == self.catalog_version() {
+            Ok(())
+        } else {
+            self.renew_timestamp().await
+        }
+    }
+
+    /// Locks a table until the transaction ends, against other schema changes and against transactions whose use is
+    /// `from` or stronger. Moves the transaction to a new timestamp.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first, or if earlier reads are not valid at the new timestamp.
+    pub async fn lock_table(
+        &self,
+        table: TableId,
+        from: TableUse,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        let clock = self.source.router.clock();
+        let until = match wait {
+            LockWait::Timeout(patience) => clock.now().mono + patience,
+            LockWait::Forever => Mono::MAX,
+            LockWait::No => clock.now().mono,
+        };
+        self.queue_for(table_lock_key(table), LockMode::Exclusive, wait).await?;
+        self.await_users(table, from, until).await?;
+        self.await_prepared(table, wait).await?;
+        self.advance(self.read_timestamp()).await?;
+        let tables = &mut self.state.borrow_mut().locked_tables.tables;
+        if tables.iter().all(|(own, _)| *own != table) {
+            tables.push((table, false));
+        }
+        Ok(())
+    }
+
+    /// Locks an OID until the transaction ends. From the weakest to the strongest, the modes name, read, change and drop its object.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first.
+    pub async fn lock_object(
+        &self,
+        oid: u32,
+        lock: LockMode,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
+        self.queue_for(object_lock_key(oid), lock, wait).await
+    }
+
+    /// Call this before the locks of a schema change. If one of them is lost, the commit checks that no other transaction
+    /// has written to `spans` of the system shard.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the system shard does not answer.
+    pub async fn begin_definitions(
+        &self,
+        spans: fn() -> Vec<(IndexRef, Span)>,
+    ) -> Result<(), TxnError> {
+        if self.state.borrow().locked_tables.definitions.is_none() {
+            let from = self.timestamp().await?;
+            let token = self.common_lock(LockMode::Shared, self.lock_wait.get()).await?;
+            self.state.borrow_mut().locked_tables.definitions =
+                Some(Box::new(DefinitionLock { required: None, token, from, spans }));
+        }
+        Ok(())
+    }
+
+    /// Lets the schema changes so far commit only if the catalog still has this version.
+    pub fn require_catalog(&self, version: u64) {
+        if let Some(first) = &mut self.state.borrow_mut().locked_tables.definitions {
+            first.required = Some(version);
+        }
+    }
+
+    /// Whether the schema changes have kept their locks until a grant, or no other one has run up to it.
+    pub(super) async fn definitions_hold(&self, grant: &Grant) -> Result<bool, TxnError> {
+        let first = self.state.borrow().locked_tables.definitions.as_deref().copied();
+        // B110: a schema change commits although its locks were lost.
+        let first = bug!(self.source.config.faults, 110, None, first);
+        let Some(DefinitionLock { required, token, from, spans }) = first else {
+            return Ok(true);
+        };
+        if required.is_some_and(|required| required != grant.catalog_version) {
+            return Ok(false);
+        }
+        let try_lock = async |mode| match self.common_lock(mode, LockWait::No).await {
+            Err(TxnError::LockTimeout) => Ok(None),
+            other => other.map(Some),
+        };
+        if try_lock(LockMode::Shared).await? == Some(token) {
+            return Ok(true);
+        }
+        // Another schema change may have taken the lost locks, and relies on them.
+        if try_lock(LockMode::Exclusive).await?.is_none() {
+            return Ok(false);
+        }
+        let spans = spans().into_iter().map(|(place, span)| RefreshSpan { place, span, from });
+        self.refresh_spans(SYSTEM_SHARD, spans.collect(), grant.first).await
+    }
+
+    /// Returns the same token for as long as the system shard keeps the locks of this transaction.
+    async fn common_lock(&self, mode: LockMode, wait: LockWait) -> Result<LockToken, TxnError> {
+        let key = object_lock_key(NO_OBJECT);
+        self.lock_at(self.read_timestamp(), key, mode, wait).await
+    }
+
+    /// Whether the reads of the locked tables are valid at `to`.
+    pub(super) async fn locked_tables_hold(&self, to: Timestamp) -> Result<bool, TxnError> {
+        let stale = {
+            let State {
+                locked_tables: LockedTables { tables, reads: earlier, .. },
+                reads,
+                buffer,
+                ..
+            } = &*self.state.borrow();
+            let mut all = Reads::default();
+            earlier.copy_to(&mut all, |_| true);
+            reads.copy_to(&mut all, |table| tables.contains(&(table, false)));
+            all.stale(to, |span, valid_to| covered(buffer, span, valid_to))
+        };
+        for (shard, spans) in stale {
+            if !self.refresh_spans(shard, spans, to).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails if a single statement has written to a table that was locked since. The holder has not waited for the statement,
+    /// and may have read the table already. Call it after the commit has got its timestamp.
+    pub(super) fn check_brief_writes(&self) -> Result<(), TxnError> {
+        let uses = &self.source.uses;
+        let is_late = self.options.autocommit
+            && uses.may_exclude(self.id)
+            && self
+                .state
+                .borrow()
+                .buffer
+                .tables()
+                .any(|table| self.is_closed(table, TableUse::Write));
+        if is_late { Err(TxnError::WrongSchema) } else { Ok(()) }
+    }
+
+    /// Waits for the transactions of PREPARE TRANSACTION that use a table. No node reports them as users.
+    async fn await_prepared(&self, table: TableId, wait: LockWait) -> Result<(), TxnError> {
+        let clock = self.source.router.clock();
+        let slices = Slices::new(wait, clock.now().mono);
+        let shards = self
+            .source
+            .router
+            .cache()
+            .map()
+            .route(IndexRef { table, ..IndexRef::default() }, Route::All);
+        for shard in shards {
+            while self.source.ask(shard, RequestBody::PreparedUser(table)).await?
+                != ShardResponse::Users(Vec::new())
+            {
+                let _waiting = self.begin_wait();
+                let wait = slices.next(clock.now().mono, true);
+                clock.sleep(wait.duration()).await;
+                if !matches!(wait, Wait::Slice { .. }) {
+                    return Err(TxnError::LockTimeout);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn queue_for(&self, key: Key, lock: LockMode, wait: LockWait) -> Result<(), TxnError> {
+        self.lock_at(self.timestamp().await?, key, lock, wait).await.map(drop)
+    }
+
+    async fn lock_at(
+        &self,
+        at: Timestamp,
+        key: Key,
+        lock: LockMode,
+        wait: LockWait,
+    ) -> Result<LockToken, TxnError> {
+        let (txn, keys) = (self.as_ref(), vec![key]);
+        let body = |wait| {
+            let (place, keys) = (TABLE_LOCKS, keys.clone());
+            RequestBody::Get(GetBody {
+                txn,
+                place,
+                keys,
+                at,
+                last_batch: Timestamp::MAX,
+                lock,
+                wait,
+            })
+        };
+        match self.ask_waiting(SYSTEM_SHARD, lock, wait, body).await? {
+            ShardResponse::Versions { tokens, .. } if tokens.len() == 1 => {
+                self.state.borrow_mut().savepoints.note_token(SYSTEM_SHARD, tokens[0]);
+                Ok(tokens[0])
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Closes a table on all nodes and waits for the transactions that use it.
+    async fn await_users(
+        &self,
+        table: TableId,
+        from: TableUse,
+        until: Mono,
+    ) -> Result<(), TxnError> {
+        let router = &self.source.router;
+        let left = || until.since(router.clock().now().mono);
+        let (txn, mut named) = (self.id, false);
+        let close = || {
+            let slice_ms = SLICE.min(left()).as_micros().div_ceil(1_000);
+            let slice_ms = u32::try_from(slice_ms).unwrap_or(u32::MAX);
+            RequestBody::CloseTable(CloseBody { table, from, txn, slice_ms })
+        };
+        let judge = async |response: ShardResponse| {
+            let ShardResponse::Users(users) = response else { return Ok::<_, TxnError>(true) };
+            if users.is_empty() {
+                return Ok(true);
+            }
+            if left().is_zero() {
+                return Err(TxnError::LockTimeout);
+            }
+            named = true;
+            self.name_blockers(users).await.map(|()| false)
+        };
+        router.ask_nodes(close, judge).await?;
+        if named { self.name_blockers(Vec::new()).await } else { Ok(()) }
+    }
+
+    /// Reports to the system shard which transactions this one waits for. Its deadlock detection needs this, because
+    /// they may wait there for a lock of this transaction.
+    pub(super) async fn name_blockers(&self, blockers: Vec<TxnId>) -> Result<(), TxnError> {
+        let body = RequestBody::Waits { txn: self.as_ref(), blockers };
+        self.source.ask(SYSTEM_SHARD, body).await.map(|_| ())
+    }
+
+    /// Makes the shards of a table refuse writers with descriptor versions up to `place.version`, permanently. Moves
+    /// the transaction to a timestamp above all commits with these versions.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard does not answer, or if earlier reads are not valid at the new timestamp.
+    pub async fn fence_table(&self, place: IndexRef) -> Result<(), TxnError> {
+        let at = self.timestamp().await?;
+        let fence = FenceBody {
+            table: place.table,
+            version: place.version.saturating_add(1),
+            txn: self.id,
+        };
+        let shards = self.source.router.cache().map().route(place, Route::All);
+        for shard in shards {
+            self.may_lock_in(shard);
+            self.source.ask(shard, RequestBody::PlaceFence(fence)).await?;
+        }
+        // A node that the table's lock has not reached may have prepared a transaction since.
+        self.await_prepared(place.table, self.lock_wait.get()).await?;
+        self.state.borrow_mut().pass_fence(&fence);
+        self.advance(at).await?;
+        let tables = &mut self.state.borrow_mut().locked_tables.tables;
+        tables.iter_mut().filter(|(own, _)| *own == fence.table).for_each(|own| own.1 = true);
+        Ok(())
+    }
+}
+
+impl State {
+    /// Lets the earlier writes and locks of the transaction pass its own fence. The commit sends both to their shards again.
+    fn pass_fence(&mut self, &FenceBody { table, version, .. }: &FenceBody) {
+        self.buffer.raise_version(table, version);
+        for lock in self.locked.values_mut().filter(|lock| lock.place.table == table) {
+            lock.place.version = lock.place.version.max(version);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Waiting for locks: how long each request waits, and reports for deadlock detection across shards.
+//!
+//! A shard's leader finds deadlocks among its own locks. A transaction that waits in a data shard makes short
+//! requests. After each of them it reports its wait to the leader of the system shard, which finds the cycles that involve
+//! several shards. Such a cycle may contain transactions whose locks are all in one shard, so these report too.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+
+use super::buffer::Share;
+use super::error::TxnError;
+use super::router::SLICE;
+use super::transaction::Transaction;
+use super::types::LockWait;
+use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, Wait};
+use shardforge_base::error::SqlError;
+use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::limit;
+use shardforge_base::time::Mono;
+use shardforge_base::timestamp::Timestamp;
+
+/// How long a request waits if the transaction may be part of a deadlock over several shards.
+const REPORT_EVERY: Duration = Duration::from_millis(100);
+
+/// Divides a wait for a lock into requests.
+pub(super) struct Slices {
+    wait: LockWait,
+    deadline: Mono,
+}
+
+impl Slices {
+    /// Begins a wait.
+    pub(super) fn new(wait: LockWait, now: Mono) -> Self {
+        let deadline = match wait {
+            LockWait::Timeout(timeout) => now + timeout,
+            LockWait::Forever | LockWait::No => Mono::MAX,
+        };
+        Self { wait, deadline }
+    }
+
+    /// Returns how long the next request waits. `is_reported` means that a report follows it.
+    pub(super) fn next(&self, now: Mono, is_reported: bool) -> Wait {
+        let slice_max = if is_reported { REPORT_EVERY } else { SLICE };
+        let slice = slice_max.min(self.deadline.since(now));
+        // Rounded up, so that the wait is never shorter than requested.
+        let slice_ms = u32::try_from(slice.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
+        match self.wait {
+            LockWait::No => Wait::No,
+            _ if self.deadline <= now + slice_max => Wait::Last { slice_ms },
+            LockWait::Forever | LockWait::Timeout(_) => Wait::Slice { slice_ms },
+        }
+    }
+}
+
+/// Marks a transaction as waiting until the value is dropped.
+pub(super) struct LockWaiting<'a>(&'a Transaction);
+
+impl Drop for LockWaiting<'_> {
+    fn drop(&mut self) {
+        self.0.waits_since.set(None);
+    }
+}
+
+impl Transaction {
+    /// Marks the transaction as waiting for a lock.
+    pub(super) fn begin_wait(&self) -> LockWaiting<'_> {
+        self.waits_since.set(Some(self.source.router.clock().now().wall));
+        LockWaiting(self)
+    }
+
+    /// Sets what ends the waits of the commit for locks. Only a single statement has such waits.
+    pub fn interrupt_commit_by(&self, interruption: impl Future<Output = SqlError> + 'static) {
+        self.interruption.set(Some(Box::pin(interruption)));
+    }
+
+    /// Runs a step of the commit that cannot commit anything, until it ends or is interrupted.
+    pub(super) async fn interruptible(
+        &self,
+        step: impl Future<Output = Result<(), TxnError>>,
+    ) -> Result<(), TxnError> {
+        let Some(interruption) = self.interruption.take() else { return step.await };
+        match select(pin!(step), interruption).await {
+            Either::Left((result, interruption)) => {
+                self.interruption.set(Some(interruption));
+                result
+            }
+            Either::Right((error, _)) => Err(TxnError::Interrupted(error)),
+        }
+    }
+
+    /// Locks the keys that a commit writes in one request.
+    pub(super) async fn lock_share(&self, share: &Share, wait: LockWait) -> Result<(), TxnError> {
+        self.source.keep(self.id, share.shard);
+        let (txn, at, lock) = (self.as_ref(), self.read_timestamp(), LockMode::Exclusive);
+        let places = share.writes.chunk_by(|one, other| one.place == other.place);
+        for writes in places.flat_map(|writes| writes.chunks(limit::KEYS_READ_MAX)) {
+            let body = |wait| {
+                let keys = writes.iter().map(|write| write.key.clone()).collect();
+                let (place, last_batch) = (writes[0].place, Timestamp::MAX);
+                RequestBody::Get(GetBody { txn, place, keys, at, last_batch, lock, wait })
+            };
+            self.ask_waiting(share.shard, lock, wait, body).await?;
+        }
+        Ok(())
+    }
+
+    /// Reports to the system shard which transactions this one waits for in another shard.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Deadlock`] if the wait is part of a deadlock and this transaction must end.
+    pub(super) async fn report_wait(&self, shard: ShardId) -> Result<(), TxnError> {
+        if shard == SYSTEM_SHARD {
+            return Ok(());
+        }
+        let body = RequestBody::Blockers { txn: self.id };
+        let ShardResponse::Users(blockers) = self.source.ask(shard, body).await? else {
+            return Ok(());
+        };
+        if let Some(session) = self.session.get() {
+            let body = RequestBody::Link { txn: self.id, session };
+            self.source.ask(SYSTEM_SHARD, body).await?;
+        }
+        self.may_lock_in(SYSTEM_SHARD);
+        self.name_blockers(blockers).await
+    }
+}

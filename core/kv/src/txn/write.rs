@@ -1,0 +1,259 @@
+//! Writes and bulk loads of a transaction's statements.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::error::TxnError;
+use super::keys::RoutedKey;
+use super::statement::live_row;
+use super::successors::rerouted;
+use super::transaction::{State, Transaction};
+use super::types::{BulkRow, CommandNumber, Isolation, RowWrite, WriteKind};
+use crate::mvcc::load::{self, LoadPacker};
+use crate::replica::request::{Expect, IngestBody, LockMode, RequestBody};
+use crate::storage::provisional::OWN_VERSION;
+use shardforge_base::id::{IndexId, ShardId};
+use shardforge_base::key::Key;
+use shardforge_base::limit;
+use shardforge_base::routing::IndexRef;
+use shardforge_base::timestamp::Timestamp;
+
+impl Transaction {
+    /// Buffers writes. Inserts lock their keys and check that they are free. In an autocommit statement the commit
+    /// checks this instead.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError::Duplicate`], [`TxnError::TooLarge`], and the errors of [`Self::get`] for the locks.
+    pub async fn write(&self, writes: Vec<RowWrite>) -> Result<(), TxnError> {
+        self.check_space(|| {
+            writes.iter().any(|write| !write.kind.is_delete() && !write.place.is_system())
+        })?;
+        if self.needs_no_check(&writes) {
+            self.buffer_all(writes, BTreeMap::new())?;
+            return self.spill_if_full().await;
+        }
+        Box::pin(async {
+            self.timestamp().await?;
+            let checks_at_commit = self.checks_at_commit(&self.state.borrow());
+            let checked = match checks_at_commit {
+                true => BTreeMap::new(),
+                false => {
+                    self.lock_freed(&writes).await?;
+                    rerouted(async || self.check_inserts(&writes).await).await?
+                }
+            };
+            self.buffer_all(writes, checked)?;
+            self.spill_if_full().await
+        })
+        .await
+    }
+
+    /// Locks the entries of unique indexes that these writes delete.
+    async fn lock_freed(&self, writes: &[RowWrite]) -> Result<(), TxnError> {
+        let mut groups: BTreeMap<(u32, u32), (IndexRef, Vec<RoutedKey>)> = BTreeMap::new();
+        for write in writes.iter().filter(|write| write.kind == WriteKind::Free) {
+            let group = groups.entry((write.place.table.0, write.place.index.0));
+            group.or_insert((write.place, Vec::new())).1.push((write.key.clone(), write.hash));
+        }
+        for (place, keys) in groups.into_values() {
+            self.get_routed(place, &keys, LockMode::Exclusive, self.lock_wait.get()).await?;
+        }
+        Ok(())
+    }
+
+    /// Locks the keys of inserts and checks that they have no live row. Returns the version of each key for the check
+    /// at commit.
+    async fn check_inserts(&self, writes: &[RowWrite]) -> Result<BTreeMap<Key, Expect>, TxnError> {
+        let mut inserts = Vec::new();
+        {
+            let state = self.state.borrow();
+            // An update that changes a key deletes an entry of a unique index and inserts it again.
+            let mut deleted = BTreeSet::new();
+            for write in writes {
+                if write.kind.is_delete() {
+                    deleted.insert(&write.key);
+                }
+                let is_insert = matches!(write.kind, WriteKind::Insert(_));
+                let is_own = || state.buffer.get(&write.key).is_some();
+                if is_insert && !deleted.contains(&write.key) && !is_own() {
+                    inserts.push(write);
+                }
+            }
+        }
+        self.check_free(inserts).await
+    }
+
+    /// Checks the buffered inserts that only the commit would check, and makes later inserts check their keys at once.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::write`].
+    pub async fn check_buffered_inserts(&self) -> Result<(), TxnError> {
+        if !self.checks_at_commit(&self.state.borrow()) {
+            return Ok(());
+        }
+        self.check_inserts_at_once();
+        let inserts = self.state.borrow().buffer.unchecked_inserts();
+        for inserts in inserts.chunks(limit::KEYS_READ_MAX) {
+            rerouted(async || self.check_free(inserts.iter().collect()).await).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_free(&self, inserts: Vec<&RowWrite>) -> Result<BTreeMap<Key, Expect>, TxnError> {
+        let mut groups: BTreeMap<(ShardId, u32, u32), Vec<&RowWrite>> = BTreeMap::new();
+        for write in inserts {
+            let shard = self.source.router.cache().map().route_row(write.place, write.hash);
+            groups
+                .entry((shard, write.place.table.0, write.place.index.0))
+                .or_default()
+                .push(write);
+        }
+        let mut checked = BTreeMap::new();
+        for ((shard, ..), group) in groups {
+            let Some(place) = group.first().map(|write| write.place) else { continue };
+            let keys: Vec<Key> = group.iter().map(|write| write.key.clone()).collect();
+            let lock = LockMode::Exclusive;
+            let wait = self.lock_wait.get();
+            // Only SERIALIZABLE must move past the deletion of a key that is used again. It needs no record of the read
+            // either, unless a rollback can remove the write. Many such records would be joined and cause conflicts.
+            let is_large =
+                limit::KEYS_READ_MAX <= keys.len() && self.state.borrow().savepoints.is_empty();
+            let is_serializable = self.options.isolation == Isolation::Serializable;
+            let versions = match !place.is_system() && (is_large || !is_serializable) {
+                true => {
+                    self.lock_newest(shard, place, &keys, (lock, wait), CommandNumber::NEWEST)
+                        .await?
+                }
+                false => {
+                    self.read_keys(shard, place, &keys, (lock, wait), CommandNumber::NEWEST).await?
+                }
+            };
+            let newest =
+                versions.iter().flatten().map(|version| version.at).max().unwrap_or_default();
+            if is_serializable && self.read_timestamp() < newest {
+                self.advance(newest).await?;
+            }
+            for (write, version) in group.iter().zip(versions) {
+                let seen = version.as_ref().map(|version| version.at);
+                if let Some(version) = version
+                    && live_row(version)?.is_some()
+                {
+                    let duplicate = TxnError::Duplicate { tag: write.tag, key: write.key.clone() };
+                    return Err(self.confirm_duplicate(duplicate).await);
+                }
+                checked.insert(write.key.clone(), Expect::Seen(seen));
+            }
+        }
+        Ok(checked)
+    }
+
+    /// Writes the rows of a new table or index as committed versions, without the buffer and its limits.
+    /// `add_to_cache` adds them to the cache of newest versions. Use it if they will be looked up one by one.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if a shard refuses a batch. Earlier batches remain stored, but no descriptor refers to them.
+    pub async fn ingest(
+        &self,
+        rows: impl Iterator<Item = BulkRow>,
+        add_to_cache: bool,
+    ) -> Result<(), TxnError> {
+        self.timestamp().await?;
+        let at = self.state.borrow().start;
+        let mut packers: BTreeMap<(ShardId, bool), LoadPacker> = BTreeMap::new();
+        let txn = self.id;
+        for BulkRow { place, hash, key, row } in rows {
+            let shard = self.source.router.cache().map().route_row(place, hash);
+            if !load::fits(&key.0, row.len()) {
+                return Err(TxnError::Limit("bytes of a key or a row".to_owned()));
+            }
+            let index = place.index != IndexId(0);
+            let packer = packers.entry((shard, index)).or_insert_with(|| LoadPacker::new(at));
+            packer.put(&key.0, place.version, hash, &row);
+            if limit::BULK_BATCH_BYTES <= packer.len() {
+                let rows = packer.take();
+                self.ingest_batch(
+                    shard,
+                    IngestBody { txn, at, index, remember: add_to_cache, rows },
+                )
+                .await?;
+            }
+        }
+        for ((shard, index), mut packer) in packers {
+            if !packer.is_empty() {
+                let rows = packer.take();
+                self.ingest_batch(
+                    shard,
+                    IngestBody { txn, at, index, remember: add_to_cache, rows },
+                )
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn ingest_batch(&self, shard: ShardId, body: IngestBody) -> Result<(), TxnError> {
+        self.check_space(|| true)?;
+        self.source.ask(shard, RequestBody::Ingest(body)).await.map(|_| ())
+    }
+
+    /// Whether none of these writes has a key that must be locked first.
+    fn needs_no_check(&self, writes: &[RowWrite]) -> bool {
+        let state = self.state.borrow();
+        let is_checked = |write: &RowWrite| {
+            !matches!(write.kind, WriteKind::Insert(_) | WriteKind::Free)
+                || state.buffer.get(&write.key).is_some()
+        };
+        let has_begun = self.active().is_ok() && state.at != Timestamp::ZERO;
+        has_begun && (self.checks_at_commit(&state) || writes.iter().all(is_checked))
+    }
+
+    /// Whether the commit checks that inserted keys are free. A schema change checks them at once, because only the
+    /// statement can name the object in its error.
+    pub(super) fn checks_at_commit(&self, state: &State) -> bool {
+        self.options.autocommit && !state.changes_catalog && !state.checks_at_once
+    }
+
+    /// Makes all later inserts check their keys at once, because a routine may handle the error or read the row.
+    pub fn check_inserts_at_once(&self) {
+        self.state.borrow_mut().checks_at_once = true;
+    }
+
+    /// Returns whether the transaction has written a key that it has just locked.
+    pub fn has_written_locked(&self, key: &Key) -> bool {
+        let state = self.state.borrow();
+        state.buffer.get(key).is_some()
+            || state.locked.get(key).is_some_and(|locked| locked.seen == Some(OWN_VERSION))
+    }
+
+    fn buffer_all(
+        &self,
+        writes: Vec<RowWrite>,
+        mut checked: BTreeMap<Key, Expect>,
+    ) -> Result<(), TxnError> {
+        self.state.borrow_mut().write_count += writes.len() as u64;
+        for write in writes {
+            let expect = match write.kind {
+                WriteKind::InsertLocked(_) => {
+                    let state = self.state.borrow();
+                    state.locked.get(&write.key).map(|locked| Expect::Seen(locked.seen))
+                }
+                WriteKind::Insert(_)
+                | WriteKind::Put(_)
+                | WriteKind::Delete
+                | WriteKind::Move
+                | WriteKind::Free => checked.remove(&write.key),
+            };
+            self.state.borrow_mut().buffer.put(write, expect)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_space(&self, adds_rows: impl FnOnce() -> bool) -> Result<(), TxnError> {
+        match &*self.source.lack_of_space.borrow() {
+            Some(reason) if adds_rows() => Err(TxnError::DiskFull(reason.clone())),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Syntax tree of a statement.
+//!
+//! The tree represents the text and no more. Names are folded and truncated as in PostgreSQL, but not
+//! resolved, and literals are text. Nodes that an error may refer to have a position in the query string:
+//! one-based, in characters. 0 means that there is none.
+
+mod conflict;
+mod ddl;
+mod equality;
+mod expr;
+mod lock;
+mod merge;
+mod name;
+mod objects;
+mod parts;
+mod properties;
+mod query;
+mod reference;
+mod routine;
+mod security;
+mod sql_cursor;
+mod statement;
+mod window;
+
+pub use conflict::{ConflictTarget, ConflictUpdate, OnConflict};
+pub use ddl::{
+    AlterSequence, AlterTable, AlterTableAction, CheckClause, ColumnChange, ColumnConstraint,
+    ColumnConstraintKind, ColumnDefinition, CreateDatabase, CreateIndex, CreateRole,
+    CreateSequence, CreateTable, Drop, IndexElement, KeyOptions, ObjectKind, Rename, RenamedPart,
+    SequenceOptions, SourceExpr, StorageOption, TableConstraint, TableConstraintKind,
+};
+pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
+pub use lock::{LockTables, TableLockMode};
+pub use merge::{MergeClause, MergeStatement, MergeVerb};
+pub use name::{Name, ObjectName, TypeName};
+pub use objects::{
+    AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
+    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, TableLike,
+};
+pub use properties::{Repeats, Runner};
+pub use query::{
+    Cte, Distinct, FunctionTable, Join, JoinConstraint, JoinKind, LockStrength, LockWait,
+    LockingClause, OrderItem, Query, Select, SelectItem, SetBody, SetOperation, SetOperator,
+    TableAlias, TableRef,
+};
+pub use reference::{ReferenceAction, References};
+pub use routine::{
+    CreateRoutine, CreateTrigger, DropOptions, ObjectStatement, ParameterDefinition, ParameterMode,
+    RoutineName, RoutineOptions, TriggerKind, TypeReference,
+};
+pub use security::{
+    GrantTarget, MemberChange, PolicyChange, PolicyDefinition, PrivilegeChange, SecurityStatement,
+};
+pub use sql_cursor::{DeclareCursor, Fetch, FetchDirection, Scroll};
+pub use statement::{
+    Assignment, Copy, CopyFormat, CopyOptions, CopySource, Delete, EarlierState, Explain, Insert,
+    InsertSource, IsolationLevel, Overriding, Prepare, Setting, SettingScope, Statement,
+    TransactionModes, Update, Vacuum,
+};
+pub use window::{FrameBound, FrameExclusion, FrameUnit, Window, WindowFrame};

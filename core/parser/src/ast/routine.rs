@@ -1,0 +1,252 @@
+//! Syntax trees of statements for routines, triggers, domains, composite types and materialized views.
+
+use super::{
+    ColumnDefinition, CreateView, Expr, Name, ObjectChange, ObjectName, PartitionBound, Setting,
+    SourceExpr, TypeName,
+};
+
+/// One of these statements.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ObjectStatement {
+    /// `CREATE FUNCTION` and `CREATE PROCEDURE`
+    CreateRoutine(CreateRoutine),
+    /// `ALTER FUNCTION` and `ALTER PROCEDURE`
+    AlterRoutine(RoutineName, ObjectChange),
+    /// `DROP FUNCTION` and `DROP PROCEDURE`
+    DropRoutines(Vec<RoutineName>, DropOptions),
+    /// `CREATE TRIGGER`
+    CreateTrigger(CreateTrigger),
+    /// `DROP TRIGGER name ON table`
+    DropTrigger(Name, ObjectName, DropOptions),
+    /// `CREATE DOMAIN`, with its type and constraints as those of a column.
+    CreateDomain(ObjectName, ColumnDefinition),
+    /// `CREATE TYPE name AS (fields)`
+    CreateComposite(ObjectName, Vec<(Name, TypeName)>),
+    /// `CREATE MATERIALIZED VIEW`
+    CreateMaterialized {
+        /// Name, columns and query.
+        view: CreateView,
+        /// `IF NOT EXISTS`
+        if_not_exists: bool,
+        /// Not `WITH NO DATA`.
+        with_data: bool,
+    },
+    /// `REFRESH MATERIALIZED VIEW`, and whether it gets rows.
+    Refresh(ObjectName, bool),
+    /// `ALTER DATABASE … SET` and `ALTER ROLE … SET`
+    SetDefault {
+        /// The database, or all of them.
+        database: Option<Name>,
+        /// The role, or all of them.
+        role: Option<Name>,
+        /// `None` for `RESET ALL`.
+        setting: Option<Setting>,
+    },
+    /// `ALTER SYSTEM SET` and `RESET`. `None` for `RESET ALL`.
+    AlterSystem(Option<Setting>),
+    /// `DO`, with its code.
+    Do(String),
+    /// CREATE TABLE … PARTITION OF: the table, the partition, its bound, and IF NOT EXISTS.
+    CreatePartition(ObjectName, ObjectName, PartitionBound<Box<Expr>>, bool),
+    /// ATTACH PARTITION: the table, the partition and its bound.
+    Attach(ObjectName, ObjectName, PartitionBound<Box<Expr>>),
+    /// DETACH PARTITION: the table and the partition.
+    Detach(ObjectName, ObjectName),
+    /// ALTER INDEX … ATTACH PARTITION, with the index of the table. It covers all partitions already.
+    AttachIndex(ObjectName),
+    /// Privileges, memberships, ownership and policies.
+    Security(super::SecurityStatement),
+}
+
+impl ObjectStatement {
+    /// Returns the command tag.
+    pub fn tag(&self) -> &'static str {
+        match self {
+            Self::CreateRoutine(create) if create.options.is_procedure => "CREATE PROCEDURE",
+            Self::CreateRoutine(_) => "CREATE FUNCTION",
+            Self::AlterRoutine(name, _) if name.is_procedure => "ALTER PROCEDURE",
+            Self::AlterRoutine(..) => "ALTER FUNCTION",
+            Self::DropRoutines(names, _) if names.iter().any(|name| name.is_procedure) => {
+                "DROP PROCEDURE"
+            }
+            Self::DropRoutines(..) => "DROP FUNCTION",
+            Self::CreateTrigger(_) => "CREATE TRIGGER",
+            Self::DropTrigger(..) => "DROP TRIGGER",
+            Self::CreateDomain(..) => "CREATE DOMAIN",
+            Self::CreateComposite(..) => "CREATE TYPE",
+            Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",
+            Self::Refresh(..) => "REFRESH MATERIALIZED VIEW",
+            Self::SetDefault { role: None, .. } => "ALTER DATABASE",
+            Self::SetDefault { .. } => "ALTER ROLE",
+            Self::AlterSystem(_) => "ALTER SYSTEM",
+            Self::CreatePartition(..) => "CREATE TABLE",
+            Self::Attach(..) | Self::Detach(..) => "ALTER TABLE",
+            Self::AttachIndex(_) => "ALTER INDEX",
+            Self::Security(statement) => statement.tag(),
+            Self::Do(_) => "DO",
+        }
+    }
+}
+
+/// The options of DROP.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DropOptions {
+    /// `IF EXISTS`
+    pub if_exists: bool,
+    /// `CASCADE`
+    pub cascade: bool,
+}
+
+/// The type of a parameter or variable.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TypeReference {
+    /// A type, or `table%ROWTYPE`.
+    Named(TypeName),
+    /// `table.column%TYPE` or `variable%TYPE`
+    Of(ObjectName),
+}
+
+/// The direction of a parameter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub enum ParameterMode {
+    /// `IN`
+    In,
+    /// `OUT`
+    Out,
+    /// `INOUT`
+    InOut,
+    /// `VARIADIC`
+    Variadic,
+    /// A column of `RETURNS TABLE`.
+    Table,
+}
+
+impl ParameterMode {
+    /// Whether the caller passes a value.
+    pub fn is_input(self) -> bool {
+        !matches!(self, Self::Out | Self::Table)
+    }
+
+    /// Whether the value is part of the result.
+    pub fn is_output(self) -> bool {
+        !matches!(self, Self::In | Self::Variadic)
+    }
+}
+
+/// A parameter of a routine.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ParameterDefinition {
+    /// Its direction.
+    pub mode: ParameterMode,
+    /// Its name, or empty.
+    pub name: String,
+    /// Its type.
+    pub ty: TypeReference,
+    /// Its default.
+    pub default: Option<SourceExpr>,
+}
+
+/// The properties of a routine that contain no types. The catalog stores them as they are.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RoutineOptions {
+    /// A procedure, not a function.
+    pub is_procedure: bool,
+    /// The language is PL/pgSQL, not SQL.
+    pub is_plpgsql: bool,
+    /// `RETURNS SETOF` or `RETURNS TABLE`
+    pub returns_set: bool,
+    /// The code.
+    pub body: String,
+    /// `i`, `s` or `v`, as in `pg_proc`.
+    pub volatility: char,
+    /// `s`, `r` or `u`, as in `pg_proc`.
+    pub parallel: char,
+    /// The result is null if an argument is null.
+    pub strict: bool,
+    /// `SECURITY DEFINER`
+    pub security_definer: bool,
+    /// The value of `SET search_path`.
+    pub search_path: Option<String>,
+}
+
+/// `CREATE FUNCTION` and `CREATE PROCEDURE`
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreateRoutine {
+    /// The routine.
+    pub name: ObjectName,
+    /// `OR REPLACE`
+    pub or_replace: bool,
+    /// The parameters, and the columns of `RETURNS TABLE`.
+    pub parameters: Vec<ParameterDefinition>,
+    /// The type after `RETURNS`.
+    pub returns: Option<TypeReference>,
+    /// All other clauses.
+    pub options: RoutineOptions,
+}
+
+/// The name of an existing routine.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RoutineName {
+    /// The statement names a procedure.
+    pub is_procedure: bool,
+    /// The name.
+    pub name: ObjectName,
+    /// The parameters, if they are given.
+    pub parameters: Option<Vec<ParameterDefinition>>,
+}
+
+/// When a trigger fires, as the bits of `pg_trigger.tgtype`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct TriggerKind(pub u8);
+
+impl TriggerKind {
+    pub const ROW: u8 = 1;
+    pub const BEFORE: u8 = 2;
+    pub const INSERT: u8 = 4;
+    pub const DELETE: u8 = 8;
+    pub const UPDATE: u8 = 16;
+    pub const TRUNCATE: u8 = 32;
+    pub(crate) const EVENTS: [(u8, &str); 4] = [
+        (Self::INSERT, "INSERT"),
+        (Self::DELETE, "DELETE"),
+        (Self::UPDATE, "UPDATE"),
+        (Self::TRUNCATE, "TRUNCATE"),
+    ];
+
+    pub fn has(self, bit: u8) -> bool {
+        self.0 & bit != 0
+    }
+
+    pub fn events(self) -> impl Iterator<Item = &'static str> {
+        Self::EVENTS.into_iter().filter(move |(bit, _)| self.has(*bit)).map(|(_, word)| word)
+    }
+
+    pub fn timing(self) -> &'static str {
+        if self.has(Self::BEFORE) { "BEFORE" } else { "AFTER" }
+    }
+
+    pub fn level(self) -> &'static str {
+        if self.has(Self::ROW) { "ROW" } else { "STATEMENT" }
+    }
+}
+
+/// `CREATE TRIGGER`
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreateTrigger {
+    /// The trigger.
+    pub name: Name,
+    /// `OR REPLACE`
+    pub or_replace: bool,
+    /// Timing, level and events.
+    pub kind: TriggerKind,
+    /// The columns of `UPDATE OF`.
+    pub columns: Vec<Name>,
+    /// The table.
+    pub table: ObjectName,
+    /// `WHEN`
+    pub condition: Option<SourceExpr>,
+    /// The function.
+    pub function: ObjectName,
+    /// The values of `TG_ARGV`.
+    pub arguments: Vec<String>,
+}

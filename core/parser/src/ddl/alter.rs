@@ -1,0 +1,243 @@
+//! Parses ALTER for tables, indexes and sequences.
+
+use sqlparser::tokenizer::Token;
+
+use super::partition::partition_bound;
+use super::{create_table, object, sequence};
+use crate::ast::{
+    AlterSequence, AlterTable, AlterTableAction, ColumnChange, ExprKind, Literal, ObjectKind,
+    ObjectStatement, Rename, RenamedPart, Statement,
+};
+use crate::cursor::Cursor;
+use shardforge_base::error::SqlError;
+
+/// Parses the rest of `ALTER TABLE`.
+pub(super) fn alter_table(
+    cursor: &mut Cursor<'_>,
+    kind: ObjectKind,
+) -> Result<Statement, SqlError> {
+    let if_exists = cursor.if_exists();
+    cursor.eat("only");
+    let name = cursor.object_name()?;
+    cursor.eat_token(&Token::Mul);
+    if cursor.eat("rename") {
+        let part = if cursor.at_word("to") {
+            RenamedPart::Whole
+        } else if cursor.eat("constraint") {
+            RenamedPart::Constraint(cursor.name()?)
+        } else {
+            cursor.eat("column");
+            RenamedPart::Column(cursor.name()?)
+        };
+        cursor.expect("to")?;
+        let (kind, to) = (ObjectKind::Table, cursor.name()?);
+        return Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }));
+    }
+    if cursor.eat_all(&["attach", "partition"]) {
+        return Ok(Statement::Object(Box::new(ObjectStatement::Attach(
+            name,
+            cursor.object_name()?,
+            partition_bound(cursor)?,
+        ))));
+    }
+    if cursor.eat_all(&["detach", "partition"]) {
+        let detach = ObjectStatement::Detach(name, cursor.object_name()?);
+        cursor.eat("concurrently");
+        return Ok(Statement::Object(Box::new(detach)));
+    }
+    let actions = cursor.list(action)?;
+    Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions, kind })))
+}
+
+/// Parses the rest of `ALTER INDEX`.
+pub(super) fn alter_index(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    let if_exists = cursor.if_exists();
+    let name = cursor.object_name()?;
+    if cursor.eat_all(&["attach", "partition"]) {
+        return cursor
+            .object_name()
+            .map(|_| Statement::Object(Box::new(ObjectStatement::AttachIndex(name))));
+    }
+    if !cursor.eat("rename") {
+        return Err(unknown(cursor, "ALTER INDEX"));
+    }
+    cursor.expect("to")?;
+    let (kind, part, to) = (ObjectKind::Index, RenamedPart::Whole, cursor.name()?);
+    Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }))
+}
+
+/// Parses the rest of `ALTER SEQUENCE`.
+pub(super) fn alter_sequence(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    let if_exists = cursor.if_exists();
+    let name = cursor.object_name()?;
+    if cursor.eat("rename") {
+        cursor.expect("to")?;
+        let (kind, part, to) = (ObjectKind::Sequence, RenamedPart::Whole, cursor.name()?);
+        return Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }));
+    }
+    if cursor.eat_all(&["owner", "to"]) {
+        let (options, owner) = (Default::default(), Some(object::role(cursor)?));
+        let alter = AlterSequence { name, if_exists, options, owner };
+        return Ok(Statement::AlterSequence(Box::new(alter)));
+    }
+    if cursor.at_word("set") {
+        return Err(unknown(cursor, "ALTER SEQUENCE"));
+    }
+    let options = sequence::options(cursor, |cursor| cursor.at_end())?;
+    let alter = AlterSequence { name, if_exists, options, owner: None };
+    Ok(Statement::AlterSequence(Box::new(alter)))
+}
+
+/// Returns 0A000 with the next word, or a syntax error if there is none.
+fn unknown(cursor: &Cursor<'_>, verb: &str) -> SqlError {
+    match cursor.peek_word() {
+        Some(word) => cursor.unsupported(&format!("{verb} … {}", word.to_ascii_uppercase())),
+        None => cursor.unexpected(),
+    }
+}
+
+fn action(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
+    if without_effect(cursor)? {
+        return Ok(AlterTableAction::Options(Vec::new()));
+    }
+    if cursor.eat("add") {
+        return add(cursor);
+    }
+    if cursor.eat("drop") {
+        let is_constraint = cursor.eat("constraint");
+        if !is_constraint {
+            cursor.eat("column");
+        }
+        let if_exists = cursor.if_exists();
+        let (name, cascade) = (cursor.name()?, cursor.cascade());
+        return Ok(match is_constraint {
+            true => AlterTableAction::DropConstraint { name, if_exists, cascade },
+            false => AlterTableAction::DropColumn { name, if_exists, cascade },
+        });
+    }
+    let enables = cursor.eat_all(&["enable", "trigger"]);
+    if enables || cursor.eat_all(&["disable", "trigger"]) {
+        let name =
+            if cursor.eat("all") || cursor.eat("user") { None } else { Some(cursor.name()?) };
+        return Ok(AlterTableAction::EnableTrigger(name, enables));
+    }
+    if cursor.eat_all(&["validate", "constraint"]) {
+        return Ok(AlterTableAction::ValidateConstraint(cursor.name()?));
+    }
+    if cursor.eat_all(&["owner", "to"]) {
+        return Ok(AlterTableAction::Owner(object::role(cursor)?));
+    }
+    if cursor.eat_all(&["set", "schema"]) {
+        return Ok(AlterTableAction::Schema(cursor.name()?));
+    }
+    if cursor.at_word("set") && cursor.peek_word_at(1).is_none() {
+        cursor.index += 1;
+        return Ok(AlterTableAction::Options(cursor.storage_options()?));
+    }
+    if cursor.at_word("alter") && cursor.peek_word_at(1).as_deref() != Some("constraint") {
+        cursor.index += 1;
+        cursor.eat("column");
+        let name = cursor.name()?;
+        return Ok(AlterTableAction::AlterColumn { name, change: column_change(cursor)? });
+    }
+    let is_supported_by_others =
+        ["alter", "cluster", "disable", "enable", "force", "inherit", "no"]
+            .into_iter()
+            .chain(["not", "of", "replica", "reset", "set", "attach", "detach"])
+            .any(|word| cursor.at_word(word));
+    if is_supported_by_others {
+        return Err(unknown(cursor, "ALTER TABLE"));
+    }
+    Err(cursor.unexpected())
+}
+
+fn add(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
+    if let Some("constraint" | "primary" | "unique" | "foreign" | "check" | "exclude") =
+        cursor.peek_word().as_deref()
+    {
+        return Ok(AlterTableAction::AddConstraint(create_table::table_constraint(cursor)?));
+    }
+    cursor.eat("column");
+    let if_not_exists = cursor.if_not_exists();
+    let column = create_table::column(cursor)?;
+    Ok(AlterTableAction::AddColumn { column, if_not_exists })
+}
+
+fn column_change(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
+    if ["statistics", "storage", "compression"].iter().any(|word| cursor.eat_all(&["set", word])) {
+        return cursor.option_value().map(|_| ColumnChange::Storage);
+    }
+    if cursor.eat("type") || cursor.eat_all(&["set", "data", "type"]) {
+        let ty = cursor.type_name()?;
+        cursor.collation()?;
+        let using = if cursor.eat("using") { Some(cursor.expr()?) } else { None };
+        return Ok(ColumnChange::Type { ty, using });
+    }
+    if cursor.eat_all(&["set", "default"]) {
+        let value = cursor.source_expr()?;
+        // `SET DEFAULT NULL` removes the default, as in PostgreSQL.
+        let is_null = value.expr.kind == ExprKind::Literal(Literal::Null);
+        return Ok(if is_null { ColumnChange::DropDefault } else { ColumnChange::Default(value) });
+    }
+    if cursor.eat_all(&["drop", "default"]) {
+        return Ok(ColumnChange::DropDefault);
+    }
+    if cursor.eat_all(&["set", "not", "null"]) {
+        return Ok(ColumnChange::NotNull);
+    }
+    if cursor.eat_all(&["drop", "not", "null"]) {
+        return Ok(ColumnChange::Nullable);
+    }
+    if cursor.eat_all(&["drop", "identity"]) {
+        return Ok(ColumnChange::DropIdentity { if_exists: cursor.if_exists() });
+    }
+    if cursor.eat_all(&["drop", "expression"]) {
+        return Ok(ColumnChange::DropExpression { if_exists: cursor.if_exists() });
+    }
+    if cursor.eat_all(&["add", "generated"]) {
+        let always = create_table::always(cursor)?;
+        cursor.expect("as")?;
+        cursor.expect("identity")?;
+        let options = sequence::options_in_parentheses(cursor)?;
+        return Ok(ColumnChange::AddIdentity { always, options });
+    }
+    let is_identity = |word: Option<String>| {
+        word.is_some_and(|word| {
+            ["generated", "increment", "start", "restart", "cache", "cycle", "minvalue"]
+                .contains(&word.as_str())
+                || ["maxvalue", "no", "sequence"].contains(&word.as_str())
+        })
+    };
+    if cursor.at_word("restart") || cursor.at_word("set") && is_identity(cursor.peek_word_at(1)) {
+        return set_identity(cursor);
+    }
+    Err(unknown(cursor, "ALTER TABLE … ALTER COLUMN"))
+}
+
+/// Parses `SET GENERATED …`, `SET option` and `RESTART`, of which there may be several.
+fn set_identity(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
+    let (mut always, mut options) = (None, Default::default());
+    while cursor.at_word("set") || cursor.at_word("restart") {
+        if cursor.eat_all(&["set", "generated"]) {
+            always = Some(create_table::always(cursor)?);
+        } else {
+            cursor.eat("set");
+            sequence::option(cursor, &mut options)?;
+        }
+    }
+    Ok(ColumnChange::SetIdentity { always, options: Box::new(options) })
+}
+
+/// Skips an action that only concerns the storage or the replication of PostgreSQL.
+fn without_effect(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+    if cursor.eat("reset") {
+        return cursor.storage_options().map(|_| true);
+    }
+    if cursor.eat_all(&["cluster", "on"]) || cursor.eat_all(&["replica", "identity"]) {
+        cursor.eat_all(&["using", "index"]);
+        return cursor.option_value().map(|_| true);
+    }
+    Ok(cursor.eat_all(&["set", "logged"])
+        || cursor.eat_all(&["set", "unlogged"])
+        || cursor.eat_all(&["set", "without", "cluster"]))
+}

@@ -1,0 +1,100 @@
+//! Parses COMMENT ON.
+
+use crate::ast::{Comment, CommentTarget, ObjectKind, ObjectName, Statement};
+use crate::cursor::Cursor;
+use crate::syntax::unsupported;
+use shardforge_base::error::SqlError;
+
+/// Objects of PostgreSQL that are not supported.
+const OTHERS: &[&str] = &[
+    "access",
+    "aggregate",
+    "cast",
+    "collation",
+    "conversion",
+    "event",
+    "foreign",
+    "language",
+    "large",
+    "operator",
+    "policy",
+    "publication",
+    "routine",
+    "rule",
+    "server",
+    "statistics",
+    "subscription",
+    "tablespace",
+    "text",
+    "transform",
+];
+
+/// Parses the rest of `COMMENT ON object IS text`.
+pub(super) fn comment(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    cursor.expect("on")?;
+    let target = target(cursor)?;
+    cursor.expect("is")?;
+    let text = if cursor.eat("null") { None } else { Some(cursor.string()?) };
+    Ok(Statement::Comment(Comment { target, text }))
+}
+
+fn target(cursor: &mut Cursor<'_>) -> Result<CommentTarget, SqlError> {
+    let position = cursor.position();
+    let word = cursor.peek_word().unwrap_or_default();
+    let kind = match word.as_str() {
+        "table" => ObjectKind::Table,
+        "index" => ObjectKind::Index,
+        "sequence" => ObjectKind::Sequence,
+        "view" => ObjectKind::View,
+        "type" => ObjectKind::Type,
+        "schema" => ObjectKind::Schema,
+        "database" => ObjectKind::Database,
+        "role" => ObjectKind::Role,
+        "extension" => ObjectKind::Extension,
+        "domain" => ObjectKind::Domain,
+        "materialized" => {
+            cursor.index += 1;
+            ObjectKind::MaterializedView
+        }
+        "function" | "procedure" => {
+            cursor.index += 1;
+            return super::routine::name(cursor, word == "procedure").map(CommentTarget::Routine);
+        }
+        "trigger" => {
+            cursor.index += 1;
+            let name = cursor.name()?;
+            cursor.expect("on")?;
+            return Ok(CommentTarget::Trigger(name, cursor.object_name()?));
+        }
+        "column" => {
+            cursor.index += 1;
+            let mut table = cursor.object_name()?;
+            return match table.parts.pop() {
+                Some(column) if !table.parts.is_empty() => Ok(CommentTarget::Column(table, column)),
+                _ => Err(cursor.unexpected()),
+            };
+        }
+        "constraint" => {
+            cursor.index += 1;
+            let name = cursor.name()?;
+            cursor.expect("on")?;
+            if cursor.at_word("domain") {
+                return Err(cursor.unsupported("a comment on a constraint of a domain"));
+            }
+            return Ok(CommentTarget::Constraint(name, cursor.object_name()?));
+        }
+        word if !OTHERS.contains(&word) => return Err(cursor.unexpected()),
+        _ => {
+            let what = format!("COMMENT ON {}", word.to_ascii_uppercase());
+            return Err(unsupported(&what, position));
+        }
+    };
+    cursor.index += 1;
+    let name = match kind {
+        ObjectKind::Schema | ObjectKind::Database | ObjectKind::Role | ObjectKind::Extension => {
+            ObjectName { parts: vec![cursor.name()?] }
+        }
+        _ => cursor.object_name()?,
+    };
+    Ok(CommentTarget::Object(kind, name))
+}

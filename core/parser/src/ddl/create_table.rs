@@ -1,0 +1,331 @@
+//! Parses CREATE TABLE and table constraints.
+
+use sqlparser::tokenizer::Token;
+
+use super::partition::{partition_bound, partition_key};
+use super::reference::references;
+use super::{like, sequence, table_as};
+use crate::ast::{
+    CheckClause, ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, KeyOptions,
+    Name, ObjectName, ObjectStatement, OnCommit, Statement, TableConstraint, TableConstraintKind,
+};
+use crate::cursor::Cursor;
+use shardforge_base::error::{SqlError, sqlstate};
+
+/// Reads `[GLOBAL | LOCAL] TEMPORARY` if it is next. Returns whether it was.
+pub(super) fn temporary(cursor: &mut Cursor<'_>) -> bool {
+    let start = cursor.index;
+    if !cursor.eat("global") {
+        cursor.eat("local");
+    }
+    let found = cursor.eat("temporary") || cursor.eat("temp");
+    if !found {
+        cursor.index = start;
+    }
+    found
+}
+
+/// Parses the rest of `CREATE TABLE`.
+pub(super) fn create_table(
+    cursor: &mut Cursor<'_>,
+    temporary: bool,
+) -> Result<Statement, SqlError> {
+    let if_not_exists = cursor.if_not_exists();
+    let name = cursor.object_name()?;
+    if !temporary && cursor.eat_all(&["partition", "of"]) {
+        return Ok(Statement::Object(Box::new(ObjectStatement::CreatePartition(
+            cursor.object_name()?,
+            name,
+            partition_bound(cursor)?,
+            if_not_exists,
+        ))));
+    }
+    let temporary = temporary.then_some(OnCommit::PreserveRows);
+    // Names without types are the columns of a query.
+    let second = cursor.rest().get(2).map(|token| &token.token);
+    let has_query = !cursor.peek_is_open()
+        || cursor.rest().get(1).is_some_and(|token| matches!(token.token, Token::Word(_)))
+            && matches!(second, Some(Token::Comma | Token::RParen));
+    if has_query {
+        return table_as(cursor, (name, if_not_exists), temporary);
+    }
+    cursor.expect_token(&Token::LParen)?;
+    let mut table = CreateTable {
+        name,
+        if_not_exists,
+        columns: Vec::new(),
+        likes: Vec::new(),
+        constraints: Vec::new(),
+        options: Vec::new(),
+        tablespace: None,
+        partition_key: None,
+        temporary,
+    };
+    if !cursor.eat_token(&Token::RParen) {
+        loop {
+            element(cursor, &mut table)?;
+            if !cursor.eat_token(&Token::Comma) {
+                break;
+            }
+        }
+        cursor.expect_token(&Token::RParen)?;
+    }
+    while !cursor.at_end() {
+        table_suffix(cursor, &mut table)?;
+    }
+    Ok(Statement::CreateTable(Box::new(table)))
+}
+
+fn table_as(
+    cursor: &mut Cursor<'_>,
+    name: (ObjectName, bool),
+    mut temporary: Option<OnCommit>,
+) -> Result<Statement, SqlError> {
+    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    while !cursor.at_word("as") {
+        if cursor.eat("with") {
+            cursor.storage_options()?; // options of PostgreSQL's storage
+        } else if cursor.at_word("on") {
+            temporary = on_commit(cursor, temporary)?;
+        } else if cursor.eat("tablespace") {
+            cursor.name()?;
+        } else {
+            return match cursor.peek_word().as_deref() {
+                Some("partition" | "of") => Err(cursor.unsupported("CREATE TABLE OF")),
+                _ => Err(cursor.unexpected()),
+            };
+        }
+    }
+    table_as::query(cursor, name, columns, temporary)
+}
+
+/// Parses `ON COMMIT …`.
+fn on_commit(
+    cursor: &mut Cursor<'_>,
+    temporary: Option<OnCommit>,
+) -> Result<Option<OnCommit>, SqlError> {
+    let position = cursor.position();
+    let action = if cursor.eat_all(&["on", "commit", "preserve", "rows"]) {
+        OnCommit::PreserveRows
+    } else if cursor.eat_all(&["on", "commit", "delete", "rows"]) {
+        OnCommit::DeleteRows
+    } else if cursor.eat_all(&["on", "commit", "drop"]) {
+        OnCommit::Drop
+    } else {
+        return Err(cursor.unexpected());
+    };
+    if temporary.is_none() {
+        let message = "ON COMMIT can only be used on temporary tables";
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message).at(position));
+    }
+    Ok(Some(action))
+}
+
+fn table_suffix(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlError> {
+    if cursor.eat("with") {
+        table.options = cursor.storage_options()?;
+    } else if cursor.eat("tablespace") {
+        table.tablespace = Some(cursor.name()?);
+    } else if table.temporary.is_none() && cursor.eat_all(&["partition", "by"]) {
+        table.partition_key = Some(partition_key(cursor)?);
+    } else if cursor.eat_all(&["without", "oids"]) {
+        // Has no effect, because tables have no OIDs.
+    } else if cursor.at_word("on") {
+        table.temporary = on_commit(cursor, table.temporary)?;
+    } else {
+        return match cursor.peek_word().as_deref() {
+            Some(word @ ("inherits" | "partition" | "using" | "as")) => {
+                let what = format!("CREATE TABLE … {}", word.to_ascii_uppercase());
+                Err(cursor.unsupported(&what))
+            }
+            _ => Err(cursor.unexpected()),
+        };
+    }
+    Ok(())
+}
+
+fn element(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlError> {
+    match cursor.peek_word().as_deref() {
+        Some("constraint" | "primary" | "unique" | "foreign" | "check") => {
+            table.constraints.push(table_constraint(cursor)?);
+        }
+        // LIKE is a reserved word, so it is not the name of a column.
+        Some("exclude") if cursor.peek_word_at(1).is_none_or(|word| word == "using") => {
+            table.constraints.push(table_constraint(cursor)?);
+        }
+        Some("like") => table.likes.push(like::like(cursor, table.columns.len())?),
+        _ => table.columns.push(column(cursor)?),
+    }
+    Ok(())
+}
+
+/// Parses `[CONSTRAINT name] PRIMARY KEY | UNIQUE (columns)` or `CHECK (condition)`.
+pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstraint, SqlError> {
+    let position = cursor.position();
+    let name = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
+    let mut key = KeyOptions::default();
+    let kind = if cursor.eat_all(&["primary", "key"]) {
+        TableConstraintKind::PrimaryKey
+    } else if cursor.eat("unique") {
+        key.nulls_equal = super::index::nulls_equal(cursor)?;
+        TableConstraintKind::Unique
+    } else if cursor.eat_all(&["foreign", "key"]) {
+        let columns = cursor.parens(Cursor::name)?;
+        let kind = TableConstraintKind::ForeignKey(Box::new(references(cursor, true)?));
+        return Ok(TableConstraint { name, kind, key, columns, position });
+    } else if cursor.eat("check") {
+        let kind = TableConstraintKind::Check(Box::new(check(cursor)?));
+        return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
+    } else {
+        let kind = TableConstraintKind::Exclude(Box::new(super::index::exclude(cursor)?));
+        return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
+    };
+    if cursor.eat_all(&["using", "index"]) {
+        key.index = Some(cursor.name()?);
+        return Ok(TableConstraint { name, kind, key, columns: Vec::new(), position });
+    }
+    let columns = cursor.parens(Cursor::name)?;
+    if cursor.eat("include") {
+        key.include = cursor.parens(Cursor::name)?;
+    }
+    key.deferred = index_parameters(cursor, kind == TableConstraintKind::PrimaryKey)?;
+    Ok(TableConstraint { name, kind, key, columns, position })
+}
+
+/// Skips `WITH (fillfactor = …) USING INDEX TABLESPACE name [NOT DEFERRABLE]` after a key.
+/// Returns [`KeyOptions::deferred`].
+pub(super) fn index_parameters(
+    cursor: &mut Cursor<'_>,
+    is_primary: bool,
+) -> Result<Option<bool>, SqlError> {
+    if cursor.at_word("with") && cursor.peek_word_at(1).is_none() {
+        cursor.index += 1;
+        // Storage parameters of an index have no effect.
+        cursor.storage_options()?;
+    }
+    if cursor.eat_all(&["using", "index", "tablespace"]) {
+        cursor.name()?;
+    }
+    let is_deferrable = !cursor.eat_all(&["not", "deferrable"]) && cursor.eat("deferrable");
+    let is_deferred =
+        !cursor.eat_all(&["initially", "immediate"]) && cursor.eat_all(&["initially", "deferred"]);
+    match cursor.eat("deferrable") || is_deferrable || is_deferred {
+        true if is_primary => Err(cursor
+            .unsupported("a deferrable primary key")
+            .hint("Use NOT NULL and UNIQUE … DEFERRABLE.")),
+        is_deferrable => Ok(is_deferrable.then_some(is_deferred)),
+    }
+}
+
+/// Parses `(condition) [NO INHERIT] [NOT VALID]` after CHECK.
+fn check(cursor: &mut Cursor<'_>) -> Result<CheckClause, SqlError> {
+    cursor.expect_token(&Token::LParen)?;
+    let condition = cursor.source_expr()?;
+    cursor.expect_token(&Token::RParen)?;
+    let mut clause = CheckClause { condition, no_inherit: false, not_valid: false };
+    loop {
+        if cursor.eat_all(&["no", "inherit"]) {
+            clause.no_inherit = true;
+        } else if cursor.eat_all(&["not", "valid"]) {
+            clause.not_valid = true;
+        } else {
+            return Ok(clause);
+        }
+    }
+}
+
+/// Parses `ALWAYS` or `BY DEFAULT`. Returns whether it was ALWAYS.
+pub(super) fn always(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+    if cursor.eat_all(&["by", "default"]) {
+        return Ok(false);
+    }
+    cursor.expect("always").map(|()| true)
+}
+
+/// Parses `… AS IDENTITY [(options)]` or `ALWAYS AS (…) STORED` after GENERATED.
+fn generated(cursor: &mut Cursor<'_>) -> Result<ColumnConstraintKind, SqlError> {
+    let position = cursor.position();
+    let always = always(cursor)?;
+    cursor.expect("as")?;
+    if cursor.eat("identity") {
+        let options = sequence::options_in_parentheses(cursor)?;
+        return Ok(ColumnConstraintKind::Identity { always, options });
+    }
+    cursor.expect_token(&Token::LParen)?;
+    let source = cursor.source_expr()?;
+    cursor.expect_token(&Token::RParen)?;
+    // A virtual column is stored too. Its expression is immutable, so the values are the same.
+    let _ = cursor.eat("stored") || cursor.eat("virtual");
+    if !always {
+        let message = "for a generated column, GENERATED ALWAYS must be specified";
+        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+    }
+    Ok(ColumnConstraintKind::Computed(source))
+}
+
+/// Parses the name, the type and the constraints of a column.
+pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<ColumnDefinition, SqlError> {
+    let name = cursor.name()?;
+    column_named(cursor, name)
+}
+
+/// Parses the type and the constraints of a column or domain.
+pub(super) fn column_named(
+    cursor: &mut Cursor<'_>,
+    name: Name,
+) -> Result<ColumnDefinition, SqlError> {
+    let ty = cursor.type_name()?;
+    let mut constraints = Vec::new();
+    loop {
+        cursor.collation()?;
+        let position = cursor.position();
+        let label = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
+        match column_constraint(cursor)? {
+            Some(kind) => constraints.push(ColumnConstraint { name: label, kind, position }),
+            None if label.is_some() => return Err(cursor.unexpected()),
+            None => break,
+        }
+    }
+    Ok(ColumnDefinition { name, ty, constraints })
+}
+
+fn column_constraint(cursor: &mut Cursor<'_>) -> Result<Option<ColumnConstraintKind>, SqlError> {
+    if cursor.eat_all(&["not", "null"]) {
+        return Ok(Some(ColumnConstraintKind::NotNull));
+    }
+    if cursor.eat("null") {
+        return Ok(Some(ColumnConstraintKind::Null));
+    }
+    if cursor.eat("default") {
+        return Ok(Some(ColumnConstraintKind::Default(cursor.default_expr()?)));
+    }
+    if cursor.eat_all(&["primary", "key"]) {
+        index_parameters(cursor, true)?;
+        return Ok(Some(ColumnConstraintKind::PrimaryKey));
+    }
+    if cursor.eat("unique") {
+        let (nulls_equal, deferred) =
+            (super::index::nulls_equal(cursor)?, index_parameters(cursor, false)?);
+        return Ok(Some(ColumnConstraintKind::Unique(KeyOptions {
+            nulls_equal,
+            deferred,
+            ..KeyOptions::default()
+        })));
+    }
+    if cursor.at_word("references") {
+        let references = Box::new(references(cursor, false)?);
+        return Ok(Some(ColumnConstraintKind::References(references)));
+    }
+    if cursor.eat("check") {
+        return Ok(Some(ColumnConstraintKind::Check(check(cursor)?)));
+    }
+    if cursor.eat("generated") {
+        return generated(cursor).map(Some);
+    }
+    match cursor.peek_word().as_deref() {
+        Some("storage") => Err(cursor.unsupported("STORAGE")),
+        Some("compression") => Err(cursor.unsupported("COMPRESSION")),
+        Some("deferrable" | "initially") => Err(cursor.unsupported("a deferrable constraint")),
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,123 @@
+//! Parses CREATE INDEX.
+
+use sqlparser::tokenizer::Token;
+
+use crate::ast::{CreateIndex, Expr, IndexElement, KeyOptions, ObjectName, SourceExpr, Statement};
+use crate::cursor::Cursor;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+
+/// Parses the rest of `CREATE [UNIQUE] INDEX`.
+pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Statement, SqlError> {
+    let concurrently = cursor.eat("concurrently");
+    let if_not_exists = cursor.if_not_exists();
+    let name = if cursor.at_word("on") { None } else { Some(cursor.name()?) };
+    cursor.expect("on")?;
+    cursor.eat("only");
+    let table = cursor.object_name()?;
+    let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
+    let columns = cursor.parens(element)?;
+    let mut index = CreateIndex {
+        name,
+        table,
+        if_not_exists,
+        unique,
+        concurrently,
+        columns,
+        options: Vec::new(),
+        method,
+        key: KeyOptions::default(),
+        predicate: None,
+        tablespace: None,
+    };
+    while !cursor.at_end() {
+        if cursor.eat("with") {
+            index.options = cursor.storage_options()?;
+        } else if cursor.eat("tablespace") {
+            index.tablespace = Some(cursor.name()?);
+        } else if cursor.eat("include") {
+            index.key.include = cursor.parens(Cursor::name)?;
+        } else if cursor.at_word("nulls") {
+            index.key.nulls_equal = nulls_equal(cursor)?;
+        } else {
+            cursor.expect("where")?;
+            index.predicate = Some(cursor.source_expr()?);
+        }
+    }
+    Ok(Statement::CreateIndex(Box::new(index)))
+}
+
+/// Parses `NULLS [NOT] DISTINCT`, if it follows.
+pub(super) fn nulls_equal(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+    if !cursor.eat("nulls") {
+        return Ok(false);
+    }
+    let not = cursor.eat("not");
+    cursor.expect("distinct").map(|()| not)
+}
+
+/// Parses a key of an index.
+pub(crate) fn element(cursor: &mut Cursor<'_>) -> Result<IndexElement, SqlError> {
+    let is_column =
+        !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index + 1), "(" | ".");
+    let value = if is_column {
+        let name = cursor.name()?;
+        SourceExpr {
+            text: quote_ident(&name.text),
+            position: name.position,
+            expr: Expr::column(vec![name]),
+        }
+    } else {
+        cursor.source_expr()?
+    };
+    cursor.collation()?;
+    let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
+        && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
+    let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
+    let descending = !cursor.eat("asc") && cursor.eat("desc");
+    let nulls_first =
+        cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;
+    Ok(IndexElement { value, class, descending, nulls_first })
+}
+
+/// Parses an exclusion constraint. The result names no table.
+pub(super) fn exclude(cursor: &mut Cursor<'_>) -> Result<CreateIndex, SqlError> {
+    cursor.expect("exclude")?;
+    let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
+    let (columns, operators) = cursor
+        .parens(|cursor| {
+            let key = element(cursor)?;
+            cursor.expect("with")?;
+            let mut operator = String::new();
+            while !matches!(cursor.peek(), None | Some(Token::Comma | Token::RParen)) {
+                operator.push_str(cursor.scan.raw(cursor.index));
+                cursor.index += 1;
+            }
+            Ok((key, operator))
+        })?
+        .into_iter()
+        .unzip();
+    let include = if cursor.eat("include") { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let predicate =
+        if cursor.eat("where") { cursor.parens(Cursor::source_expr)?.pop() } else { None };
+    let key = KeyOptions {
+        include,
+        operators,
+        deferred: super::create_table::index_parameters(cursor, false)?,
+        ..KeyOptions::default()
+    };
+    let (name, if_not_exists, unique, concurrently, options, tablespace) = Default::default();
+    Ok(CreateIndex {
+        name,
+        table: ObjectName { parts: Vec::new() },
+        if_not_exists,
+        unique,
+        concurrently,
+        columns,
+        method,
+        key,
+        predicate,
+        options,
+        tablespace,
+    })
+}

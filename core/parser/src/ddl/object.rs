@@ -1,0 +1,164 @@
+//! Parses CREATE and ALTER for schemas, types and views.
+
+use crate::adapter;
+use crate::ast::{
+    AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, Name, ObjectChange,
+    ObjectKind, ObjectName, ObjectStatement, Statement,
+};
+use crate::cursor::Cursor;
+use shardforge_base::error::SqlError;
+
+/// Parses the rest of a CREATE statement for one of these objects. Returns `None` and reads nothing for others.
+pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlError> {
+    if cursor.eat("schema") {
+        return schema(cursor).map(Some);
+    }
+    if cursor.eat("type") {
+        return enumeration(cursor).map(Some);
+    }
+    if cursor.eat("extension") {
+        return extension(cursor).map(Some);
+    }
+    let start = cursor.index;
+    let or_replace = cursor.eat_all(&["or", "replace"]);
+    let temporary = super::create_table::temporary(cursor);
+    if cursor.eat("view") {
+        return view(cursor, or_replace, temporary).map(Some);
+    }
+    cursor.index = start;
+    Ok(None)
+}
+
+fn schema(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    let if_not_exists = cursor.if_not_exists();
+    let name = if cursor.at_word("authorization") { None } else { Some(cursor.name()?) };
+    let owner = if cursor.eat("authorization") { Some(role(cursor)?) } else { None };
+    if cursor.at_word("create") || cursor.at_word("grant") {
+        return Err(cursor.unsupported("a statement within CREATE SCHEMA"));
+    }
+    Ok(Statement::CreateSchema(CreateSchema { name, if_not_exists, owner }))
+}
+
+/// Reads the name of a role, which may be `CURRENT_USER`.
+pub(super) fn role(cursor: &mut Cursor<'_>) -> Result<Name, SqlError> {
+    for word in ["current_user", "current_role", "session_user"] {
+        if cursor.at_word(word) {
+            let position = cursor.position();
+            cursor.index += 1;
+            return Ok(Name { text: word.to_owned(), position });
+        }
+    }
+    cursor.name()
+}
+
+fn enumeration(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    let name = cursor.object_name()?;
+    if cursor.scan.raw(cursor.index + 1) == "(" && cursor.eat("as") {
+        let fields = cursor.parens(|cursor| Ok((cursor.name()?, cursor.type_name()?)))?;
+        return Ok(Statement::Object(Box::new(ObjectStatement::CreateComposite(name, fields))));
+    }
+    if !cursor.eat_all(&["as", "enum"]) {
+        return Err(match cursor.peek_word_at(1).as_deref() {
+            Some("range") => cursor.unsupported("a range type"),
+
+            _ if cursor.at_end() || cursor.peek_is_open() => cursor.unsupported("a base type"),
+            _ => cursor.unexpected(),
+        });
+    }
+    let labels = cursor.parens_or_empty(Cursor::string)?;
+    Ok(Statement::CreateEnum(CreateEnum { name, labels }))
+}
+
+fn extension(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+    let if_not_exists = cursor.if_not_exists();
+    let name = cursor.name()?;
+    let mut schema = None;
+    cursor.eat("with");
+    while !cursor.at_end() {
+        if cursor.eat("schema") {
+            schema = Some(cursor.name()?);
+        } else if cursor.eat("version") {
+            cursor.option_value()?; // there is one version of each extension
+        } else {
+            cursor.expect("cascade")?; // no extension needs another one
+        }
+    }
+    Ok(Statement::CreateExtension(CreateExtension { name, if_not_exists, schema }))
+}
+
+fn view(cursor: &mut Cursor<'_>, or_replace: bool, temporary: bool) -> Result<Statement, SqlError> {
+    let name = cursor.object_name()?;
+    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    if cursor.at_word("with") {
+        return Err(cursor.unsupported("WITH in CREATE VIEW"));
+    }
+    cursor.expect("as")?;
+    let (query, position) = query_text(cursor)?;
+    if cursor.at_word("with") {
+        return Err(cursor.unsupported("WITH CHECK OPTION"));
+    }
+    let view = CreateView { name, columns, or_replace, temporary, query, position };
+    Ok(Statement::CreateView(Box::new(view)))
+}
+
+/// Reads a query and returns its text and its position.
+pub(super) fn query_text(cursor: &mut Cursor<'_>) -> Result<(String, u32), SqlError> {
+    let (start, position) = (cursor.index, cursor.position());
+    adapter::query(cursor)?;
+    let bytes = &cursor.scan.bytes;
+    let end = bytes.get(cursor.index.wrapping_sub(1)).map_or(0, |range| range.end);
+    let begin = bytes.get(start).map_or(0, |range| range.start);
+    Ok((cursor.scan.text.get(begin..end).unwrap_or_default().to_owned(), position))
+}
+
+/// Parses the rest of an ALTER statement for one of these objects. Returns `None` and reads nothing for others.
+pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlError> {
+    let kind = match cursor.peek_word().as_deref() {
+        Some("schema") => ObjectKind::Schema,
+        Some("type") => ObjectKind::Type,
+        Some("view") => ObjectKind::View,
+        Some("domain") => ObjectKind::Domain,
+        _ => return Ok(None),
+    };
+    cursor.index += 1;
+    let if_exists = kind == ObjectKind::View && cursor.if_exists();
+    let name = match kind {
+        ObjectKind::Schema => ObjectName { parts: vec![cursor.name()?] },
+        _ => cursor.object_name()?,
+    };
+    let change = change(cursor, kind)?;
+    Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists, change })))
+}
+
+pub(super) fn change(cursor: &mut Cursor<'_>, kind: ObjectKind) -> Result<ObjectChange, SqlError> {
+    if cursor.eat_all(&["rename", "to"]) {
+        return Ok(ObjectChange::Rename(cursor.name()?));
+    }
+    if cursor.eat_all(&["owner", "to"]) {
+        return Ok(ObjectChange::Owner(role(cursor)?));
+    }
+    if kind != ObjectKind::Schema && cursor.eat_all(&["set", "schema"]) {
+        return Ok(ObjectChange::Schema(cursor.name()?));
+    }
+    if kind == ObjectKind::Type && cursor.eat_all(&["add", "value"]) {
+        let if_not_exists = cursor.if_not_exists();
+        let label = cursor.string()?;
+        let neighbour = if cursor.eat("before") {
+            Some((true, cursor.string()?))
+        } else if cursor.eat("after") {
+            Some((false, cursor.string()?))
+        } else {
+            None
+        };
+        return Ok(ObjectChange::AddLabel { label, if_not_exists, neighbour });
+    }
+    if kind == ObjectKind::Type && cursor.eat_all(&["rename", "value"]) {
+        let from = cursor.string()?;
+        cursor.expect("to")?;
+        return Ok(ObjectChange::RenameLabel { from, to: cursor.string()? });
+    }
+    Err(match cursor.peek_word() {
+        Some(word) => cursor.unsupported(&format!("ALTER … {}", word.to_ascii_uppercase())),
+        None => cursor.unexpected(),
+    })
+}

@@ -1,0 +1,104 @@
+//! Parses REFERENCES.
+
+use crate::ast::{ReferenceAction, References};
+use crate::cursor::Cursor;
+use shardforge_base::error::{SqlError, sqlstate};
+
+/// Parses a foreign key from the word REFERENCES on. `NOT VALID` is allowed only for a constraint of a table.
+pub(super) fn references(cursor: &mut Cursor<'_>, of_table: bool) -> Result<References, SqlError> {
+    cursor.expect("references")?;
+    let table = cursor.object_name()?;
+    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let mut key = References {
+        table,
+        columns,
+        match_full: false,
+        on_delete: ReferenceAction::NoAction,
+        on_update: ReferenceAction::NoAction,
+        set_columns: Vec::new(),
+        deferrable: false,
+        deferred: false,
+        not_valid: false,
+    };
+    if cursor.at_word("match") {
+        if cursor.peek_word_at(1).as_deref() == Some("partial") {
+            let message = "MATCH PARTIAL not yet implemented";
+            let state = sqlstate::FEATURE_NOT_SUPPORTED;
+            return Err(SqlError::new(state, message).at(cursor.position()));
+        }
+        key.match_full = cursor.eat_all(&["match", "full"]);
+        if !key.match_full && !cursor.eat_all(&["match", "simple"]) {
+            cursor.index += 1;
+            return Err(cursor.unexpected());
+        }
+    }
+    let mut seen = [false; 2];
+    while cursor.at_word("on") {
+        let is_delete = cursor.peek_word_at(1).as_deref() == Some("delete");
+        if std::mem::replace(&mut seen[usize::from(is_delete)], true) {
+            return Err(cursor.unexpected());
+        }
+        cursor.index += 1;
+        if !cursor.eat("delete") {
+            cursor.expect("update")?;
+        }
+        let action = action(cursor)?;
+        let sets = matches!(action, ReferenceAction::SetNull | ReferenceAction::SetDefault);
+        if is_delete {
+            key.on_delete = action;
+            if sets && cursor.peek_is_open() {
+                key.set_columns = cursor.parens(Cursor::name)?;
+            }
+        } else {
+            key.on_update = action;
+        }
+    }
+    attributes(cursor, &mut key, of_table)?;
+    Ok(key)
+}
+
+fn action(cursor: &mut Cursor<'_>) -> Result<ReferenceAction, SqlError> {
+    let actions: [(&[&str], ReferenceAction); 5] = [
+        (&["no", "action"], ReferenceAction::NoAction),
+        (&["restrict"], ReferenceAction::Restrict),
+        (&["cascade"], ReferenceAction::Cascade),
+        (&["set", "null"], ReferenceAction::SetNull),
+        (&["set", "default"], ReferenceAction::SetDefault),
+    ];
+    for (words, action) in actions {
+        if cursor.eat_all(words) {
+            return Ok(action);
+        }
+    }
+    Err(cursor.unexpected())
+}
+
+/// Parses `DEFERRABLE`, `INITIALLY …` and `NOT VALID` in any order.
+fn attributes(
+    cursor: &mut Cursor<'_>,
+    key: &mut References,
+    of_table: bool,
+) -> Result<(), SqlError> {
+    let mut deferrable = None;
+    loop {
+        let position = cursor.position();
+        if cursor.eat("deferrable") {
+            deferrable = Some(true);
+        } else if cursor.eat_all(&["not", "deferrable"]) {
+            deferrable = Some(false);
+        } else if cursor.eat_all(&["initially", "deferred"]) {
+            key.deferred = true;
+        } else if cursor.eat_all(&["initially", "immediate"]) {
+            key.deferred = false;
+        } else if of_table && cursor.eat_all(&["not", "valid"]) {
+            key.not_valid = true;
+        } else {
+            key.deferrable = deferrable.unwrap_or(key.deferred);
+            return Ok(());
+        }
+        if key.deferred && deferrable == Some(false) {
+            let message = "constraint declared INITIALLY DEFERRED must be DEFERRABLE";
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Parses GRANT, REVOKE, default privileges, policies, and changes of ownership.
+
+use sqlparser::tokenizer::Token;
+
+use super::object::role;
+use crate::ast::{
+    GrantTarget, MemberChange, Name, PolicyChange, PolicyDefinition, PrivilegeChange,
+    SecurityStatement,
+};
+use crate::cursor::Cursor;
+use shardforge_base::auth::privilege;
+use shardforge_base::auth::privilege::{Rights, SecuredKind};
+use shardforge_base::error::{SqlError, sqlstate};
+
+/// Returns nothing, and consumes nothing, for other statements.
+pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Option<SecurityStatement>, SqlError> {
+    let (start, verb) = (cursor.index, cursor.peek_word().unwrap_or_default());
+    let found = if matches!(verb.as_str(), "grant" | "revoke") {
+        let has_objects = (0..cursor.rest().len())
+            .any(|ahead| cursor.peek_word_at(ahead).as_deref() == Some("on"));
+        Some(if has_objects { privileges(cursor, None)? } else { members(cursor)? })
+    } else if cursor.eat_all(&["alter", "default", "privileges"]) {
+        let (mut roles, mut schemas) = (Vec::new(), Vec::new());
+        for _ in 0..2 {
+            if cursor.eat_all(&["for", "role"]) || cursor.eat_all(&["for", "user"]) {
+                roles = cursor.list(role)?;
+            } else if cursor.eat_all(&["in", "schema"]) {
+                schemas = cursor.list(Cursor::name)?;
+            }
+        }
+        Some(privileges(cursor, Some(GrantTarget::Defaults(roles, schemas)))?)
+    } else if cursor.eat_all(&["reassign", "owned", "by"]) {
+        Some(SecurityStatement::Reassign(
+            cursor.list(role)?,
+            cursor.expect("to").and_then(|()| role(cursor))?,
+        ))
+    } else if cursor.eat_all(&["drop", "owned", "by"]) {
+        Some(SecurityStatement::DropOwned(cursor.list(role)?, cursor.cascade()))
+    } else if matches!(verb.as_str(), "create" | "alter" | "drop")
+        && cursor.eat_all(&[&verb, "policy"])
+    {
+        Some(policy(cursor, &verb)?)
+    } else if cursor.eat_all(&["alter", "table"]) {
+        switches(cursor).ok()
+    } else if cursor.eat_all(&["alter", "database"])
+        && let Ok(name) = cursor.name()
+        && cursor.eat_all(&["owner", "to"])
+    {
+        Some(SecurityStatement::DatabaseOwner(name, role(cursor)?))
+    } else {
+        None
+    };
+    if found.is_none() {
+        cursor.index = start;
+    }
+    Ok(found)
+}
+
+fn switches(cursor: &mut Cursor<'_>) -> Result<SecurityStatement, SqlError> {
+    cursor.if_exists();
+    cursor.eat("only");
+    let switch = |cursor: &mut Cursor<'_>| {
+        let change = if cursor.eat("enable") {
+            PolicyChange::Enable(true)
+        } else if cursor.eat("disable") {
+            PolicyChange::Enable(false)
+        } else {
+            let is_on = !cursor.eat("no");
+            cursor.expect("force")?;
+            PolicyChange::Force(is_on)
+        };
+        ["row", "level", "security"]
+            .iter()
+            .try_for_each(|word| cursor.expect(word))
+            .map(|()| change)
+    };
+    Ok(SecurityStatement::Policies(cursor.object_name()?, cursor.list(switch)?))
+}
+
+fn right(cursor: &mut Cursor<'_>) -> Result<Option<Rights>, SqlError> {
+    if cursor.eat("all") {
+        cursor.eat("privileges");
+        return Ok(None);
+    }
+    let word = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
+    cursor.index += 1;
+    privilege::named(&word).map(Some).ok_or_else(|| {
+        SqlError::new(sqlstate::SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""))
+    })
+}
+
+fn grantees(cursor: &mut Cursor<'_>, is_grant: bool) -> Result<Vec<Name>, SqlError> {
+    cursor.expect(if is_grant { "to" } else { "from" })?;
+    cursor.list(|cursor| {
+        cursor.eat("group");
+        role(cursor)
+    })
+}
+
+/// The grantor is always the current role.
+fn granted_by(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
+    if cursor.eat_all(&["granted", "by"]) {
+        role(cursor)?;
+    }
+    Ok(())
+}
+
+fn privileges(
+    cursor: &mut Cursor<'_>,
+    defaults: Option<GrantTarget>,
+) -> Result<SecurityStatement, SqlError> {
+    let is_grant = cursor.eat("grant") || cursor.expect("revoke").map(|()| false)?;
+    let only_option = !is_grant && cursor.eat_all(&["grant", "option", "for"]);
+    let rights = cursor.list(|cursor| {
+        Ok((
+            right(cursor)?,
+            if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() },
+        ))
+    })?;
+    cursor.expect("on")?;
+    let is_plural = defaults.is_some() || cursor.eat("all");
+    let is_name = !is_plural && matches!(cursor.peek_word_at(1).as_deref(), Some("to" | "from"));
+    let word = cursor.peek_word().filter(|_| !is_name).unwrap_or_default();
+    let word = if is_plural { word.strip_suffix('s').unwrap_or_default() } else { &word };
+    let named = match word {
+        "table" => Some(SecuredKind::Table),
+        "sequence" => Some(SecuredKind::Sequence),
+        "function" | "procedure" | "routine" => Some(SecuredKind::Routine),
+        "type" | "domain" => Some(SecuredKind::Type),
+        "schema" => Some(SecuredKind::Schema),
+        _ if is_plural => return Err(cursor.unexpected()),
+        "database" => Some(SecuredKind::Database),
+        "foreign" | "language" | "large" | "parameter" | "tablespace" => {
+            return Err(cursor.unsupported("a privilege on this kind of object"));
+        }
+        _ => None,
+    };
+    cursor.index += usize::from(named.is_some());
+    let kind = named.unwrap_or(SecuredKind::Table);
+    let target = match defaults {
+        Some(defaults) => defaults,
+        None if is_plural => {
+            cursor.expect("in")?;
+            cursor.expect("schema")?;
+            GrantTarget::InSchemas(cursor.list(Cursor::name)?, word.to_owned())
+        }
+        None if kind == SecuredKind::Routine => GrantTarget::Routines(
+            cursor.list(|cursor| super::routine::name(cursor, word == "procedure"))?,
+        ),
+        None => GrantTarget::Named(cursor.list(Cursor::object_name)?),
+    };
+    let grantees = grantees(cursor, is_grant)?;
+    let option = only_option || is_grant && cursor.eat_all(&["with", "grant", "option"]);
+    granted_by(cursor)?;
+    Ok(SecurityStatement::Privileges(PrivilegeChange {
+        is_grant,
+        rights,
+        kind,
+        target,
+        grantees,
+        option,
+        cascade: !is_grant && cursor.cascade(),
+    }))
+}
+
+fn members(cursor: &mut Cursor<'_>) -> Result<SecurityStatement, SqlError> {
+    const OPTIONS: [&str; 3] = ["admin", "inherit", "set"];
+    let is_grant = cursor.eat("grant") || !cursor.eat("revoke");
+    let mut options = OPTIONS
+        .map(|word| (!is_grant && cursor.eat_all(&[word, "option", "for"])).then_some(false));
+    let (roles, members) = (cursor.list(role)?, grantees(cursor, is_grant)?);
+    if is_grant && cursor.eat("with") {
+        cursor.list(|cursor| {
+            let at = OPTIONS
+                .iter()
+                .position(|word| cursor.eat(word))
+                .ok_or_else(|| cursor.unexpected())?;
+            options[at] = Some(
+                cursor.eat("option")
+                    || cursor.eat("true")
+                    || cursor.expect("false").map(|()| false)?,
+            );
+            Ok(())
+        })?;
+    }
+    granted_by(cursor)?;
+    cursor.cascade();
+    Ok(SecurityStatement::Members(MemberChange { is_grant, roles, members, options }))
+}
+
+fn policy(cursor: &mut Cursor<'_>, verb: &str) -> Result<SecurityStatement, SqlError> {
+    let (if_exists, name) = (verb == "drop" && cursor.if_exists(), cursor.name()?);
+    let table = cursor.expect("on").and_then(|()| cursor.object_name())?;
+    if verb == "drop" {
+        cursor.cascade();
+        return Ok(SecurityStatement::Policies(table, vec![PolicyChange::Drop(name, if_exists)]));
+    }
+    let mut policy =
+        PolicyDefinition { new: None, renamed: None, roles: Vec::new(), conditions: [None, None] };
+    if verb == "create" {
+        let is_restrictive =
+            !cursor.eat_all(&["as", "permissive"]) && cursor.eat_all(&["as", "restrictive"]);
+        let command = if cursor.eat("for") { right(cursor)? } else { None };
+        if Some(privilege::DELETE) < command {
+            return Err(cursor.unexpected());
+        }
+        policy.new = Some((command.unwrap_or(Rights::MAX), is_restrictive));
+    } else if cursor.eat_all(&["rename", "to"]) {
+        policy.renamed = Some(cursor.name()?);
+    }
+    if cursor.eat("to") {
+        policy.roles = cursor.list(role)?;
+    }
+    for (words, condition) in
+        [&["using"][..], &["with", "check"]].into_iter().zip(&mut policy.conditions)
+    {
+        if cursor.eat_all(words) {
+            cursor.expect_token(&Token::LParen)?;
+            *condition = Some(cursor.source_expr()?);
+            cursor.expect_token(&Token::RParen)?;
+        }
+    }
+    Ok(SecurityStatement::Policies(table, vec![PolicyChange::Define(name, Box::new(policy))]))
+}

@@ -1,0 +1,337 @@
+//! Parses blocks and declarations, and separates the embedded SQL.
+
+use std::ops::Range;
+
+use super::program::{
+    AssignTarget, CodeBlock, CodeSite, CodeStep, CodeVariable, RoutineCode, SiteId,
+};
+use crate::ast::Statement;
+use crate::cursor::Cursor;
+use crate::scan::Scan;
+use crate::{NamePrecedence, ddl, limits, parse};
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+
+const VARIABLES_MAX: usize = 2_000;
+
+pub(super) struct CodeParser<'a> {
+    pub(super) cursor: Cursor<'a>,
+    pub(super) code: RoutineCode,
+    pub(super) scope: Option<usize>,
+    /// The labels of the enclosing blocks and loops, and whether each is a loop.
+    pub(super) labels: Vec<(String, bool)>,
+}
+
+fn with_parameters(routine: &str, parameters: &[&str]) -> RoutineCode {
+    let variable = |(at, name): (usize, &&str)| CodeVariable {
+        name: (*name).to_owned(),
+        label: routine.to_owned(),
+        outer: at.checked_sub(1),
+        ..CodeVariable::default()
+    };
+    RoutineCode {
+        variables: parameters.iter().enumerate().map(variable).collect(),
+        ..RoutineCode::default()
+    }
+}
+
+/// Parses the body of a routine in SQL.
+pub fn parse_sql(text: &str, routine: &str, parameters: &[&str]) -> Result<RoutineCode, SqlError> {
+    Ok(sql_code(parse(text)?.into_iter().map(|parsed| parsed.statement), routine, parameters))
+}
+
+/// Returns the code that runs statements, and has the result of the last one.
+pub fn sql_code(
+    statements: impl IntoIterator<Item = Statement>,
+    routine: &str,
+    parameters: &[&str],
+) -> RoutineCode {
+    let scope = parameters.len().checked_sub(1);
+    let sites: Vec<_> =
+        statements.into_iter().map(|statement| CodeSite { statement, scope }).collect();
+    let steps = (0..sites.len())
+        .map(|at| if at + 1 < sites.len() { CodeStep::Perform(at) } else { CodeStep::Result(at) })
+        .collect();
+    RoutineCode {
+        sites,
+        steps,
+        precedence: NamePrecedence::Column,
+        ..with_parameters(routine, parameters)
+    }
+}
+
+/// Parses PL/pgSQL. The variable FOUND follows the parameters.
+pub fn parse_plpgsql(
+    text: &str,
+    routine: &str,
+    parameters: &[&str],
+) -> Result<RoutineCode, SqlError> {
+    limits::parse_tokens(text, |scan| parse_body(scan, routine, parameters))
+}
+
+fn parse_body(
+    scan: &Scan<'_>,
+    routine: &str,
+    parameters: &[&str],
+) -> Result<RoutineCode, SqlError> {
+    let (cursor, code) =
+        (Cursor::new(scan, 0..scan.tokens.len()), with_parameters(routine, parameters));
+    let mut parser =
+        CodeParser { cursor, code, scope: parameters.len().checked_sub(1), labels: Vec::new() };
+    parser.declare("found", routine)?;
+    if parser.eat("#") {
+        parser.cursor.expect("variable_conflict")?;
+        parser.code.precedence = match parser.cursor.name()?.text.as_str() {
+            "use_column" => NamePrecedence::Column,
+            "use_variable" => NamePrecedence::Variable,
+            _ => NamePrecedence::Neither,
+        };
+    }
+    let label = parser.label()?;
+    parser.code.steps = vec![parser.block(label)?];
+    parser.eat(";");
+    parser.cursor.expect_end()?;
+    Ok(parser.code)
+}
+
+/// Returns the SQLSTATE for its code or the name of its condition.
+pub fn condition_state(name: &str) -> Result<SqlState, SqlError> {
+    let is_code = name.len() == 5
+        && name.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
+    let named = || {
+        include_str!("conditions.txt")
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+    };
+    let Some(code) = is_code.then_some(name).or_else(named) else {
+        let message = format!("unrecognized exception condition \"{name}\"");
+        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+    };
+    Ok(SqlState::new(code))
+}
+
+impl CodeParser<'_> {
+    pub(super) fn is_at(&self, texts: &[&str]) -> bool {
+        texts.iter().any(|text| self.cursor.scan.raw(self.cursor.index).eq_ignore_ascii_case(text))
+    }
+
+    pub(super) fn eat(&mut self, text: &str) -> bool {
+        let is_there = self.is_at(&[text]);
+        self.cursor.index += usize::from(is_there);
+        is_there
+    }
+
+    pub(super) fn expect(&mut self, text: &str) -> Result<(), SqlError> {
+        if self.eat(text) { Ok(()) } else { Err(self.cursor.unexpected()) }
+    }
+
+    pub(super) fn expect_equals(&mut self) -> Result<(), SqlError> {
+        if self.eat(":=") { Ok(()) } else { self.expect("=") }
+    }
+
+    pub(super) fn list<T>(
+        &mut self,
+        item: impl Fn(&mut Self) -> Result<T, SqlError>,
+    ) -> Result<Vec<T>, SqlError> {
+        let mut items = vec![item(self)?];
+        while self.eat(",") {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    /// Skips tokens up to a semicolon, or up to one of `ends` outside of brackets and CASE. Returns the skipped ones.
+    pub(super) fn skip_to(&mut self, ends: &[&str]) -> Range<usize> {
+        let (start, mut depth) = (self.cursor.index, 0usize);
+        while !self.cursor.at_end() && !self.is_at(&[";"]) {
+            let is_name = self.cursor.peek_word().is_some()
+                && self.cursor.scan.raw(self.cursor.index.wrapping_sub(1)) == ".";
+            if !is_name {
+                if depth == 0 && self.is_at(ends) {
+                    break;
+                }
+                depth = (depth + usize::from(self.is_at(&["(", "[", "case"])))
+                    .saturating_sub(usize::from(self.is_at(&[")", "]", "end"])));
+            }
+            self.cursor.index += 1;
+        }
+        start..self.cursor.index
+    }
+
+    pub(super) fn text_to(&mut self, ends: &[&str]) -> Result<String, SqlError> {
+        let tokens = self.skip_to(ends);
+        if tokens.is_empty() {
+            Err(self.cursor.unexpected())
+        } else {
+            Ok(self.cursor.scan.text_of(tokens).to_owned())
+        }
+    }
+
+    pub(super) fn site(&mut self, text: &str) -> Result<SiteId, SqlError> {
+        let statement = parse(text)?.pop().ok_or_else(|| self.cursor.unexpected())?.statement;
+        self.code.sites.push(CodeSite { statement, scope: self.scope });
+        Ok(self.code.sites.len() - 1)
+    }
+
+    pub(super) fn expression(&mut self, ends: &[&str]) -> Result<SiteId, SqlError> {
+        let text = self.text_to(ends)?;
+        self.site(&format!("SELECT {text}"))
+    }
+
+    /// Parses a word and an expression, if the word follows.
+    pub(super) fn after(&mut self, word: &str, ends: &[&str]) -> Result<Option<SiteId>, SqlError> {
+        self.eat(word).then(|| self.expression(ends)).transpose()
+    }
+
+    pub(super) fn declare(&mut self, name: &str, label: &str) -> Result<usize, SqlError> {
+        let at = self.code.variables.len();
+        if VARIABLES_MAX <= at {
+            let message = format!("a routine can have at most {VARIABLES_MAX} variables");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.code.variables.push(CodeVariable {
+            name: name.to_owned(),
+            label: label.to_owned(),
+            outer: self.scope.replace(at),
+            ..CodeVariable::default()
+        });
+        Ok(at)
+    }
+
+    /// Parses the name of a variable, with that of a field.
+    pub(super) fn variable(&mut self) -> Result<(usize, Option<String>), SqlError> {
+        let number = self
+            .cursor
+            .scan
+            .raw(self.cursor.index)
+            .strip_prefix('$')
+            .and_then(|digits| digits.parse::<usize>().ok());
+        if let Some(number) =
+            number.filter(|number| (1..self.code.variables.len()).contains(number))
+        {
+            self.cursor.index += 1;
+            return Ok((number - 1, None));
+        }
+        let name = self.cursor.object_name()?;
+        let found = self
+            .code
+            .variable(self.scope, &name.parts)
+            .filter(|(_, parts)| name.parts.len() <= parts + 1);
+        let Some((variable, parts)) = found else {
+            let message = format!("\"{name}\" is not a known variable");
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+        };
+        Ok((variable, name.parts.get(parts).map(|field| field.text.clone())))
+    }
+
+    pub(super) fn target(&mut self) -> Result<AssignTarget, SqlError> {
+        let (variable, field) = self.variable()?;
+        if let CodeVariable { is_constant: true, name, .. } = &self.code.variables[variable] {
+            let message = format!("variable \"{name}\" is declared CONSTANT");
+            return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message));
+        }
+        let index = self.after("[", &["]"])?;
+        if index.is_some() {
+            self.expect("]")?;
+        }
+        Ok(AssignTarget { variable, field, index })
+    }
+
+    pub(super) fn label(&mut self) -> Result<String, SqlError> {
+        if !self.eat("<<") {
+            return Ok(String::new());
+        }
+        let name = self.cursor.name()?;
+        self.expect(">>").map(|()| name.text)
+    }
+
+    /// Parses statements up to the word that ends their list.
+    pub(super) fn steps(&mut self) -> Result<Vec<CodeStep>, SqlError> {
+        budget::step();
+        let mut steps = Vec::new();
+        while !self.is_at(&["end", "else", "elsif", "elseif", "when", "exception"]) {
+            let scope = self.scope;
+            if !self.eat("null") {
+                steps.push(self.step()?);
+            }
+            self.scope = scope;
+            self.expect(";")?;
+        }
+        Ok(steps)
+    }
+
+    pub(super) fn block(&mut self, label: String) -> Result<CodeStep, SqlError> {
+        let mut block = CodeBlock { label, ..CodeBlock::default() };
+        if self.eat("declare") {
+            while !self.is_at(&["begin"]) {
+                if !self.eat("declare") {
+                    block.declarations.extend(self.declaration(&block.label)?);
+                    self.expect(";")?;
+                }
+            }
+        }
+        self.expect("begin")?;
+        self.labels.push((block.label.clone(), false));
+        block.steps = self.steps()?;
+        if self.eat("exception") {
+            block.state = self.declare("sqlstate", "")?;
+            self.declare("sqlerrm", "")?;
+            while self.eat("when") {
+                let mut conditions = Vec::new();
+                while conditions.is_empty() || self.eat("or") {
+                    conditions.push(if self.eat("others") {
+                        None
+                    } else {
+                        Some(condition_state(&self.condition()?)?)
+                    });
+                }
+                self.expect("then")?;
+                block.handlers.push((conditions, self.steps()?));
+            }
+        }
+        self.expect("end")?;
+        self.end_label();
+        Ok(CodeStep::Block(block))
+    }
+
+    pub(super) fn end_label(&mut self) {
+        if let Some((label, _)) = self.labels.pop() {
+            self.cursor.eat(&label);
+        }
+    }
+
+    pub(super) fn condition(&mut self) -> Result<String, SqlError> {
+        if self.eat("sqlstate") { self.cursor.string() } else { Ok(self.cursor.name()?.text) }
+    }
+
+    fn declaration(&mut self, label: &str) -> Result<Option<CodeStep>, SqlError> {
+        let name = self.cursor.name()?.text;
+        if self.cursor.eat_all(&["alias", "for"]) {
+            let (other, _) = self.variable()?;
+            let at = self.declare(&name, label)?;
+            self.code.variables[at].alias = Some(other);
+            return Ok(None);
+        }
+        if self.eat("refcursor") {
+            return self.declare(&name, label).map(|_| None);
+        }
+        if self.eat("cursor") {
+            if !self.eat("for") && !self.eat("is") {
+                return Err(self.cursor.unsupported("a cursor with parameters"));
+            }
+            let text = self.text_to(&[])?;
+            let (query, at) = (self.site(&text)?, self.declare(&name, label)?);
+            self.code.variables[at].query = Some(query);
+            return Ok(None);
+        }
+        let (is_constant, ty) = (self.eat("constant"), ddl::type_reference(&mut self.cursor)?);
+        let not_null = self.cursor.eat_all(&["not", "null"]);
+        let value = (self.eat(":=") || self.eat("=") || self.eat("default"))
+            .then(|| self.expression(&[]))
+            .transpose()?;
+        let at = self.declare(&name, label)?;
+        (self.code.variables[at].is_constant, self.code.variables[at].not_null) =
+            (is_constant, not_null);
+        Ok(Some(CodeStep::Declare(at, ty, value)))
+    }
+}

@@ -1,0 +1,207 @@
+//! Copies a text with other names and literals, to show a stored definition after its objects were renamed.
+//!
+//! The catalog never stores such a copy in place of the text whose positions it has recorded.
+
+use std::collections::BTreeMap;
+
+use sqlparser::tokenizer::Token;
+
+use crate::ast::{ObjectName, TableAlias};
+use crate::cursor::Cursor;
+use crate::scan::Scan;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+
+/// The words that begin a list whose calls give their names to columns or tables.
+const LIST_WORDS: [&str; 5] = ["select", "distinct", "from", "join", "lateral"];
+/// The words that end an item of such a list.
+const END_WORDS: [&str; 20] = [
+    "from",
+    "where",
+    "group",
+    "having",
+    "window",
+    "order",
+    "limit",
+    "offset",
+    "fetch",
+    "for",
+    "union",
+    "intersect",
+    "except",
+    "on",
+    "join",
+    "inner",
+    "left",
+    "right",
+    "full",
+    "cross",
+];
+
+/// A name or a string in an expression or query.
+#[derive(Clone, Copy)]
+pub enum TextPart<'a> {
+    Function(&'a ObjectName),
+    Type(&'a ObjectName),
+    /// The name in `(value).name`.
+    Field(&'a ObjectName),
+    /// A column, or a name of any other kind.
+    Name(&'a ObjectName),
+    /// The position and the value of a string.
+    Literal(u32, &'a str),
+}
+
+/// A table in FROM, as it is written in the query.
+#[derive(Clone, Debug)]
+pub struct TableMention {
+    pub name: ObjectName,
+    pub alias: Option<TableAlias>,
+}
+
+/// The text between two parentheses, or outside of all.
+#[derive(Default)]
+struct Bracket {
+    is_cast: bool,
+    has_select: bool,
+    /// The tokens belong to a select list or to FROM.
+    is_list: bool,
+    /// The former name of the function whose arguments the parentheses contain, if its call begins an item of a list.
+    former_name: Option<String>,
+}
+
+/// Returns a copy of an expression or query. `replace` returns the new text of a part, or `None` to keep it. `tables`
+/// contains, by the position of a table, the byte at which its alias ends and the text for both.
+///
+/// Returns the text as it is if it cannot be split into tokens.
+pub fn respelled(
+    text: &str,
+    tables: &BTreeMap<u32, (usize, String)>,
+    mut replace: impl FnMut(TextPart<'_>) -> Option<String>,
+) -> String {
+    let Ok(scan) = Scan::new(text) else { return text.to_owned() };
+    let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
+    let (mut out, mut copied) = (String::with_capacity(text.len()), 0);
+    let mut put = |from: usize, to: usize, new: &str| {
+        out.extend([text.get(copied..from).unwrap_or_default(), new]);
+        copied = to;
+    };
+    let (mut brackets, mut former_name) = (vec![Bracket::default()], None);
+    while !cursor.at_end() {
+        let first = cursor.index;
+        let (bytes, before) = (scan.bytes[first].clone(), scan.raw(first.wrapping_sub(1)));
+        let follows = |word: &str| before.eq_ignore_ascii_case(word);
+        if let Some((end, new)) = tables.get(&scan.position(first)) {
+            match follows("table") {
+                true => put(scan.bytes[first - 1].start, *end, &format!("SELECT * FROM {new}")),
+                false => put(bytes.start, *end, new),
+            }
+            cursor.index = scan.bytes.partition_point(|own| own.start < *end).max(first + 1);
+            continue;
+        }
+        if let Some(alias) = track(&mut brackets, &scan, first, former_name.take()) {
+            put(bytes.end, bytes.end, &format!(" AS {alias}"));
+        }
+        let Some(name) = name_at(&mut cursor) else {
+            let value = string_of(&scan.tokens[first].token);
+            let part = value.map(|value| TextPart::Literal(scan.position(first), value));
+            if let Some(new) = part.and_then(&mut replace) {
+                put(bytes.start, bytes.end, &new);
+            }
+            continue;
+        };
+        let (is_cast, is_list) = brackets.last().map_or((false, false), |b| (b.is_cast, b.is_list));
+        let part = match cursor.peek_is_open() && !follows("as") {
+            _ if follows("::") || follows("as") && is_cast => TextPart::Type(&name),
+            _ if follows(".") => TextPart::Field(&name),
+            true => TextPart::Function(&name),
+            false => TextPart::Name(&name),
+        };
+        let Some(new) = replace(part) else { continue };
+        put(bytes.start, scan.bytes[cursor.index - 1].end, &new);
+        let old = quote_ident(&name.name().text);
+        let begins_item = is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
+        let is_same = new == old || new.ends_with(&format!(".{old}"));
+        former_name =
+            (matches!(part, TextPart::Function(_)) && begins_item && !is_same).then_some(old);
+    }
+    put(text.len(), text.len(), "");
+    out
+}
+
+/// Reads a name. Skips one token if there is none. Of `name.*` only the name is read.
+fn name_at(cursor: &mut Cursor<'_>) -> Option<ObjectName> {
+    let first = cursor.index;
+    if !matches!(cursor.peek(), Some(Token::Word(_))) {
+        cursor.index += 1;
+        return None;
+    }
+    cursor.object_name().ok().or_else(|| {
+        cursor.index = first;
+        let name = cursor.name().ok();
+        cursor.index = first + 1;
+        Some(ObjectName { parts: vec![name?] })
+    })
+}
+
+fn string_of(token: &Token) -> Option<&str> {
+    match token {
+        Token::SingleQuotedString(text)
+        | Token::EscapedStringLiteral(text)
+        | Token::UnicodeStringLiteral(text)
+        | Token::NationalStringLiteral(text) => Some(text),
+        Token::DollarQuotedString(text) => Some(&text.value),
+        _ => None, // no string
+    }
+}
+
+/// Updates the open brackets for the token `at`. Returns the alias that must follow the token: a renamed function would
+/// give its column or table another name.
+fn track(
+    brackets: &mut Vec<Bracket>,
+    scan: &Scan<'_>,
+    at: usize,
+    former_name: Option<String>,
+) -> Option<String> {
+    let is = |at: usize, words: &[&str]| {
+        words.iter().any(|word| scan.raw(at).eq_ignore_ascii_case(word))
+    };
+    let before = at.wrapping_sub(1);
+    if is(at, &["("]) {
+        brackets.push(Bracket {
+            is_cast: is(before, &["cast"]),
+            former_name,
+            ..Bracket::default()
+        });
+    } else if is(at, &[")"]) && 1 < brackets.len() {
+        let ends_item = is(at + 1, &["", ",", ")"]) || is(at + 1, &END_WORDS);
+        return brackets.pop()?.former_name.filter(|_| ends_item);
+    } else if is(at, &["select", "from", "join"]) {
+        let own = brackets.last_mut()?;
+        own.has_select |= is(at, &["select"]);
+        own.is_list = own.has_select && !is(before, &["distinct"]);
+    } else if is(at, &["where", "group", "having", "window", "order"]) {
+        brackets.last_mut()?.is_list = false;
+    }
+    None
+}
+
+/// Returns the byte at which each table ends with its alias.
+///
+/// # Errors
+///
+/// Those of the tokenizer.
+pub fn table_ends(text: &str, tables: &[TableMention]) -> Result<Vec<usize>, SqlError> {
+    let scan = Scan::new(text)?;
+    let end = |table: &TableMention| {
+        let last = match &table.alias {
+            // The parenthesis after the last column belongs to the alias.
+            Some(TableAlias { name, columns }) => match columns.last() {
+                Some(column) => scan.index_at(column.position)? + 1,
+                None => scan.index_at(name.position)?,
+            },
+            None => scan.index_at(table.name.name().position)?,
+        };
+        Some(scan.bytes.get(last)?.end)
+    };
+    Ok(tables.iter().map(|table| end(table).unwrap_or(0)).collect())
+}

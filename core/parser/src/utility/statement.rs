@@ -1,0 +1,47 @@
+//! Dispatches utility statements by their first word.
+
+use super::{copy, explain, lock, notify, prepared, setting, sql_cursor, transaction, vacuum};
+use crate::ast::Statement;
+use crate::cursor::Cursor;
+use shardforge_base::error::SqlError;
+
+/// Parses the statement that begins with `word`.
+pub(crate) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement, SqlError> {
+    match word {
+        "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint" | "release" => {
+            transaction::statement(cursor, word)
+        }
+        "set" => setting::set(cursor),
+        "reset" => setting::reset(cursor),
+        "show" => setting::show(cursor),
+        "copy" => copy::copy(cursor),
+        "explain" => explain::explain(cursor),
+        "vacuum" => vacuum::vacuum(cursor),
+        "analyze" | "analyse" => vacuum::analyze(cursor),
+        "prepare" | "execute" | "deallocate" => prepared::statement(cursor, word),
+        "declare" | "fetch" | "move" | "close" => sql_cursor::statement(cursor, word),
+        "discard" => {
+            cursor.index += 1;
+            if cursor.eat("all") {
+                Ok(Statement::DiscardAll)
+            } else if cursor.eat("temp") || cursor.eat("temporary") {
+                Ok(Statement::DiscardTemporary)
+            } else {
+                Err(match cursor.peek_word().as_deref() {
+                    Some("plans" | "sequences") => cursor.unsupported("DISCARD other than ALL"),
+                    _ => cursor.unexpected(),
+                })
+            }
+        }
+        "lock" => lock::lock(cursor),
+        "checkpoint" => {
+            cursor.index += 1;
+            Ok(Statement::Checkpoint)
+        }
+        "listen" | "unlisten" | "notify" => notify::statement(cursor, word),
+        "cluster" | "import" | "load" | "reindex" | "security" => {
+            Err(cursor.unsupported(&word.to_ascii_uppercase()))
+        }
+        _ => Err(cursor.unexpected()),
+    }
+}

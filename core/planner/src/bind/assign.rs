@@ -1,0 +1,142 @@
+//! Binds the assignments of SET.
+
+use super::binder::{Binder, Clause, Typed};
+use super::row::field_named;
+use super::stored::bind_default;
+use crate::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast;
+use shardforge_parser::ast::{Assignment, ExprKind};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::DataType;
+
+impl Binder<'_> {
+    /// Binds assignments to columns of a table. Returns the ordinal and the new value of each.
+    pub(super) fn assignments(
+        &mut self,
+        table: &TableDescriptor,
+        assignments: &[Assignment],
+    ) -> Result<Vec<(usize, Expr)>, SqlError> {
+        let mut bound: Vec<(usize, Expr)> = Vec::with_capacity(assignments.len());
+        let mut row = None;
+        for assignment in assignments {
+            let name = &assignment.column;
+            let Some(ordinal) = self.target.ordinal(table, &name.text) else {
+                let message =
+                    format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
+                let state = sqlstate::UNDEFINED_COLUMN;
+                return Err(SqlError::new(state, message).at(name.position));
+            };
+            if bound.iter().any(|(known, _)| *known == ordinal) {
+                let message = format!("multiple assignments to same column \"{name}\"");
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position));
+            }
+            self.require_column(table, ordinal, privilege::UPDATE);
+            let column = &table.columns[ordinal];
+            if assignment.value.kind != ExprKind::Default {
+                check_generated(column)?;
+            }
+            let value = match (&assignment.value.kind, &column.default) {
+                (ExprKind::Default, Some(text)) if !column.is_computed() => {
+                    bind_default(text, &column.ty, &column.name, self.names)?
+                }
+                (ExprKind::Function(call), _) if call.name.name().text == "\0assign" => self
+                    .within(Clause::Update, |binder| {
+                        binder.with_elements(table, ordinal, &call.args)
+                    })?,
+                (ExprKind::Default, _) => Expr::Const(Datum::Null, column.ty.clone()),
+                _ => {
+                    let value = self.within(Clause::Update, |binder| {
+                        binder.assigned(&assignment.value, &mut row)
+                    })?;
+                    self.assign(value, &column.ty, &column.name)?
+                }
+            };
+            bound.push((ordinal, value));
+        }
+        Ok(bound)
+    }
+
+    /// Binds an assigned value. In `(a, b) = (SELECT …)` each value is a field of one subquery, which `row` keeps.
+    fn assigned<'e>(
+        &mut self,
+        value: &'e ast::Expr,
+        row: &mut Option<(&'e ast::Expr, Typed)>,
+    ) -> Result<Typed, SqlError> {
+        if let ExprKind::Field { operand, field } = &value.kind
+            && matches!(operand.kind, ExprKind::ScalarQuery(_))
+            && field.position == operand.position
+        {
+            if row.as_ref().is_none_or(|(known, _)| *known != &**operand) {
+                *row = Some((operand, self.expr(operand)?));
+            }
+            if let Some(value) = row.as_ref().and_then(|(_, row)| field_named(row, field)) {
+                return Ok(value);
+            }
+        }
+        self.expr(value)
+    }
+}
+
+/// Fails with 428C9 if only DEFAULT can be assigned to a column.
+fn check_generated(column: &ColumnDescriptor) -> Result<(), SqlError> {
+    let name = &column.name;
+    let detail = match column.generated {
+        None | Some(Generated::ByDefault) => return Ok(()),
+        Some(Generated::Always) => {
+            format!("Column \"{name}\" is an identity column defined as GENERATED ALWAYS.")
+        }
+        Some(Generated::Stored) => format!("Column \"{name}\" is a generated column."),
+    };
+    let message = format!("column \"{name}\" can only be updated to DEFAULT");
+    Err(SqlError::new(sqlstate::GENERATED_ALWAYS, message).detail(detail))
+}
+
+impl Binder<'_> {
+    /// A column of the target with some elements replaced. Each change is a row: the value, then its subscripts.
+    fn with_elements(
+        &mut self,
+        table: &TableDescriptor,
+        ordinal: usize,
+        changes: &[ast::Expr],
+    ) -> Result<Expr, SqlError> {
+        let (ColumnDescriptor { id, name, ty, .. }, is_json) =
+            (&table.columns[ordinal], table.columns[ordinal].ty == DataType::Jsonb);
+        let own = self
+            .level()
+            .scope
+            .columns
+            .iter()
+            .find(|own| own.table_oid == table.named_oid() && own.attnum == *id as i16 + 1)
+            .map(|own| own.index);
+        let (Some(at), Some(element)) = (own, ty.element().or(is_json.then_some(DataType::Jsonb)))
+        else {
+            return Err(SqlError::unsupported(format!("a subscript of column \"{name}\" here")));
+        };
+        self.require_column(table, ordinal, privilege::SELECT);
+        let mut args = vec![
+            Expr::Column(at),
+            Expr::constant(Datum::array(element.clone(), Vec::new())),
+            Expr::constant(Datum::Bool(is_json)),
+        ];
+        for change in changes {
+            let ExprKind::Row(parts) = &change.kind else { continue };
+            let mut items = Vec::new();
+            for part in parts {
+                let value = self.expr(part)?;
+                let to = match &value.ty {
+                    _ if items.is_empty() => &element,
+                    own if is_json && own.category() != b'N' => &DataType::Text,
+                    _ => &DataType::Int4,
+                };
+                items.push(self.assign(value, to, name)?);
+            }
+            args.push(Expr::constant(Datum::Int4(items.len() as i32)));
+            args.extend(items);
+        }
+        Ok(Expr::Call { function: FunctionId::ASSIGN, args, ty: ty.clone() })
+    }
+}

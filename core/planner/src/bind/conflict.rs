@@ -1,0 +1,177 @@
+//! Binds ON CONFLICT.
+//!
+//! # Source
+//!
+//! PostgreSQL 15: `infer_arbiter_indexes` and `transformOnConflictClause`.
+
+use std::rc::Rc;
+
+use super::apply::apply_with;
+use super::binder::Binder;
+use super::from::shift;
+use super::names::Relation;
+use super::statement::{BoundConflict, BoundConflictUpdate};
+use super::stored::{StoredKind, bind_written};
+use super::table::relation_scope;
+use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use crate::catalog::index::FIRST_EXPRESSION;
+use crate::plan::LogicalPlan;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast;
+use shardforge_parser::ast::{ConflictTarget, ConflictUpdate, Name, OnConflict};
+use shardforge_value::expr::Expr;
+
+impl Binder<'_> {
+    /// Binds ON CONFLICT of an INSERT.
+    pub(super) fn on_conflict(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        alias: Option<&Name>,
+        clause: &OnConflict,
+    ) -> Result<BoundConflict, SqlError> {
+        let name = alias.map_or(&table.name, |alias| &alias.text);
+        let relation = Relation::Table(Rc::clone(table));
+        self.level().scope = relation_scope(&relation, name, alias.is_none());
+        let indexes = match &clause.target {
+            ConflictTarget::Any if clause.update.is_some() => {
+                let message =
+                    "ON CONFLICT DO UPDATE requires inference specification or constraint name";
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message)
+                    .at(clause.position)
+                    .hint("For example, ON CONFLICT (column_name)."));
+            }
+            ConflictTarget::Any => chosen(table, |index| index.unique || index.constraint),
+            ConflictTarget::Keys(keys, predicate) => {
+                self.indexes_on(table, keys, predicate.as_deref())?
+            }
+            ConflictTarget::Constraint(name) => {
+                let found = chosen(table, |index| index.constraint && index.name == name.text);
+                if found.is_empty() {
+                    let message = format!(
+                        "constraint \"{name}\" for table \"{}\" does not exist",
+                        table.name
+                    );
+                    return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+                }
+                found
+            }
+        };
+        if let Some(index) =
+            indexes.iter().map(|at| &table.indexes[*at]).find(|index| !index.unique)
+        {
+            return Err(match index.options.deferred {
+                None => SqlError::unsupported("ON CONFLICT for an exclusion constraint")
+                    .hint("Name a unique key."),
+                Some(_) => SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters",
+                ),
+            });
+        }
+        for at in indexes.iter().filter(|_| clause.target != ConflictTarget::Any) {
+            table.indexes[*at]
+                .ordinals(table)
+                .for_each(|ordinal| self.require_column(table, ordinal, privilege::SELECT));
+        }
+        let is_global = |at: &usize| {
+            !table.indexes[*at]
+                .columns
+                .iter()
+                .any(|key| Some(usize::from(key.column)) == table.partition_key())
+        };
+        if table.partition.is_some() && clause.update.is_some() && indexes.iter().any(is_global) {
+            // The existing row could belong to another partition, which has other privileges.
+            return Err(SqlError::unsupported(
+                "ON CONFLICT DO UPDATE for a partition and a key without the partition key",
+            )
+            .hint("Insert into the partitioned table."));
+        }
+        let update = match &clause.update {
+            Some(update) => Some(self.conflict_update(table, update)?),
+            None => None,
+        };
+        Ok(BoundConflict { indexes, update })
+    }
+
+    /// Returns the positions of the unique indexes on exactly these columns, in any order.
+    fn indexes_on(
+        &self,
+        table: &Rc<TableDescriptor>,
+        keys: &[ast::Expr],
+        predicate: Option<&ast::Expr>,
+    ) -> Result<Vec<usize>, SqlError> {
+        let bind = |expr, is_predicate| {
+            let kind = StoredKind::of_index(table, is_predicate);
+            bind_written(expr, kind, self.names).map(|(bound, _)| bound.normalized())
+        };
+        let wanted = keys.iter().map(|key| bind(key, false)).collect::<Result<Vec<_>, _>>()?;
+        let given = predicate.map(|predicate| bind(predicate, true)).transpose()?;
+        let fits = |index: &IndexDescriptor| {
+            let bound = index.options.bound.0.get();
+            let key = |key: &IndexColumn| match bound.zip(key.column.checked_sub(FIRST_EXPRESSION))
+            {
+                Some((bound, at)) => bound.expressions[usize::from(at)].normalized(),
+                None => Expr::Column(key.column.into()),
+            };
+            let keys: Vec<_> = index.columns.iter().map(key).collect();
+            let is_implied = |needed: &Expr| {
+                given.as_ref().is_some_and(|given| given.implies(&needed.normalized()))
+            };
+            index.is_key()
+                && keys.iter().all(|key| wanted.contains(key))
+                && wanted.iter().all(|key| keys.contains(key))
+                && bound.and_then(|bound| bound.predicate.as_ref()).is_none_or(is_implied)
+        };
+        let found = chosen(table, fits);
+        if found.is_empty() {
+            let message = "there is no unique or exclusion constraint matching the ON CONFLICT \
+                           specification";
+            return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message));
+        }
+        Ok(found)
+    }
+
+    /// Binds DO UPDATE over the existing row, followed by the row that was to be inserted.
+    fn conflict_update(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        update: &ConflictUpdate,
+    ) -> Result<BoundConflictUpdate, SqlError> {
+        self.protect_action(table, privilege::UPDATE)?;
+        let width = table.columns.len();
+        let relation = Relation::Table(Rc::clone(table));
+        let mut excluded = relation_scope(&relation, "excluded", false);
+        shift(&mut excluded, width);
+        self.level().scope.columns.append(&mut excluded.columns);
+        let mut assignments = self.assignments(table, &update.assignments)?;
+        let mut filter = self.where_clause(update.filter.as_ref())?;
+        let values = assignments.iter_mut().map(|(_, value)| value).collect();
+        let subqueries = self.subqueries_over(2 * width, filter.as_mut(), values);
+        Ok(BoundConflictUpdate { subqueries, assignments, filter })
+    }
+
+    /// Returns the subqueries in a filter and in the values for the rows that pass it. These expressions then read the
+    /// columns after the first `width`.
+    pub(super) fn subqueries_over(
+        &mut self,
+        width: usize,
+        filter: Option<&mut Expr>,
+        values: Vec<&mut Expr>,
+    ) -> Vec<crate::plan::Subquery<LogicalPlan>> {
+        // Only the number of columns matters.
+        let rows = LogicalPlan::Values { rows: Vec::new(), width };
+        let pending = &mut self.level().subqueries;
+        match apply_with(rows, pending, |applied| {
+            applied.place_alternatives(None, [(filter, values)])
+        }) {
+            LogicalPlan::Apply { subqueries, .. } => subqueries,
+            _ => Vec::new(), // no subqueries
+        }
+    }
+}
+
+fn chosen(table: &TableDescriptor, is_wanted: impl Fn(&IndexDescriptor) -> bool) -> Vec<usize> {
+    let indexes = table.indexes.iter().enumerate();
+    indexes.filter(|(_, index)| is_wanted(index)).map(|(at, _)| at).collect()
+}

@@ -1,0 +1,136 @@
+//! Shows stored texts to a session: with the present names of their objects, and their literals in the session's styles.
+
+use std::collections::BTreeMap;
+
+use crate::catalog::lookup::{CatalogScope, extension_of};
+use crate::catalog::stored::{StoredSql, call_key, type_key};
+use shardforge_base::codec::Reader;
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::{Name, ObjectName};
+use shardforge_parser::{TextPart, respelled};
+use shardforge_value::codec::decode_field;
+use shardforge_value::codec::text::RenderOptions;
+use shardforge_value::datum::Datum;
+use shardforge_value::functions;
+use shardforge_value::types::DataType;
+
+/// The names and styles of a session.
+#[derive(Clone, Copy)]
+pub struct Spelling<'a> {
+    pub scope: CatalogScope<'a>,
+    pub options: RenderOptions<'a>,
+}
+
+impl Spelling<'_> {
+    /// Returns a stored text that has the same meaning in the session. `column` returns the new text of any name that is
+    /// no function, type or field. [`respelled`] describes `tables`.
+    pub fn shown(
+        self,
+        stored: &StoredSql,
+        tables: &BTreeMap<u32, (usize, String)>,
+        column: impl Fn(&ObjectName) -> Option<String>,
+    ) -> String {
+        let (resolved, catalog) = (&*stored.resolved, self.scope.catalog);
+        let mut literals = BTreeMap::new();
+        for (key, literal) in &resolved.literals {
+            literals.extend(literal.positions.iter().map(|at| (*at, (key, &literal.value))));
+        }
+        respelled(&stored.text, tables, |part| match part {
+            TextPart::Function(name) => match resolved.routines.get(&call_key(name)) {
+                Some(oid) => Some(self.routine_name(*oid)),
+                None => {
+                    let function = functions::candidates(&name.name().text).first()?;
+                    self.extension_member(function.oid, function.name)
+                }
+            },
+            TextPart::Type(name) => match resolved.types.get(&type_key(name)) {
+                Some((oid, false)) => Some(self.defined_type(*oid)),
+                Some((oid, true)) => Some(self.defined_type(*oid) + "[]"),
+                None => {
+                    let name = &name.name().text;
+                    self.extension_member(DataType::from_sql_name(name, &[]).ok()?.oid(), name)
+                }
+            },
+            TextPart::Field(name) => {
+                let mut fields = resolved.fields.iter();
+                let ((table, _), id) = fields.find(|((_, own), _)| *own == name.name().text)?;
+                Some(quote_ident(&catalog.table_by_oid(*table)?.column_by_id(*id)?.name))
+            }
+            TextPart::Name(name) => column(name),
+            TextPart::Literal(position, written) => {
+                let ((text, oid, typmod), bytes) = *literals.get(&position)?;
+                let ty = catalog.data_type(*oid, *typmod).filter(|_| text == written)?;
+                let value = decode_field(&mut Reader::new(bytes), &ty).ok()?;
+                Some(quoted(&value.to_text(&ty, &self.options)))
+            }
+        })
+    }
+
+    /// Returns an expression that has no columns.
+    pub fn value(self, stored: &StoredSql) -> String {
+        self.shown(stored, &BTreeMap::new(), |_| None)
+    }
+
+    /// Returns the name of a type with its modifier.
+    pub fn type_name(self, ty: &DataType) -> String {
+        match ty {
+            DataType::Array(element) => format!("{}[]", self.type_name(element)),
+            DataType::Char(None) => "bpchar".to_owned(), // `character` means `character(1)`
+            _ if ty.user_oid().is_some() || extension_of(ty.oid()).is_some() => {
+                self.defined_type(ty.oid())
+            }
+            _ => ty.name(),
+        }
+    }
+
+    /// Returns the name of a type that a user or an extension has defined.
+    pub(super) fn defined_type(self, oid: u32) -> String {
+        Datum::Oid(oid).to_text(&DataType::Regtype, &self.options)
+    }
+
+    /// Returns the name of a routine, with its schema if the name alone could refer to another one.
+    pub(super) fn routine_name(self, oid: u32) -> String {
+        let Some(own) = self.scope.catalog.routine(oid) else { return oid.to_string() };
+        let name = ObjectName { parts: vec![Name::new(&own.name, true, 0)] };
+        let is_visible = functions::candidates(&own.name).is_empty()
+            && self.scope.routines(&name).iter().any(|found| found.oid == oid);
+        let path = if is_visible { self.scope.path } else { &[] };
+        CatalogScope { path, ..self.scope }.qualified(&own.schema, &own.name)
+    }
+
+    /// Returns the name of a built-in object if it belongs to an extension that was created.
+    pub(super) fn extension_member(self, oid: u32, name: &str) -> Option<String> {
+        Some(self.scope.qualified(self.scope.extension_schema(oid)?, name))
+    }
+}
+
+/// Splits a name at its dots. Parts without quotes are converted to lower case.
+pub fn split_name(text: &str) -> Vec<String> {
+    let mut parts = Vec::new();
+    let (mut part, mut quoted) = (String::new(), false);
+    let mut chars = text.trim().chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '"' if quoted && chars.peek() == Some(&'"') => {
+                chars.next();
+                part.push('"');
+            }
+            '"' => quoted = !quoted,
+            '.' if !quoted => parts.push(std::mem::take(&mut part)),
+            c if quoted => part.push(c),
+            c => part.extend(c.to_lowercase()),
+        }
+    }
+    parts.push(part);
+    parts
+}
+
+/// Returns a string literal.
+pub fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Returns an identifier, with quotes if it needs them.
+pub fn identifier(name: &str) -> String {
+    quote_ident(name)
+}

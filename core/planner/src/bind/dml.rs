@@ -1,0 +1,199 @@
+//! Binds UPDATE, DELETE and RETURNING.
+
+use std::rc::Rc;
+
+use super::binder::{Binder, Clause};
+use super::from::{check_duplicates, shift};
+use super::names::Relation;
+use super::scope::Scope;
+use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
+use super::target::{TargetPart, both, filtered, moved};
+use crate::catalog::descriptor::TableDescriptor;
+use crate::plan::{Field, JoinType, LogicalPlan, ScanSource};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{
+    self, Assignment, Delete, ExprKind, Name, ObjectName, SelectItem, TableAlias, TableRef, Update,
+};
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+impl Binder<'_> {
+    /// Binds an UPDATE.
+    pub(super) fn update(&mut self, update: &Update) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        let table = self.target_table(&update.table)?;
+        table.check_only(update.only)?;
+        let is_constant = |own: &Assignment| {
+            matches!(own.value.kind, ExprKind::Literal(_) | ExprKind::Param(_) | ExprKind::Default)
+        };
+        let reads = update.filter.is_some()
+            || !update.returning.is_empty()
+            || !update.from.is_empty()
+            || !update.assignments.iter().all(is_constant);
+        self.target.guard = self.protect_change(&table, privilege::UPDATE, reads)?;
+        let joined = self.modify_scope(&table, update.alias.as_ref(), &update.from)?;
+        let mut assignments = self.assignments(&table, &update.assignments)?;
+        let mut exprs: Vec<&mut Expr> = assignments.iter_mut().map(|(_, value)| value).collect();
+        let source = self.change(&table, joined, update.filter.as_ref(), &mut exprs)?;
+        let (returning, fields) = self.returning_items(&update.returning)?;
+        Ok((BoundRoot::Update { source, assignments, returning }, fields))
+    }
+
+    /// Binds a DELETE.
+    pub(super) fn delete(&mut self, delete: &Delete) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        let table = self.target_table(&delete.table)?;
+        table.check_only(delete.only)?;
+        let reads =
+            delete.filter.is_some() || !delete.returning.is_empty() || !delete.using.is_empty();
+        self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;
+        let joined = self.modify_scope(&table, delete.alias.as_ref(), &delete.using)?;
+        let source = self.change(&table, joined, delete.filter.as_ref(), &mut [])?;
+        let (returning, fields) = self.returning_items(&delete.returning)?;
+        Ok((BoundRoot::Delete { source, returning }, fields))
+    }
+
+    /// Binds the condition of a statement, and the subqueries in it and in `exprs`.
+    fn change(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        joined: Option<(LogicalPlan, usize)>,
+        filter: Option<&ast::Expr>,
+        exprs: &mut [&mut Expr],
+    ) -> Result<BoundChange, SqlError> {
+        let table = Rc::clone(table);
+        if let Some((plan, first)) = joined {
+            let mut own = self.target.filter.take();
+            own.iter_mut().for_each(|own| moved(own, &|at| first + at));
+            let plan = self.filter(filtered(plan, own), filter)?;
+            let plan = self.apply_subqueries(plan, exprs);
+            return Ok(BoundChange::Join(BoundJoin { table, plan, first }));
+        }
+        let mut filter = both(
+            both(self.target.guard.take(), self.target.filter.take()),
+            self.where_clause(filter)?,
+        );
+        let values = exprs.iter_mut().map(|expr| &mut **expr).collect();
+        let subqueries = self.subqueries_over(table.columns.len(), filter.as_mut(), values);
+        Ok(BoundChange::Scan(BoundModify { table, subqueries, filter }))
+    }
+
+    pub(super) fn where_clause(
+        &mut self,
+        filter: Option<&ast::Expr>,
+    ) -> Result<Option<Expr>, SqlError> {
+        match filter {
+            Some(filter) => {
+                Ok(Some(self.within(Clause::Where, |binder| binder.condition(filter, "WHERE"))?))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the table that a statement changes.
+    pub(super) fn target_table(
+        &mut self,
+        name: &ObjectName,
+    ) -> Result<Rc<TableDescriptor>, SqlError> {
+        match self.relation(name)? {
+            Relation::Table(table) if table.materialized.is_some() => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot change materialized view \"{}\"", table.name),
+            )),
+            Relation::Table(table) => {
+                let (oid, table) = (table.oid, self.storage(table)?);
+                self.target =
+                    TargetPart { oid, guard: None, view: None, filter: table.partition_filter() };
+                Ok(table)
+            }
+            Relation::Sequence(_) => Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("cannot change sequence \"{}\"", name.name()),
+            )),
+            Relation::View { name: view, .. } => {
+                let message = format!("permission denied: \"{view}\" is a system catalog");
+                let state = sqlstate::INSUFFICIENT_PRIVILEGE;
+                Err(SqlError::new(state, message).at(name.position()))
+            }
+            Relation::UserView(view) => self.target_view(view),
+            Relation::Other(what, _) => {
+                let message = format!("\"{}\" is {what}", name.name());
+                let state = sqlstate::WRONG_OBJECT_TYPE;
+                Err(SqlError::new(state, message).at(name.position()))
+            }
+        }
+    }
+
+    /// Sets the scope of a statement that changes a table. With other tables, returns the join with them, and the
+    /// position of the changed table's first column in its rows.
+    fn modify_scope(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        alias: Option<&TableAlias>,
+        others: &[TableRef],
+    ) -> Result<Option<(LogicalPlan, usize)>, SqlError> {
+        if let Some(column) = alias.and_then(|alias| alias.columns.first()) {
+            return Err(SqlError::unsupported("column aliases here").at(column.position));
+        }
+        let mut scope = self.target_scope(table, alias.map(|alias| &alias.name));
+        if others.is_empty() {
+            self.level().scope = scope;
+            return Ok(None);
+        }
+        let target =
+            LogicalPlan::Scan { source: ScanSource::Table(Rc::clone(table)), row_ids: true };
+        let target = filtered(target, self.target.guard.take());
+        let [other] = others else {
+            // The conditions usually connect each of several tables with the changed one, so it comes first.
+            self.level().scope = scope;
+            let plan = self.join_items(Some(target), others, &|_| None)?;
+            return Ok(Some((plan, 0)));
+        };
+        // An index of the changed table finds the rows that match the other one.
+        let left = self.bind_from_items(std::slice::from_ref(other), &|_| None)?;
+        let mut added = std::mem::take(&mut self.level().scope);
+        check_duplicates(&scope, &added, other)?;
+        let first = left.width();
+        shift(&mut scope, first);
+        scope.columns.append(&mut added.columns);
+        self.level().scope = Scope { columns: scope.columns, locked: Vec::new() };
+        let (left, right) = (Box::new(left), Box::new(target));
+        let (kind, on, lateral) = (JoinType::Inner, None, Vec::new());
+        Ok(Some((LogicalPlan::Join { kind, left, right, on, lateral }, first)))
+    }
+
+    /// Binds RETURNING over a row of the table.
+    pub(super) fn returning(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        alias: Option<&Name>,
+        items: &[SelectItem],
+    ) -> Result<(Option<Vec<Expr>>, Vec<Field>), SqlError> {
+        self.level().scope = self.target_scope(table, alias);
+        self.returning_items(items)
+    }
+
+    /// Binds RETURNING over the columns in scope.
+    pub(super) fn returning_items(
+        &mut self,
+        items: &[SelectItem],
+    ) -> Result<(Option<Vec<Expr>>, Vec<Field>), SqlError> {
+        if items.is_empty() {
+            return Ok((None, Vec::new()));
+        }
+        let items = self.items(items, Clause::Returning)?;
+        let (mut exprs, mut fields) = (Vec::new(), items.fields);
+        for (value, field) in items.values.into_iter().zip(&mut fields) {
+            let position = value.position;
+            let value = self.decided(value)?;
+            field.ty = value.ty.clone();
+            let mut reads = false;
+            value.expr.walk(&mut |part| reads |= matches!(part, Expr::Subquery(_)));
+            if reads {
+                return Err(SqlError::unsupported("a subquery in RETURNING").at(position));
+            }
+            exprs.push(value.expr);
+        }
+        debug_assert!(fields.iter().all(|field| field.ty != DataType::Unknown));
+        Ok((Some(exprs), fields))
+    }
+}

@@ -1,0 +1,300 @@
+//! Binds expressions: dispatches by kind, and resolves column names.
+
+use super::binder::{Binder, Level, Typed};
+use super::coerce::cannot_cast;
+use super::collation::collated;
+use super::constant;
+use super::scope::Lookup;
+use super::types::restricted;
+use shardforge_base::border::PanicSite;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::{budget, limit};
+use shardforge_parser::ast::{self, ExprKind, Name, TypeName};
+use shardforge_value::expr::Expr;
+use shardforge_value::types::record::check_nesting;
+use shardforge_value::types::{CastContext, DataType};
+
+impl Binder<'_> {
+    /// Binds an expression.
+    pub(super) fn expr(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        PanicSite::Binder.pass();
+        budget::cover_text(expr.position as usize);
+        budget::build(size_of::<ast::Expr>() + size_of::<Expr>());
+        let value = self.expr_level(expr)?;
+        check_nesting(&value.ty).map(|()| value)
+    }
+
+    /// Binds an expression. A value without a type becomes text.
+    pub(super) fn value(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let typed = self.expr(expr)?;
+        self.decided(typed)
+    }
+
+    /// Binds a condition. `what` is the name of its clause for error messages.
+    pub(super) fn condition(&mut self, expr: &ast::Expr, what: &str) -> Result<Expr, SqlError> {
+        let typed = self.expr(expr)?;
+        Ok(self.boolean(typed, what)?.expr)
+    }
+
+    fn expr_level(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let position = expr.position;
+        match &expr.kind {
+            ExprKind::Literal(literal) => constant::literal(literal, position),
+            ExprKind::Param(number) => self.parameter(*number, position),
+            ExprKind::Column(names) => self.column_or_variable(names, position),
+            ExprKind::Unary { op, operand } => self.unary(op, operand, position),
+            ExprKind::Binary { op, left, right } => self.binary(op, left, right, position),
+            ExprKind::And(items) => self.connective(items, position, "AND"),
+            ExprKind::Or(items) => self.connective(items, position, "OR"),
+            ExprKind::Not(operand) => {
+                let operand = self.condition(operand, "NOT")?;
+                Ok(boolean(Expr::Not(Box::new(operand)), position))
+            }
+            ExprKind::IsNull { .. }
+            | ExprKind::IsBool { .. }
+            | ExprKind::IsDistinct { .. }
+            | ExprKind::InList { .. }
+            | ExprKind::InQuery { .. }
+            | ExprKind::Between { .. }
+            | ExprKind::Like { .. }
+            | ExprKind::AnyAll { .. }
+            | ExprKind::AnyAllQuery { .. } => self.predicate(expr),
+            ExprKind::Cast { operand, ty } => self.restricted_cast(operand, ty, position),
+            ExprKind::Function(call) => self.call(call, position),
+            ExprKind::Case { operand, branches, otherwise } => self
+                .without_sets("CASE", |binder| {
+                    binder.case(operand.as_deref(), branches, otherwise.as_deref(), position)
+                }),
+            ExprKind::Exists(_) | ExprKind::ScalarQuery(_) | ExprKind::ArrayQuery(_) => {
+                self.subquery(expr)
+            }
+            ExprKind::Array(items) => self.array(items, position),
+            ExprKind::Row(items) => self.row(items, position),
+            ExprKind::Field { operand, field } => self.field_of(operand, field, position),
+            ExprKind::Subscript { .. } | ExprKind::Slice { .. } => self.subscripts(expr),
+            ExprKind::GroupingSets { .. } => {
+                let message = "grouping sets are only allowed in GROUP BY";
+                Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position))
+            }
+            ExprKind::Named { .. } => {
+                Err(SqlError::unsupported("a named argument of this function").at(position))
+            }
+            ExprKind::Collate { operand, collation } => {
+                let name = collation.name().text.as_str();
+                if collated(expr).is_some() {
+                    let what = format!("collation \"{name}\"");
+                    return Err(SqlError::unsupported(what)
+                        .at(position)
+                        .hint("Use it on an item of ORDER BY or on an operand of a comparison."));
+                }
+                let operand = self.expr(operand)?;
+                self.decided(operand)
+            }
+            ExprKind::Default => {
+                let message = "DEFAULT is not allowed in this context";
+                Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position))
+            }
+        }
+    }
+
+    fn connective(
+        &mut self,
+        items: &[ast::Expr],
+        position: u32,
+        what: &str,
+    ) -> Result<Typed, SqlError> {
+        let items =
+            items.iter().map(|item| self.condition(item, what)).collect::<Result<Vec<_>, _>>()?;
+        let expr = if what == "AND" { Expr::And(items) } else { Expr::Or(items) };
+        Ok(boolean(expr, position))
+    }
+
+    pub(super) fn parameter(&mut self, number: u32, position: u32) -> Result<Typed, SqlError> {
+        let index = number as usize - 1;
+        if limit::PARAMETERS_MAX <= index {
+            let message = format!("there is no parameter ${number}");
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message).at(position));
+        }
+        if self.parameters.len() <= index {
+            self.parameters.resize(index + 1, None);
+        }
+        let ty = self.parameters[index].clone().unwrap_or(DataType::Unknown);
+        Ok(Typed { expr: Expr::Param(index), ty, position })
+    }
+
+    /// Resolves a column name. Searches this level first, then the outer ones.
+    pub(super) fn column(&mut self, names: &[Name], position: u32) -> Result<Typed, SqlError> {
+        for depth in (0..self.levels.len()).rev() {
+            let lookup = match names {
+                [name] => self.levels[depth].scope.by_name(&name.text),
+                [table, name] => self.levels[depth].scope.by_table(None, &table.text, &name.text),
+                [schema, table, name] => {
+                    let schema = Some(schema.text.as_str());
+                    self.levels[depth].scope.by_table(schema, &table.text, &name.text)
+                }
+                _ => return Err(SqlError::unsupported("a name with a database").at(position)),
+            };
+            match lookup {
+                Lookup::Column(column) => {
+                    let (index, ty) = (column.index, column.ty.clone());
+                    let number = (column.table_oid, column.attnum);
+                    self.note_column(number);
+                    self.record_column(names, depth, Some(number.1));
+                    return Ok(self.found(depth, index, ty, position));
+                }
+                Lookup::Ambiguous => {
+                    let name = names.last().map_or("", |name| name.text.as_str());
+                    let message = format!("column reference \"{name}\" is ambiguous");
+                    let state = sqlstate::AMBIGUOUS_COLUMN;
+                    return Err(SqlError::new(state, message).at(position));
+                }
+                Lookup::NoColumn => {
+                    let system = self.system_column(names, position);
+                    return system.ok_or_else(|| no_column(names, position));
+                }
+                Lookup::Nothing => {}
+            }
+        }
+        match self.system_column(names, position).or_else(|| self.whole_row(names, position)) {
+            Some(value) => Ok(value),
+            None => Err(self.unknown_column(names, position)),
+        }
+    }
+
+    pub(super) fn found(
+        &mut self,
+        depth: usize,
+        index: usize,
+        ty: DataType,
+        position: u32,
+    ) -> Typed {
+        let level = &mut self.levels[depth];
+        if !level.in_aggregate && !level.named.iter().any(|(named, _)| *named == index) {
+            level.named.push((index, position));
+        }
+        let expr = if depth + 1 == self.levels.len() {
+            Expr::Column(index)
+        } else {
+            self.capture(depth, index, &ty)
+        };
+        Typed { expr, ty, position }
+    }
+
+    fn unknown_column(&self, names: &[Name], position: u32) -> SqlError {
+        match names {
+            [_] => no_column(names, position),
+            [.., table, _] => {
+                let message = format!("missing FROM-clause entry for table \"{table}\"");
+                let mut error = SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(position);
+                let aliased = self.levels.last().is_some_and(|level| {
+                    level.scope.columns.iter().any(|c| c.schema.as_deref() == Some(&table.text))
+                });
+                if aliased {
+                    error = error.hint("Perhaps you meant to reference the table alias.");
+                }
+                error
+            }
+            [] => SqlError::new(sqlstate::UNDEFINED_COLUMN, "a column without a name"),
+        }
+    }
+
+    fn cast(
+        &mut self,
+        operand: &ast::Expr,
+        ty: &TypeName,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let to = self.data_type(ty)?;
+        let value = match (&operand.kind, &to) {
+            // `ARRAY[]::int[]` has the element type of the cast.
+            (ExprKind::Array(items), DataType::Array(element))
+                if items.is_empty()
+                    || matches!(**element, DataType::Row(_))
+                        && !matches!(items[0].kind, ExprKind::Array(_)) =>
+            {
+                let items = items
+                    .iter()
+                    .map(|item| {
+                        let item = self.expr(item)?;
+                        Ok(self.coerce(item, element)?.expr)
+                    })
+                    .collect::<Result<_, SqlError>>()?;
+                let expr = Expr::Array { element: (**element).clone(), items };
+                return Ok(Typed { expr, ty: to, position });
+            }
+            // The strings get the element type, and are not text first.
+            (ExprKind::Array(items), DataType::Array(element))
+                if !element.is_string() && items.iter().any(is_string) =>
+            {
+                let mut cast = Vec::with_capacity(items.len());
+                for item in items {
+                    let item = self.expr(item)?;
+                    let from = item.ty.clone();
+                    let item = self.try_coerce(item, element, CastContext::Explicit)?;
+                    cast.push(item.ok_or_else(|| cannot_cast(&from, element, position))?.expr);
+                }
+                let expr = Expr::Array { element: (**element).clone(), items: cast };
+                return Ok(Typed { expr, ty: to, position });
+            }
+            _ => self.expr(operand)?,
+        };
+        let from = value.ty.clone();
+        if from == to {
+            return Ok(value);
+        }
+        let at =
+            if matches!(operand.kind, ExprKind::Literal(_)) { operand.position } else { position };
+        if from == DataType::Unknown && matches!(value.expr, Expr::Param(_)) {
+            return self.coerce(value, &to);
+        }
+        if !shardforge_value::types::can_cast(&from, &to, CastContext::Explicit) {
+            return Err(cannot_cast(&from, &to, position));
+        }
+        self.converted(Typed { position: at, ..value }, &to, CastContext::Explicit)
+    }
+
+    /// Binds a cast, and applies the precision or domain that it names.
+    fn restricted_cast(
+        &mut self,
+        operand: &ast::Expr,
+        ty: &TypeName,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let (value, rules) = (self.cast(operand, ty, position)?, self.type_rules(ty));
+        let expr = super::types::restricted_row(value.expr, &value.ty, self.names);
+        Ok(Typed { expr: restricted(expr, &value.ty, rules), ..value })
+    }
+}
+
+impl Level {
+    /// Returns PostgreSQL's error if the current clause may not contain an aggregate.
+    pub(super) fn check_aggregate_place(&self, position: u32) -> Result<(), SqlError> {
+        let message = if self.in_aggregate {
+            "aggregate function calls cannot be nested".to_owned()
+        } else {
+            match self.clause.refuses_aggregates() {
+                None => return Ok(()),
+                Some(place) => format!("aggregate functions are not allowed in {place}"),
+            }
+        };
+        Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(position))
+    }
+}
+
+fn is_string(expr: &ast::Expr) -> bool {
+    matches!(expr.kind, ExprKind::Literal(ast::Literal::String(_)))
+}
+
+/// Returns an expression as a value of type boolean.
+pub(super) fn boolean(expr: Expr, position: u32) -> Typed {
+    Typed { expr, ty: DataType::Bool, position }
+}
+
+fn no_column(names: &[Name], position: u32) -> SqlError {
+    let message = match names {
+        [.., table, name] => format!("column {table}.{name} does not exist"),
+        [name] => format!("column \"{name}\" does not exist"),
+        [] => "a column without a name".to_owned(),
+    };
+    SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(position)
+}

@@ -1,0 +1,394 @@
+//! Binds FROM: converts tables, subqueries, functions and joins into a plan and a scope.
+
+use super::binder::{Binder, Clause, rename};
+use super::scope::{Lookup, Scope, ScopeColumn};
+use crate::bind::binder::Typed;
+use crate::plan::{Field, JoinType, LogicalPlan, RowLock};
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{
+    Join, JoinConstraint, JoinKind, LockingClause, Name, Query, SetBody, TableRef,
+};
+use shardforge_value::expr::{CompareOp, Expr};
+
+/// While the right side of a join is bound, columns from this number on belong to items of FROM outside of the join.
+/// Each enclosing join adds this number again.
+const OUTSIDE_BASE: usize = 1 << 20;
+
+/// Adds a lock clause for all tables of a subquery. Needed if the outer query locks the subquery's rows.
+pub(super) fn locking_all(query: &Query, lock: RowLock) -> Query {
+    let RowLock { strength, wait } = lock;
+    let mut query = query.clone();
+    if !matches!(query.body, SetBody::Values(_)) {
+        query.locking.push(LockingClause { strength, of: Vec::new(), wait });
+    }
+    query
+}
+
+impl Binder<'_> {
+    /// Binds the items of FROM. The scope of the level then contains their columns.
+    pub(super) fn bind_from_items(
+        &mut self,
+        items: &[TableRef],
+        lock: &dyn Fn(&str) -> Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        self.join_items(None, items, lock)
+    }
+
+    /// Joins more items to the right of a plan.
+    pub(super) fn join_items(
+        &mut self,
+        mut plan: Option<LogicalPlan>,
+        items: &[TableRef],
+        lock: &dyn Fn(&str) -> Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        for item in items {
+            let before = std::mem::take(&mut self.level().scope);
+            // Only LATERAL items can read the columns to their left.
+            let (right, captures) = self.bind_from_item(item, lock, &before)?;
+            let mut scope = before;
+            let mut added = std::mem::take(&mut self.level().scope);
+            budget::build(size_of_val(added.columns.as_slice()));
+            check_duplicates(&scope, &added, item)?;
+            plan = Some(match plan {
+                None => right,
+                Some(left) => {
+                    shift(&mut added, left.width());
+                    LogicalPlan::Join {
+                        kind: JoinType::Inner,
+                        left: Box::new(left),
+                        right: Box::new(right),
+                        on: None,
+                        lateral: captures,
+                    }
+                }
+            });
+            scope.columns.append(&mut added.columns);
+            scope.locked.append(&mut added.locked);
+            self.level().scope = scope;
+        }
+        Ok(plan.unwrap_or_else(LogicalPlan::one_row))
+    }
+
+    #[allow(clippy::type_complexity)]
+    fn bind_from_item(
+        &mut self,
+        item: &TableRef,
+        lock: &dyn Fn(&str) -> Option<RowLock>,
+        left: &Scope,
+    ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
+        match item {
+            TableRef::Table { name, alias, only } => {
+                if *only && let Ok(super::names::Relation::Table(table)) = self.relation(name) {
+                    table.check_only(true)?;
+                }
+                let alias_name = alias.as_ref().map_or(&name.name().text, |a| &a.name.text);
+                let lock = lock(alias_name);
+                Ok((self.table(name, alias.as_ref(), lock)?, Vec::new()))
+            }
+            TableRef::Query { lateral, query, alias, position } => {
+                let Some(alias) = alias else {
+                    let message = "subquery in FROM must have an alias";
+                    return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message)
+                        .at(*position)
+                        .hint("For example, FROM (SELECT ...) [AS] foo."));
+                };
+                self.level().scope = if *lateral { left.clone() } else { Scope::default() };
+                let locked = lock(&alias.name.text).map(|lock| locking_all(query, lock));
+                let query = locked.as_ref().unwrap_or(query);
+                let (mut bound, captures) = self.nested(|binder| binder.query(query, None))?;
+                rename(&mut bound.fields, &alias.columns, &alias.name.text)?;
+                self.level().scope = derived(&alias.name.text, &bound.fields);
+                let captures = self.own_captures(captures, *lateral)?;
+                Ok((bound.plan, captures))
+            }
+            TableRef::Function(function) => self.table_function(function, left),
+            TableRef::Join(join) => self.join(join, lock, left),
+            TableRef::Stored(oid) => Ok((self.stored_query(*oid)?, Vec::new())),
+        }
+    }
+
+    /// Returns the captured values that come from the item's left neighbours. Without LATERAL there cannot be
+    /// any.
+    pub(super) fn own_captures(
+        &mut self,
+        captures: Vec<(usize, Expr)>,
+        lateral: bool,
+    ) -> Result<Vec<(usize, Expr)>, SqlError> {
+        let own: Vec<_> =
+            captures.into_iter().filter(|(_, value)| matches!(value, Expr::Column(_))).collect();
+        if !own.is_empty() && !lateral {
+            return Err(SqlError::unsupported("reading an earlier FROM item without LATERAL"));
+        }
+        Ok(own)
+    }
+
+    /// Binds a join. Also returns the values that it reads from the items of FROM to its left.
+    #[allow(clippy::type_complexity)]
+    fn join(
+        &mut self,
+        join: &Join,
+        lock: &dyn Fn(&str) -> Option<RowLock>,
+        outside: &Scope,
+    ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
+        let left_optional = matches!(join.kind, JoinKind::Right | JoinKind::Full);
+        let (left, mut captures) = self.join_side(&join.left, lock, outside, left_optional)?;
+        let left_scope = std::mem::take(&mut self.level().scope);
+        // The right side can read the left side and the items outside of the join.
+        budget::steps(outside.columns.len() + left_scope.columns.len());
+        let mut visible = outside.clone();
+        shift(&mut visible, OUTSIDE_BASE);
+        visible.columns.extend(left_scope.columns.iter().cloned());
+        let right_optional = matches!(join.kind, JoinKind::Left | JoinKind::Full);
+        let (right, read) = self.join_side(&join.right, lock, &visible, right_optional)?;
+        let mut lateral = Vec::new();
+        for (slot, value) in read {
+            match value {
+                Expr::Column(at) if OUTSIDE_BASE <= at => {
+                    captures.push((slot, Expr::Column(at - OUTSIDE_BASE)));
+                }
+                value => lateral.push((slot, value)),
+            }
+        }
+        let mut right_scope = std::mem::take(&mut self.level().scope);
+        check_duplicates(&left_scope, &right_scope, &join.right)?;
+        shift(&mut right_scope, left.width());
+        let kind = match join.kind {
+            JoinKind::Inner | JoinKind::Cross => JoinType::Inner,
+            JoinKind::Left => JoinType::Left,
+            JoinKind::Right => JoinType::Right,
+            JoinKind::Full => JoinType::Full,
+        };
+        check_locked(kind, &left_scope, &right_scope)?;
+        if !lateral.is_empty() && !matches!(kind, JoinType::Inner | JoinType::Left) {
+            return Err(SqlError::unsupported("LATERAL in a RIGHT or FULL JOIN"));
+        }
+        let shared = match &join.constraint {
+            JoinConstraint::Using(columns) => Some(columns.clone()),
+            JoinConstraint::Natural => Some(common_names(&left_scope, &right_scope)),
+            JoinConstraint::On(_) | JoinConstraint::None => None,
+        };
+        let width = left.width() + right.width();
+        let Some(shared) = shared else {
+            let mut scope = left_scope;
+            scope.columns.append(&mut right_scope.columns);
+            scope.locked.append(&mut right_scope.locked);
+            self.level().scope = scope;
+            let on = match &join.constraint {
+                JoinConstraint::On(on) => {
+                    Some(self.within(Clause::JoinOn, |binder| binder.condition(on, "JOIN/ON"))?)
+                }
+                _ => None,
+            };
+            return Ok((self.join_on(kind, left, right, on, lateral)?, captures));
+        };
+        let merged = self.merge(&shared, (&left_scope, &right_scope), kind, width)?;
+        let on = match merged.conditions.len() {
+            0 => None,
+            _ => Some(Expr::And(merged.conditions)),
+        };
+        let (left, right) = (Box::new(left), Box::new(right));
+        let plan = LogicalPlan::Join { kind, left, right, on, lateral };
+        // A merged column of a FULL join is computed: COALESCE(left, right).
+        let computed: Vec<Expr> = merged.computed;
+        let plan = if computed.is_empty() {
+            plan
+        } else {
+            let exprs = (0..width).map(Expr::Column).chain(computed).collect();
+            LogicalPlan::Project { input: Box::new(plan), exprs }
+        };
+        self.level().scope = merged.scope;
+        Ok((plan, captures))
+    }
+
+    /// Binds one side of a join. `optional` means that the join may return rows without a row of this side.
+    #[allow(clippy::type_complexity)]
+    fn join_side(
+        &mut self,
+        item: &TableRef,
+        lock: &dyn Fn(&str) -> Option<RowLock>,
+        visible: &Scope,
+        optional: bool,
+    ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
+        budget::step();
+        if !optional {
+            return self.bind_from_item(item, lock, visible);
+        }
+        self.without_recursion("an outer join", |b| b.bind_from_item(item, lock, visible))
+    }
+
+    fn merge(
+        &mut self,
+        shared: &[Name],
+        (left, right): (&Scope, &Scope),
+        kind: JoinType,
+        width: usize,
+    ) -> Result<Merged, SqlError> {
+        let mut merged = Merged::default();
+        let (mut left_columns, mut right_columns) = (left.columns.clone(), right.columns.clone());
+        let mut front = Vec::new();
+        for name in shared {
+            let l = find_shared(left, name, "left")?;
+            let r = find_shared(right, name, "right")?;
+            self.note_column((l.table_oid, l.attnum));
+            self.note_column((r.table_oid, r.attnum));
+            let typed = |column: &ScopeColumn| Typed {
+                expr: Expr::Column(column.index),
+                ty: column.ty.clone(),
+                position: name.position,
+            };
+            let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
+            merged.conditions.push(test.expr);
+            let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
+            let (index, table_oid, attnum) = match kind {
+                JoinType::Right => (r.index, r.table_oid, r.attnum),
+                JoinType::Full => {
+                    merged.computed.push(Expr::Coalesce(exprs));
+                    (width + merged.computed.len() - 1, 0, 0)
+                }
+                _ => (l.index, l.table_oid, l.attnum),
+            };
+            front.push(ScopeColumn {
+                table: None,
+                schema: None,
+                name: name.text.clone(),
+                ty,
+                table_oid,
+                attnum,
+                index,
+                primary: false,
+                merged: false,
+                is_whole: false,
+            });
+            for column in left_columns.iter_mut().filter(|c| c.index == l.index) {
+                column.merged = true;
+            }
+            for column in right_columns.iter_mut().filter(|c| c.index == r.index) {
+                column.merged = true;
+            }
+        }
+        front.append(&mut left_columns);
+        front.append(&mut right_columns);
+        merged.scope.columns = front;
+        merged.scope.locked = left.locked.iter().chain(&right.locked).cloned().collect();
+        Ok(merged)
+    }
+}
+
+/// Returns 0A000 if a join can have result rows without a row of a locked table.
+fn check_locked(kind: JoinType, left: &Scope, right: &Scope) -> Result<(), SqlError> {
+    let (left, right) = (!left.locked.is_empty(), !right.locked.is_empty());
+    let may_be_missing = match kind {
+        JoinType::Left => right,
+        JoinType::Right => left,
+        JoinType::Full => left || right,
+        JoinType::Inner | JoinType::Semi | JoinType::Anti => false,
+    };
+    if !may_be_missing {
+        return Ok(());
+    }
+    let message = "FOR UPDATE cannot be applied to the nullable side of an outer join";
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))
+}
+
+#[derive(Default)]
+struct Merged {
+    conditions: Vec<Expr>,
+    computed: Vec<Expr>,
+    scope: Scope,
+}
+
+fn find_shared(scope: &Scope, name: &Name, side: &str) -> Result<ScopeColumn, SqlError> {
+    match scope.by_name(&name.text) {
+        Lookup::Column(column) => Ok(column.clone()),
+        Lookup::Ambiguous => {
+            let message =
+                format!("common column name \"{name}\" appears more than once in {side} table");
+            Err(SqlError::new(sqlstate::AMBIGUOUS_COLUMN, message).at(name.position))
+        }
+        Lookup::NoColumn | Lookup::Nothing => {
+            let message = format!(
+                "column \"{name}\" specified in USING clause does not exist in {side} table"
+            );
+            Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position))
+        }
+    }
+}
+
+fn common_names(left: &Scope, right: &Scope) -> Vec<Name> {
+    let visible = |scope: &Scope, name: &str| {
+        scope.columns.iter().any(|column| !column.merged && column.name == name)
+    };
+    left.columns
+        .iter()
+        .filter(|column| !column.merged && visible(right, &column.name))
+        .map(|column| Name { text: column.name.clone(), position: 0 })
+        .collect()
+}
+
+/// Adds `by` to the positions of all columns.
+pub(super) fn shift(scope: &mut Scope, by: usize) {
+    for column in &mut scope.columns {
+        column.index += by;
+    }
+    for table in &mut scope.locked {
+        table.column += by;
+    }
+}
+
+/// Returns the scope of a result with a name.
+pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
+    let columns = fields
+        .iter()
+        .enumerate()
+        .map(|(index, field)| ScopeColumn {
+            table: Some(table.to_owned()),
+            schema: None,
+            name: field.name.clone(),
+            ty: field.ty.clone(),
+            table_oid: field.table_oid,
+            attnum: field.column,
+            index,
+            primary: false,
+            merged: false,
+            is_whole: false,
+        })
+        .collect();
+    Scope { columns, locked: Vec::new() }
+}
+
+/// Fails with 42712 if `item`, whose columns are in `right`, has the name of a table in `left`.
+pub(super) fn check_duplicates(
+    left: &Scope,
+    right: &Scope,
+    item: &TableRef,
+) -> Result<(), SqlError> {
+    let mut checked = None;
+    let duplicate = right.columns.iter().find_map(|column| {
+        let table = column.table.as_deref()?;
+        if checked.replace((table, &column.schema)) == Some((table, &column.schema)) {
+            return None;
+        }
+        budget::search(left.columns.len());
+        let same = |other: &&ScopeColumn| {
+            other.table.as_deref() == Some(table)
+                && (other.schema.is_none() || other.schema == column.schema)
+        };
+        left.columns.iter().find(same).map(|_| table.to_owned())
+    });
+    match duplicate {
+        None => Ok(()),
+        Some(table) => {
+            let position = match item {
+                TableRef::Table { alias: Some(alias), .. } => alias.name.position,
+                TableRef::Table { name, alias: None, .. } => name.position(),
+                TableRef::Query { position, .. } => *position,
+                TableRef::Function(function) => function.position(),
+                TableRef::Join(_) | TableRef::Stored(_) => 0,
+            };
+            let message = format!("table name \"{table}\" specified more than once");
+            let error = SqlError::new(sqlstate::DUPLICATE_ALIAS, message);
+            Err(if position == 0 { error } else { error.at(position) })
+        }
+    }
+}

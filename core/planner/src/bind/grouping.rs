@@ -1,0 +1,246 @@
+//! Binds GROUP BY: keys, grouping sets and GROUPING.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, "GROUPING SETS, CUBE, and ROLLUP"; `parse_agg.c` (`expand_grouping_sets`).
+
+use super::binder::{Binder, Clause, GROUPING_BASE, SET_BASE, Typed, WINDOW_BASE};
+use super::query::ordinal;
+use super::select::Items;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{self, ExprKind, GroupingKind};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::DataType;
+
+/// Largest number of grouping sets, as in PostgreSQL.
+const SETS_MAX: usize = 4_096;
+/// Largest number of items of CUBE, as in PostgreSQL.
+const CUBE_MAX: usize = 12;
+/// Largest number of arguments of GROUPING, whose result is an integer.
+const GROUPING_ARGS_MAX: usize = 31;
+
+/// The bound GROUP BY clause.
+#[derive(Debug, Default)]
+pub(super) struct GroupKeys {
+    pub(super) keys: Vec<Expr>,
+    /// The grouping sets, as positions in `keys`. Empty if there is only one set with all keys.
+    pub(super) sets: Vec<Vec<usize>>,
+}
+
+/// A key, and the position of the item of the select list that it stands for.
+type ItemKey = (Expr, Option<usize>);
+
+fn too_many(message: &str, position: u32) -> SqlError {
+    SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).at(position)
+}
+
+impl Binder<'_> {
+    /// Binds GROUP BY.
+    pub(super) fn group_keys(
+        &mut self,
+        group_by: &[ast::Expr],
+        items: &mut Items,
+    ) -> Result<GroupKeys, SqlError> {
+        let (mut keys, mut sets) = (Vec::new(), vec![Vec::new()]);
+        for expr in group_by {
+            // Each set so far is combined with each set of this item.
+            let own = self.grouping_sets(expr, items, &mut keys)?;
+            if SETS_MAX < sets.len() * own.len() {
+                let message = format!("too many grouping sets present (maximum {SETS_MAX})");
+                return Err(too_many(&message, expr.position));
+            }
+            let pair = |left: &Vec<usize>, right: &Vec<usize>| {
+                let mut set = left.clone();
+                right.iter().for_each(|at| add(&mut set, *at));
+                set
+            };
+            sets = sets.iter().flat_map(|left| own.iter().map(|o| pair(left, o))).collect();
+        }
+        if sets.len() == 1 {
+            sets.clear();
+        }
+        Ok(GroupKeys { keys: keys.into_iter().map(|(key, _)| key).collect(), sets })
+    }
+
+    /// Returns the grouping sets of an item of GROUP BY, as positions in `keys`.
+    fn grouping_sets(
+        &mut self,
+        expr: &ast::Expr,
+        items: &mut Items,
+        keys: &mut Vec<ItemKey>,
+    ) -> Result<Vec<Vec<usize>>, SqlError> {
+        let position = expr.position;
+        let (kind, parts) = match &expr.kind {
+            ExprKind::Row(parts) => {
+                let mut set = Vec::with_capacity(parts.len());
+                for part in parts {
+                    add(&mut set, self.key_number(part, items, keys)?);
+                }
+                return Ok(vec![set]);
+            }
+            ExprKind::GroupingSets { kind, items } => (*kind, items),
+            ExprKind::Function(call) if call.name.parts.len() == 1 => {
+                match call.name.name().text.as_str() {
+                    "rollup" => (GroupingKind::Rollup, &call.args),
+                    "cube" => (GroupingKind::Cube, &call.args),
+                    _ => return Ok(vec![vec![self.key_number(expr, items, keys)?]]),
+                }
+            }
+            _ => return Ok(vec![vec![self.key_number(expr, items, keys)?]]),
+        };
+        let mut sets = Vec::with_capacity(parts.len());
+        for part in parts {
+            sets.append(&mut self.grouping_sets(part, items, keys)?);
+        }
+        let joined = |chosen: &dyn Fn(usize) -> bool| {
+            let mut set = Vec::new();
+            for (_, part) in sets.iter().enumerate().filter(|(at, _)| chosen(*at)) {
+                part.iter().for_each(|at| add(&mut set, *at));
+            }
+            set
+        };
+        Ok(match kind {
+            GroupingKind::Sets => sets,
+            GroupingKind::Rollup => {
+                (0..=sets.len()).rev().map(|count| joined(&|at| at < count)).collect()
+            }
+            GroupingKind::Cube if CUBE_MAX < sets.len() => {
+                let message = format!("CUBE is limited to {CUBE_MAX} elements");
+                return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message).at(position));
+            }
+            GroupingKind::Cube => {
+                let last = sets.len();
+                let all = (0..1_usize << last).rev();
+                all.map(|mask| joined(&|at| mask >> (last - 1 - at) & 1 == 1)).collect()
+            }
+        })
+    }
+
+    /// Binds a key and returns its position in `keys`.
+    fn key_number(
+        &mut self,
+        expr: &ast::Expr,
+        items: &mut Items,
+        keys: &mut Vec<ItemKey>,
+    ) -> Result<usize, SqlError> {
+        let (mut key, item) = if let ExprKind::Literal(_) = &expr.kind
+            && let Some(at) = ordinal(expr, items.values.len(), "GROUP BY")?
+        {
+            (items.values[at].expr.clone(), Some(at))
+        } else {
+            let key = self.group_key(expr, items)?;
+            let item = items.values.iter().position(|value| value.expr == key);
+            (key, item)
+        };
+        let (mut aggregated, mut windowed) = (false, false);
+        key.walk(&mut |part| {
+            let Expr::Column(at) = part else { return };
+            match *at {
+                SET_BASE.. => {} // may be a key
+                WINDOW_BASE.. => windowed = true,
+                GROUPING_BASE.. => aggregated = true,
+                _ => {} // a column
+            }
+        });
+        if aggregated {
+            let message = "aggregate functions are not allowed in GROUP BY";
+            return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(expr.position));
+        }
+        if windowed {
+            let message = "window functions are not allowed in GROUP BY";
+            return Err(SqlError::new(sqlstate::WINDOWING_ERROR, message).at(expr.position));
+        }
+        if let Some(at) = item
+            && keys.iter().any(|(known, other)| *known == key && *other != item)
+        {
+            key = distinguished(key, at);
+            items.values[at].expr = key.clone();
+        }
+        Ok(keys.iter().position(|(known, _)| *known == key).unwrap_or_else(|| {
+            keys.push((key, item));
+            keys.len() - 1
+        }))
+    }
+
+    /// Binds `GROUPING(…)`. The result is a placeholder until the grouping is built.
+    pub(super) fn grouping(
+        &mut self,
+        args: &[ast::Expr],
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let level = self.level();
+        if let Some(place) = level.clause.refuses_aggregates() {
+            let message = format!("grouping operations are not allowed in {place}");
+            return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(position));
+        }
+        if GROUPING_ARGS_MAX < args.len() {
+            let message = "GROUPING must have fewer than 32 arguments";
+            let state = sqlstate::PROGRAM_LIMIT_EXCEEDED;
+            return Err(SqlError::new(state, message).at(position));
+        }
+        let args: Vec<Expr> = args
+            .iter()
+            .map(|arg| Ok(self.within(Clause::GroupBy, |binder| binder.value(arg))?.expr))
+            .collect::<Result<_, SqlError>>()?;
+        let groupings = &mut self.level().groupings;
+        groupings.push((args, position));
+        let expr = Expr::Column(GROUPING_BASE + groupings.len() - 1);
+        Ok(Typed { expr, ty: DataType::Int4, position })
+    }
+}
+
+/// Returns an expression with the same value that equals no other item. Two equal items are two keys: one of them can
+/// be missing in a grouping set, and volatile ones have two values.
+fn distinguished(key: Expr, item: usize) -> Expr {
+    let number = Expr::constant(Datum::Int8(item as i64));
+    let always = Expr::compare(CompareOp::Eq, number.clone(), number);
+    Expr::Case { operand: None, branches: vec![(always, key)], otherwise: None }
+}
+
+/// Returns an item as it was before [`distinguished`].
+pub(super) fn undistinguished(item: &Expr) -> &Expr {
+    if let Expr::Case { operand: None, branches, otherwise: None } = item
+        && let [(Expr::Compare { op: CompareOp::Eq, left, right }, key)] = branches.as_slice()
+        && matches!(**left, Expr::Const(Datum::Int8(_), _))
+        && left == right
+    {
+        return key;
+    }
+    item
+}
+
+fn add(set: &mut Vec<usize>, at: usize) {
+    if !set.contains(&at) {
+        set.push(at);
+    }
+}
+
+/// Returns the value of GROUPING over the result of a grouping: a bit for each argument, which is 1 if the grouping set
+/// of the row does not contain it. `number` is the column with the number of the set.
+pub(super) fn grouping_value(
+    (args, position): &(Vec<Expr>, u32),
+    keys: &GroupKeys,
+    number: usize,
+) -> Result<Expr, SqlError> {
+    let mut places = Vec::with_capacity(args.len());
+    for arg in args {
+        let Some(at) = keys.keys.iter().position(|key| key == arg) else {
+            let message =
+                "arguments to GROUPING must be grouping expressions of the associated query level";
+            return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(*position));
+        };
+        places.push(at);
+    }
+    if keys.sets.is_empty() {
+        return Ok(Expr::Const(Datum::Int4(0), DataType::Int4));
+    }
+    let mask = |set: &Vec<usize>| {
+        let bits = places.iter().map(|at| i32::from(!set.contains(at)));
+        Datum::Int4(bits.fold(0, |mask, bit| mask << 1 | bit))
+    };
+    let masks = Datum::array(DataType::Int4, keys.sets.iter().map(mask).collect());
+    let array = Box::new(Expr::Const(masks, DataType::array_of(DataType::Int4)));
+    // The sets are numbered from 0, array elements from 1.
+    Ok(Expr::Subscript { array, index: Box::new(Expr::Column(number)), base: 0 })
+}

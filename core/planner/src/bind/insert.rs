@@ -1,0 +1,217 @@
+//! Binds INSERT.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::binder::{Binder, Clause, Typed};
+use super::statement::BoundRoot;
+use super::stored::bind_default;
+use super::target::TargetPart;
+use crate::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use crate::plan::{Field, LogicalPlan};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{
+    self, ConflictTarget, ExprKind, Insert, InsertSource, Name, Overriding, SetBody,
+};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+impl Binder<'_> {
+    /// Binds an INSERT.
+    pub(super) fn insert(&mut self, insert: &Insert) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        let table = self.target_table(&insert.table)?;
+        let targets = target_columns(&table, &self.target, &insert.columns)?;
+        let names_key =
+            insert.conflict.as_ref().is_some_and(|clause| clause.target != ConflictTarget::Any);
+        self.protect_change(&table, privilege::INSERT, names_key || !insert.returning.is_empty())?;
+        let source = match &insert.source {
+            InsertSource::Defaults => {
+                let row = self.defaults_row(&table)?;
+                LogicalPlan::Values { rows: vec![row], width: table.columns.len() }
+            }
+            InsertSource::Query(query) => match &query.body {
+                SetBody::Values(rows)
+                    if query.with.is_empty()
+                        && query.order_by.is_empty()
+                        && query.limit.is_none()
+                        && query.offset.is_none() =>
+                {
+                    let rows = self.insert_values(&table, &targets, insert, rows)?;
+                    self.constant_rows(rows, table.columns.len())
+                }
+                _ => self.insert_query(&table, &targets, insert, query)?,
+            },
+        };
+        let alias = insert.alias.as_ref();
+        let conflict = match &insert.conflict {
+            Some(clause) if self.target.view.is_some() => {
+                return Err(SqlError::unsupported("ON CONFLICT for a view").at(clause.position));
+            }
+            Some(clause) => Some(self.on_conflict(&table, alias, clause)?),
+            None => None,
+        };
+        let (returning, fields) = self.returning(&table, alias, &insert.returning)?;
+        Ok((BoundRoot::Insert { table, source, conflict, returning }, fields))
+    }
+
+    pub(super) fn insert_values(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        targets: &[usize],
+        insert: &Insert,
+        rows: &[Vec<ast::Expr>],
+    ) -> Result<Vec<Vec<Expr>>, SqlError> {
+        let defaults = self.defaults_row(table)?;
+        let width = rows.first().map_or(0, Vec::len);
+        let mut out = Vec::with_capacity(rows.len());
+        for row in rows {
+            if row.len() != width {
+                let message = "VALUES lists must all be the same length";
+                let position = row.first().map_or(0, |value| value.position);
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+            }
+            let row = self.with_fields(row)?;
+            let position = row.get(targets.len()).map_or(0, |value| value.position);
+            check_count(targets.len(), row.len(), insert, position)?;
+            self.check_distinct(table, &targets[..row.len()])?;
+            let mut whole = defaults.clone();
+            for (value, ordinal) in row.iter().zip(targets) {
+                self.require_column(table, *ordinal, privilege::INSERT);
+                if value.kind == ExprKind::Default {
+                    continue;
+                }
+                let column = &table.columns[*ordinal];
+                let value = self.within(Clause::Values, |binder| binder.expr(value))?;
+                let value = self.assign(value, &column.ty, &column.name)?;
+                if takes_value(column, insert.overriding)? {
+                    whole[*ordinal] = value;
+                }
+            }
+            out.push(whole);
+        }
+        Ok(out)
+    }
+
+    fn insert_query(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        targets: &[usize],
+        insert: &Insert,
+        query: &ast::Query,
+    ) -> Result<LogicalPlan, SqlError> {
+        let types: Vec<DataType> =
+            targets.iter().map(|ordinal| table.columns[*ordinal].ty.clone()).collect();
+        let (bound, _) = self.nested(|binder| binder.query(query, Some(&types)))?;
+        check_count(targets.len(), bound.fields.len(), insert, 0)?;
+        self.check_distinct(table, &targets[..bound.fields.len()])?;
+        let mut exprs = self.defaults_row(table)?;
+        for (index, (field, ordinal)) in bound.fields.iter().zip(targets).enumerate() {
+            let column = &table.columns[*ordinal];
+            self.require_column(table, *ordinal, privilege::INSERT);
+            let value = Typed { expr: Expr::Column(index), ty: field.ty.clone(), position: 0 };
+            if takes_value(column, insert.overriding)? {
+                exprs[*ordinal] = self.assign(value, &column.ty, &column.name)?;
+            }
+        }
+        Ok(LogicalPlan::Project { input: Box::new(bound.plan), exprs })
+    }
+
+    /// Fails if two columns of a view that get values are the same column of its table.
+    fn check_distinct(&self, table: &TableDescriptor, targets: &[usize]) -> Result<(), SqlError> {
+        if self.target.view.is_none() {
+            return Ok(());
+        }
+        let mut seen = BTreeSet::new();
+        let Some(at) = targets.iter().find(|at| !seen.insert(**at)) else { return Ok(()) };
+        let message =
+            format!("multiple assignments to same column \"{}\"", table.columns[*at].name);
+        Err(SqlError::new(sqlstate::SYNTAX_ERROR, message))
+    }
+
+    /// Returns the default values of all columns.
+    pub(super) fn defaults_row(&mut self, table: &TableDescriptor) -> Result<Vec<Expr>, SqlError> {
+        table
+            .columns
+            .iter()
+            .map(|column| match &column.default {
+                Some(text) if !column.is_computed() => {
+                    bind_default(text, &column.ty, &column.name, self.names)
+                }
+                _ => Ok(Expr::Const(Datum::Null, column.ty.clone())), // no default, or computed later
+            })
+            .collect()
+    }
+}
+
+/// Whether a column gets the value of the statement. Otherwise it gets its default.
+///
+/// # Errors
+///
+/// 428C9 if the statement must not have a value for the column.
+fn takes_value(
+    column: &ColumnDescriptor,
+    overriding: Option<Overriding>,
+) -> Result<bool, SqlError> {
+    let name = &column.name;
+    let message = format!("cannot insert a non-DEFAULT value into column \"{name}\"");
+    match (column.generated, overriding) {
+        (Some(Generated::Always | Generated::ByDefault), Some(Overriding::User)) => Ok(false),
+        (None | Some(Generated::ByDefault), _)
+        | (Some(Generated::Always), Some(Overriding::System)) => Ok(true),
+        (Some(Generated::Always), None) => Err(SqlError::new(sqlstate::GENERATED_ALWAYS, message)
+            .detail(format!("Column \"{name}\" is an identity column defined as GENERATED ALWAYS."))
+            .hint("Use OVERRIDING SYSTEM VALUE to override.")),
+        (Some(Generated::Stored), _) => Err(SqlError::new(sqlstate::GENERATED_ALWAYS, message)
+            .detail(format!("Column \"{name}\" is a generated column."))),
+    }
+}
+
+pub(super) fn target_columns(
+    table: &TableDescriptor,
+    part: &TargetPart,
+    names: &[Name],
+) -> Result<Vec<usize>, SqlError> {
+    if names.is_empty() {
+        return Ok(part
+            .view
+            .as_ref()
+            .map_or_else(|| (0..table.columns.len()).collect(), |(_, ordinals)| ordinals.clone()));
+    }
+    let mut targets = Vec::with_capacity(names.len());
+    for name in names {
+        let Some(ordinal) = part.ordinal(table, &name.text) else {
+            let message =
+                format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(name.position));
+        };
+        if targets.contains(&ordinal) {
+            let message = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).at(name.position));
+        }
+        targets.push(ordinal);
+    }
+    Ok(targets)
+}
+
+fn check_count(
+    targets: usize,
+    values: usize,
+    insert: &Insert,
+    position: u32,
+) -> Result<(), SqlError> {
+    let message = if targets < values {
+        "INSERT has more expressions than target columns"
+    } else if values < targets && !insert.columns.is_empty() {
+        "INSERT has more target columns than expressions"
+    } else {
+        return Ok(());
+    };
+    let error = SqlError::new(sqlstate::SYNTAX_ERROR, message);
+    let at = match insert.columns.get(values) {
+        Some(column) => column.position,
+        None => position,
+    };
+    Err(if at == 0 { error } else { error.at(at) })
+}

@@ -1,0 +1,119 @@
+//! Binds MERGE as a left join of the source with the target.
+
+use super::apply::apply_with;
+use super::binder::{Binder, Clause};
+use super::from::{check_duplicates, shift};
+use super::insert::target_columns;
+use super::names::Relation;
+use super::statement::{BoundJoin, BoundRoot};
+use super::table::relation_scope;
+use super::target::filtered;
+use crate::catalog::descriptor::TableDescriptor;
+use crate::plan::{Field, JoinType, LogicalPlan, MergeAction, ScanSource};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{
+    InsertSource, MergeClause, MergeStatement, MergeVerb, Query, SetBody, TriggerKind,
+};
+use shardforge_value::expr::Expr;
+use std::rc::Rc;
+
+impl Binder<'_> {
+    pub(super) fn merge_statement(
+        &mut self,
+        merge: &MergeStatement,
+    ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
+        let table = self.target_table(&merge.table)?;
+        table.check_only(merge.only)?;
+        if self.target.view.is_some() || table.partition.is_some() {
+            return Err(SqlError::unsupported("MERGE into a view or a partition")
+                .at(merge.table.position()));
+        }
+        let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
+        let (first, source) = (left.width(), self.level().scope.clone());
+        let name = merge.alias.as_ref().map_or(&table.name, |alias| &alias.text);
+        let mut target =
+            relation_scope(&Relation::Table(Rc::clone(&table)), name, merge.alias.is_none());
+        check_duplicates(&target, &source, &merge.source)?;
+        shift(&mut target, first);
+        self.level().scope.columns.append(&mut target.columns);
+        let both = self.level().scope.clone();
+        if let Some(position) = merge.on.subquery_position() {
+            return Err(
+                SqlError::unsupported("a subquery in the join condition of MERGE").at(position)
+            );
+        }
+        let on =
+            Some(self.within(Clause::JoinOn, |binder| binder.condition(&merge.on, "JOIN/ON"))?);
+        let right = Box::new(LogicalPlan::Scan {
+            source: ScanSource::Table(Rc::clone(&table)),
+            row_ids: true,
+        });
+        let right = Box::new(filtered(
+            *right,
+            self.protect_scan(&Relation::Table(Rc::clone(&table)), false)?,
+        ));
+        let plan = LogicalPlan::Join {
+            kind: JoinType::Left,
+            left: Box::new(left),
+            right,
+            on,
+            lateral: Vec::new(),
+        };
+        let mut actions = Vec::new();
+        for clause in &merge.clauses {
+            self.level().scope = if clause.matched { both.clone() } else { source.clone() };
+            actions.push(self.merge_action(&table, clause)?);
+        }
+        let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
+            for matched in [true, false] {
+                let row_id = Box::new(Expr::Column(first + table.columns.len()));
+                let own = actions.iter_mut().filter(|action| action.matched == matched);
+                let own = own.map(|MergeAction { condition, values, .. }| {
+                    (condition.as_mut(), values.iter_mut().map(|(_, value)| value).collect())
+                });
+                applied
+                    .place_alternatives(Some(Expr::IsNull { expr: row_id, negated: matched }), own);
+            }
+        });
+        self.level().scope = both;
+        let (returning, fields) = self.returning_items(&merge.returning)?;
+        Ok((BoundRoot::Merge(BoundJoin { table, plan, first }, actions, returning), fields))
+    }
+
+    fn merge_action(
+        &mut self,
+        table: &Rc<TableDescriptor>,
+        clause: &MergeClause,
+    ) -> Result<MergeAction, SqlError> {
+        let condition = self.where_clause(clause.condition.as_ref())?;
+        match clause.verb {
+            MergeVerb::Nothing => {}
+            MergeVerb::Delete => self.protect_action(table, privilege::DELETE)?,
+            MergeVerb::Update(_) => self.protect_action(table, privilege::UPDATE)?,
+            MergeVerb::Insert(_) => self.protect_action(table, privilege::INSERT)?,
+        }
+        let (event, values) = match &clause.verb {
+            MergeVerb::Nothing => (None, Vec::new()),
+            MergeVerb::Delete => (Some(TriggerKind::DELETE), Vec::new()),
+            MergeVerb::Update(assignments) => {
+                (Some(TriggerKind::UPDATE), self.assignments(table, assignments)?)
+            }
+            MergeVerb::Insert(insert) => {
+                let row = match &insert.source {
+                    InsertSource::Query(Query { body: SetBody::Values(rows), .. }) => self
+                        .insert_values(
+                            table,
+                            &target_columns(table, &self.target, &insert.columns)?,
+                            insert,
+                            rows,
+                        )?
+                        .concat(),
+                    _ => self.defaults_row(table)?,
+                };
+                (Some(TriggerKind::INSERT), row.into_iter().enumerate().collect())
+            }
+        };
+        Ok(MergeAction { matched: clause.matched, condition, event, values })
+    }
+}

@@ -1,0 +1,73 @@
+//! Binder: resolves names and types and converts syntax trees to logical plans.
+//!
+//! Resolution follows PostgreSQL. The innermost scope is searched first. Literals and parameters without a
+//! type get the type that their context requires. Operators and functions are chosen among their overloads.
+//! Errors have PostgreSQL's text, SQLSTATE and position.
+//!
+//! * A bound expression contains no names, and all types are determined.
+//! * Columns of an outer query are parameters of the subquery (see [`crate::plan::Subquery`]).
+
+mod aggregate;
+mod apply;
+mod arguments;
+mod assign;
+mod binder;
+mod call;
+mod coerce;
+mod collation;
+mod conflict;
+mod constant;
+pub mod deparse;
+mod dml;
+mod expr;
+mod from;
+mod grouping;
+mod insert;
+mod join_condition;
+mod local;
+mod merge;
+mod names;
+mod naming;
+mod operator;
+mod output;
+mod predicate;
+pub mod print;
+mod query;
+mod registry;
+mod repeats;
+mod resolution;
+mod routine;
+mod row;
+mod scope;
+mod security;
+mod select;
+mod sets;
+mod special;
+mod statement;
+mod stored;
+mod subscript;
+mod table;
+mod table_function;
+mod target;
+mod types;
+mod view;
+mod window;
+mod with;
+
+pub(crate) use binder::SLOT_BASE;
+pub use names::{Names, Relation, ViewColumn};
+pub use registry::is_polymorphic;
+pub use resolution::{Definer, LiteralReader};
+pub use statement::{
+    BoundChange, BoundConflict, BoundConflictUpdate, BoundJoin, BoundModify, BoundRoot,
+    BoundStatement, bind,
+};
+pub use stored::bind_default;
+pub use stored::{
+    StoredKind, bind_conversion, bind_index, bind_stored, bind_written, define, define_into,
+};
+pub use target::is_updatable;
+pub use types::{
+    resolve as resolve_type, resolve_reference, restricted, rules_in, rules_of, with_precision,
+};
+pub use view::{ViewQuery, named_columns, resolve_view, view_query};

@@ -1,0 +1,292 @@
+//! Binds operators: comparisons by type category, all others by overload.
+
+use super::binder::{Binder, Typed};
+use super::call::padded;
+use super::coerce::cast_to;
+use super::collation::collated;
+use super::expr::boolean;
+use super::registry::{self, Choice};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{self, ExprKind, Literal};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType, can_cast};
+
+pub(super) const NO_OPERATOR_HINT: &str = "No operator matches the given name and argument types. You might need to add explicit type casts.";
+
+/// Returns the comparison for an operator's name, or `None` for other operators.
+pub(super) fn comparison(op: &str) -> Option<CompareOp> {
+    Some(match op {
+        "=" => CompareOp::Eq,
+        "<>" | "!=" => CompareOp::Ne,
+        "<" => CompareOp::Lt,
+        "<=" => CompareOp::Le,
+        ">" => CompareOp::Gt,
+        ">=" => CompareOp::Ge,
+        _ => return None,
+    })
+}
+
+impl Binder<'_> {
+    /// Binds `left op right`.
+    pub(super) fn binary(
+        &mut self,
+        op: &str,
+        left: &ast::Expr,
+        right: &ast::Expr,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        // A chain of operators is as deep as it is long. A loop needs no stack for it.
+        if let (Some(op), Some((_, name))) = (comparison(op), collated(left).or(collated(right))) {
+            return Ok(boolean(
+                Expr::compare(
+                    op,
+                    self.collation_key(left, name)?,
+                    self.collation_key(right, name)?,
+                ),
+                position,
+            ));
+        }
+        let mut spine = vec![(op, right, position)];
+        let mut leftmost = left;
+        while let ExprKind::Binary { op, left, right } = &leftmost.kind {
+            spine.push((op.as_str(), right, leftmost.position));
+            leftmost = left;
+        }
+        let mut value = self.expr(leftmost)?;
+        while let Some((op, right, position)) = spine.pop() {
+            let right = self.expr(right)?;
+            value = self.binary_typed(op, value, right, position)?;
+        }
+        Ok(value)
+    }
+
+    /// Binds `left op right` for bound operands.
+    pub(super) fn binary_typed(
+        &mut self,
+        op: &str,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        if let Some(compare) = comparison(op) {
+            return self.compare(op, compare, left, right, position);
+        }
+        if let Some((negated, case_insensitive)) = pattern_flags(op)
+            && is_textual(&left.ty)
+            && is_textual(&right.ty)
+        {
+            let case_insensitive = case_insensitive || left.ty.oid() == oid::CITEXT;
+            let is_like = op.contains("~~");
+            let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
+            let expr = Box::new(self.matched(left, is_like.then_some(&pattern))?);
+            let expr = if is_like {
+                Expr::Like { expr, pattern, escape: None, negated, case_insensitive }
+            } else {
+                Expr::Regex { expr, pattern, negated, case_insensitive }
+            };
+            return Ok(boolean(expr, position));
+        }
+        let types = [left.ty.clone(), right.ty.clone()];
+        // Beside a string, `||` casts a boolean. That gives `true`, and not its output `t`.
+        if op == "||" && types.contains(&DataType::Bool) && types.iter().any(is_textual) {
+            let [left, right] = [left, right].map(|side| match side.ty {
+                DataType::Bool => cast_to(side, &DataType::Text, CastContext::Explicit),
+                _ => Ok(side), // the string
+            });
+            return self.binary_typed(op, left?, right?, position);
+        }
+        match registry::choose_operator(op, &types) {
+            Choice::One(candidate) => self.call_candidate(&candidate, vec![left, right], position),
+            choice => Err(no_operator(op, &types, position, &choice)),
+        }
+    }
+
+    /// Converts the value that a pattern is matched against. `like` is the pattern of a LIKE without ESCAPE.
+    pub(super) fn matched(&mut self, value: Typed, like: Option<&Expr>) -> Result<Expr, SqlError> {
+        // Such a pattern matches the blanks of a `char(n)` only with its last `%`.
+        let ignores_blanks = |text: &str| text.ends_with('%') && !text.contains([' ', '_', '\\']);
+        match (&value.ty, like) {
+            (DataType::Char(_), Some(Expr::Const(Datum::Text(text), _)))
+                if ignores_blanks(text) =>
+            {
+                Ok(value.expr)
+            }
+            _ => Ok(self.coerce(padded(value), &DataType::Text)?.expr),
+        }
+    }
+
+    /// Binds `op operand`.
+    pub(super) fn unary(
+        &mut self,
+        op: &str,
+        operand: &ast::Expr,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        // The sign belongs to an integer constant, so `-2147483648` has type int4.
+        if let (ExprKind::Literal(Literal::Number(digits)), "-") = (&operand.kind, op)
+            && let Ok(value) = format!("-{digits}").parse::<i64>()
+        {
+            let datum = i32::try_from(value).map_or(Datum::Int8(value), Datum::Int4);
+            return Ok(Typed { ty: datum.natural_type(), expr: Expr::constant(datum), position });
+        }
+        let operand = self.expr(operand)?;
+        let types = [operand.ty.clone()];
+        match registry::choose_operator(op, &types) {
+            Choice::One(candidate) => self.call_candidate(&candidate, vec![operand], position),
+            choice => Err(no_operator(op, &types, position, &choice)),
+        }
+    }
+
+    /// Casts both operands of a comparison to one type.
+    pub(super) fn comparable(
+        &mut self,
+        op: &str,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<(Typed, Typed), SqlError> {
+        if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
+            && one.fields.len() == other.fields.len()
+        {
+            return Ok((left, right));
+        }
+        match comparison_type(&left.ty, &right.ty) {
+            Some(ty) => {
+                // Integers of different widths can be compared without a cast.
+                let left = if left.ty == DataType::Unknown || !is_integer_pair(&left.ty, &ty) {
+                    self.coerce_comparand(left, &ty)?
+                } else {
+                    left
+                };
+                let right = if right.ty == DataType::Unknown || !is_integer_pair(&right.ty, &ty) {
+                    self.coerce_comparand(right, &ty)?
+                } else {
+                    right
+                };
+                Ok((left, right))
+            }
+            None => Err(no_operator(op, &[left.ty, right.ty], position, &Choice::Nothing)),
+        }
+    }
+
+    fn coerce_comparand(&mut self, value: Typed, ty: &DataType) -> Result<Typed, SqlError> {
+        // A comparison ignores type modifiers: `varchar(3) = 'abcd'` is false, not an error.
+        self.coerce(value, &ty.without_modifier())
+    }
+}
+
+pub(super) fn is_integer(ty: &DataType) -> bool {
+    matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8)
+}
+
+fn is_integer_pair(from: &DataType, to: &DataType) -> bool {
+    from.oid() == to.oid() || (is_integer(from) && is_integer(to))
+}
+
+/// Returns the type in which two values are compared.
+pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataType> {
+    use DataType::{Char, Float4, Float8, InternalChar, Name, Oid, Text, Unknown, Varchar};
+    if left.is_pseudo() && *left != Unknown || right.is_pseudo() && *right != Unknown {
+        return None;
+    }
+    match (left, right) {
+        (Unknown, Unknown) => return Some(Text),
+        (Unknown, other) | (other, Unknown) => {
+            return Some(match other {
+                DataType::Varchar(_) => Text,
+                DataType::Json => return None,
+                _ => other.without_modifier(),
+            });
+        }
+        (DataType::Json, _) | (_, DataType::Json) => return None,
+        _ => {} // decided by type category below
+    }
+    if left.oid() == right.oid() {
+        return Some(match left {
+            DataType::Varchar(_) => Text,
+            _ => left.without_modifier(),
+        });
+    }
+    if is_integer(left) && is_integer(right) {
+        return Some(if *left == DataType::Int8 || *right == DataType::Int8 {
+            DataType::Int8
+        } else {
+            DataType::Int4
+        });
+    }
+    let is_float = |ty: &DataType| matches!(ty, Float4 | Float8);
+    let is_number = |ty: &DataType| is_integer(ty) || matches!(ty, DataType::Numeric { .. });
+    if (is_float(left) && (is_number(right) || is_float(right)))
+        || (is_float(right) && is_number(left))
+    {
+        return Some(Float8);
+    }
+    if is_number(left) && is_number(right) {
+        return Some(DataType::NUMERIC);
+    }
+    if left.is_string() && right.is_string() {
+        // `name`, `varchar` and `"char"` are compared as text, and so are `char(n)` and text.
+        return Some(match (left, right) {
+            (Name, Name) => Name,
+            (InternalChar, InternalChar) => InternalChar,
+            (Char(_), Varchar(_)) | (Varchar(_), Char(_)) => Char(None),
+            _ => Text,
+        });
+    }
+    let is_oid = |ty: &DataType| {
+        matches!(
+            ty,
+            Oid | DataType::Regclass
+                | DataType::Regtype
+                | DataType::Regproc
+                | DataType::Regnamespace
+                | DataType::Regrole
+        )
+    };
+    if (is_oid(left) && (is_oid(right) || is_integer(right))) || (is_integer(left) && is_oid(right))
+    {
+        return Some(Oid);
+    }
+    for (from, to) in [(left, right), (right, left)] {
+        if left.category() == right.category() && can_cast(from, to, CastContext::Implicit) {
+            return Some(to.without_modifier());
+        }
+    }
+    None
+}
+
+/// Returns (negated, case-insensitive) for a pattern operator.
+fn pattern_flags(op: &str) -> Option<(bool, bool)> {
+    Some(match op {
+        "~" | "~~" => (false, false),
+        "!~" | "!~~" => (true, false),
+        "~*" | "~~*" => (false, true),
+        "!~*" | "!~~*" => (true, true),
+        _ => return None,
+    })
+}
+
+fn no_operator(op: &str, types: &[DataType], position: u32, choice: &Choice) -> SqlError {
+    let shown = match types {
+        [operand] => format!("{op} {}", operand.base_name()),
+        [left, right] => format!("{} {op} {}", left.base_name(), right.base_name()),
+        _ => op.to_owned(), // operators have one or two operands
+    };
+    let error = if matches!(choice, Choice::Ambiguous) {
+        let message = format!("operator is not unique: {shown}");
+        SqlError::new(sqlstate::AMBIGUOUS_FUNCTION, message).hint(
+            "Could not choose a best candidate operator. You might need to add explicit type casts.",
+        )
+    } else {
+        let message = format!("operator does not exist: {shown}");
+        SqlError::new(sqlstate::UNDEFINED_FUNCTION, message).hint(NO_OPERATOR_HINT)
+    };
+    error.at(position)
+}
+
+/// Whether patterns can be matched against values of a type.
+pub(super) fn is_textual(ty: &DataType) -> bool {
+    ty.is_string() || ty.oid() == oid::CITEXT
+}

@@ -1,0 +1,348 @@
+//! Binds predicates (IS, IN, BETWEEN, LIKE, ANY, ALL) and subqueries.
+
+use super::binder::{Binder, SLOT_BASE, Typed};
+use super::coerce::cast_to;
+use super::expr::boolean;
+use super::local::Locals;
+use super::operator::{comparison_type, is_textual};
+use super::row::is_constructor;
+use super::types;
+use crate::plan::{LogicalPlan, SetCall, Subquery, SubqueryKind};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{self, ExprKind, LikeKind, Query};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::functions::{self, FunctionId};
+use shardforge_value::types::dimensions::stacked_type;
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType};
+
+/// The OID of `unnest`.
+const UNNEST: u32 = 2331;
+/// The OIDs of `similar_to_escape` with one and with two parameters.
+const SIMILAR_TO_ESCAPE: [u32; 2] = [1987, 1986];
+
+/// Returns the regular expression for a pattern of SIMILAR TO.
+fn similar_to(pattern: Expr, escape: Option<Expr>) -> Expr {
+    let id = SIMILAR_TO_ESCAPE[usize::from(escape.is_some())];
+    match functions::by_id(FunctionId(id)) {
+        Some(function) => {
+            let args = std::iter::once(pattern).chain(escape).collect();
+            Expr::call(function, args, DataType::Text)
+        }
+        None => pattern, // never: the table of functions contains it
+    }
+}
+
+/// Whether IN compares all items in their common type. As in PostgreSQL, this type counts only if at least two items read
+/// no column, and only for these. Other items are compared as by `=`.
+fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
+    // The other common types give the same results as `=`.
+    let may_differ = matches!(common, DataType::Float4 | DataType::Varchar(_) | DataType::Char(_))
+        || matches!(operand.ty, DataType::Char(_));
+    if !may_differ {
+        return true;
+    }
+    let is_fixed = |item: &&Typed| item.expr.columns().is_empty();
+    let is_list = 1 < items.iter().filter(is_fixed).count();
+    let own = comparison_type(common, common);
+    items
+        .iter()
+        .all(|item| is_list && is_fixed(&item) || comparison_type(&operand.ty, &item.ty) == own)
+}
+
+impl Binder<'_> {
+    /// Binds a predicate.
+    pub(super) fn predicate(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let position = expr.position;
+        match &expr.kind {
+            ExprKind::IsNull { operand, negated } => {
+                let operand = self.value(operand)?;
+                if let DataType::Row(_) = operand.ty {
+                    let mut locals = Locals::default();
+                    let test = self.row_is_null(&locals.once(operand), *negated, position);
+                    return Ok(locals.around(test));
+                }
+                let expr = Box::new(operand.expr);
+                Ok(boolean(Expr::IsNull { expr, negated: *negated }, position))
+            }
+            ExprKind::IsBool { operand, value, negated } => {
+                let word = match value {
+                    Some(true) => "IS TRUE",
+                    Some(false) => "IS FALSE",
+                    None => "IS UNKNOWN",
+                };
+                let expr = Box::new(self.condition(operand, word)?);
+                Ok(boolean(Expr::IsBool { expr, value: *value, negated: *negated }, position))
+            }
+            ExprKind::IsDistinct { left, right, negated } => {
+                let (left, right) = (self.expr(left)?, self.expr(right)?);
+                let (left, right) = self.comparable("=", left, right, position)?;
+                let (left, right) = (Box::new(left.expr), Box::new(right.expr));
+                Ok(boolean(Expr::IsDistinct { left, right, negated: *negated }, position))
+            }
+            ExprKind::InList { operand, list, negated } => {
+                self.in_list(operand, list, *negated, position)
+            }
+            ExprKind::InQuery { operand, query, negated } => {
+                let value =
+                    self.compare_query("=", CompareOp::Eq, false, operand, query, position)?;
+                let not = |value: Typed| boolean(Expr::Not(Box::new(value.expr)), position);
+                Ok(if *negated { not(value) } else { value })
+            }
+            ExprKind::Between { operand, low, high, negated } => {
+                let mut locals = Locals::default();
+                let value = locals.small(self.expr(operand)?);
+                let (low, high) = (self.expr(low)?, self.expr(high)?);
+                let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
+                let below = self.compare("<=", CompareOp::Le, value, high, position)?;
+                let both = Expr::And(vec![above.expr, below.expr]);
+                let expr = if *negated { Expr::Not(Box::new(both)) } else { both };
+                Ok(locals.around(boolean(expr, position)))
+            }
+            ExprKind::Like { kind, operand, pattern, escape, negated } => {
+                let like = self.like(*kind, [operand, pattern], escape.as_deref(), *negated)?;
+                Ok(boolean(like, position))
+            }
+            ExprKind::AnyAll { op, all, left, right } => {
+                self.any_all(op, *all, left, right, position)
+            }
+            ExprKind::AnyAllQuery { op, all, left, query } => {
+                let Some(compare) = super::operator::comparison(op) else {
+                    let what = format!("operator {op} with ANY or ALL");
+                    return Err(SqlError::unsupported(what).at(position));
+                };
+                self.compare_query(op, compare, *all, left, query, position)
+            }
+            _ => Err(SqlError::unsupported("this predicate").at(position)), // the caller passes only predicates
+        }
+    }
+
+    fn like(
+        &mut self,
+        kind: LikeKind,
+        [operand, pattern]: [&ast::Expr; 2],
+        escape: Option<&ast::Expr>,
+        negated: bool,
+    ) -> Result<Expr, SqlError> {
+        let value = self.textual(operand)?;
+        let ignores_case = value.ty.oid() == oid::CITEXT;
+        let pattern = self.text(pattern)?;
+        let escape = escape.map(|escape| self.text(escape)).transpose()?;
+        let is_plain = kind != LikeKind::SimilarTo && escape.is_none();
+        let expr = Box::new(self.matched(value, is_plain.then_some(&pattern))?);
+        if kind == LikeKind::SimilarTo {
+            let pattern = Box::new(similar_to(pattern, escape));
+            return Ok(Expr::Regex { expr, pattern, negated, case_insensitive: false });
+        }
+        let (pattern, escape) = (Box::new(pattern), escape.map(Box::new));
+        let case_insensitive = ignores_case || kind == LikeKind::ILike;
+        Ok(Expr::Like { expr, pattern, escape, negated, case_insensitive })
+    }
+
+    /// Binds a pattern, or its escape character.
+    fn text(&mut self, expr: &ast::Expr) -> Result<Expr, SqlError> {
+        let value = self.textual(expr)?;
+        Ok(self.coerce(value, &DataType::Text)?.expr)
+    }
+
+    fn textual(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let value = self.expr(expr)?;
+        if !is_textual(&value.ty) {
+            let message = format!("operator does not exist: {} ~~ unknown", value.ty.base_name());
+            return Err(SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
+                .at(value.position)
+                .hint(super::operator::NO_OPERATOR_HINT));
+        }
+        Ok(value)
+    }
+
+    fn in_list(
+        &mut self,
+        operand: &ast::Expr,
+        list: &[ast::Expr],
+        negated: bool,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let operand = self.expr(operand)?;
+        let items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
+        let all = std::iter::once(&operand).chain(&items);
+        let is_row = matches!(operand.ty, DataType::Row(_));
+        let common = types::common(all.map(|item| &item.ty)).map(|ty| ty.without_modifier());
+        if let (false, Ok(ty)) = (is_row, common)
+            && compares_in(&ty, &operand, &items)
+        {
+            let expr = Box::new(self.coerce(operand, &ty)?.expr);
+            let list = items
+                .into_iter()
+                .map(|item| Ok(self.coerce(item, &ty)?.expr))
+                .collect::<Result<Vec<_>, SqlError>>()?;
+            return Ok(boolean(Expr::InList { expr, list, negated }, position));
+        }
+        // Values without a common type may still be comparable in pairs, for example date and timestamp.
+        // Otherwise the first pair that is not comparable causes the error.
+        let mut locals = Locals::default();
+        let operand = locals.small(operand);
+        let mut tests = Vec::with_capacity(items.len());
+        for item in items {
+            tests.push(self.compare("=", CompareOp::Eq, operand.clone(), item, position)?.expr);
+        }
+        let any = Expr::Or(tests);
+        Ok(locals.around(boolean(if negated { Expr::Not(Box::new(any)) } else { any }, position)))
+    }
+
+    fn any_all(
+        &mut self,
+        op: &str,
+        all: bool,
+        left: &ast::Expr,
+        right: &ast::Expr,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let left = self.expr(left)?;
+        let right = self.expr(right)?;
+        let Some(compare) = super::operator::comparison(op) else {
+            return self.any_element(op, all, left, right, position);
+        };
+        let (left, array) = match right.ty.element() {
+            Some(element) if element.oid() == left.ty.oid() && !is_constructor(&left) => {
+                (left, right)
+            }
+            Some(element) if left.ty == DataType::Unknown || is_constructor(&left) => {
+                (self.coerce(left, &element.without_modifier())?, right)
+            }
+            // The elements get the type that a comparison with one of them would have.
+            Some(element) => {
+                let item = Typed { expr: Expr::Column(0), ty: element, position: right.position };
+                let (left, item) = self.comparable(op, left, item, position)?;
+                if item.expr == Expr::Column(0) {
+                    (left, right)
+                } else {
+                    let array = DataType::array_of(item.ty.without_modifier());
+                    (left, cast_to(right, &array, CastContext::Explicit)?)
+                }
+            }
+            None if right.ty == DataType::Unknown => {
+                let left = self.decided(left)?;
+                let array = DataType::array_of(left.ty.without_modifier());
+                let right = self.coerce(right, &array)?;
+                (left, right)
+            }
+            None => {
+                let message = "op ANY/ALL (array) requires array on right side";
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
+            }
+        };
+        let (left, array) = (Box::new(left.expr), Box::new(array.expr));
+        Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
+    }
+
+    /// Binds `left op ANY (array)` for an operator that is no comparison:
+    /// `true = ANY (SELECT left op element FROM unnest(array))`.
+    fn any_element(
+        &mut self,
+        op: &str,
+        all: bool,
+        left: Typed,
+        array: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let (left, mut array) = (self.decided(left)?, array);
+        if array.ty == DataType::Unknown {
+            array = self.coerce(array, &DataType::array_of(left.ty.without_modifier()))?;
+        }
+        let Some(element) = array.ty.element() else {
+            let message = "op ANY/ALL (array) requires array on right side";
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
+        };
+        let is_subquery = |part: &Expr| matches!(part, Expr::Subquery(_));
+        let mut reads = false;
+        left.expr.walk(&mut |part| reads |= is_subquery(part));
+        array.expr.walk(&mut |part| reads |= is_subquery(part));
+        if reads {
+            let what = format!("a subquery as an operand of {op} with ANY or ALL");
+            return Err(SqlError::unsupported(what).at(position));
+        }
+        let slot = SLOT_BASE + self.slot_types.len();
+        self.slot_types.extend([left.ty.clone(), array.ty.clone()]);
+        let outer = vec![(slot, left.expr), (slot + 1, array.expr)];
+        let left = Typed { expr: Expr::Param(slot), ..left };
+        let item = Typed { expr: Expr::Column(0), ty: element, position };
+        let test = self.binary_typed(op, left, item, position)?;
+        let test = self.boolean(test, "ANY")?;
+        let (function, args) = (Some(FunctionId(UNNEST)), vec![Expr::Param(slot + 1)]);
+        let calls = vec![SetCall { function, args, width: 1 }];
+        let input = Box::new(LogicalPlan::one_row());
+        let input = Box::new(LogicalPlan::Expand { input, calls, ordinality: false });
+        let plan = LogicalPlan::Project { input, exprs: vec![test.expr] };
+        let left = Expr::Const(Datum::Bool(true), DataType::Bool);
+        let kind = SubqueryKind::Compare { left, op: CompareOp::Eq, all, by_fields: false };
+        let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None }, None);
+        Ok(boolean(expr, position))
+    }
+
+    fn compare_query(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        all: bool,
+        left: &ast::Expr,
+        query: &Query,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let left = self.expr(left)?;
+        let (mut bound, outer) = self.nested_query(query)?;
+        let by_fields = is_constructor(&left)
+            && matches!(&left.ty, DataType::Row(row) if row.fields.len() == bound.fields.len());
+        let left =
+            if by_fields { self.row_of_query(left, &mut bound, (op, position))? } else { left };
+        let [field] = bound.fields.as_slice() else {
+            let message = if bound.fields.is_empty() {
+                "subquery has too few columns"
+            } else {
+                "subquery has too many columns"
+            };
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+        };
+        let column = Typed { expr: Expr::Column(0), ty: field.ty.clone(), position };
+        let (left, right) = self.comparable(op, left, column, position)?;
+        let mut plan = bound.plan;
+        if right.expr != Expr::Column(0) {
+            plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
+        }
+        let kind = SubqueryKind::Compare { left: left.expr, op: compare, all, by_fields };
+        let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None }, Some(query));
+        Ok(boolean(expr, position))
+    }
+
+    /// Binds EXISTS, a scalar subquery or ARRAY(…).
+    pub(super) fn subquery(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let position = expr.position;
+        let query = match &expr.kind {
+            ExprKind::Exists(query)
+            | ExprKind::ScalarQuery(query)
+            | ExprKind::ArrayQuery(query) => query,
+            _ => return Err(SqlError::unsupported("this subquery").at(position)), // the caller passes only subqueries
+        };
+        let (bound, outer) = self.nested_query(query)?;
+        if let ExprKind::Exists(_) = &expr.kind {
+            let kind = SubqueryKind::Exists;
+            let value = self
+                .add_subquery(Subquery { kind, plan: bound.plan, outer, guard: None }, Some(query));
+            return Ok(boolean(value, position));
+        }
+        let [field] = bound.fields.as_slice() else {
+            let message = "subquery must return only one column";
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+        };
+        let (kind, ty) = match &expr.kind {
+            ExprKind::ArrayQuery(_) => {
+                (SubqueryKind::Array(field.ty.clone()), stacked_type(&field.ty))
+            }
+            _ => (SubqueryKind::Scalar, field.ty.clone()),
+        };
+        let value =
+            self.add_subquery(Subquery { kind, plan: bound.plan, outer, guard: None }, Some(query));
+        Ok(Typed { expr: value, ty, position })
+    }
+}

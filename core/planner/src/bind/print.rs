@@ -1,0 +1,517 @@
+//! Prints bound expressions as SQL text, in the form of `pg_get_expr` and `pg_get_constraintdef`.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `ruleutils.c`: `get_rule_expr`, `get_const_expr`, `isSimpleNode`.
+
+use super::deparse::{Spelling, quoted};
+use super::types::with_precision;
+use crate::catalog::descriptor::ColumnDescriptor;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+use shardforge_base::stack;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::functions::{self, FunctionId};
+use shardforge_value::types::DataType;
+
+/// Returns the text of an expression over these columns. With `pretty`, only necessary parentheses are printed.
+///
+/// # Errors
+///
+/// 0A000 for a subquery or a parameter.
+pub fn printed(
+    expr: &Expr,
+    columns: &[ColumnDescriptor],
+    pretty: bool,
+    spelling: Spelling<'_>,
+) -> Result<String, SqlError> {
+    let mut printer = Printer { columns, pretty, spelling, out: String::new() };
+    printer.put(expr)?;
+    Ok(printer.out)
+}
+
+/// The expression around an operand, as far as it decides about parentheses.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Around {
+    /// An operator. `first` is set for its left operand.
+    Operator {
+        name: &'static str,
+        first: bool,
+    },
+    And,
+    Or,
+    Not,
+    /// A cast or a test such as `IS NULL`.
+    Other,
+}
+
+struct Printer<'a> {
+    columns: &'a [ColumnDescriptor],
+    pretty: bool,
+    spelling: Spelling<'a>,
+    out: String,
+}
+
+impl Printer<'_> {
+    fn put(&mut self, expr: &Expr) -> Result<(), SqlError> {
+        stack::check()?;
+        self.level(expr)
+    }
+
+    fn operand(&mut self, expr: &Expr, around: Around) -> Result<(), SqlError> {
+        let wraps = self.pretty && !is_simple(expr, around);
+        self.out.push_str(if wraps { "(" } else { "" });
+        self.put(expr)?;
+        self.out.push_str(if wraps { ")" } else { "" });
+        Ok(())
+    }
+
+    /// Prints parentheses that the short form omits.
+    fn grouped(
+        &mut self,
+        inner: impl FnOnce(&mut Self) -> Result<(), SqlError>,
+    ) -> Result<(), SqlError> {
+        let (open, close) = if self.pretty { ("", "") } else { ("(", ")") };
+        self.out.push_str(open);
+        inner(self)?;
+        self.out.push_str(close);
+        Ok(())
+    }
+
+    fn level(&mut self, expr: &Expr) -> Result<(), SqlError> {
+        match expr {
+            Expr::Const(value, ty) => self.constant(value, ty),
+            Expr::Column(at) => {
+                let name = self.columns.get(*at).map_or("?", |column| column.name.as_str());
+                self.out.push_str(&quote_ident(name));
+            }
+            Expr::Let { .. } => self.put(&expr.with_copied_locals()?)?,
+            Expr::Local(_)
+            | Expr::Param(_)
+            | Expr::Subquery(_)
+            | Expr::Row { .. }
+            | Expr::Field { .. } => {
+                return Err(SqlError::unsupported("this kind of expression in the catalog"));
+            }
+            Expr::Call { args, .. } => self.call(expr, args)?,
+            Expr::Compare { op, left, right } => self.binary(op.sign(), left, right)?,
+            Expr::And(parts) => self.connective(parts, " AND ", Around::And)?,
+            Expr::Or(parts) => self.connective(parts, " OR ", Around::Or)?,
+            Expr::Not(inner) => self.not(inner)?,
+            Expr::Case { branches, otherwise, .. } => self.case(branches, otherwise.as_deref())?,
+            Expr::Coalesce(args) => self.listed("COALESCE", args)?,
+            Expr::NullIf(left, right) => {
+                self.out.push_str("NULLIF(");
+                self.put(left)?;
+                self.out.push_str(", ");
+                self.put(right)?;
+                self.out.push(')');
+            }
+            Expr::MinMax { greatest, args } => {
+                self.listed(if *greatest { "GREATEST" } else { "LEAST" }, args)?;
+            }
+            Expr::Cast { expr, from, to, .. } => self.cast(expr, from, to)?,
+            Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated)?,
+            Expr::Like { .. } | Expr::Regex { .. } => self.pattern(expr)?,
+            Expr::IsNull { .. } | Expr::IsBool { .. } | Expr::IsDistinct { .. } => {
+                self.test(expr)?;
+            }
+            Expr::AnyAll { op, left, array, all } => self.any_all(*op, left, array, *all)?,
+            Expr::Array { element, items } => self.array(element, items)?,
+            Expr::Subscript { array, index, .. } => {
+                self.operand(array, Around::Other)?;
+                self.bracketed(&[Some(&**index)])?;
+            }
+            Expr::Slice { array, low, high } => {
+                self.operand(array, Around::Other)?;
+                self.bracketed(&[low.as_deref(), high.as_deref()])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn constant(&mut self, value: &Datum, ty: &DataType) {
+        let text = || value.to_text(ty, &self.spelling.options);
+        let typed = |text: &str, ty: &DataType| {
+            format!("{}::{}", quoted(text), self.spelling.type_name(ty))
+        };
+        let shown = match (value, ty) {
+            (Datum::Null, _) => format!("NULL::{}", self.spelling.type_name(ty)),
+            (Datum::Bool(value), _) => value.to_string(),
+            (Datum::Int4(value), DataType::Int4) => integer(i64::from(*value)),
+            // The binder has computed the cast of an integer literal.
+            (Datum::Int2(_) | Datum::Int8(_), _) => {
+                let value = value.as_i64().unwrap_or(0);
+                match i32::try_from(value) {
+                    Ok(_) => self.casted(&integer(value), ty),
+                    Err(_) => typed(&value.to_string(), ty),
+                }
+            }
+            (Datum::Numeric(_), DataType::Numeric { .. }) => {
+                let text = text();
+                match text.parse::<i32>() {
+                    Ok(value) => self.casted(&integer(i64::from(value)), ty),
+                    Err(_) if text.starts_with(|c: char| c.is_ascii_digit()) => text,
+                    Err(_) => typed(&text, ty),
+                }
+            }
+            (Datum::Float4(_) | Datum::Float8(_), _) => {
+                let text = text();
+                let is_plain = text.chars().all(|c| c.is_ascii_digit() || c == '.');
+                if is_plain { self.casted(&text, ty) } else { typed(&text, ty) }
+            }
+            _ => typed(&text(), ty), // a string with its type
+        };
+        self.out.push_str(&shown);
+    }
+
+    fn casted(&self, text: &str, ty: &DataType) -> String {
+        let (open, close) = if self.pretty { ("", "") } else { ("(", ")") };
+        format!("{open}{text}{close}::{}", self.spelling.type_name(ty))
+    }
+
+    fn binary(&mut self, name: &'static str, left: &Expr, right: &Expr) -> Result<(), SqlError> {
+        self.grouped(|this| {
+            this.operand(left, Around::Operator { name, first: true })?;
+            this.out.push_str(&format!(" {name} "));
+            this.operand(right, Around::Operator { name, first: false })
+        })
+    }
+
+    fn call(&mut self, call: &Expr, args: &[Expr]) -> Result<(), SqlError> {
+        let Expr::Call { function, ty, .. } = call else { return Ok(()) };
+        let spelling = self.spelling;
+        let mut cast = |value: &Expr, name: String| {
+            self.grouped(|this| this.operand(value, Around::Other))?;
+            self.out.push_str(&format!("::{name}"));
+            Ok(())
+        };
+        match (*function, args) {
+            (FunctionId::ROUND_TIME, [value, Expr::Const(Datum::Int4(digits), _)]) => {
+                return cast(value, with_precision(ty, (*digits).into()));
+            }
+            (FunctionId::PADDED, [value, _]) => return self.operand(value, Around::Other),
+            (FunctionId::SORT_KEY, _) => {
+                return Err(SqlError::unsupported("COLLATE in the catalog"));
+            }
+            (FunctionId::CHECK_DOMAIN, [Expr::Const(Datum::Oid(oid), _), value]) => {
+                return cast(value, spelling.defined_type(*oid));
+            }
+            (_, [Expr::Const(Datum::Oid(oid), _), args @ ..]) if function.is_routine() => {
+                return self.listed(&spelling.routine_name(*oid), args);
+            }
+            _ => {} // a built-in function
+        }
+        match (operator(call), args) {
+            (Some(name), [left, right]) => return self.binary(name, left, right),
+            (Some(name), [operand]) => {
+                return self.grouped(|this| {
+                    this.out.push_str(&format!("{name} "));
+                    this.operand(operand, Around::Operator { name, first: false })
+                });
+            }
+            _ => {} // a function
+        }
+        let name = functions::by_id(*function).map_or("?", |def| def.name);
+        if let ("extract", [Expr::Const(field, _), from]) = (name, args) {
+            let field = field.as_str().unwrap_or_default();
+            self.out.push_str(&format!("EXTRACT({field} FROM "));
+            self.put(from)?;
+            self.out.push(')');
+            return Ok(());
+        }
+        if let ("timezone", [zone, time]) = (name, args) {
+            self.out.push('(');
+            self.operand(time, Around::Other)?;
+            self.out.push_str(" AT TIME ZONE ");
+            self.operand(zone, Around::Other)?;
+            self.out.push(')');
+            return Ok(());
+        }
+        let member = spelling.extension_member(function.0, name);
+        self.listed(&member.unwrap_or_else(|| quote_ident(name)), args)
+    }
+
+    /// Prints `name(args)`.
+    fn listed(&mut self, name: &str, args: &[Expr]) -> Result<(), SqlError> {
+        self.out.push_str(name);
+        self.out.push('(');
+        self.items(args)?;
+        self.out.push(')');
+        Ok(())
+    }
+
+    fn items(&mut self, items: &[Expr]) -> Result<(), SqlError> {
+        for (at, item) in items.iter().enumerate() {
+            self.out.push_str(if 0 < at { ", " } else { "" });
+            self.put(item)?;
+        }
+        Ok(())
+    }
+
+    fn connective(&mut self, parts: &[Expr], word: &str, around: Around) -> Result<(), SqlError> {
+        self.grouped(|this| {
+            for (at, part) in parts.iter().enumerate() {
+                this.out.push_str(if 0 < at { word } else { "" });
+                this.operand(part, around)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn not(&mut self, inner: &Expr) -> Result<(), SqlError> {
+        // `NOT BETWEEN` is stored as the opposite of two comparisons.
+        if let Expr::And(parts) = inner
+            && let [
+                Expr::Compare { op: CompareOp::Ge, left, right: low },
+                Expr::Compare { op: CompareOp::Le, left: again, right: high },
+            ] = parts.as_slice()
+            && left == again
+        {
+            let below = Expr::compare(CompareOp::Lt, (**left).clone(), (**low).clone());
+            let above = Expr::compare(CompareOp::Gt, (**left).clone(), (**high).clone());
+            return self.connective(&[below, above], " OR ", Around::Or);
+        }
+        self.grouped(|this| {
+            this.out.push_str("NOT ");
+            this.operand(inner, Around::Not)
+        })
+    }
+
+    fn case(
+        &mut self,
+        branches: &[(Expr, Expr)],
+        otherwise: Option<&Expr>,
+    ) -> Result<(), SqlError> {
+        self.out.push_str("\nCASE");
+        for (when, then) in branches {
+            self.out.push_str("\n    WHEN ");
+            self.put(when)?;
+            self.out.push_str(" THEN ");
+            self.put(then)?;
+        }
+        self.out.push_str("\n    ELSE ");
+        match otherwise {
+            Some(otherwise) => self.put(otherwise)?,
+            None => self.out.push_str("NULL"),
+        }
+        self.out.push_str("\nEND");
+        Ok(())
+    }
+
+    fn cast(&mut self, expr: &Expr, from: &DataType, to: &DataType) -> Result<(), SqlError> {
+        if let (Expr::Call { .. }, DataType::Timestamptz, DataType::Date) = (expr, from, to)
+            && is_now(expr)
+        {
+            self.out.push_str("CURRENT_DATE");
+            return Ok(());
+        }
+        if let Expr::Const(value, DataType::Unknown) = expr {
+            let text = value.as_str().unwrap_or_default();
+            self.out.push_str(&format!("{}::{}", quoted(text), self.spelling.type_name(to)));
+            return Ok(());
+        }
+        self.grouped(|this| this.operand(expr, Around::Other))?;
+        self.out.push_str(&format!("::{}", self.spelling.type_name(to)));
+        Ok(())
+    }
+
+    fn in_list(&mut self, expr: &Expr, list: &[Expr], negated: bool) -> Result<(), SqlError> {
+        let (sign, word) = if negated { ("<>", "ALL") } else { ("=", "ANY") };
+        // Values of type `varchar` are compared as text.
+        let is_varchar = |item: &Expr| matches!(item, Expr::Const(_, DataType::Varchar(_)));
+        let as_text = list.iter().any(is_varchar);
+        self.grouped(|this| {
+            if as_text {
+                this.grouped(|this| this.operand(expr, Around::Other))?;
+                this.out.push_str("::text");
+            } else {
+                this.operand(expr, Around::Operator { name: sign, first: true })?;
+            }
+            this.out.push_str(&format!(" {sign} {word} ("));
+            let (open, close) = match (as_text, this.pretty) {
+                (true, false) => ("(ARRAY[", "])::text[]"),
+                (true, true) => ("ARRAY[", "]::text[]"),
+                (false, _) => ("ARRAY[", "]"),
+            };
+            this.out.push_str(open);
+            this.items(list)?;
+            this.out.push_str(&format!("{close})"));
+            Ok(())
+        })
+    }
+
+    fn any_all(
+        &mut self,
+        op: CompareOp,
+        left: &Expr,
+        array: &Expr,
+        all: bool,
+    ) -> Result<(), SqlError> {
+        let (name, word) = (op.sign(), if all { "ALL" } else { "ANY" });
+        self.grouped(|this| {
+            this.operand(left, Around::Operator { name, first: true })?;
+            this.out.push_str(&format!(" {name} {word} ("));
+            this.put(array)?;
+            this.out.push(')');
+            Ok(())
+        })
+    }
+
+    fn pattern(&mut self, expr: &Expr) -> Result<(), SqlError> {
+        let (name, text, pattern, escape) = match expr {
+            Expr::Like { expr, pattern, escape, negated, case_insensitive } => {
+                let names = [["~~", "~~*"], ["!~~", "!~~*"]];
+                let name = names[usize::from(*negated)][usize::from(*case_insensitive)];
+                (name, expr, pattern, escape.as_deref())
+            }
+            Expr::Regex { expr, pattern, negated, case_insensitive } => {
+                let names = [["~", "~*"], ["!~", "!~*"]];
+                let name = names[usize::from(*negated)][usize::from(*case_insensitive)];
+                (name, expr, pattern, None)
+            }
+            _ => return Ok(()), // the caller passes only patterns
+        };
+        let Some(escape) = escape else { return self.binary(name, text, pattern) };
+        self.grouped(|this| {
+            this.operand(text, Around::Operator { name, first: true })?;
+            this.out.push_str(&format!(" {name} like_escape("));
+            this.put(pattern)?;
+            this.out.push_str(", ");
+            this.put(escape)?;
+            this.out.push(')');
+            Ok(())
+        })
+    }
+
+    fn test(&mut self, expr: &Expr) -> Result<(), SqlError> {
+        let not = |negated: &bool| if *negated { "NOT " } else { "" };
+        let (operand, word) = match expr {
+            Expr::IsNull { expr, negated } => (expr, format!(" IS {}NULL", not(negated))),
+            Expr::IsBool { expr, value, negated } => {
+                let value = match value {
+                    Some(true) => "TRUE",
+                    Some(false) => "FALSE",
+                    None => "UNKNOWN",
+                };
+                (expr, format!(" IS {}{value}", not(negated)))
+            }
+            Expr::IsDistinct { left, right, negated: false } => {
+                return self.binary("IS DISTINCT FROM", left, right);
+            }
+            Expr::IsDistinct { left, right, negated: true } => {
+                return self.grouped(|this| {
+                    this.out.push_str("NOT ");
+                    this.binary("IS DISTINCT FROM", left, right)
+                });
+            }
+            _ => return Ok(()), // the caller passes only tests
+        };
+        self.grouped(|this| {
+            this.operand(operand, Around::Other)?;
+            this.out.push_str(&word);
+            Ok(())
+        })
+    }
+
+    fn array(&mut self, element: &DataType, items: &[Expr]) -> Result<(), SqlError> {
+        self.out.push_str("ARRAY[");
+        self.items(items)?;
+        self.out.push(']');
+        if items.is_empty() {
+            self.out.push_str(&format!("::{}[]", self.spelling.type_name(element)));
+        }
+        Ok(())
+    }
+
+    fn bracketed(&mut self, bounds: &[Option<&Expr>]) -> Result<(), SqlError> {
+        if let Some(Some(Expr::Array { items, .. })) = bounds.first() {
+            for at in 0..items.len() {
+                let own: Vec<_> = bounds
+                    .iter()
+                    .map(|bound| bound.and_then(|all| all.children().get(at).copied()))
+                    .collect();
+                self.bracketed(&own)?;
+            }
+            return Ok(());
+        }
+        self.out.push('[');
+        for (at, bound) in bounds.iter().enumerate() {
+            self.out.push_str(if 0 < at { ":" } else { "" });
+            if let Some(bound) = bound {
+                self.put(bound)?;
+            }
+        }
+        self.out.push(']');
+        Ok(())
+    }
+}
+
+/// Returns the operator that a call stands for, or `None` for a function.
+fn operator(call: &Expr) -> Option<&'static str> {
+    match call {
+        Expr::Call { function, args, .. } => functions::operator_of(*function, args.len()),
+        _ => None, // not a call
+    }
+}
+
+fn is_now(expr: &Expr) -> bool {
+    let Expr::Call { function, .. } = expr else { return false };
+    functions::by_id(*function).is_some_and(|def| def.name == "now")
+}
+
+/// Whether an operand needs no parentheses in the short form.
+fn is_simple(expr: &Expr, around: Around) -> bool {
+    let is_connective = matches!(around, Around::And | Around::Or | Around::Not);
+    match expr {
+        Expr::Const(..)
+        | Expr::Column(_)
+        | Expr::Param(_)
+        | Expr::Subquery(_)
+        | Expr::Row { .. }
+        | Expr::Field { .. }
+        | Expr::Case { .. }
+        | Expr::Coalesce(_)
+        | Expr::NullIf(..)
+        | Expr::MinMax { .. }
+        | Expr::Cast { .. }
+        | Expr::Array { .. }
+        | Expr::Subscript { .. }
+        | Expr::Slice { .. } => true,
+        Expr::Call { .. } => match (operator(expr), around) {
+            (None, _) => true,
+            (Some(name), Around::Operator { name: outer, first }) => binds(name, outer, first),
+            (Some(_), _) => is_connective,
+        },
+        Expr::Compare { .. }
+        | Expr::Like { .. }
+        | Expr::Regex { .. }
+        | Expr::IsNull { .. }
+        | Expr::IsBool { .. }
+        | Expr::IsDistinct { .. } => is_connective,
+        Expr::And(_) => matches!(around, Around::And | Around::Or),
+        Expr::Or(_) => matches!(around, Around::Or),
+        Expr::Not(_) => matches!(around, Around::And | Around::Or),
+        Expr::InList { .. } | Expr::AnyAll { .. } => false,
+        Expr::Local(_) => true,
+        Expr::Let { body, .. } => is_simple(body, around),
+    }
+}
+
+/// Whether an arithmetic operator binds its operands before the operator around it.
+fn binds(name: &str, outer: &str, first: bool) -> bool {
+    let rank = |name: &str| match name {
+        "+" | "-" => Some(1),
+        "*" | "/" | "%" => Some(2),
+        _ => None, // not arithmetic
+    };
+    match (rank(name), rank(outer)) {
+        (Some(inner), Some(outer)) => outer < inner || outer == inner && first,
+        _ => false, // parentheses make the order visible
+    }
+}
+
+fn integer(value: i64) -> String {
+    if value < 0 { format!("'{value}'::integer") } else { value.to_string() }
+}

@@ -1,0 +1,306 @@
+//! Overload resolution for functions and operators.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, chapters 10.2 and 10.3, and `func_select_candidate`.
+
+use crate::catalog::routine::RoutineDescriptor;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_value::functions::{self, FunctionDef};
+use shardforge_value::types::compound::range;
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType, can_cast};
+use std::rc::Rc;
+
+/// An overload whose parameter list is expanded to a number of arguments.
+#[derive(Clone, Debug)]
+pub(super) struct Candidate {
+    pub(super) function: &'static FunctionDef,
+    pub(super) args: Vec<DataType>,
+    pub(super) returns: DataType,
+    /// The user-defined routine that `function` calls.
+    pub(super) routine: Option<Rc<RoutineDescriptor>>,
+}
+
+/// The result of overload resolution.
+#[derive(Debug)]
+pub(super) enum Choice {
+    One(Box<Candidate>),
+    Ambiguous,
+    Nothing,
+}
+
+/// Chooses the overload of operator `op` for these operand types. A prefix operator has one operand.
+pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
+    let mut candidates: Vec<_> = functions::operators(op)
+        .iter()
+        .filter(|def| (def.left == 0) == (types.len() == 1))
+        .filter_map(|def| {
+            let function = functions::by_id(def.function)?;
+            let mut args = Vec::with_capacity(2);
+            if def.left != 0 {
+                args.push(DataType::from_oid(def.left, -1)?);
+            }
+            args.push(DataType::from_oid(def.right, -1)?);
+            let returns = DataType::from_oid(def.returns, -1)?;
+            polymorphs_agree(&args, types).then_some(Candidate {
+                function,
+                args,
+                returns,
+                routine: None,
+            })
+        })
+        .collect();
+    // An operand without a type is assumed to have the type of the other one.
+    let assumed: Vec<DataType> = match types {
+        [left, right] if *left == DataType::Unknown && *right != DataType::Unknown => {
+            vec![right.clone(), right.clone()]
+        }
+        [left, right] if *right == DataType::Unknown && *left != DataType::Unknown => {
+            vec![left.clone(), left.clone()]
+        }
+        _ => types.to_vec(),
+    };
+    // A literal beside an array or a range is assumed to be one too.
+    let general = if assumed[0].element().is_some() {
+        Some(DataType::AnyArray)
+    } else {
+        range::subtype(assumed[0].oid()).map(|_| DataType::compound(oid::ANYRANGE))
+    };
+    let is_general =
+        |candidate: &Candidate| candidate.args.iter().all(|arg| Some(arg) == general.as_ref());
+    if types.contains(&DataType::Unknown) && candidates.iter().any(is_general) {
+        candidates.retain(is_general);
+    }
+    choose(candidates, types, &assumed)
+}
+
+/// Whether the argument for `anyelement` has the element type of the argument for `anyarray`.
+fn polymorphs_agree(args: &[DataType], types: &[DataType]) -> bool {
+    let of = |wanted: &DataType| {
+        let mut pairs = args.iter().zip(types).filter(|(arg, _)| *arg == wanted);
+        pairs.next().map(|(_, ty)| ty)
+    };
+    if let Some(own) =
+        of(&DataType::compound(oid::ANYRANGE)).and_then(|ty| range::subtype(ty.oid()))
+    {
+        // A literal beside a range is a range.
+        let agrees = |(arg, ty): (&DataType, &DataType)| match arg {
+            DataType::AnyElement => {
+                *ty != DataType::Unknown && can_cast(ty, &own, CastContext::Implicit)
+            }
+            _ => range::subtype(ty.oid()).is_none_or(|other| other == own),
+        };
+        return args.iter().zip(types).all(agrees);
+    }
+    match (of(&DataType::AnyElement), of(&DataType::AnyArray).and_then(DataType::element)) {
+        (Some(element), Some(held)) => !matches!(element, DataType::Array(_)) || *element == held,
+        _ => true, // only one of the two, or an array without a type
+    }
+}
+
+/// Chooses the overload of function `name` for these argument types.
+pub(super) fn choose_function(name: &str, types: &[DataType]) -> Choice {
+    let candidates = functions::candidates(name)
+        .iter()
+        .filter_map(|def| spelled_out(def, types.len()))
+        .collect();
+    choose(candidates, types, types)
+}
+
+pub(super) fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Candidate> {
+    let mut oids = def.args.to_vec();
+    if def.variadic {
+        let last = oids.pop()?;
+        if count < oids.len() {
+            return None;
+        }
+        let ty = DataType::from_oid(last, -1)?;
+        let element = ty.element().map_or(last, |element| element.oid());
+        oids.resize(count, element);
+    }
+    if oids.len() != count {
+        return None;
+    }
+    let args = oids.iter().map(|oid| DataType::from_oid(*oid, -1)).collect::<Option<Vec<_>>>()?;
+    Some(Candidate {
+        function: def,
+        routine: None,
+        args,
+        returns: DataType::from_oid(def.returns, -1)?,
+    })
+}
+
+pub fn is_polymorphic(ty: &DataType) -> bool {
+    matches!(
+        ty,
+        DataType::Any
+            | DataType::AnyElement
+            | DataType::AnyArray
+            | DataType::AnyNonArray
+            | DataType::AnyEnum
+    )
+}
+
+pub(super) fn choose(
+    mut candidates: Vec<Candidate>,
+    types: &[DataType],
+    assumed: &[DataType],
+) -> Choice {
+    let exact = |candidate: &Candidate| {
+        candidate.args.iter().zip(assumed).all(|(arg, ty)| arg.oid() == ty.oid())
+    };
+    if let Some(at) = candidates.iter().position(exact) {
+        return Choice::One(Box::new(candidates.swap_remove(at)));
+    }
+    candidates.retain(|candidate| {
+        let args = candidate.args.iter().zip(types);
+        args.clone().all(|(arg, ty)| can_cast(ty, arg, CastContext::Implicit))
+    });
+    for round in [Round::Exact, Round::Preferred] {
+        if candidates.len() <= 1 {
+            break;
+        }
+        let score = |candidate: &Candidate| {
+            let args = candidate.args.iter().zip(types);
+            args.filter(|(arg, ty)| round.counts(arg, ty)).count()
+        };
+        let best = candidates.iter().map(score).max().unwrap_or(0);
+        candidates.retain(|candidate| score(candidate) == best);
+    }
+    if 1 < candidates.len() {
+        by_category(&mut candidates, types);
+    }
+    if 1 < candidates.len() {
+        by_known_type(&mut candidates, types);
+    }
+    match (candidates.pop(), candidates.is_empty()) {
+        (Some(candidate), true) => Choice::One(Box::new(candidate)),
+        (Some(_), false) => Choice::Ambiguous,
+        (None, _) => Choice::Nothing,
+    }
+}
+
+/// Which arguments count in favour of a candidate.
+#[derive(Clone, Copy)]
+enum Round {
+    Exact,
+    Preferred,
+}
+
+impl Round {
+    fn counts(self, arg: &DataType, ty: &DataType) -> bool {
+        if *ty == DataType::Unknown {
+            return false;
+        }
+        let same = arg.oid() == ty.oid();
+        match self {
+            Self::Exact => same,
+            Self::Preferred => same || (arg.is_preferred() && arg.category() == ty.category()),
+        }
+    }
+}
+
+/// Chooses a type category for each argument without a type, and keeps the candidates that accept it. The
+/// category is string if a candidate accepts that, otherwise the one that all candidates have in common.
+fn by_category(candidates: &mut Vec<Candidate>, types: &[DataType]) {
+    for (at, ty) in types.iter().enumerate() {
+        if *ty != DataType::Unknown {
+            continue;
+        }
+        let mut categories = candidates.iter().map(|candidate| candidate.args[at].category());
+        let first = categories.next().unwrap_or(b'S');
+        let category = if first == b'S' || categories.clone().any(|other| other == b'S') {
+            b'S'
+        } else if categories.all(|other| other == first) {
+            first
+        } else {
+            return;
+        };
+        candidates.retain(|candidate| candidate.args[at].category() == category);
+        if candidates.iter().any(|candidate| candidate.args[at].is_preferred()) {
+            candidates.retain(|candidate| candidate.args[at].is_preferred());
+        }
+    }
+}
+
+/// If all arguments with a type have the same one, keeps the candidates that accept it for the others, too.
+fn by_known_type(candidates: &mut Vec<Candidate>, types: &[DataType]) {
+    let mut known = types.iter().filter(|ty| **ty != DataType::Unknown);
+    let Some(first) = known.next() else { return };
+    if !types.contains(&DataType::Unknown) || known.any(|ty| ty.oid() != first.oid()) {
+        return;
+    }
+    let accepts = |candidate: &Candidate| {
+        candidate.args.iter().all(|arg| can_cast(first, arg, CastContext::Implicit))
+    };
+    if candidates.iter().filter(|candidate| accepts(candidate)).count() == 1 {
+        candidates.retain(accepts);
+    }
+}
+
+impl Candidate {
+    /// Replaces pseudo-types in the parameters and in the result by the types of the arguments.
+    ///
+    /// # Errors
+    ///
+    /// 42704 if a type would be an array of arrays.
+    pub(super) fn settle(&mut self, types: &[DataType]) -> Result<(), SqlError> {
+        let own_range = self
+            .args
+            .iter()
+            .zip(types)
+            .find(|(arg, ty)| arg.oid() == oid::ANYRANGE && **ty != DataType::Unknown)
+            .map(|(_, ty)| ty);
+        let mut element = own_range.and_then(|ty| range::subtype(ty.oid()));
+        if let Some(own) = own_range {
+            self.args
+                .iter_mut()
+                .chain([&mut self.returns])
+                .filter(|ty| ty.oid() == oid::ANYRANGE)
+                .for_each(|ty| *ty = own.clone());
+        }
+        for (arg, ty) in self.args.iter().zip(types) {
+            if *ty == DataType::Unknown {
+                continue;
+            }
+            match arg {
+                DataType::AnyElement | DataType::AnyNonArray => {
+                    element.get_or_insert(ty.without_modifier());
+                }
+                DataType::AnyArray => {
+                    element = element.or_else(|| ty.element());
+                }
+                _ => {} // determines no type
+            }
+        }
+        let mut element = element.unwrap_or(DataType::Text);
+        // The length or scale of one argument applies neither to another one nor to a result of both.
+        if 1 < self.args.iter().filter(|arg| is_polymorphic(arg)).count() {
+            element = element.without_modifier();
+        }
+        let has_array =
+            self.returns == DataType::AnyArray || self.args.contains(&DataType::AnyArray);
+        if has_array && matches!(element, DataType::Array(_)) {
+            let message = format!("could not find array type for data type {}", element.name());
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+        for (arg, ty) in self.args.iter_mut().zip(types) {
+            *arg = match arg {
+                DataType::Any if *ty == DataType::Unknown => DataType::Text,
+                DataType::Any => ty.clone(),
+                DataType::AnyElement | DataType::AnyNonArray => element.clone(),
+                DataType::AnyArray if ty.element().is_some() => ty.clone(),
+                DataType::AnyArray => DataType::array_of(element.clone()),
+                _ => continue, // not a pseudo-type
+            };
+        }
+        if is_polymorphic(&self.returns) {
+            self.returns = match self.returns {
+                DataType::AnyArray => DataType::array_of(element),
+                _ => element,
+            };
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,343 @@
+//! Gives names and literals their meaning: from the session, or from the resolutions of a stored text.
+//!
+//! Everything in a text that depends on the search path, the settings, the time or the names of objects is resolved here.
+//! For a new definition the results are recorded, and for a stored one they are read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::binder::{Binder, Typed};
+use super::coerce::cast_to;
+use super::names::Names;
+use super::types::{self, built_in, built_in_rules, rules_in};
+use crate::catalog::objects::{TypeRules, TypeShape};
+use crate::catalog::routine::RoutineDescriptor;
+use crate::catalog::stored::{Resolutions, StoredSql, call_key, type_key};
+use shardforge_base::codec::Reader;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Name, ObjectName, TypeName};
+use shardforge_parser::{TextPart, respelled};
+use shardforge_value::codec::{decode_field, encode_field};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::record::RowType;
+use shardforge_value::types::{CastContext, DataType};
+
+/// Converts the literals of a new definition.
+pub trait LiteralReader {
+    /// Returns the value of the cast of a string. With `None` the string is converted at each use.
+    fn read(&self, cast: &Expr) -> Result<Option<Datum>, SqlError>;
+}
+
+/// The environment in which a new definition is resolved.
+#[derive(Clone, Copy)]
+pub struct Definer<'a> {
+    pub names: &'a dyn Names,
+    pub literals: &'a dyn LiteralReader,
+    /// If set, only these user-defined routines are visible.
+    pub routines: Option<&'a [u32]>,
+}
+
+impl<'a> Definer<'a> {
+    pub fn new(names: &'a dyn Names, literals: &'a dyn LiteralReader) -> Self {
+        Self { names, literals, routines: None }
+    }
+}
+
+/// The kind of text that is being bound.
+pub(super) enum NameResolver<'a> {
+    /// A statement.
+    Session,
+    /// A stored text.
+    Stored(Box<Resolutions>),
+    /// A text that will be stored.
+    New {
+        resolved: Box<Resolutions>,
+        definer: Definer<'a>,
+        /// The columns of the outermost level are those of the table to which the text belongs.
+        has_table: bool,
+    },
+}
+
+impl NameResolver<'_> {
+    /// Returns the resolver for a stored text.
+    ///
+    /// # Errors
+    ///
+    /// 55000 if the upgrade has not resolved the text, which is so in catalogs of the time before it.
+    pub(super) fn of(stored: &StoredSql) -> Result<Self, SqlError> {
+        if stored.resolved.pending.is_some() {
+            let message = "the definition is older than the upgrade of the catalog";
+            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        Ok(Self::Stored(stored.resolved.clone()))
+    }
+
+    pub(super) fn is_stored(&self) -> bool {
+        matches!(self, Self::Stored(_))
+    }
+
+    /// Returns what is resolved so far. A statement has no resolutions.
+    pub(super) fn resolved(&self) -> Option<&Resolutions> {
+        match self {
+            Self::Session => None,
+            Self::Stored(resolved) | Self::New { resolved, .. } => Some(&**resolved),
+        }
+    }
+
+    /// Stores the recorded resolutions with their text.
+    pub(super) fn finish(self, stored: &mut StoredSql) {
+        let Self::New { mut resolved, .. } = self else { return };
+        if !resolved.literals.is_empty() {
+            place_literals(&stored.text, &mut resolved);
+        }
+        stored.resolved = resolved;
+    }
+}
+
+/// Corrects the positions of literals that were converted as a part of a row or of a set operation. They get the
+/// positions of all equal strings that no other literal has.
+fn place_literals(text: &str, resolved: &mut Resolutions) {
+    let mut strings: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
+    respelled(text, &BTreeMap::new(), |part| {
+        if let TextPart::Literal(position, value) = part {
+            strings.entry(value.to_owned()).or_default().insert(position);
+        }
+        None
+    });
+    let taken: BTreeSet<u32> =
+        resolved.literals.values().flat_map(|own| &own.positions).copied().collect();
+    for ((text, ..), literal) in &mut resolved.literals {
+        let Some(equal) = strings.get(text) else { continue };
+        if !literal.positions.is_subset(equal) {
+            literal.positions.retain(|position| equal.contains(position));
+            literal.positions.extend(equal.difference(&taken));
+        }
+    }
+}
+
+/// Whether values of a type contain labels, which can be renamed.
+fn has_labels(ty: &DataType) -> bool {
+    match ty {
+        DataType::Enum(_) => true,
+        DataType::Array(element) => has_labels(element),
+        DataType::Row(row) => row.types().any(has_labels),
+        _ => false, // has no user-defined parts
+    }
+}
+
+fn missing(kind: &str, oid: u32) -> SqlError {
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("{kind} with OID {oid} does not exist"))
+}
+
+impl<'a> Binder<'a> {
+    /// Resolves the name of a type.
+    pub(super) fn data_type(&mut self, name: &TypeName) -> Result<DataType, SqlError> {
+        if let NameResolver::Stored(resolved) = &self.resolver {
+            let Some(&(oid, is_array)) = resolved.types.get(&type_key(&name.name)) else {
+                return built_in(name);
+            };
+            let ty = self.names.scope().and_then(|scope| scope.catalog.data_type(oid, -1));
+            let ty = ty.ok_or_else(|| missing("type", oid))?;
+            return Ok(if is_array || name.array { DataType::array_of(ty) } else { ty });
+        }
+        let ty = types::resolve(name, self.names)?;
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            let found = match (rules_in(name, self.names).domain, &ty) {
+                (Some(domain), _) => Some((domain, false)),
+                _ if built_in(name).is_ok_and(|own| own == ty) => None,
+                (None, DataType::Array(element)) => Some((element.oid(), !name.array)),
+                (None, ty) => Some((ty.oid(), false)),
+            };
+            resolved.types.extend(found.map(|found| (type_key(&name.name), found)));
+        }
+        Ok(ty)
+    }
+
+    /// Returns the precision or the domain that the name of a type specifies.
+    pub(super) fn type_rules(&self, name: &TypeName) -> TypeRules {
+        let NameResolver::Stored(resolved) = &self.resolver else {
+            return rules_in(name, self.names);
+        };
+        let Some(&(oid, _)) = resolved.types.get(&type_key(&name.name)) else {
+            return built_in_rules(name).unwrap_or_default();
+        };
+        let known = self.names.scope().and_then(|scope| scope.catalog.type_by_oid(oid));
+        let is_domain =
+            known.is_some_and(|own| matches!(own.descriptor.shape, TypeShape::Domain(_)));
+        TypeRules { precision: None, domain: is_domain.then_some(oid) }
+    }
+
+    /// Returns the OID of the routine to which a call was resolved.
+    pub(super) fn resolved_routine(&self, name: &ObjectName) -> Option<u32> {
+        self.resolver.resolved()?.routines.get(&call_key(name)).copied()
+    }
+
+    /// Returns the user-defined routines that a call may refer to.
+    pub(super) fn routines_named(
+        &self,
+        name: &ObjectName,
+    ) -> Result<Vec<&'a Rc<RoutineDescriptor>>, SqlError> {
+        let Some(scope) = self.names.scope() else { return Ok(Vec::new()) };
+        if let Some(oid) = self.resolved_routine(name) {
+            return Ok(vec![scope.catalog.routine(oid).ok_or_else(|| missing("function", oid))?]);
+        }
+        Ok(match &self.resolver {
+            NameResolver::Stored(_) => Vec::new(),
+            NameResolver::New { definer: Definer { routines: Some(visible), .. }, .. } => {
+                scope.routines(name).into_iter().filter(|own| visible.contains(&own.oid)).collect()
+            }
+            NameResolver::New { .. } | NameResolver::Session => scope.routines(name),
+        })
+    }
+
+    /// Records the routine that was chosen for a call.
+    pub(super) fn record_routine(&mut self, name: &ObjectName, oid: u32) {
+        if let NameResolver::New { resolved, .. } = &mut self.resolver {
+            resolved.routines.insert(call_key(name), oid);
+        }
+    }
+
+    /// Records a name that refers to level `depth`: a column by its number from 1, or else the whole row.
+    pub(super) fn record_column(&mut self, names: &[Name], depth: usize, number: Option<i16>) {
+        if let NameResolver::New { resolved, has_table: true, .. } = &mut self.resolver
+            && self.levels[..depth].iter().all(|level| level.scope.columns.is_empty())
+            && let Some(first) = names.first()
+        {
+            let id = number.map(|number| (number - 1).cast_unsigned());
+            resolved.columns.insert(first.position, id);
+        }
+    }
+
+    /// Binds a column in a stored expression. Returns `None` in other texts. The tables of a view keep their former
+    /// columns, so their names are valid.
+    pub(super) fn stored_column(&mut self, names: &[Name], position: u32) -> Option<Typed> {
+        let (NameResolver::Stored(resolved), None) = (&self.resolver, &self.views.within) else {
+            return None;
+        };
+        let Some(&id) = resolved.columns.get(&names.first()?.position) else {
+            return self.system_column(&names[names.len() - 1..], position);
+        };
+        // The condition of a trigger has two rows, `old` and `new`.
+        let scope = &self.levels.first()?.scope;
+        let own = &scope.columns.first()?.table;
+        let is_pair = scope.columns.last().is_some_and(|last| last.table != *own);
+        let row = if is_pair { names[0].text.clone() } else { own.clone()? };
+        let Some(id) = id else { return self.whole_row(&[Name { text: row, position }], position) };
+        let column = scope.of_table(None, &row).find(|own| own.attnum - 1 == id.cast_signed())?;
+        let (index, ty) = (column.index, column.ty.clone());
+        Some(self.found(0, index, ty, position))
+    }
+
+    /// Returns the position of the field in `(row).name`.
+    pub(super) fn field_position(&mut self, row: &RowType, name: &str) -> Option<usize> {
+        let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
+        if let (NameResolver::Stored(resolved), Some(table)) = (&self.resolver, table)
+            && let Some(id) = resolved.fields.get(&(row.oid, name.to_owned()))
+        {
+            let name = &table.column_by_id(*id)?.name;
+            return row.fields.iter().position(|(own, _)| own == name);
+        }
+        if let (NameResolver::New { resolved, .. }, Some(table)) = (&mut self.resolver, table)
+            && let Some(at) = table.ordinal(name)
+        {
+            resolved.fields.insert((row.oid, name.to_owned()), table.columns[at].id);
+            self.views.note_field(row.oid, table.columns[at].id);
+        }
+        row.fields.iter().position(|(own, _)| own == name)
+    }
+
+    /// Returns the type of a table's rows with the names that its columns had when the text was stored.
+    pub(super) fn with_former_names(&mut self, row: &RowType) -> RowType {
+        let mut former = row.clone();
+        let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
+        match (&mut self.resolver, table) {
+            (NameResolver::New { resolved, .. }, Some(table)) => {
+                let columns = table.columns.iter();
+                resolved.fields.extend(columns.map(|own| ((row.oid, own.name.clone()), own.id)));
+            }
+            (NameResolver::Stored(resolved), Some(table)) => {
+                let own = resolved.fields.iter().filter(|((oid, _), _)| *oid == row.oid);
+                let names: BTreeMap<_, _> = own.map(|((_, name), id)| (*id, name)).collect();
+                for ((name, _), column) in former.fields.iter_mut().zip(&table.columns) {
+                    if let Some(then) = names.get(&column.id) {
+                        name.clone_from(then);
+                    }
+                }
+            }
+            _ => {} // the names are the present ones
+        }
+        former
+    }
+
+    /// Casts a value. In a definition a string is converted once, when the definition is made.
+    pub(super) fn converted(
+        &mut self,
+        mut value: Typed,
+        to: &DataType,
+        context: CastContext,
+    ) -> Result<Typed, SqlError> {
+        if matches!(self.resolver, NameResolver::Session) {
+            return cast_to(value, to, context);
+        }
+        self.convert_fields(&mut value, to, context)?;
+        let (Expr::Const(Datum::Text(text), _), DataType::Unknown) = (&value.expr, &value.ty)
+        else {
+            return cast_to(value, to, context);
+        };
+        let (key, position) = ((text.to_string(), to.oid(), to.typmod()), value.position);
+        let constant =
+            |datum| Typed { expr: Expr::Const(datum, to.clone()), ty: to.clone(), position };
+        if let NameResolver::Stored(resolved) = &self.resolver
+            && let Some(literal) = resolved.literals.get(&key)
+        {
+            let datum = decode_field(&mut Reader::new(&literal.value), to).map_err(|_| {
+                let message = format!("the stored value '{}' does not fit type {to}", key.0);
+                SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
+            })?;
+            return Ok(constant(datum));
+        }
+        let cast = cast_to(value, to, context)?;
+        let NameResolver::New { resolved, definer, .. } = &mut self.resolver else {
+            return Ok(cast);
+        };
+        let datum = match &cast.expr {
+            Expr::Const(datum, _) => has_labels(to).then(|| datum.clone()),
+            unread => definer.literals.read(unread).map_err(|error| match position {
+                0 => error,
+                _ => error.at(position),
+            })?,
+        };
+        let mut bytes = Vec::new();
+        let Some(datum) = datum.filter(|datum| encode_field(&mut bytes, to, datum)) else {
+            return Ok(cast);
+        };
+        let literal = resolved.literals.entry(key).or_default();
+        literal.value = bytes;
+        literal.positions.insert(position);
+        Ok(constant(datum))
+    }
+
+    /// Gives the strings in `ROW(…)` the types of the fields of `to`. The cast of the row would read them at each use.
+    fn convert_fields(
+        &mut self,
+        value: &mut Typed,
+        to: &DataType,
+        context: CastContext,
+    ) -> Result<(), SqlError> {
+        let (Expr::Row { ty, items, is_whole: false }, DataType::Row(to)) = (&mut value.expr, to)
+        else {
+            return Ok(());
+        };
+        let mut fields = ty.fields.clone();
+        for ((item, (_, from)), to) in items.iter_mut().zip(&mut fields).zip(to.types()) {
+            if matches!(*from, DataType::Unknown | DataType::Row(_)) {
+                let field = Typed { expr: item.clone(), ty: from.clone(), position: 0 };
+                (*item, *from) = (self.converted(field, to, context)?.expr, to.clone());
+            }
+        }
+        *ty = RowType::new(fields).into();
+        value.ty = DataType::Row(ty.clone());
+        Ok(())
+    }
+}

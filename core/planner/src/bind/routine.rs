@@ -1,0 +1,286 @@
+//! Binds calls of user-defined routines, and the variables of a routine's statements.
+//!
+//! A call becomes a call of one of [`FunctionId::ROUTINES`]. A routine that returns a set returns an array, which is then
+//! unnested. A polymorphic routine gets an empty array as its last argument, whose elements have the actual type.
+
+use super::binder::{Binder, Typed};
+use super::call::{ambiguous, no_function};
+use super::registry::{self, Candidate, Choice};
+use super::row::field_named;
+use super::stored::bind_default;
+use super::types::restricted;
+use crate::catalog::objects::TypeRules;
+use crate::catalog::routine::RoutineDescriptor;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{ExprKind, FunctionCall, Name, ObjectName, ParameterMode};
+use shardforge_parser::{NamePrecedence, ast};
+use shardforge_value::aggregate::is_aggregate;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions;
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::DataType;
+use std::rc::Rc;
+
+/// Returns the parameter of each argument, or `None` if a routine cannot take the arguments.
+fn places(routine: &RoutineDescriptor, args: &[ast::Expr]) -> Option<Vec<usize>> {
+    let taken: Vec<_> =
+        routine.parameters.iter().enumerate().filter(|(_, own)| routine.takes(own)).collect();
+    let variadic = taken.last().filter(|(_, own)| own.mode == ParameterMode::Variadic);
+    let mut places = Vec::with_capacity(args.len());
+    for (at, arg) in args.iter().enumerate() {
+        let (place, own) = match &arg.kind {
+            ExprKind::Named { name, .. } => taken.iter().find(|(_, own)| own.name == name.text)?,
+            _ => taken.get(at).or(variadic)?,
+        };
+        if own.mode != ParameterMode::Variadic && places.contains(place) {
+            return None;
+        }
+        places.push(*place);
+    }
+    taken.iter().all(|(at, own)| own.default.is_some() || places.contains(at)).then_some(places)
+}
+
+fn candidate(routine: &Rc<RoutineDescriptor>, args: &[ast::Expr]) -> Option<Candidate> {
+    let ty = |at: usize| {
+        let own = &routine.parameters[at];
+        own.ty
+            .element()
+            .filter(|_| own.mode == ParameterMode::Variadic)
+            .unwrap_or_else(|| own.ty.clone())
+    };
+    let function = functions::by_id(FunctionId::ROUTINES["isv".find(routine.options.volatility)?])?;
+    Some(Candidate {
+        function,
+        args: places(routine, args)?.into_iter().map(ty).collect(),
+        returns: routine.result(),
+        routine: Some(Rc::clone(routine)),
+    })
+}
+
+impl Binder<'_> {
+    fn note_outputs(&self, routine: &RoutineDescriptor, args: &[ast::Expr]) {
+        let places = places(routine, args).unwrap_or_default();
+        for (at, _) in routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_output())
+        {
+            let given =
+                places.iter().position(|place| *place == at).map(|at| &unnamed(&args[at]).kind);
+            self.names.note_output(if let Some(ExprKind::Column(names)) = given {
+                names
+            } else {
+                &[]
+            });
+        }
+    }
+
+    /// Whether built-in functions can be named with a schema.
+    pub(super) fn has_built_ins(&self, schema: &str) -> bool {
+        matches!(schema, "pg_catalog" | "information_schema")
+            || self.names.scope().is_some_and(|scope| {
+                scope.catalog.extensions(scope.database).any(|known| known.schema == schema)
+            })
+    }
+
+    /// Binds a call if a user-defined routine has its name.
+    pub(super) fn routine_call(
+        &mut self,
+        call: &FunctionCall,
+        position: u32,
+    ) -> Result<Option<Typed>, SqlError> {
+        let is_procedure = std::mem::take(&mut self.calls_procedure);
+        let routines = self.routines_named(&call.name)?;
+        let (name, is_plain) = (
+            call.name.to_string(),
+            !call.bare
+                && !call.star
+                && !call.distinct
+                && call.over.is_none()
+                && call.filter.is_none(),
+        );
+        if !is_procedure && (routines.is_empty() || !is_plain || is_aggregate(&name)) {
+            return Ok(None);
+        }
+        let built_in = functions::candidates(&name)
+            .iter()
+            .filter(|_| !is_procedure && self.resolved_routine(&call.name).is_none())
+            .filter_map(|def| registry::spelled_out(def, call.args.len()));
+        let candidates = built_in
+            .chain(routines.into_iter().filter_map(|routine| candidate(routine, &call.args)))
+            .collect();
+        let args =
+            call.args.iter().map(|arg| self.expr(unnamed(arg))).collect::<Result<Vec<_>, _>>()?;
+        let types: Vec<_> = args.iter().map(|arg| arg.ty.clone()).collect();
+        let mut chosen = match registry::choose(candidates, &types, &types) {
+            Choice::One(chosen) => *chosen,
+            Choice::Ambiguous => return Err(ambiguous(&name, &types, position)),
+            Choice::Nothing => return Err(no_function(&name, &types, position)),
+        };
+        let Some(routine) = chosen.routine.clone() else {
+            return match chosen.function.returns_set() {
+                true => self.set_call(&chosen, args, position).map(Some),
+                false => self.call_candidate(&chosen, args, position).map(Some),
+            };
+        };
+        if routine.options.is_procedure != is_procedure {
+            let message = format!("{name} is a {}", routine.kind());
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
+        }
+        self.names.note_routine(&routine);
+        self.require_schema(&call.name, &routine.schema)?;
+        if is_procedure {
+            self.note_outputs(&routine, &call.args);
+        }
+        self.record_routine(&call.name, routine.oid);
+        chosen.settle(&types)?;
+        let args = args
+            .into_iter()
+            .zip(&chosen.args)
+            .map(|(arg, ty)| self.coerce(arg, ty))
+            .collect::<Result<_, _>>()?;
+        let exprs = self.routine_arguments(
+            &routine,
+            &places(&routine, &call.args).unwrap_or_default(),
+            args,
+        )?;
+        self.routine_result(&routine, chosen, exprs, position)
+    }
+
+    /// Returns the OID of a routine and a value for each input parameter.
+    fn routine_arguments(
+        &self,
+        routine: &RoutineDescriptor,
+        places: &[usize],
+        args: Vec<Typed>,
+    ) -> Result<Vec<Expr>, SqlError> {
+        let (mut exprs, mut actual) = (vec![Expr::constant(Datum::Oid(routine.oid))], None);
+        for (at, own) in
+            routine.parameters.iter().enumerate().filter(|(_, own)| own.mode.is_input())
+        {
+            let given: Vec<_> = args
+                .iter()
+                .zip(places)
+                .filter(|(_, place)| **place == at)
+                .map(|(arg, _)| arg)
+                .collect();
+            let Some(first) = given.first() else {
+                let null = "NULL".into();
+                let default = own.default.as_ref().unwrap_or(&null);
+                exprs.push(bind_default(default, &own.ty, &own.name, self.names)?);
+                continue;
+            };
+            match own.ty {
+                DataType::AnyElement => actual = Some(first.ty.clone()),
+                DataType::AnyArray => actual = first.ty.element(),
+                _ => {}
+            }
+            exprs.push(match own.mode {
+                ParameterMode::Variadic => Expr::Array {
+                    element: first.ty.clone(),
+                    items: given.iter().map(|arg| arg.expr.clone()).collect(),
+                },
+                _ => restricted(
+                    first.expr.clone(),
+                    &own.ty,
+                    TypeRules { precision: None, domain: own.domain },
+                ),
+            });
+        }
+        exprs.extend(actual.map(|ty| Expr::constant(Datum::array(ty, Vec::new()))));
+        Ok(exprs)
+    }
+
+    /// Returns the name of the only output parameter of the routines that a call may refer to.
+    pub(super) fn output_name(&self, call: &FunctionCall) -> Option<String> {
+        let routine = self
+            .routines_named(&call.name)
+            .ok()?
+            .into_iter()
+            .find(|routine| places(routine, &call.args).is_some())?;
+        routine
+            .parameters
+            .iter()
+            .find(|own| own.mode.is_output() && !own.name.is_empty())
+            .map(|own| own.name.clone())
+    }
+
+    /// Binds the name of a column, or of a variable with its fields.
+    pub(super) fn column_or_variable(
+        &mut self,
+        names: &[Name],
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        if let Some(value) = self.stored_column(names, position) {
+            return Ok(value);
+        }
+        let found =
+            self.names.variable(names).filter(|_| self.is_statement && self.views.within.is_none());
+        let Some((index, parts, precedence)) = found else { return self.column(names, position) };
+        let whole = self.parameter(index as u32 + 1, position)?;
+        if parts < names.len() && !matches!(whole.ty, DataType::Row(_)) {
+            return self.column(names, position).map_err(|error| match whole.ty {
+                DataType::Record => SqlError::new(
+                    sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    format!("record \"{}\" is not assigned yet", names[0]),
+                ),
+                _ => error,
+            });
+        }
+        let field = |value: Typed, name: &Name| {
+            field_named(&value, name).ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::UNDEFINED_COLUMN,
+                    format!("record \"{}\" has no field \"{name}\"", names[0]),
+                )
+            })
+        };
+        let variable = names[parts..].iter().try_fold(whole, field);
+        if precedence == NamePrecedence::Variable {
+            return variable;
+        }
+        match self.column(names, position) {
+            Err(_) => variable,
+            Ok(_) if variable.is_ok() && precedence == NamePrecedence::Neither => {
+                Err(SqlError::new(
+                    sqlstate::AMBIGUOUS_COLUMN,
+                    format!(
+                        "column reference \"{}\" is ambiguous",
+                        ObjectName { parts: names.to_vec() }
+                    ),
+                )
+                .detail("It could refer to either a PL/pgSQL variable or a table column."))
+            }
+            column => column,
+        }
+    }
+}
+
+fn unnamed(arg: &ast::Expr) -> &ast::Expr {
+    if let ExprKind::Named { value, .. } = &arg.kind { value } else { arg }
+}
+
+impl Binder<'_> {
+    fn routine_result(
+        &mut self,
+        routine: &RoutineDescriptor,
+        chosen: Candidate,
+        exprs: Vec<Expr>,
+        position: u32,
+    ) -> Result<Option<Typed>, SqlError> {
+        let ty = if routine.options.returns_set {
+            DataType::array_of(chosen.returns)
+        } else {
+            chosen.returns
+        };
+        let value = Typed {
+            expr: Expr::call(chosen.function, exprs, ty.clone()),
+            ty: ty.clone(),
+            position,
+        };
+        match registry::choose_function("unnest", &[ty]) {
+            Choice::One(unnest) if routine.options.returns_set => {
+                self.set_call(&unnest, vec![value], position).map(Some)
+            }
+            _ => Ok(Some(value)),
+        }
+    }
+}

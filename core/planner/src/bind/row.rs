@@ -1,0 +1,315 @@
+//! Binds composite values: `ROW(…)`, whole rows, their fields and comparisons; and system columns.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `parse_expr.c`: `make_row_comparison_op`; `parse_func.c`: `ParseComplexProjection`.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::binder::{Binder, BoundQuery, Typed};
+use super::expr::boolean;
+use super::registry::{self, Choice};
+use crate::plan::{Field, LogicalPlan};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{self, Name, SelectItem};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::record::RowType;
+use shardforge_value::types::{CastContext, DataType};
+
+/// Returns the type of a row with these field types. The fields have the names `f1`, `f2` and so on.
+fn unnamed<'a>(types: impl Iterator<Item = &'a DataType>) -> Arc<RowType> {
+    let fields = types.enumerate().map(|(at, ty)| (format!("f{}", at + 1), ty.clone()));
+    Arc::new(RowType::new(fields.collect()))
+}
+
+impl Binder<'_> {
+    /// Replaces each `value.*` in a list by the fields of the value.
+    pub(super) fn with_fields<'e>(
+        &mut self,
+        items: &'e [ast::Expr],
+    ) -> Result<Cow<'e, [ast::Expr]>, SqlError> {
+        if !items.iter().any(ast::Expr::is_all_fields) {
+            return Ok(Cow::Borrowed(items));
+        }
+        let mut all = Vec::new();
+        for item in items {
+            if !item.is_all_fields() {
+                all.push(item.clone());
+                continue;
+            }
+            let field = |(name, _): (String, Typed)| ast::Expr {
+                kind: ast::ExprKind::Field {
+                    operand: Box::new(item.clone()),
+                    field: Name::new(&name, true, 0),
+                },
+                position: item.position,
+            };
+            all.extend(self.fields_of(item)?.into_iter().map(field));
+        }
+        Ok(Cow::Owned(all))
+    }
+
+    /// Binds a composite value, and returns its fields with their names.
+    pub(super) fn fields_of(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, SqlError> {
+        let value = self.expr(expr)?;
+        let DataType::Row(ty) = &value.ty else {
+            let message = format!("type {} is not composite", value.ty);
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        };
+        Ok(ty.fields.iter().map(|(name, _)| name.clone()).zip(parts(&value)).collect())
+    }
+
+    /// Returns the composite value whose fields an item of a select list stands for.
+    pub(super) fn expanded(&mut self, item: &SelectItem) -> Option<ast::Expr> {
+        match item {
+            SelectItem::Expr { expr, .. } if expr.is_all_fields() => Some(expr.clone()),
+            SelectItem::Star { table: Some(name), .. }
+                if !self.level().scope.has_table(None, &name.name().text) =>
+            {
+                self.names.variable(&name.parts).map(|_| ast::Expr::column(name.parts.clone()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Binds `ROW(…)`.
+    pub(super) fn row(&mut self, items: &[ast::Expr], position: u32) -> Result<Typed, SqlError> {
+        let values = self
+            .with_fields(items)?
+            .iter()
+            .map(|item| self.expr(item))
+            .collect::<Result<Vec<_>, _>>()?;
+        let ty = unnamed(values.iter().map(|value| &value.ty));
+        let items = values.into_iter().map(|value| value.expr).collect();
+        let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: false };
+        Ok(Typed { expr, ty: DataType::Row(ty), position })
+    }
+
+    /// Binds `(operand).field`.
+    pub(super) fn field_of(
+        &mut self,
+        operand: &ast::Expr,
+        field: &Name,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        if field.text.is_empty() {
+            return self.expr(operand);
+        }
+        let value = self.operand_of_field(operand)?;
+        let DataType::Row(ty) = &value.ty else {
+            let message = format!(
+                "column notation .{field} applied to type {}, which is not a composite type",
+                value.ty.base_name()
+            );
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
+        };
+        match self.field_position(ty, &field.text) {
+            Some(at) => Ok(part(&value, at, position)),
+            None => {
+                let message = match (&value.expr, &operand.kind) {
+                    (Expr::Row { is_whole: true, .. }, ast::ExprKind::Column(names)) => {
+                        let table = names.last().map_or("", |name| name.text.as_str());
+                        format!("column {table}.{field} does not exist")
+                    }
+                    _ => format!("could not identify column \"{field}\" in record data type"),
+                };
+                Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(position))
+            }
+        }
+    }
+
+    /// Returns the value of a system column, or `None` if the name is another one. The only system column is
+    /// `tableoid`.
+    pub(super) fn system_column(&mut self, names: &[Name], position: u32) -> Option<Typed> {
+        let (table, name) = match names {
+            [name] => (None, name),
+            [.., table, name] => (Some(table.text.as_str()), name),
+            [] => return None,
+        };
+        if name.text != "tableoid" {
+            return None;
+        }
+        let column =
+            self.levels.iter().rev().flat_map(|level| &level.scope.columns).find(|column| {
+                column.table_oid != 0 && (table.is_none() || column.table.as_deref() == table)
+            })?;
+        let expr = Expr::Const(Datum::Oid(column.table_oid), DataType::Oid);
+        Some(Typed { expr, ty: DataType::Oid, position })
+    }
+
+    /// Returns the whole row of the table or subquery with this name.
+    pub(super) fn whole_row(&mut self, names: &[Name], position: u32) -> Option<Typed> {
+        let [name] = names else { return None };
+        let depth = (0..self.levels.len())
+            .rev()
+            .find(|depth| self.levels[*depth].scope.has_table(None, &name.text))?;
+        let columns: Vec<_> =
+            self.levels[depth].scope.of_table(None, &name.text).cloned().collect();
+        // The name of a function in FROM refers to its value.
+        if let Some(value) = columns.iter().find(|column| column.is_whole) {
+            return Some(self.found(depth, value.index, value.ty.clone(), position));
+        }
+        self.record_column(names, depth, None);
+        columns.iter().for_each(|column| self.note_column((column.table_oid, column.attnum)));
+        let fields = columns.iter().map(|column| (column.name.clone(), column.ty.clone()));
+        let ty = RowType::new(fields.collect());
+        let ty = match columns
+            .first()
+            .and_then(|first| self.names.scope()?.catalog.row_type(first.table_oid))
+        {
+            Some(DataType::Row(named))
+                if self.with_former_names(&named).fields == ty.fields
+                    || named.fields == ty.fields =>
+            {
+                named
+            }
+            _ => Arc::new(ty),
+        };
+        let items = columns
+            .into_iter()
+            .map(|column| self.found(depth, column.index, column.ty, position).expr)
+            .collect();
+        let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
+        Some(Typed { expr, ty: DataType::Row(ty), position })
+    }
+
+    /// Binds a comparison of two rows. It consists of comparisons of their fields, so that these can use an index.
+    pub(super) fn compare_rows(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        left: &Typed,
+        right: &Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let (lefts, rights) = (parts(left), parts(right));
+        if lefts.len() != rights.len() {
+            let message = "unequal number of entries in row expressions";
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+        }
+        if lefts.is_empty() {
+            let message = "cannot compare rows of zero length";
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
+        }
+        let pairs = lefts.into_iter().zip(rights).collect::<Vec<_>>();
+        if matches!(compare, CompareOp::Eq | CompareOp::Ne) {
+            let mut tests = Vec::with_capacity(pairs.len());
+            for (left, right) in pairs {
+                tests.push(self.compare_values(op, compare, left, right, position)?.expr);
+            }
+            let is_equal = compare == CompareOp::Eq;
+            let expr = if is_equal { Expr::And(tests) } else { Expr::Or(tests) };
+            return Ok(boolean(expr, position));
+        }
+        // `(a, b) < (c, d)` is `a < c OR (a = c AND b < d)`. Only the last fields may be equal.
+        let strict = if matches!(compare, CompareOp::Lt | CompareOp::Le) {
+            ("<", CompareOp::Lt)
+        } else {
+            (">", CompareOp::Gt)
+        };
+        let mut result: Option<Expr> = None;
+        for (left, right) in pairs.into_iter().rev() {
+            result = Some(match result {
+                None => self.compare_values(op, compare, left, right, position)?.expr,
+                Some(rest) => {
+                    let (l, r) = (left.clone(), right.clone());
+                    let before = self.compare_values(strict.0, strict.1, l, r, position)?.expr;
+                    let equal =
+                        self.compare_values("=", CompareOp::Eq, left, right, position)?.expr;
+                    Expr::Or(vec![before, Expr::And(vec![equal, rest])])
+                }
+            });
+        }
+        Ok(boolean(result.unwrap_or(Expr::Const(Datum::Null, DataType::Bool)), position))
+    }
+
+    /// Binds `row IS [NOT] NULL`. It is true if all fields are null, or if none is.
+    pub(super) fn row_is_null(&mut self, row: &Typed, negated: bool, position: u32) -> Typed {
+        let test = |field: Typed| Expr::IsNull { expr: Box::new(field.expr), negated };
+        boolean(Expr::And(parts(row).into_iter().map(test).collect()), position)
+    }
+
+    /// Changes a query with several columns into one whose column contains rows, for a comparison with the row `left`.
+    /// Returns `left` with fields of the same types.
+    pub(super) fn row_of_query(
+        &mut self,
+        left: Typed,
+        query: &mut BoundQuery,
+        (op, position): (&str, u32),
+    ) -> Result<Typed, SqlError> {
+        let (mut lefts, mut rights, mut types) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, (value, field)) in parts(&left).into_iter().zip(&query.fields).enumerate() {
+            let column = Typed { expr: Expr::Column(at), ty: field.ty.clone(), position };
+            let (value, column) = self.comparable(op, value, column, position)?;
+            types.push(column.ty);
+            lefts.push(value.expr);
+            rights.push(column.expr);
+        }
+        let ty = unnamed(types.iter());
+        let row = |items| Expr::Row { ty: Arc::clone(&ty), items, is_whole: false };
+        let plan = std::mem::replace(&mut query.plan, LogicalPlan::one_row());
+        query.plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![row(rights)] };
+        let ty = DataType::Row(Arc::clone(&ty));
+        query.fields =
+            vec![Field { name: "row".to_owned(), ty: ty.clone(), table_oid: 0, column: 0 }];
+        Ok(Typed { expr: row(lefts), ty, position: left.position })
+    }
+
+    /// Binds `name[index]`, a character of a `name`. The first has index 0.
+    pub(super) fn letter(
+        &mut self,
+        name: Typed,
+        index: &ast::Expr,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let index = self.expr(index)?;
+        let index = self.coerce(index, &DataType::Int4)?;
+        let one = |n| Typed {
+            expr: Expr::Const(Datum::Int4(n), DataType::Int4),
+            ty: DataType::Int4,
+            position,
+        };
+        let index = self.binary_typed("+", index, one(1), position)?;
+        let args = vec![self.coerce(name, &DataType::Text)?, index, one(1)];
+        let types = [DataType::Text, DataType::Int4, DataType::Int4];
+        let Choice::One(substr) = registry::choose_function("substr", &types) else {
+            return Err(super::call::no_function("substr", &types, position));
+        };
+        let letter = self.call_candidate(&substr, args, position)?;
+        super::coerce::cast_to(letter, &DataType::InternalChar, CastContext::Explicit)
+    }
+}
+
+/// Whether a value is written as `ROW(…)` or `(a, b)`.
+pub(super) fn is_constructor(value: &Typed) -> bool {
+    matches!(value.expr, Expr::Row { is_whole: false, .. })
+}
+
+/// Returns a field of a row.
+fn part(row: &Typed, at: usize, position: u32) -> Typed {
+    let ty = match &row.ty {
+        DataType::Row(ty) => ty.fields.get(at).map_or(DataType::Unknown, |(_, ty)| ty.clone()),
+        _ => DataType::Unknown, // the caller passes only rows
+    };
+    let expr = match &row.expr {
+        Expr::Row { items, .. } if at < items.len() => items[at].clone(),
+        record => Expr::Field { record: Box::new(record.clone()), at },
+    };
+    Typed { expr, ty, position }
+}
+
+/// Returns all fields of a row.
+pub(super) fn parts(row: &Typed) -> Vec<Typed> {
+    let count = match &row.ty {
+        DataType::Row(ty) => ty.fields.len(),
+        _ => 0, // the caller passes only rows
+    };
+    (0..count).map(|at| part(row, at, row.position)).collect()
+}
+
+pub(super) fn field_named(row: &Typed, name: &Name) -> Option<Typed> {
+    let DataType::Row(ty) = &row.ty else { return None };
+    Some(part(row, ty.fields.iter().position(|(own, _)| *own == name.text)?, row.position))
+}

@@ -1,0 +1,88 @@
+//! Name lookup at one level of a query.
+
+use crate::plan::LockedTable;
+use shardforge_base::budget;
+use shardforge_value::types::DataType;
+
+/// A column that expressions can name.
+#[derive(Clone, Debug)]
+pub(super) struct ScopeColumn {
+    /// The table's alias or name. `None` for a column that results from merging two.
+    pub(super) table: Option<String>,
+    /// The table's schema, if the table has no alias.
+    pub(super) schema: Option<String>,
+    pub(super) name: String,
+    pub(super) ty: DataType,
+    pub(super) table_oid: u32,
+    pub(super) attnum: i16,
+    /// Position in the row.
+    pub(super) index: usize,
+    /// Whether the column is part of its table's primary key.
+    pub(super) primary: bool,
+    /// Whether USING or NATURAL has merged the column into another. Then only `table.column` refers to it.
+    pub(super) merged: bool,
+    /// Whether the column is the only value of a function in FROM. The name of the table then refers to it, too.
+    pub(super) is_whole: bool,
+}
+
+/// The columns of one level, in the order in which `*` shows them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Scope {
+    pub(super) columns: Vec<ScopeColumn>,
+    /// Tables whose rows the query locks.
+    pub(super) locked: Vec<LockedTable>,
+}
+
+/// The result of a name lookup.
+#[derive(Debug)]
+pub(super) enum Lookup<'a> {
+    Column(&'a ScopeColumn),
+    Ambiguous,
+    /// The table exists, but has no such column.
+    NoColumn,
+    /// Neither the table nor the column exists.
+    Nothing,
+}
+
+impl Scope {
+    /// Finds a column by its name alone.
+    pub(super) fn by_name(&self, name: &str) -> Lookup<'_> {
+        budget::search(self.columns.len());
+        let mut found = self.columns.iter().filter(|c| !c.merged && c.name == name);
+        match (found.next(), found.next()) {
+            (Some(column), None) => Lookup::Column(column),
+            (Some(_), Some(_)) => Lookup::Ambiguous,
+            (None, _) => Lookup::Nothing,
+        }
+    }
+
+    /// Finds a column by the names of its table and its own.
+    pub(super) fn by_table(&self, schema: Option<&str>, table: &str, name: &str) -> Lookup<'_> {
+        if !self.has_table(schema, table) {
+            return Lookup::Nothing;
+        }
+        let mut found = self.of_table(schema, table).filter(|c| c.name == name);
+        match (found.next(), found.next()) {
+            (Some(column), None) => Lookup::Column(column),
+            (Some(_), Some(_)) => Lookup::Ambiguous,
+            (None, _) => Lookup::NoColumn,
+        }
+    }
+
+    /// Returns the columns of a table.
+    pub(super) fn of_table<'a, 'b>(
+        &'a self,
+        schema: Option<&'b str>,
+        table: &'b str,
+    ) -> impl Iterator<Item = &'a ScopeColumn> + use<'a, 'b> {
+        budget::search(self.columns.len());
+        self.columns.iter().filter(move |c| {
+            c.table.as_deref() == Some(table) && (schema.is_none() || c.schema.as_deref() == schema)
+        })
+    }
+
+    /// Whether the scope contains a table with this name.
+    pub(super) fn has_table(&self, schema: Option<&str>, table: &str) -> bool {
+        self.of_table(schema, table).next().is_some()
+    }
+}

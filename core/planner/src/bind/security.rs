@@ -1,0 +1,236 @@
+//! Collects the privileges that a statement needs, and adds the conditions of row-level security.
+//!
+//! # Invariants
+//!
+//! * The condition of the policies is the first one of its scan, and it is never NULL. So no expression of the statement
+//!   is evaluated for a hidden row.
+
+use std::rc::Rc;
+
+use super::binder::Binder;
+use super::names::Relation;
+use crate::catalog::authorize::{Authority, Operation, Requirement};
+use crate::catalog::descriptor::TableDescriptor;
+use crate::catalog::lookup::CatalogScope;
+use crate::catalog::objects::ViewTable;
+use crate::catalog::security::PolicyCondition;
+use crate::plan::{LogicalPlan, RowCheck};
+use shardforge_base::auth::privilege;
+use shardforge_base::auth::privilege::Rights;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::ObjectName;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::DataType;
+
+impl Binder<'_> {
+    /// The owner of the view that is being bound. The condition of a policy has none. That of a materialized view is
+    /// the owner of its table.
+    fn view_owner(&self) -> Option<u32> {
+        let view = self.views.within.as_ref().filter(|view| !view.schema.is_empty())?;
+        let table = self.names.scope().and_then(|scope| scope.catalog.table_by_oid(view.oid));
+        Some(table.map_or(view.owner, |table| table.owner))
+    }
+
+    pub(super) fn require(&self, object: u32, operation: Operation) {
+        if self.is_statement && object != 0 {
+            self.names.require(Requirement { role: self.view_owner(), object, operation });
+        }
+    }
+
+    /// A name needs USAGE on its schema, in a statement and in a new definition. A stored definition needs none.
+    pub(super) fn require_schema(&self, name: &ObjectName, schema: &str) -> Result<(), SqlError> {
+        if self.resolver.is_stored() {
+            return Ok(());
+        }
+        self.names.use_schema(schema).map_err(|error| error.at(name.position()))
+    }
+
+    /// Requires the privileges to read a relation. Returns the condition for its visible rows.
+    pub(super) fn protect_scan(
+        &mut self,
+        relation: &Relation,
+        is_locked: bool,
+    ) -> Result<Option<Expr>, SqlError> {
+        if matches!(relation, Relation::UserView(view) if view.schema.is_empty()) {
+            return Ok(None);
+        }
+        let commands = privilege::SELECT | if is_locked { privilege::UPDATE } else { 0 };
+        privilege::each(commands)
+            .for_each(|(bit, ..)| self.require(relation.oid(), Operation::AnyColumn(bit)));
+        self.policies((relation.oid(), self.view_owner()), commands, 0)
+    }
+
+    /// Requires a privilege on the target, and on the relations below it if it is a view. Returns the table with the
+    /// role whose policies apply.
+    fn require_target(&self, command: Rights) -> (u32, Option<u32>) {
+        let (mut object, mut role) = (self.target.oid, None);
+        self.require(object, Operation::AnyColumn(command));
+        while let Some(view) =
+            self.names.scope().and_then(|scope| scope.catalog.view_by_oid(object))
+            && let [below] = &view.tables[..]
+        {
+            (object, role) = (below.oid, Some(view.owner));
+            self.names.require(Requirement { role, object, operation: Operation::Whole(command) });
+        }
+        (object, role)
+    }
+
+    /// Requires a privilege on a column of the target.
+    pub(super) fn require_column(&self, table: &TableDescriptor, ordinal: usize, command: Rights) {
+        let id = match &self.target.view {
+            Some((_, ordinals)) => {
+                ordinals.iter().position(|at| *at == ordinal).unwrap_or(ordinals.len())
+            }
+            None => table.columns[ordinal].id.into(),
+        };
+        self.require(self.target.oid, Operation::Column(command, id as i16 + 1));
+    }
+
+    /// Requires the privilege for a change, and notes the checks of its rows. Returns the condition for existing rows.
+    /// The policies for SELECT apply too if the statement may read the target.
+    pub(super) fn protect_change(
+        &mut self,
+        table: &TableDescriptor,
+        command: Rights,
+        reads: bool,
+    ) -> Result<Option<Expr>, SqlError> {
+        let (target, visible) =
+            (self.require_target(command), if reads { privilege::SELECT } else { 0 });
+        if command != privilege::DELETE
+            && let Some(condition) = self.policies(target, visible | command, command)?
+        {
+            self.names.note_policies(Some(RowCheck {
+                table: table.oid,
+                command,
+                is_new: true,
+                condition,
+            }));
+        }
+        if command == privilege::INSERT {
+            Ok(None)
+        } else {
+            self.policies(target, visible | command, 0)
+        }
+    }
+
+    /// The same for ON CONFLICT and MERGE, which fail for a row that they may not change.
+    pub(super) fn protect_action(
+        &mut self,
+        table: &TableDescriptor,
+        command: Rights,
+    ) -> Result<(), SqlError> {
+        if let Some(condition) = self.protect_change(table, command, true)? {
+            self.names.note_policies(Some(RowCheck {
+                table: table.oid,
+                command,
+                is_new: false,
+                condition,
+            }));
+        }
+        Ok(())
+    }
+
+    /// For each command one permissive policy and all restrictive ones must hold. The command `checked` uses WITH
+    /// CHECK.
+    fn policies(
+        &mut self,
+        (table, role): (u32, Option<u32>),
+        commands: Rights,
+        checked: Rights,
+    ) -> Result<Option<Expr>, SqlError> {
+        let Some(CatalogScope { catalog, database, .. }) =
+            self.names.scope().filter(|_| self.is_statement)
+        else {
+            return Ok(None);
+        };
+        if !catalog
+            .present()
+            .security
+            .protections
+            .get(&(database, table, None))
+            .is_some_and(|own| own.row_security)
+        {
+            return Ok(None);
+        }
+        let authority = Authority {
+            catalog,
+            database,
+            role: role.unwrap_or_else(|| self.names.current_role()),
+        };
+        let Some(policies) = authority.policies(table) else { return Ok(None) };
+        self.names.note_policies(None);
+        let (width, mut all) =
+            (catalog.table_by_oid(table).map_or(0, |table| table.columns.len()), Vec::new());
+        for (command, ..) in privilege::each(commands) {
+            let mut permitted = Vec::new();
+            for policy in policies.iter().filter(|policy| policy.commands & command != 0) {
+                let Some(condition) =
+                    policy.check.as_ref().filter(|_| command == checked).or(policy.using.as_ref())
+                else {
+                    continue;
+                };
+                let condition = self.policy_condition(condition, width, authority.role)?;
+                if policy.is_restrictive { all.push(condition) } else { permitted.push(condition) }
+            }
+            all.push(match permitted.len() {
+                0 => Expr::constant(Datum::Bool(false)),
+                1 => permitted.remove(0),
+                _ => Expr::Or(permitted),
+            });
+        }
+        all.dedup();
+        // Comparisons are repeated, so that an index can be used for them.
+        let repeated = all.iter().filter(|part| matches!(part, Expr::Compare { .. })).cloned();
+        let guard = Expr::IsBool {
+            expr: Box::new(Expr::And(all.clone())),
+            value: Some(true),
+            negated: false,
+        };
+        Ok(Some(Expr::And([guard].into_iter().chain(repeated).collect())))
+    }
+
+    /// A condition with a subquery runs as a query for each row, with the privileges of `role`.
+    fn policy_condition(
+        &mut self,
+        condition: &PolicyCondition,
+        width: usize,
+        role: u32,
+    ) -> Result<Expr, SqlError> {
+        if !condition.has_subquery
+            && let LogicalPlan::Project { input, .. } =
+                self.user_view(&Rc::new(condition.view.clone()), None)?
+            && let LogicalPlan::Filter { predicate, input } = *input
+            && matches!(*input, LogicalPlan::Values { .. })
+        {
+            return Ok(predicate);
+        }
+        let args = [Expr::constant(Datum::Oid(condition.view.oid))]
+            .into_iter()
+            .chain((0..width).map(Expr::Column))
+            .chain([Expr::constant(Datum::Oid(role))]);
+        Ok(Expr::Call {
+            function: FunctionId::CHECK_DOMAIN,
+            args: args.collect(),
+            ty: DataType::Bool,
+        })
+    }
+
+    /// Binds the table of a policy's condition as one row, whose values are the parameters. It needs no privileges.
+    pub(super) fn policy_row(
+        &mut self,
+        number: usize,
+        table: &ViewTable,
+    ) -> Result<Option<LogicalPlan>, SqlError> {
+        if self.view_owner().is_some() || number != 0 {
+            return Ok(None);
+        }
+        let is_statement = std::mem::take(&mut self.is_statement);
+        let scan = self.table_of_view(table, None);
+        self.is_statement = is_statement;
+        let width = scan?.width();
+        self.level().scope.columns.iter_mut().for_each(|column| column.table_oid = 0);
+        Ok(Some(LogicalPlan::Values { rows: vec![(0..width).map(Expr::Param).collect()], width }))
+    }
+}

@@ -1,0 +1,360 @@
+//! Binds SELECT.
+
+use super::apply::conjuncts;
+use super::binder::{Binder, BoundQuery, Clause, Typed};
+use super::collation::collated;
+use super::grouping::GroupKeys;
+use super::naming;
+use super::output::SelectClauses;
+use super::query::{check_width, ordinal};
+use super::repeats;
+use super::scope::ScopeColumn;
+use super::sets::reads_set;
+use crate::plan::{Field, LogicalPlan, RowLock};
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{
+    self, Distinct, ExprKind, LockingClause, ObjectName, OrderItem, Query, Select, SelectItem,
+};
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+/// The bound items of a select list.
+pub(super) struct Items {
+    pub(super) values: Vec<Typed>,
+    pub(super) fields: Vec<Field>,
+}
+
+/// A key of ORDER BY or DISTINCT ON.
+pub(super) enum OutputKey {
+    /// The item of the select list at this position.
+    Item(usize),
+    /// A value that the select list does not contain.
+    Own(Expr),
+}
+
+impl Items {
+    /// Returns the key for a value. It is the first item that equals the value, if there is one.
+    fn key(&self, expr: Expr) -> OutputKey {
+        let at = self.values.iter().position(|value| value.expr == expr);
+        at.map_or(OutputKey::Own(expr), OutputKey::Item)
+    }
+
+    /// Returns the key for an item. A volatile item has another value than an earlier one that looks the same.
+    fn key_at(&self, at: usize) -> OutputKey {
+        let expr = &self.values[at].expr;
+        if expr.is_volatile() { OutputKey::Item(at) } else { self.key(expr.clone()) }
+    }
+}
+
+impl Binder<'_> {
+    /// Binds a SELECT, with the ORDER BY, LIMIT and locks of the `query` around it.
+    pub(super) fn select(
+        &mut self,
+        select: &Select,
+        query: &Query,
+        targets: Option<&[DataType]>,
+    ) -> Result<BoundQuery, SqlError> {
+        // DISTINCT and ORDER BY need a type, so the columns become text.
+        let is_side = std::mem::take(&mut self.is_side)
+            && select.distinct == Distinct::No
+            && query.order_by.is_empty();
+        self.check_locking(select, query)?;
+        let locking = &query.locking;
+        let plan = self.bind_from_items(&select.from, &|table| lock_of(locking, table))?;
+        self.level().has_from = !select.from.is_empty();
+        self.name_windows(&select.windows)?;
+        self.check_locked_names(locking)?;
+        let plan = self.filter(plan, select.filter.as_ref())?;
+        let mut items = self.items(&select.items, Clause::Select)?;
+        check_width(items.values.len())?;
+        for (at, value) in items.values.iter_mut().enumerate() {
+            let target = targets.and_then(|targets| targets.get(at));
+            if value.ty == DataType::Unknown && !is_side {
+                let ty = target.map_or(DataType::Text, DataType::without_modifier);
+                *value = self.coerce(value.clone(), &ty)?;
+                items.fields[at].ty = ty;
+            }
+        }
+        let mut keys = self.group_keys(&select.group_by, &mut items)?;
+        let having = match &select.having {
+            Some(having) => {
+                Some(self.within(Clause::Having, |binder| binder.condition(having, "HAVING"))?)
+            }
+            None => None,
+        };
+        let order = self.order_values(&query.order_by, &items)?;
+        let distinct_on = match &select.distinct {
+            Distinct::On(keys) => Some(self.distinct_keys(keys, &items)?),
+            Distinct::No | Distinct::All => None,
+        };
+        let mut parts = SelectClauses { items, having, order, distinct_on };
+        repeats::unite(self.level(), (select, query), &mut keys, &mut parts);
+        let groups = self.level().groups() || !select.group_by.is_empty() || parts.having.is_some();
+        if self.level().reads_work && self.level().groups() {
+            let message =
+                "aggregate functions are not allowed in a recursive query's recursive term";
+            return Err(SqlError::new(sqlstate::INVALID_RECURSION, message));
+        }
+        if let (true, Some(lock)) = (groups, locking.first()) {
+            return Err(not_lockable(lock, "aggregate functions"));
+        }
+        let plan = if groups {
+            let plan = self.expand_keys(plan, &mut keys, &mut parts)?;
+            self.group(plan, keys, &mut parts.all())?
+        } else {
+            plan
+        };
+        let plan = match &mut parts.having {
+            Some(having) => {
+                let width = plan.width();
+                let input = Box::new(self.apply_subqueries(plan, &mut conjuncts(having)));
+                let predicate = having.clone();
+                LogicalPlan::Filter { input, predicate }.trimmed(width)
+            }
+            None => plan,
+        };
+        parts.having = None;
+        self.output(plan, parts, select, query)
+    }
+
+    /// Calls the set-returning functions in keys of GROUP BY. All others are called after the grouping.
+    fn expand_keys(
+        &mut self,
+        plan: LogicalPlan,
+        keys: &mut GroupKeys,
+        parts: &mut SelectClauses,
+    ) -> Result<LogicalPlan, SqlError> {
+        let keys = &mut keys.keys;
+        if !keys.iter().any(reads_set) {
+            return Ok(plan);
+        }
+        let mut exprs = parts.all();
+        exprs.extend(keys.iter_mut());
+        self.merge_equal_sets(&mut exprs);
+        let roots = keys.to_vec();
+        let mut exprs = parts.all();
+        exprs.extend(keys.iter_mut());
+        self.expand(plan, &roots, &mut exprs)
+    }
+
+    /// Binds WHERE over the rows of a plan.
+    pub(super) fn filter(
+        &mut self,
+        plan: LogicalPlan,
+        filter: Option<&ast::Expr>,
+    ) -> Result<LogicalPlan, SqlError> {
+        let Some(filter) = filter else { return Ok(plan) };
+        let mut predicate =
+            self.within(Clause::Where, |binder| binder.condition(filter, "WHERE"))?;
+        let width = plan.width();
+        let input = Box::new(self.apply_subqueries(plan, &mut conjuncts(&mut predicate)));
+        Ok(LogicalPlan::Filter { input, predicate }.trimmed(width))
+    }
+
+    /// Binds the items of a select list or of RETURNING.
+    pub(super) fn items(
+        &mut self,
+        items: &[SelectItem],
+        clause: Clause,
+    ) -> Result<Items, SqlError> {
+        let mut out = Items { values: Vec::new(), fields: Vec::new() };
+        for item in items {
+            if let Some(row) = self.expanded(item) {
+                for (name, value) in self.within(clause, |binder| binder.fields_of(&row))? {
+                    out.fields.push(self.field(name, &value));
+                    out.values.push(value);
+                }
+                continue;
+            }
+            match item {
+                SelectItem::Star { table, position } => {
+                    for column in self.star(table.as_ref(), *position)? {
+                        self.note_column((column.table_oid, column.attnum));
+                        out.fields.push(column_field(&column));
+                        let index = column.index;
+                        let level = self.level();
+                        budget::build(size_of::<Field>() + size_of::<Typed>());
+                        budget::search(level.named.len());
+                        if !level.named.iter().any(|(named, _)| *named == index) {
+                            level.named.push((index, *position));
+                        }
+                        out.values.push(Typed {
+                            expr: Expr::Column(index),
+                            ty: column.ty,
+                            position: *position,
+                        });
+                    }
+                }
+                SelectItem::Expr { expr, alias } => {
+                    let value = self.within(clause, |binder| binder.expr(expr))?;
+                    let name = match alias {
+                        Some(alias) => alias.text.clone(),
+                        None => naming::column_name(expr),
+                    };
+                    out.fields.push(self.field(name, &value));
+                    out.values.push(value);
+                }
+            }
+        }
+        Ok(out)
+    }
+
+    fn field(&mut self, name: String, value: &Typed) -> Field {
+        let column = match &value.expr {
+            Expr::Column(index) => {
+                self.level().scope.columns.iter().find(|column| column.index == *index)
+            }
+            _ => None,
+        };
+        let (table_oid, column) = column.map_or((0, 0), |column| (column.table_oid, column.attnum));
+        Field { name, ty: value.ty.clone(), table_oid, column }
+    }
+
+    fn star(
+        &mut self,
+        table: Option<&ObjectName>,
+        position: u32,
+    ) -> Result<Vec<ScopeColumn>, SqlError> {
+        let has_from = self.level().has_from;
+        let scope = &self.level().scope;
+        let Some(table) = table else {
+            if scope.columns.is_empty() && !has_from {
+                let message = "SELECT * with no tables specified is not valid";
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
+            }
+            return Ok(scope.columns.iter().filter(|c| !c.merged).cloned().collect());
+        };
+        let schema = table.schema().map(|schema| schema.text.as_str());
+        let name = &table.name().text;
+        let columns: Vec<_> = scope.of_table(schema, name).cloned().collect();
+        if columns.is_empty() {
+            let message = format!("missing FROM-clause entry for table \"{name}\"");
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(position));
+        }
+        Ok(columns)
+    }
+
+    /// Binds a key of GROUP BY. A name refers to a column of FROM, or else to an output column, as in
+    /// PostgreSQL.
+    pub(super) fn group_key(&mut self, expr: &ast::Expr, items: &Items) -> Result<Expr, SqlError> {
+        let bound = self.within(Clause::GroupBy, |binder| binder.value(expr));
+        match (&bound, &expr.kind) {
+            (Err(error), ExprKind::Column(names))
+                if error.state == sqlstate::UNDEFINED_COLUMN && names.len() == 1 =>
+            {
+                match items.fields.iter().position(|field| field.name == names[0].text) {
+                    Some(at) => Ok(items.values[at].expr.clone()),
+                    None => Ok(bound?.expr),
+                }
+            }
+            _ => Ok(bound?.expr),
+        }
+    }
+
+    /// Binds the keys of ORDER BY. A name or number refers to an output column first, as in PostgreSQL.
+    fn order_values(
+        &mut self,
+        order_by: &[OrderItem],
+        items: &Items,
+    ) -> Result<Vec<OutputKey>, SqlError> {
+        let key = |item: &OrderItem| match collated(&item.expr) {
+            Some((operand, name)) => {
+                let key =
+                    self.within(Clause::OrderBy, |binder| binder.collation_key(operand, name));
+                Ok(items.key(key?))
+            }
+            None => self.output_value(&item.expr, items, "ORDER BY"),
+        };
+        order_by.iter().map(key).collect()
+    }
+
+    fn output_value(
+        &mut self,
+        expr: &ast::Expr,
+        items: &Items,
+        clause: &str,
+    ) -> Result<OutputKey, SqlError> {
+        if let ExprKind::Literal(_) = &expr.kind
+            && let Some(at) = ordinal(expr, items.values.len(), clause)?
+        {
+            return Ok(items.key_at(at));
+        }
+        if let ExprKind::Column(names) = &expr.kind
+            && let [name] = names.as_slice()
+        {
+            let mut found =
+                (0..items.fields.len()).filter(|at| items.fields[*at].name == name.text);
+            if let Some(first) = found.next() {
+                let value = |at: usize| super::grouping::undistinguished(&items.values[at].expr);
+                if found.any(|other| value(other) != value(first)) {
+                    let message = format!("{clause} \"{name}\" is ambiguous");
+                    let state = sqlstate::AMBIGUOUS_COLUMN;
+                    return Err(SqlError::new(state, message).at(expr.position));
+                }
+                return Ok(items.key_at(first));
+            }
+        }
+        budget::search(items.values.len());
+        Ok(items.key(self.within(Clause::OrderBy, |binder| binder.value(expr))?.expr))
+    }
+
+    fn distinct_keys(
+        &mut self,
+        keys: &[ast::Expr],
+        items: &Items,
+    ) -> Result<Vec<OutputKey>, SqlError> {
+        keys.iter().map(|key| self.output_value(key, items, "SELECT DISTINCT ON")).collect()
+    }
+
+    /// Returns 42P01 if FROM lacks a table that `FOR UPDATE OF` names.
+    fn check_locked_names(&mut self, locking: &[LockingClause]) -> Result<(), SqlError> {
+        for clause in locking {
+            let scope = &self.level().scope;
+            if let Some(name) = clause.of.iter().find(|name| !scope.has_table(None, &name.text)) {
+                let what = clause.strength.clause();
+                let message =
+                    format!("relation \"{name}\" in {what} clause not found in FROM clause");
+                return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_locking(&mut self, select: &Select, query: &Query) -> Result<(), SqlError> {
+        let Some(lock) = query.locking.first() else { return Ok(()) };
+        let refused = match () {
+            () if select.distinct != Distinct::No => Some("DISTINCT clause"),
+            () if !select.group_by.is_empty() => Some("GROUP BY clause"),
+            () if select.having.is_some() => Some("HAVING clause"),
+            () => None,
+        };
+        match refused {
+            None => Ok(()),
+            Some(what) => Err(not_lockable(lock, what)),
+        }
+    }
+}
+
+/// Returns the error for a locking clause in a query whose rows are not rows of tables.
+pub(super) fn not_lockable(lock: &LockingClause, what: &str) -> SqlError {
+    let message = format!("{} is not allowed with {what}", lock.strength.clause());
+    SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+}
+
+fn lock_of(locking: &[LockingClause], table: &str) -> Option<RowLock> {
+    let applies = |clause: &&LockingClause| {
+        clause.of.is_empty() || clause.of.iter().any(|name| name.text == table)
+    };
+    let strongest = locking.iter().filter(applies).max_by_key(|clause| clause.strength)?;
+    Some(RowLock { strength: strongest.strength, wait: strongest.wait })
+}
+
+fn column_field(column: &ScopeColumn) -> Field {
+    Field {
+        name: column.name.clone(),
+        ty: column.ty.clone(),
+        table_oid: column.table_oid,
+        column: column.attnum,
+    }
+}

@@ -1,0 +1,208 @@
+//! Binds CASE, COALESCE and other expressions that are not functions.
+
+use super::binder::{Binder, Typed};
+use super::expr::boolean;
+use super::local::Locals;
+use super::row::is_constructor;
+use super::types;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{self, CaseBranch};
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::DataType;
+use shardforge_value::types::dimensions::stacked_type;
+
+impl Binder<'_> {
+    /// Binds CASE.
+    pub(super) fn case(
+        &mut self,
+        operand: Option<&ast::Expr>,
+        branches: &[CaseBranch],
+        otherwise: Option<&ast::Expr>,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let operand = operand.map(|operand| self.value(operand)).transpose()?;
+        let mut locals = Locals::default();
+        let operand = operand.map(|operand| locals.once(operand));
+        let mut whens = Vec::with_capacity(branches.len());
+        let mut values = Vec::with_capacity(branches.len() + 1);
+        for branch in branches {
+            // `CASE x WHEN y` means `CASE WHEN x = y`. Each comparison has its own type.
+            let when = match &operand {
+                None => self.condition(&branch.when, "CASE/WHEN")?,
+                Some(operand) => {
+                    let when = self.expr(&branch.when)?;
+                    let at = when.position;
+                    self.compare_values("=", CompareOp::Eq, operand.clone(), when, at)?.expr
+                }
+            };
+            whens.push(when);
+            values.push(self.expr(&branch.then)?);
+        }
+        let has_else = otherwise.is_some();
+        if let Some(otherwise) = otherwise {
+            values.push(self.expr(otherwise)?);
+        }
+        let (mut values, ty) = self.unify("CASE", values)?;
+        let otherwise = if has_else { values.pop().map(Box::new) } else { None };
+        let branches = whens.into_iter().zip(values).collect();
+        Ok(locals.around(Typed {
+            expr: Expr::Case { operand: None, branches, otherwise },
+            ty,
+            position,
+        }))
+    }
+
+    /// Casts values to a common type. `what` is the name of the expression for error messages.
+    pub(super) fn unify(
+        &mut self,
+        what: &str,
+        values: Vec<Typed>,
+    ) -> Result<(Vec<Expr>, DataType), SqlError> {
+        let ty = match types::common(values.iter().map(|value| &value.ty)) {
+            Ok(ty) => ty,
+            Err((one, other)) => {
+                let position =
+                    values.iter().find(|value| value.ty == other).map_or(0, |v| v.position);
+                return Err(no_common_type(what, &one, &other, position));
+            }
+        };
+        let untyped = values.iter().filter(|value| value.ty == DataType::Unknown);
+        let ty = types::widened(ty, untyped.map(|value| &value.expr));
+        let exprs = values
+            .into_iter()
+            .map(|value| Ok(self.coerce(value, &ty)?.expr))
+            .collect::<Result<Vec<_>, SqlError>>()?;
+        Ok((exprs, ty))
+    }
+
+    /// Binds COALESCE, GREATEST, LEAST and NULLIF. Returns `None` for other names.
+    pub(super) fn grammar_function(
+        &mut self,
+        name: &str,
+        args: &[ast::Expr],
+        position: u32,
+    ) -> Result<Option<Typed>, SqlError> {
+        match (name, args) {
+            ("coalesce", [_, ..]) => {
+                let values = self.without_sets("COALESCE", |binder| {
+                    args.iter().map(|a| binder.expr(a)).collect::<Result<Vec<_>, _>>()
+                })?;
+                let (exprs, ty) = self.unify("COALESCE", values)?;
+                Ok(Some(Typed { expr: Expr::Coalesce(exprs), ty, position }))
+            }
+            ("greatest" | "least", [_, ..]) => {
+                let values = args.iter().map(|a| self.expr(a)).collect::<Result<Vec<_>, _>>()?;
+                let (args, ty) = self.unify(&name.to_ascii_uppercase(), values)?;
+                let expr = Expr::MinMax { greatest: name == "greatest", args };
+                Ok(Some(Typed { expr, ty, position }))
+            }
+            ("current_timestamp" | "current_time" | "localtimestamp" | "localtime", [digits]) => {
+                let (now, digits) = (self.bare_call(name, position)?, self.expr(digits)?);
+                let args = vec![now.expr, self.coerce(digits, &DataType::Int4)?.expr];
+                Ok(Some(Typed {
+                    expr: Expr::Call { function: FunctionId::ROUND_TIME, args, ty: now.ty.clone() },
+                    ..now
+                }))
+            }
+            ("nullif", [left, right]) => {
+                let (left, right) = (self.expr(left)?, self.expr(right)?);
+                let (left, right) = self.comparable("=", left, right, position)?;
+                let ty = left.ty.clone();
+                let expr = Expr::NullIf(Box::new(left.expr), Box::new(right.expr));
+                Ok(Some(Typed { expr, ty, position }))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Binds `ARRAY[…]`.
+    pub(super) fn array(&mut self, items: &[ast::Expr], position: u32) -> Result<Typed, SqlError> {
+        if items.is_empty() {
+            let message = "cannot determine type of empty array";
+            return Err(SqlError::new(sqlstate::INDETERMINATE_DATATYPE, message)
+                .at(position)
+                .hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
+        }
+        let values = items.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
+        let (items, element) = self.unify("ARRAY", values)?;
+        let ty = stacked_type(&element);
+        Ok(Typed { expr: Expr::Array { element, items }, ty, position })
+    }
+
+    /// Binds the condition `left op right`.
+    pub(super) fn compare(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        if is_constructor(&left) && is_constructor(&right) {
+            return self.compare_fields(op, compare, left, right, position);
+        }
+        self.compare_values(op, compare, left, right, position)
+    }
+
+    /// Compares two rows field by field.
+    fn compare_fields(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        // Only `=` and `<>` of two row constructors use each field once.
+        if matches!(compare, CompareOp::Eq | CompareOp::Ne)
+            && is_constructor(&left)
+            && is_constructor(&right)
+        {
+            return self.compare_rows(op, compare, &left, &right, position);
+        }
+        let mut locals = Locals::default();
+        let (left, right) = (locals.once(left), locals.once(right));
+        self.compare_rows(op, compare, &left, &right, position).map(|test| locals.around(test))
+    }
+
+    /// As [`Self::compare`], but null fields of rows are equal, as they are in all composite values.
+    pub(super) fn compare_values(
+        &mut self,
+        op: &str,
+        compare: CompareOp,
+        left: Typed,
+        right: Typed,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
+            && !one.types().map(stored_as).eq(other.types().map(stored_as))
+        {
+            return self.compare_fields(op, compare, left, right, position);
+        }
+        let (left, right) = self.comparable(op, left, right, position)?;
+        Ok(boolean(Expr::compare(compare, left.expr, right.expr), position))
+    }
+}
+
+/// Returns the OID of a type whose values can be compared with those of `ty` without a cast.
+fn stored_as(ty: &DataType) -> u32 {
+    if matches!(ty, DataType::Unknown | DataType::Varchar(_)) {
+        DataType::Text.oid()
+    } else {
+        ty.oid()
+    }
+}
+
+/// Returns the error "CASE types integer and text cannot be matched".
+pub(super) fn no_common_type(
+    what: &str,
+    one: &DataType,
+    other: &DataType,
+    position: u32,
+) -> SqlError {
+    let message =
+        format!("{what} types {} and {} cannot be matched", one.base_name(), other.base_name());
+    let error = SqlError::new(sqlstate::DATATYPE_MISMATCH, message);
+    if position == 0 { error } else { error.at(position) }
+}

@@ -1,0 +1,113 @@
+//! Binds subscripts and slices. The subscripts of several dimensions become one array of integers.
+
+use super::binder::{Binder, Typed};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast;
+use shardforge_parser::ast::ExprKind;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
+
+/// The content of one pair of brackets.
+enum Bracket<'a> {
+    Index(&'a ast::Expr),
+    Range(Option<&'a ast::Expr>, Option<&'a ast::Expr>),
+}
+
+impl Binder<'_> {
+    /// Binds a value with all brackets that follow it.
+    pub(super) fn subscripts(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let (mut inner, mut brackets, position) = (expr, Vec::new(), expr.position);
+        // The brackets of one chain have the same position. Parentheses end a chain.
+        while inner.position == position {
+            let (operand, bracket) = match &inner.kind {
+                ExprKind::Subscript { operand, index } => (operand, Bracket::Index(index)),
+                ExprKind::Slice { operand, low, high } => {
+                    (operand, Bracket::Range(low.as_deref(), high.as_deref()))
+                }
+                _ => break,
+            };
+            brackets.push(bracket);
+            inner = operand;
+        }
+        let mut value = self.value(inner)?;
+        if let Some(element) = value.ty.element() {
+            let is_argument = matches!(value.expr, Expr::Param(_))
+                && super::naming::column_name(inner) == "tg_argv";
+            let base = i32::from(matches!(value.ty, DataType::Array(_)) && !is_argument);
+            return self.part_of_array(value, element, &brackets, base);
+        }
+        while let Some(bracket) = brackets.pop() {
+            value = match bracket {
+                Bracket::Index(index) if value.ty == DataType::Name => {
+                    self.letter(value, index, position)?
+                }
+                Bracket::Index(index) if matches!(value.ty.oid(), oid::JSONB | oid::HSTORE) => {
+                    let index = self.expr(index)?;
+                    self.binary_typed("->", value, index, position)?
+                }
+                _ => {
+                    let message = format!(
+                        "cannot subscript type {} because it does not support subscripting",
+                        value.ty.base_name()
+                    );
+                    return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(position));
+                }
+            };
+        }
+        Ok(value)
+    }
+
+    /// `brackets` are in reverse order.
+    fn part_of_array(
+        &mut self,
+        value: Typed,
+        element: DataType,
+        brackets: &[Bracket<'_>],
+        base: i32,
+    ) -> Result<Typed, SqlError> {
+        let mut bounds = |is_high: bool| {
+            let mut items = Vec::new();
+            for bracket in brackets.iter().rev() {
+                let bound = match *bracket {
+                    Bracket::Index(index) => is_high.then_some(index),
+                    Bracket::Range(low, high) => {
+                        if is_high {
+                            high
+                        } else {
+                            low
+                        }
+                    }
+                };
+                let bound = bound.map(|bound| self.expr(bound)).transpose()?;
+                items.push(
+                    bound
+                        .map(|bound| self.assign(bound, &DataType::Int4, "subscript"))
+                        .transpose()?,
+                );
+            }
+            if let [one] = items.as_mut_slice() {
+                return Ok(one.take().map(Box::new));
+            }
+            let whole = || Expr::constant(Datum::Int4(if is_high { i32::MAX } else { 1 }));
+            Ok::<_, SqlError>(Some(Box::new(Expr::Array {
+                element: DataType::Int4,
+                items: items.into_iter().map(|item| item.unwrap_or_else(whole)).collect(),
+            })))
+        };
+        let (array, position) = (Box::new(value.expr), value.position);
+        Ok(match (bounds(false)?, bounds(true)?) {
+            (_, Some(index))
+                if brackets.iter().all(|bracket| matches!(bracket, Bracket::Index(_))) =>
+            {
+                Typed { expr: Expr::Subscript { array, index, base }, ty: element, position }
+            }
+            (low, high) => Typed {
+                expr: Expr::Slice { array, low, high },
+                ty: DataType::array_of(element),
+                position,
+            },
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! Binds a table or view in FROM.
+
+use std::rc::Rc;
+
+use super::binder::{Binder, rename};
+use super::from::derived;
+use super::names::Relation;
+use super::scope::{Scope, ScopeColumn};
+use super::target::{both, filtered};
+use crate::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Name, ObjectName, TableAlias};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::DataType;
+
+impl Binder<'_> {
+    /// Binds a table, a view or a common table expression. Its columns become the scope of the level.
+    pub(super) fn table(
+        &mut self,
+        name: &ObjectName,
+        alias: Option<&TableAlias>,
+        lock: Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        if let Some((number, table)) = self.view_table(name) {
+            return self
+                .policy_row(number, &table)?
+                .map_or_else(|| self.table_of_view(&table, lock), Ok);
+        }
+        let alias_name = alias.map_or(&name.name().text, |alias| &alias.name.text).clone();
+        let renamed: &[Name] = alias.map_or(&[], |alias| &alias.columns);
+        if name.parts.len() == 1
+            && let Some(place) =
+                self.visible_ctes.iter().rposition(|cte| cte.name == name.name().text)
+        {
+            let plan = self.cte_reference(place, name.position())?;
+            budget::search(self.visible_ctes.len() - place);
+            let mut fields = self.visible_ctes[place].fields.clone();
+            rename(&mut fields, renamed, &alias_name)?;
+            self.level().scope = derived(&alias_name, &fields);
+            return Ok(plan);
+        }
+        let relation = self.relation(name)?;
+        let mut scope = relation_scope(&relation, &alias_name, alias.is_none());
+        if scope.columns.len() < renamed.len() {
+            let message = format!(
+                "table \"{alias_name}\" has {} columns available but {} columns specified",
+                scope.columns.len(),
+                renamed.len()
+            );
+            let state = sqlstate::INVALID_COLUMN_REFERENCE;
+            return Err(SqlError::new(state, message).at(renamed[0].position));
+        }
+        for (column, name) in scope.columns.iter_mut().zip(renamed) {
+            column.name.clone_from(&name.text);
+        }
+        self.note_table(name, alias, &relation, &scope);
+        self.scan(&name.name().text, relation, scope, lock)
+            .map_err(|error| error.at(name.position()))
+    }
+
+    /// Returns the plan that reads a relation. Its scope becomes that of the level.
+    pub(super) fn scan(
+        &mut self,
+        name: &str,
+        relation: Relation,
+        mut scope: Scope,
+        lock: Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        let mut filter = self.protect_scan(&relation, lock.is_some())?;
+        let source = match relation {
+            Relation::Sequence(oid) => {
+                self.level().scope = scope;
+                return Ok(sequence_state(oid));
+            }
+            Relation::Table(table) => {
+                if self.is_statement
+                    && table.materialized.as_ref().is_some_and(|view| !view.is_populated)
+                {
+                    let message = format!("materialized view \"{name}\" has not been populated");
+                    return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                        .hint("Use the REFRESH MATERIALIZED VIEW command."));
+                }
+                let table = self.storage(table)?;
+                filter = both(filter, table.partition_filter());
+                if let Some(lock) = lock {
+                    let column = table.columns.len();
+                    scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
+                }
+                ScanSource::Table(table)
+            }
+            Relation::View { schema, name, columns, .. } => {
+                ScanSource::View { schema, name, width: columns.len() }
+            }
+            Relation::UserView(view) => {
+                let plan = self.user_view(&view, lock)?;
+                self.level().scope = scope;
+                return Ok(plan);
+            }
+            Relation::Other(what, _) => {
+                let message = format!("\"{name}\" is {what}");
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+            }
+        };
+        let row_ids = !scope.locked.is_empty();
+        self.level().scope = scope;
+        Ok(filtered(LogicalPlan::Scan { source, row_ids }, filter))
+    }
+
+    /// Resolves the name of a relation.
+    pub(super) fn relation(&self, name: &ObjectName) -> Result<Relation, SqlError> {
+        if self.resolver.is_stored() {
+            let message = format!("relation \"{name}\" of a stored query was not resolved");
+            return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
+        }
+        if let Some(database) = name.database()
+            && database.text != self.names.database()
+        {
+            let message = format!("cross-database references are not implemented: \"{name}\"");
+            let state = sqlstate::FEATURE_NOT_SUPPORTED;
+            return Err(SqlError::new(state, message).at(name.position()));
+        }
+        let schema = name.schema().map(|schema| schema.text.as_str());
+        let found = self.names.relation(schema, &name.name().text);
+        if let Some(own) = found
+            .as_ref()
+            .and_then(|found| self.names.scope()?.catalog.relation_by_oid(found.oid()))
+        {
+            self.require_schema(name, own.schema())?;
+        }
+        found.ok_or_else(|| {
+            let message = format!("relation \"{}\" does not exist", schema_and_name(name));
+            SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position())
+        })
+    }
+}
+
+fn schema_and_name(name: &ObjectName) -> String {
+    match name.schema() {
+        Some(schema) => format!("{schema}.{}", name.name()),
+        None => name.name().text.clone(),
+    }
+}
+
+/// Returns the scope of a relation that is named `alias`.
+pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -> Scope {
+    let column = |index: usize, name: &str, ty: &DataType, oid, schema: &str| ScopeColumn {
+        table: Some(alias.to_owned()),
+        schema: own_name.then(|| schema.to_owned()),
+        name: name.to_owned(),
+        ty: ty.clone(),
+        table_oid: oid,
+        attnum: i16::try_from(index + 1).unwrap_or(0),
+        index,
+        primary: false,
+        merged: false,
+        is_whole: false,
+    };
+    let columns = match relation {
+        Relation::Table(table) => {
+            let mut columns: Vec<ScopeColumn> = table
+                .columns
+                .iter()
+                .enumerate()
+                .map(|(at, c)| column(at, &c.name, &c.ty, table.named_oid(), &table.schema))
+                .collect();
+            for key in table.primary().map_or(&[][..], |primary| &primary.columns) {
+                columns[usize::from(key.column)].primary = true;
+            }
+            for (column, described) in columns.iter_mut().zip(&table.columns) {
+                column.attnum = i16::try_from(described.id + 1).unwrap_or(0);
+            }
+            columns
+        }
+        Relation::View { schema, oid, columns, .. } => columns
+            .iter()
+            .enumerate()
+            .map(|(at, c)| column(at, &c.name, &c.ty, *oid, schema))
+            .collect(),
+        Relation::UserView(view) => view
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(at, c)| column(at, &c.name, &c.ty, view.oid, &view.schema))
+            .collect(),
+        Relation::Sequence(oid) => vec![
+            column(0, "last_value", &DataType::Int8, *oid, ""),
+            column(1, "log_cnt", &DataType::Int8, *oid, ""),
+            column(2, "is_called", &DataType::Bool, *oid, ""),
+        ],
+        Relation::Other(..) => Vec::new(),
+    };
+    Scope { columns, locked: Vec::new() }
+}
+
+/// Returns the plan for the one row of a sequence.
+fn sequence_state(oid: u32) -> LogicalPlan {
+    let state = Expr::Call {
+        function: FunctionId::SEQUENCE_STATE,
+        args: vec![Expr::constant(Datum::Oid(oid))],
+        ty: DataType::Record,
+    };
+    let field = |at| Expr::Field { record: Box::new(Expr::Column(0)), at };
+    LogicalPlan::Project {
+        input: Box::new(LogicalPlan::Values { rows: vec![vec![state]], width: 1 }),
+        exprs: vec![field(0), Expr::constant(Datum::Int8(0)), field(1)],
+    }
+}

@@ -1,0 +1,244 @@
+//! Resolves type names, and finds common types.
+
+use crate::bind::names::Names;
+use crate::catalog::objects::{TypeRules, TypeShape};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{ObjectName, TypeName, TypeReference};
+use shardforge_value::codec::text::fit_string;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::FunctionId;
+use shardforge_value::types::{CastContext, DataType, can_cast};
+
+/// Returns the data type for a type name.
+///
+/// # Errors
+///
+/// 42704 if the type does not exist, 3F000 if its schema does not, 0A000 if the type is not supported, with the position
+/// of the name.
+pub fn resolve(name: &TypeName, names: &dyn Names) -> Result<DataType, SqlError> {
+    let schema = name.name.schema().map(|schema| schema.text.as_str());
+    let text = &name.name.name().text;
+
+    if schema == Some("pg_catalog") {
+        return built_in(name);
+    }
+    let built_in = match schema {
+        Some(schema) => built_in(name)
+            .ok()
+            .filter(|ty| {
+                names.scope().and_then(|scope| scope.extension_schema(ty.oid())) == Some(schema)
+            })
+            .map(Ok),
+        None => Some(built_in(name)),
+    };
+    if let Some(Ok(ty)) = built_in {
+        return Ok(ty);
+    }
+    let found = names.user_type(schema, text).or_else(|| {
+        let scope = names.scope()?;
+        scope
+            .user_type(&name.name)
+            .map(|known| known.ty.clone())
+            .or_else(|| scope.row_type(&name.name))
+    });
+    if let (Some(ty), Some(scope)) = (&found, names.scope()) {
+        let own = scope.user_type(&name.name).map(|known| known.descriptor.definition.oid);
+        if let Some(schema) = own.or(ty.user_oid()).and_then(|oid| scope.catalog.schema_of(oid)) {
+            names.use_schema(schema).map_err(|error| error.at(name.position))?;
+        }
+    }
+    match (found, built_in) {
+        (Some(ty), _) if !name.modifiers.is_empty() => {
+            let message = format!("type modifier is not allowed for type \"{}\"", ty.typname());
+            Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position))
+        }
+        (Some(_), _) if name.array && rules_in(name, names).domain.is_some() => {
+            Err(SqlError::unsupported("an array of a domain").at(name.position))
+        }
+        (Some(ty), _) if name.array => Ok(DataType::array_of(ty)),
+        (Some(ty), _) => Ok(ty),
+        (None, Some(error)) => error,
+        (None, None) => {
+            let schema = schema.unwrap_or_default();
+            let error = if names.has_schema(schema) {
+                let message = format!("type \"{}\" does not exist", name.name);
+                SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+            } else {
+                let message = format!("schema \"{schema}\" does not exist");
+                SqlError::new(sqlstate::INVALID_SCHEMA_NAME, message)
+            };
+            Err(error.at(name.position))
+        }
+    }
+}
+
+/// Returns the type of `pg_catalog` with this name.
+pub(super) fn built_in(name: &TypeName) -> Result<DataType, SqlError> {
+    let text = &name.name.name().text;
+    // `"char"` in quotes is a type of its own. The parser has changed `char` without quotes to bpchar.
+    let text = if text == "char" { "\"char\"" } else { text.as_str() };
+    let (text, array) = match text.strip_prefix('_') {
+        Some(element) if DataType::from_sql_name(element, &[]).is_ok() => (element, true),
+        _ => (text, name.array),
+    };
+    let ty =
+        DataType::from_sql_name(text, &name.modifiers).map_err(|error| error.at(name.position))?;
+    if array { Ok(DataType::array_of(ty)) } else { Ok(ty) }
+}
+
+/// Returns the common type of several values in CASE, UNION, VALUES, COALESCE, IN or ARRAY.
+///
+/// # Errors
+///
+/// The two types that have no common type.
+pub(super) fn common<'a>(
+    types: impl Iterator<Item = &'a DataType>,
+) -> Result<DataType, (DataType, DataType)> {
+    let mut chosen: Option<DataType> = None;
+    let (mut same, mut literals) = (true, false);
+    for ty in types {
+        if *ty == DataType::Unknown {
+            literals = true;
+            continue;
+        }
+        let Some(current) = &chosen else {
+            chosen = Some(ty.clone());
+            continue;
+        };
+        if current == ty {
+            continue;
+        }
+        same = false;
+        if current.oid() == ty.oid() {
+            continue;
+        }
+        if current.category() != ty.category() {
+            return Err((current.clone(), ty.clone()));
+        }
+        let implicit = CastContext::Implicit;
+        if !current.is_preferred()
+            && can_cast(current, ty, implicit)
+            && !can_cast(ty, current, implicit)
+        {
+            chosen = Some(ty.clone());
+        } else if !can_cast(ty, current, implicit) {
+            return Err((current.clone(), ty.clone()));
+        }
+    }
+    match chosen {
+        None => Ok(DataType::Text),
+        // With a literal among the values, the result has no type modifier. The exception is `char(n)`, whose
+        // modifier defines the trailing blanks.
+        Some(ty) if same && (!literals || matches!(ty, DataType::Char(_))) => Ok(ty),
+        Some(ty) => Ok(ty.without_modifier()),
+    }
+}
+
+/// Returns a common type without its length, unless all values without a type are literals that fit it.
+pub(super) fn widened<'a>(ty: DataType, mut untyped: impl Iterator<Item = &'a Expr>) -> DataType {
+    let fits = |expr: &Expr| match expr {
+        Expr::Const(value, _) => {
+            value.as_str().is_none_or(|text| fit_string(&ty, text, false).is_ok())
+        }
+        _ => false, // a parameter
+    };
+    if untyped.all(fits) { ty } else { ty.without_modifier() }
+}
+
+/// Returns the precision in the name of a built-in type, or `None` if there is no such type.
+pub(super) fn built_in_rules(name: &TypeName) -> Option<TypeRules> {
+    let ty = built_in(name).ok()?;
+    let is_time = matches!(ty.element().unwrap_or(ty).category(), b'D' | b'T');
+    let digits = name.modifiers.first().filter(|_| is_time);
+    Some(TypeRules { precision: digits.map(|digits| (*digits).clamp(0, 6) as u8), domain: None })
+}
+
+/// Returns the precision or the domain that the name of a type specifies.
+pub fn rules_in(name: &TypeName, names: &dyn Names) -> TypeRules {
+    let known = names.scope().and_then(|scope| scope.user_type(&name.name));
+    let known = known.map(|known| &known.descriptor);
+    if (known.is_none() || name.name.schema().is_none())
+        && let Some(rules) = built_in_rules(name)
+    {
+        return rules;
+    }
+    TypeRules {
+        precision: None,
+        domain: known
+            .filter(|ty| matches!(ty.shape, TypeShape::Domain(_)))
+            .map(|ty| ty.definition.oid),
+    }
+}
+
+/// Applies a precision or a domain to an expression of the base type.
+pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
+    if let Some(digits) = rules.precision.filter(|digits| *digits < 6) {
+        expr = Expr::Call {
+            function: FunctionId::ROUND_TIME,
+            args: vec![expr, Expr::constant(Datum::Int4(digits.into()))],
+            ty: ty.clone(),
+        };
+    }
+    match rules.domain {
+        Some(oid) => Expr::Call {
+            function: FunctionId::CHECK_DOMAIN,
+            args: vec![Expr::constant(Datum::Oid(oid)), expr],
+            ty: ty.clone(),
+        },
+        None => expr,
+    }
+}
+
+/// Applies the domains and precisions of a table's columns to an expression, if `ty` is the type of that table's rows.
+pub(super) fn restricted_row(expr: Expr, ty: &DataType, names: &dyn Names) -> Expr {
+    let DataType::Row(row) = ty else { return expr };
+    let table = names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
+    let has_rules = table.is_some_and(|table| {
+        table.columns.iter().any(|column| column.rules != TypeRules::default())
+    });
+    restricted(expr, ty, TypeRules { precision: None, domain: has_rules.then_some(row.oid) })
+}
+
+/// Returns the name of a time, timestamp or interval type with a precision.
+pub fn with_precision(ty: &DataType, digits: i64) -> String {
+    let mut name = ty.name();
+    name.insert_str(name.find([' ', '[']).unwrap_or(name.len()), &format!("({digits})"));
+    name
+}
+
+/// Resolves the type of a parameter or variable.
+pub fn resolve_reference(
+    reference: &TypeReference,
+    names: &dyn Names,
+) -> Result<DataType, SqlError> {
+    let name = match reference {
+        TypeReference::Named(name) => return resolve(name, names),
+        TypeReference::Of(name) => name,
+    };
+    let table = ObjectName { parts: name.parts[..name.parts.len() - 1].to_vec() };
+    if !table.parts.is_empty()
+        && let Some(DataType::Row(row)) = names.scope().and_then(|scope| scope.row_type(&table))
+        && let Some((_, ty)) = row.fields.iter().find(|(field, _)| *field == name.name().text)
+    {
+        return Ok(ty.clone());
+    }
+    Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+}
+
+/// Like [`rules_in`] for the type of a parameter or variable.
+pub fn rules_of(ty: &TypeReference, names: &dyn Names) -> TypeRules {
+    match ty {
+        TypeReference::Named(name) => rules_in(name, names),
+        TypeReference::Of(name) => {
+            let table = ObjectName { parts: name.parts[..name.parts.len() - 1].to_vec() };
+            let column = || {
+                let scope = names.scope().filter(|_| !table.parts.is_empty())?;
+                let DataType::Row(row) = scope.row_type(&table)? else { return None };
+                let table = scope.catalog.table_by_oid(row.oid)?;
+                Some(table.columns[table.ordinal(&name.name().text)?].rules)
+            };
+            column().unwrap_or_default()
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Views: stores the query of a view, and binds it where the view is used.
+//!
+//! The view's descriptor defines the name and the columns of each table as they were when the view was created
+//! ([`ViewTable`]). So other names and later columns do not change the query. `resolution` does the same for functions,
+//! types and literals.
+//!
+//! # Source
+//!
+//! PostgreSQL stores a view as a tree in which relations, columns and types are numbers (`pg_rewrite.ev_action`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{replace, take};
+use std::rc::Rc;
+
+use super::binder::Typed;
+use super::binder::{Binder, BoundQuery};
+use super::from::locking_all;
+use super::names::{Names, Relation};
+use super::resolution::{Definer, NameResolver};
+use super::scope::{Scope, ScopeColumn};
+use super::table::relation_scope;
+use crate::catalog::authorize::Operation;
+use crate::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
+use crate::catalog::stored::StoredSql;
+use crate::plan::{Field, LogicalPlan, RowLock};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::limit;
+use shardforge_parser::TableMention;
+use shardforge_parser::ast::{self, ObjectName, Query, Statement, TableAlias};
+use shardforge_value::expr::Expr;
+
+/// Length that each use of a view adds to that of its query, in bytes.
+const VIEW_BYTES: usize = 256;
+/// Total length of the queries of all views that a statement uses, in bytes. Views that use others twice can be very
+/// large.
+const VIEWS_BYTES_MAX: usize = limit::STATEMENT_BYTES_MAX;
+
+/// The state of the binder that concerns views.
+#[derive(Default)]
+pub(super) struct ViewState {
+    /// The view whose query is being bound.
+    pub(super) within: Option<Rc<ViewDescriptor>>,
+    /// Number of views around the query that is being bound.
+    depth: usize,
+    /// Total length of the queries of all views so far, in bytes.
+    bytes: usize,
+    /// What the query of a new view refers to. `None` in other statements.
+    mentions: Option<Mentions>,
+}
+
+/// What the query of a new view refers to.
+#[derive(Default)]
+struct Mentions {
+    /// The tables by their positions in the query.
+    tables: BTreeMap<u32, (TableMention, ViewTable)>,
+    /// Columns of relations: (oid, number of the column from 1).
+    columns: BTreeSet<(u32, i16)>,
+    /// Columns that are read as fields of a table's row type.
+    fields: BTreeSet<ViewUse>,
+    /// The tables on whose primary keys a GROUP BY relies.
+    keyed: BTreeSet<u32>,
+}
+
+impl ViewState {
+    /// Records that a GROUP BY of a new view relies on the primary keys of tables.
+    pub(super) fn note_primary_keys(&mut self, tables: Vec<u32>) {
+        if let Some(mentions) = &mut self.mentions {
+            mentions.keyed.extend(tables);
+        }
+    }
+
+    /// Records that a new view reads a field of a table's row type, by the id of the column.
+    pub(super) fn note_field(&mut self, oid: u32, column: u16) {
+        if let Some(mentions) = &mut self.mentions {
+            mentions.fields.insert(ViewUse { oid, column: Some(column) });
+        }
+    }
+}
+
+/// The query of a new view.
+#[derive(Debug)]
+pub struct ViewQuery {
+    /// The query to store.
+    pub query: StoredSql,
+    /// Its tables.
+    pub tables: Vec<ViewTable>,
+    /// Its columns.
+    pub fields: Vec<Field>,
+    /// What it uses.
+    pub uses: Vec<ViewUse>,
+}
+
+/// Converts the query of a new view to the form that the catalog stores. A policy's query reads the policy's table first.
+///
+/// # Errors
+///
+/// Errors of the query, with positions in `text`; 42P02 if it has parameters.
+pub fn view_query(
+    text: &str,
+    is_policy: bool,
+    definer: Definer<'_>,
+) -> Result<ViewQuery, SqlError> {
+    let (parsed, names) = (parsed(text)?, definer.names);
+    let mut binder = Binder::new(names, &[]);
+    binder.views.mentions = Some(Mentions::default());
+    binder.resolver = NameResolver::New { resolved: Box::default(), definer, has_table: is_policy };
+    let (BoundQuery { fields, .. }, _) = binder.nested(|binder| binder.query(&parsed, None))?;
+    if !binder.parameters.is_empty() {
+        let message = "there is no parameter $1";
+        return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
+    }
+    let Mentions { tables, columns, fields: mut uses, keyed } =
+        take(&mut binder.views.mentions).unwrap_or_default();
+    let (mentions, tables): (Vec<_>, Vec<_>) = tables.into_values().unzip();
+    let mut query = StoredSql::from(text);
+    binder.resolver.finish(&mut query);
+    let ends = shardforge_parser::table_ends(text, &mentions)?.into_iter().enumerate();
+    query.resolved.tables = mentions.iter().map(|own| own.name.position()).zip(ends).collect();
+    let whole = |oid| ViewUse { oid, column: None };
+    uses.extend(query.uses().map(whole));
+    for oid in keyed {
+        if let Some(Relation::Table(table)) = names.relation_by_oid(oid) {
+            uses.extend(table.primary().map(|key| whole(key.oid)));
+        }
+    }
+    uses.extend(tables.iter().map(|table| whole(table.oid)));
+    for (oid, number) in columns {
+        // Columns of subqueries in FROM have the numbers of the tables' columns too.
+        if let Some(Relation::Table(table)) = names.relation_by_oid(oid)
+            && let Some(at) = u16::try_from(number).ok().and_then(|number| number.checked_sub(1))
+            && let Some(column) = table.column_by_id(at)
+        {
+            uses.insert(ViewUse { oid, column: Some(column.id) });
+        }
+    }
+    Ok(ViewQuery { query, tables, fields, uses: uses.into_iter().collect() })
+}
+
+/// Completes the resolutions of a view whose tables are resolved already.
+///
+/// # Errors
+///
+/// Those of the query. The view then has the resolutions up to the error.
+pub fn resolve_view(view: &mut ViewDescriptor, definer: Definer<'_>) -> Result<(), SqlError> {
+    let query = parsed(&view.query.text)?;
+    let mut binder = Binder::new(definer.names, &[]);
+    binder.views.within = Some(Rc::new(view.clone()));
+    let (resolved, has_table) = (view.query.resolved.clone(), view.schema.is_empty());
+    binder.resolver = NameResolver::New { resolved, definer, has_table };
+    let outcome = binder.nested(|binder| binder.query(&query, None));
+    binder.resolver.finish(&mut view.query);
+    view.uses.extend(view.query.uses().map(|oid| ViewUse { oid, column: None }));
+    view.uses.sort_unstable();
+    view.uses.dedup();
+    outcome.map(drop)
+}
+
+/// Returns the columns that the query of a view names: the OID of a relation and the `attnum`. Unlike
+/// [`ViewDescriptor::uses`], they include the columns of other views.
+///
+/// # Errors
+///
+/// Those of the query.
+pub fn named_columns(
+    view: &ViewDescriptor,
+    names: &dyn Names,
+) -> Result<BTreeSet<(u32, i16)>, SqlError> {
+    let (query, mut binder) = (parsed(&view.query.text)?, Binder::new(names, &[]));
+    binder.views.within = Some(Rc::new(view.clone()));
+    binder.views.mentions = Some(Mentions::default());
+    binder.resolver = NameResolver::of(&view.query)?;
+    binder.nested(|binder| binder.query(&query, None))?;
+    Ok(take(&mut binder.views.mentions).unwrap_or_default().columns)
+}
+
+fn parsed(text: &str) -> Result<Query, SqlError> {
+    match shardforge_parser::parse_one(text)?.map(|parsed| parsed.statement) {
+        Some(Statement::Query(query)) => Ok(*query),
+        _ => Err(SqlError::unsupported("this query in a view")),
+    }
+}
+
+impl Binder<'_> {
+    /// Returns the plan of a view's query. The scope of the level does not change.
+    pub(super) fn user_view(
+        &mut self,
+        view: &Rc<ViewDescriptor>,
+        lock: Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        self.views.bytes += view.query.text.len() + VIEW_BYTES;
+        if VIEWS_BYTES_MAX < self.views.bytes || limit::NESTING_MAX < self.views.depth {
+            let message = "the views of the statement are too complex";
+            return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
+        }
+        let (resolver, query) = (NameResolver::of(&view.query)?, parsed(&view.query.text)?);
+        let query = lock.map_or_else(|| query.clone(), |lock| locking_all(&query, lock));
+        // The query cannot read names of the statement around it.
+        let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));
+        let (within, mentions) =
+            (self.views.within.replace(Rc::clone(view)), take(&mut self.views.mentions));
+        let resolver = replace(&mut self.resolver, resolver);
+        self.views.depth += 1;
+        let bound = self.nested(|binder| binder.query(&query, None));
+        self.views.depth -= 1;
+        self.resolver = resolver;
+        (self.views.within, self.views.mentions) = (within, mentions);
+        (self.levels, self.visible_ctes) = (levels, ctes);
+        // Positions in the view's query mean nothing to the client.
+        let (bound, _) = bound.map_err(SqlError::without_position)?;
+        let types = bound.fields.iter().map(|field| &field.ty);
+        if !types.eq(view.columns.iter().map(|column| &column.ty)) {
+            let message = format!("the columns of view \"{}\" have changed", view.name);
+            return Err(
+                SqlError::new(sqlstate::INTERNAL_ERROR, message).hint("Create the view again.")
+            );
+        }
+        Ok(bound.plan)
+    }
+
+    /// Binds the query of a materialized view, or the condition of a policy.
+    pub(super) fn stored_query(&mut self, oid: u32) -> Result<LogicalPlan, SqlError> {
+        let view = self.names.scope().and_then(|scope| {
+            let table = scope.catalog.table_by_oid(oid);
+            let materialized = table.and_then(|table| Some(&table.materialized.as_ref()?.view));
+            materialized.or_else(|| scope.catalog.present().security.condition(oid))
+        });
+        let Some(view) = view else {
+            let message = format!("relation with OID {oid} does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+        };
+        let relation = Relation::UserView(Rc::new(view.clone()));
+        let mut scope = relation_scope(&relation, &view.name, false);
+        // The columns need no privileges: a policy has none.
+        scope.columns.iter_mut().for_each(|column| column.table_oid = 0);
+        self.scan(&view.name, relation, scope, None)
+    }
+
+    /// Returns a table that the query of a view refers to, with its number. Returns `None` for other names.
+    pub(super) fn view_table(&self, name: &ObjectName) -> Option<(usize, ViewTable)> {
+        let (number, _) = *self.resolver.resolved()?.tables.get(&name.position())?;
+        Some((number, self.views.within.as_ref()?.tables.get(number)?.clone()))
+    }
+
+    /// Binds a table in the query of a view.
+    pub(super) fn table_of_view(
+        &mut self,
+        table: &ViewTable,
+        lock: Option<RowLock>,
+    ) -> Result<LogicalPlan, SqlError> {
+        let Some(relation) = self.names.relation_by_oid(table.oid) else {
+            let message = format!("relation \"{}\" does not exist", table.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+        };
+        let whole = relation_scope(&relation, &table.name, false);
+        let place = |id: u16| match &relation {
+            Relation::Table(table) => table.columns.iter().position(|column| column.id == id),
+            _ => Some(usize::from(id)), // columns of views do not move
+        };
+        let column = |(id, name): &(u16, String)| {
+            let column = place(*id).and_then(|at| whole.columns.get(at))?;
+            let (name, schema) = (name.clone(), table.schema.clone());
+            Some(ScopeColumn { name, schema, ..column.clone() })
+        };
+        let columns = table.columns.iter().filter_map(column).collect();
+        self.scan(&table.name, relation, Scope { columns, locked: Vec::new() }, lock)
+    }
+
+    /// Records a table that the query of a new view refers to.
+    pub(super) fn note_table(
+        &mut self,
+        name: &ObjectName,
+        alias: Option<&TableAlias>,
+        relation: &Relation,
+        scope: &Scope,
+    ) {
+        let Some(mentions) = &mut self.views.mentions else { return };
+        let id = |at: usize| match relation {
+            Relation::Table(table) => table.columns[at].id,
+            _ => u16::try_from(at).unwrap_or(u16::MAX),
+        };
+        let oid = relation.oid();
+        let first = scope.columns.first();
+        let named = alias.map_or(name.name(), |alias| &alias.name);
+        let table = ViewTable {
+            oid,
+            name: named.text.clone(),
+            schema: first.and_then(|column| column.schema.clone()),
+            columns: scope.columns.iter().map(|c| (id(c.index), c.name.clone())).collect(),
+        };
+        let mention = TableMention { name: name.clone(), alias: alias.cloned() };
+        mentions.tables.insert(name.position(), (mention, table));
+    }
+
+    /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.
+    pub(super) fn operand_of_field(&mut self, operand: &ast::Expr) -> Result<Typed, SqlError> {
+        let earlier = self.views.mentions.as_mut().map(|mentions| take(&mut mentions.columns));
+        let value = self.expr(operand);
+        if let (Some(mentions), Some(earlier)) = (&mut self.views.mentions, earlier) {
+            let mut own = std::mem::replace(&mut mentions.columns, earlier);
+            if let Ok(Typed { expr: Expr::Row { ty, is_whole: true, .. }, .. }) = &value {
+                own.retain(|(table, _)| *table != ty.oid);
+            }
+            mentions.columns.extend(own);
+        }
+        value
+    }
+
+    /// Records a column that the query of a new view refers to: the number of its table, and its own from 1.
+    pub(super) fn note_column(&mut self, (table, number): (u32, i16)) {
+        self.require(table, Operation::Column(privilege::SELECT, number));
+        if let Some(mentions) = &mut self.views.mentions
+            && table != 0
+        {
+            mentions.columns.insert((table, number));
+        }
+    }
+}

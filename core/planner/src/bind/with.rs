@@ -1,0 +1,270 @@
+//! Binds WITH.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, "WITH Queries"; `parse_cte.c` for the rules and messages of recursive queries.
+
+use std::collections::BTreeSet;
+
+use super::binder::{Binder, BoundQuery, CteEntry, CteState, rename};
+use super::types;
+use crate::plan::{Field, LogicalPlan};
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Cte, Query, SetBody, SetOperation, SetOperator};
+use shardforge_value::expr::Expr;
+
+impl Binder<'_> {
+    /// Binds the common table expressions of a query. If one of them reads values of outer rows, returns the number of
+    /// the first. They are then computed again whenever the query runs.
+    pub(super) fn with(&mut self, query: &Query) -> Result<Option<usize>, SqlError> {
+        let (first, mut depends) = (self.ctes.len(), false);
+        let mut names = BTreeSet::new();
+        for cte in &query.with {
+            budget::step();
+            if !names.insert(&cte.name.text) {
+                let message = format!("WITH query name \"{}\" specified more than once", cte.name);
+                let state = sqlstate::DUPLICATE_ALIAS;
+                return Err(SqlError::new(state, message).at(cte.name.position));
+            }
+            // Reserves the number. The expressions inside of this one have larger numbers.
+            let number = self.ctes.len();
+            self.ctes.push(LogicalPlan::one_row());
+            let place = self.visible_ctes.len();
+            let entry = CteEntry {
+                name: cte.name.text.clone(),
+                number,
+                fields: Vec::new(),
+                position: cte.name.position,
+                state: CteState::NoUnion,
+            };
+            let (mut bound, captures) = if let SetBody::Change(_) = cte.query.body {
+                (self.changing(cte, number)?, Vec::new())
+            } else if cte.recursive {
+                self.visible_ctes.push(entry.clone());
+                let bound = self.nested(|binder| binder.recursive(cte, place));
+                self.visible_ctes.truncate(place);
+                bound?
+            } else {
+                self.nested(|binder| binder.query(&cte.query, None))?
+            };
+            if captures.iter().any(|(_, value)| !matches!(value, Expr::Param(_))) {
+                let what = "a WITH query that refers to the query that contains it";
+                return Err(SqlError::unsupported(what).at(cte.name.position));
+            }
+            depends |= !captures.is_empty();
+            rename(&mut bound.fields, &cte.columns, &cte.name.text)?;
+            // No rule moves a condition below a limit.
+            self.ctes[number] = if cte.is_materialized {
+                LogicalPlan::Limit {
+                    input: Box::new(bound.plan),
+                    limit: None,
+                    offset: None,
+                    ties: None,
+                }
+            } else {
+                bound.plan
+            };
+            let (fields, state) = (bound.fields, CteState::Complete);
+            self.visible_ctes.push(CteEntry { fields, state, ..entry });
+        }
+        Ok(depends.then_some(first))
+    }
+
+    /// Binds a statement in WITH that changes rows. The executor stores its result like the work table of a recursion.
+    fn changing(&mut self, cte: &Cte, number: usize) -> Result<BoundQuery, SqlError> {
+        if !self.is_statement || 1 < self.levels.len() {
+            let message =
+                "WITH clause containing a data-modifying statement must be at the top level";
+            return Err(
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(cte.name.position)
+            );
+        }
+        let ((root, fields), _) = self.nested(|binder| binder.query_or_change(&cte.query))?;
+        self.changes.push((number, root));
+        Ok(BoundQuery { plan: LogicalPlan::Work { number, width: fields.len() }, fields })
+    }
+
+    /// Binds a query that may read itself. `place` is that of its entry in `visible_ctes`.
+    fn recursive(&mut self, cte: &Cte, place: usize) -> Result<BoundQuery, SqlError> {
+        let barrier = self.recursion_barrier.take();
+        let bound = match &cte.query.body {
+            SetBody::Operation(operation) if operation.op == SetOperator::Union => {
+                self.recursive_union(cte, operation, place)
+            }
+            _ => self.query(&cte.query, None), // may not read itself
+        };
+        self.recursion_barrier = barrier;
+        bound
+    }
+
+    fn recursive_union(
+        &mut self,
+        cte: &Cte,
+        operation: &SetOperation,
+        place: usize,
+    ) -> Result<BoundQuery, SqlError> {
+        let query = &cte.query;
+        let number = self.visible_ctes[place].number;
+        self.visible_ctes[place].state = CteState::FirstTerm;
+        let depends = self.with(query)?;
+        let mut left = self.set_body(&operation.left, None)?;
+        rename(&mut left.fields, &cte.columns, &cte.name.text)?;
+        let entry = &mut self.visible_ctes[place];
+        entry.fields.clone_from(&left.fields);
+        entry.state = CteState::SecondTerm { is_read: false };
+        self.is_side = true;
+        let right = self.set_body(&operation.right, None)?;
+        let is_read = self.visible_ctes[place].state == CteState::SecondTerm { is_read: true };
+        if !is_read {
+            let bound = self.combine(operation, left, right)?;
+            let bound = self.order_and_limit(bound, query)?;
+            return Ok(self.renewed(bound, depends));
+        }
+        check_clauses(query)?;
+        let step = self.second_term(cte, &left.fields, right)?;
+        let ctes = number + 1..self.ctes.len();
+        let (first, step) = (Box::new(left.plan), Box::new(step));
+        let step = match ctes.is_empty() {
+            true => step,
+            false => Box::new(LogicalPlan::Renew { input: step, ctes }),
+        };
+        let plan = LogicalPlan::Recursive { number, all: operation.all, first, step };
+        Ok(self.renewed(BoundQuery { plan, fields: left.fields }, depends))
+    }
+
+    /// Casts the columns of the second term to the types of the first one.
+    fn second_term(
+        &mut self,
+        cte: &Cte,
+        fields: &[Field],
+        right: BoundQuery,
+    ) -> Result<LogicalPlan, SqlError> {
+        if fields.len() != right.fields.len() {
+            let message = "each UNION query must have the same number of columns";
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+        }
+        for (at, (to, from)) in fields.iter().zip(&right.fields).enumerate() {
+            let ty = types::common([&to.ty, &from.ty].into_iter())
+                .map_err(|(one, other)| super::special::no_common_type("UNION", &one, &other, 0))?;
+            if ty != to.ty {
+                let message = format!(
+                    "recursive query \"{}\" column {} has type {} in non-recursive term but type {} overall",
+                    cte.name,
+                    at + 1,
+                    to.ty.name(),
+                    ty.name()
+                );
+                let hint = "Cast the output of the non-recursive term to the correct type.";
+                return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).hint(hint));
+            }
+        }
+        self.retype(right, fields)
+    }
+
+    /// Lets the common table expressions from number `first` on be computed again whenever the query runs.
+    pub(super) fn renewed(&self, bound: BoundQuery, first: Option<usize>) -> BoundQuery {
+        let Some(first) = first else { return bound };
+        let (input, ctes) = (Box::new(bound.plan), first..self.ctes.len());
+        BoundQuery { plan: LogicalPlan::Renew { input, ctes }, ..bound }
+    }
+
+    /// Returns the plan that reads a common table expression.
+    pub(super) fn cte_reference(
+        &mut self,
+        place: usize,
+        position: u32,
+    ) -> Result<LogicalPlan, SqlError> {
+        let CteEntry { name, number, fields, state, position: own } = &self.visible_ctes[place];
+        let (number, width) = (*number, fields.len());
+        let refused = |place: &str| {
+            let message =
+                format!("recursive reference to query \"{name}\" must not appear {place}");
+            Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(position))
+        };
+        match state {
+            CteState::Complete
+                if width == 0 && self.changes.iter().any(|(own, _)| *own == number) =>
+            {
+                let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position));
+            }
+            CteState::Complete => return Ok(LogicalPlan::Cte { number, width }),
+            CteState::NoUnion => {
+                let message = format!(
+                    "recursive query \"{name}\" does not have the form non-recursive-term UNION [ALL] recursive-term"
+                );
+                return Err(SqlError::new(sqlstate::INVALID_RECURSION, message).at(*own));
+            }
+            CteState::FirstTerm => return refused("within its non-recursive term"),
+            CteState::SecondTerm { is_read } => {
+                if let Some(barrier) = self.recursion_barrier {
+                    return refused(&format!("within {barrier}"));
+                }
+                if *is_read {
+                    return refused("more than once");
+                }
+            }
+        }
+        self.visible_ctes[place].state = CteState::SecondTerm { is_read: true };
+        self.level().reads_work = true;
+        Ok(LogicalPlan::Work { number, width })
+    }
+
+    /// Binds a part of a query where a recursive query may not read itself. `place` is its name for errors.
+    pub(super) fn without_recursion<R>(
+        &mut self,
+        place: &'static str,
+        bind: impl FnOnce(&mut Self) -> R,
+    ) -> R {
+        let before = self.recursion_barrier.replace(place);
+        let result = bind(self);
+        self.recursion_barrier = before;
+        result
+    }
+
+    /// Binds the query of a subquery in an expression, as [`Binder::nested`] does.
+    #[allow(clippy::type_complexity)]
+    pub(super) fn nested_query(
+        &mut self,
+        query: &Query,
+    ) -> Result<(BoundQuery, Vec<(usize, Expr)>), SqlError> {
+        self.without_recursion("a subquery", |binder| {
+            binder.nested(|binder| binder.query(query, None))
+        })
+    }
+
+    /// Returns a plan for constant rows. They may contain subqueries.
+    pub(super) fn constant_rows(&mut self, rows: Vec<Vec<Expr>>, width: usize) -> LogicalPlan {
+        let mut subqueries = false;
+        for value in rows.iter().flatten() {
+            value.walk(&mut |part| subqueries |= matches!(part, Expr::Subquery(_)));
+        }
+        if !subqueries {
+            return LogicalPlan::Values { rows, width };
+        }
+        let inputs = rows
+            .into_iter()
+            .map(|mut exprs| {
+                let mut refs: Vec<&mut Expr> = exprs.iter_mut().collect();
+                let input = Box::new(self.apply_subqueries(LogicalPlan::one_row(), &mut refs));
+                LogicalPlan::Project { input, exprs }
+            })
+            .collect();
+        LogicalPlan::Append { inputs }
+    }
+}
+
+/// Returns 0A000 if a recursive query has clauses after its second term.
+fn check_clauses(query: &Query) -> Result<(), SqlError> {
+    let (what, position) = match query {
+        Query { order_by, .. } if !order_by.is_empty() => ("ORDER BY", order_by[0].expr.position),
+        Query { offset: Some(offset), .. } => ("OFFSET", offset.position),
+        Query { limit: Some(limit), .. } => ("LIMIT", limit.position),
+        Query { locking, .. } if !locking.is_empty() => ("FOR UPDATE/SHARE", 0),
+        _ => return Ok(()),
+    };
+    let message = format!("{what} in a recursive query is not implemented");
+    let error = SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message);
+    Err(if position == 0 { error } else { error.at(position) })
+}

@@ -1,0 +1,132 @@
+//! Expressions, predicates and other options of an index.
+
+use std::sync::OnceLock;
+
+use super::descriptor::{IndexDescriptor, TableDescriptor};
+use super::stored::StoredSql;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+/// A key whose column is this number plus `n` is expression `n` of its index.
+pub const FIRST_EXPRESSION: u16 = 0x8000;
+
+/// The options of an index.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct IndexOptions {
+    /// Expression and type of the keys that are no columns.
+    pub expressions: Vec<(StoredSql, DataType)>,
+    /// The condition of a partial index.
+    pub predicate: Option<StoredSql>,
+    /// Ids of the columns of `INCLUDE`. Entries do not contain them.
+    pub include: Vec<u16>,
+    /// Ids of the columns of the expressions, the predicate and `INCLUDE`.
+    pub uses: Vec<u16>,
+    /// `NULLS NOT DISTINCT`
+    pub nulls_equal: bool,
+    /// The access method, unless it is `btree`.
+    pub method: Option<String>,
+    /// The operator class of each key, if it was given.
+    pub classes: Vec<Option<String>>,
+    /// The operator of each key of an exclusion constraint.
+    pub operators: Vec<String>,
+    /// For a DEFERRABLE constraint, whether it is INITIALLY DEFERRED.
+    pub deferred: Option<bool>,
+    /// Set by the binder.
+    #[serde(skip)]
+    pub bound: BoundIndexCell,
+}
+
+/// The bound expressions and predicate of an index.
+#[derive(Debug)]
+pub struct BoundIndex {
+    pub expressions: Vec<Expr>,
+    pub predicate: Option<Expr>,
+}
+
+/// A cache for the bound form of an index. A copy is empty, because its table may get other columns.
+#[derive(Debug, Default)]
+pub struct BoundIndexCell(pub(crate) OnceLock<BoundIndex>);
+
+impl Clone for BoundIndexCell {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for BoundIndexCell {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for BoundIndexCell {}
+
+impl IndexOptions {
+    /// Whether the constraint is checked after the statement. Its entries are stored as those of an index that is not unique.
+    pub fn is_checked_later(&self) -> bool {
+        self.deferred.is_some() || !self.operators.is_empty()
+    }
+
+    /// Whether entries can conflict although their first keys differ. They are then all stored in one shard.
+    pub fn is_one_group(&self) -> bool {
+        self.operators.first().is_some_and(|operator| operator != "=")
+    }
+
+    /// Whether the index has entries. Those of other methods than `btree` and `hash` exist only in the catalog.
+    pub fn has_entries(&self) -> bool {
+        self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
+    }
+
+    /// Whether each row has an entry that consists of its columns.
+    pub fn is_plain(&self) -> bool {
+        self.expressions.is_empty() && self.predicate.is_none() && self.has_entries()
+    }
+
+    /// Returns the expressions and the predicate.
+    pub fn stored(&self) -> impl Iterator<Item = &StoredSql> {
+        self.expressions.iter().map(|(own, _)| own).chain(&self.predicate)
+    }
+
+    /// As [`Self::stored`], to change them.
+    pub fn stored_mut(&mut self) -> impl Iterator<Item = &mut StoredSql> {
+        self.expressions.iter_mut().map(|(own, _)| own).chain(&mut self.predicate)
+    }
+}
+
+impl IndexDescriptor {
+    /// Whether users see the index as unique. This includes deferrable keys.
+    pub fn is_key(&self) -> bool {
+        self.unique || self.constraint && self.options.operators.is_empty()
+    }
+
+    /// Returns the type of a key.
+    pub fn key_type<'a>(&'a self, table: &'a TableDescriptor, column: u16) -> &'a DataType {
+        match column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => &self.options.expressions[usize::from(at)].1,
+            None => &table.columns[usize::from(column)].ty,
+        }
+    }
+
+    /// Returns the name of a key's column, or the text of its expression.
+    pub fn key_name(&self, table: &TableDescriptor, column: u16) -> String {
+        match column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => self.options.expressions[usize::from(at)].0.over(table),
+            None => table.columns[usize::from(column)].name.clone(),
+        }
+    }
+
+    /// Returns the ordinals of all columns that the index depends on.
+    pub fn ordinals<'a>(&'a self, table: &'a TableDescriptor) -> impl Iterator<Item = usize> + 'a {
+        let keys = self
+            .columns
+            .iter()
+            .filter(|key| key.column < FIRST_EXPRESSION)
+            .map(|key| usize::from(key.column));
+        keys.chain(
+            self.options
+                .uses
+                .iter()
+                .filter_map(|id| table.columns.iter().position(|column| column.id == *id)),
+        )
+    }
+}

@@ -1,0 +1,126 @@
+//! Finds routines, types and the members of extensions by name.
+
+use super::routine::RoutineDescriptor;
+use super::snapshot::{Catalog, UserType};
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::ObjectName;
+use shardforge_value::types::DataType;
+use std::rc::Rc;
+
+/// The words of the statements that change rows or may do so.
+const WRITING: [&str; 12] = [
+    "insert", "update", "delete", "merge", "execute", "perform", "call", "truncate", "create",
+    "alter", "drop", "refresh",
+];
+
+/// The catalog of one database with a search path.
+#[derive(Clone, Copy)]
+pub struct CatalogScope<'a> {
+    /// The catalog.
+    pub catalog: &'a Catalog,
+    /// OID of the database.
+    pub database: u32,
+    /// The search path.
+    pub path: &'a [String],
+}
+
+/// Returns the extension that a built-in function, type or operator class belongs to.
+pub fn extension_of(oid: u32) -> Option<&'static str> {
+    Some(match oid {
+        9100..=9101 => "uuid-ossp",
+        9102..=9106 => "pgcrypto",
+        14000..14200 => "citext",
+        14200..14400 => "hstore",
+        14400..14600 => "pg_trgm",
+        _ => return None,
+    })
+}
+
+impl<'a> CatalogScope<'a> {
+    /// Returns the schemas in which a name is searched.
+    fn schemas(self, name: &ObjectName) -> Vec<String> {
+        match name.schema() {
+            Some(schema) if schema.text == "pg_temp" => {
+                self.path.iter().filter(|own| own.starts_with("pg_temp")).cloned().collect()
+            }
+            Some(schema) => vec![schema.text.clone()],
+            None => self.path.to_vec(),
+        }
+    }
+
+    /// Returns the routines with a name, without those that an earlier schema hides.
+    pub fn routines(self, name: &ObjectName) -> Vec<&'a Rc<RoutineDescriptor>> {
+        let text = &name.name().text;
+        let all = self.catalog.present().routines(self.database);
+        let named: Vec<_> = all.filter(|routine| routine.name == *text).collect();
+        if named.is_empty() {
+            return named;
+        }
+        let mut found: Vec<&Rc<RoutineDescriptor>> = Vec::new();
+        // Any role can create temporary routines, so they must not replace others in a SECURITY DEFINER routine.
+        let is_searched =
+            |schema: &String| name.schema().is_some() || !schema.starts_with("pg_temp");
+        for schema in self.schemas(name).into_iter().filter(is_searched) {
+            for routine in named.iter().filter(|routine| routine.schema == schema) {
+                if !found.iter().any(|first| first.signature().eq(routine.signature())) {
+                    found.push(routine);
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the enum, domain or composite type with a name.
+    pub fn user_type(self, name: &ObjectName) -> Option<&'a UserType> {
+        let text = &name.name().text;
+        let named = || {
+            self.catalog
+                .types(self.database)
+                .filter(|known| known.descriptor.definition.name == *text)
+        };
+        named().next()?;
+        self.schemas(name)
+            .iter()
+            .find_map(|schema| named().find(|known| known.descriptor.definition.schema == *schema))
+    }
+
+    /// Returns the type of the rows of the table or view with a name.
+    pub fn row_type(self, name: &ObjectName) -> Option<DataType> {
+        self.catalog.row_type(
+            self.catalog
+                .relation(self.database, &self.schemas(name), None, &name.name().text)?
+                .oid(),
+        )
+    }
+
+    /// Returns the schema of the extension that contains a built-in object, if the extension was created.
+    pub fn extension_schema(self, oid: u32) -> Option<&'a str> {
+        let name = extension_of(oid)?;
+        self.catalog
+            .extensions(self.database)
+            .find(|known| known.name == name)
+            .map(|known| known.schema.as_str())
+    }
+
+    /// Whether a routine may change rows: it is volatile, and its text contains such a statement or names a routine.
+    pub fn may_write(self, routine: &RoutineDescriptor) -> bool {
+        if routine.options.volatility != 'v' {
+            return false;
+        }
+        let body = routine.options.body.to_lowercase();
+        body.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| WRITING.contains(&word))
+            || self
+                .catalog
+                .present()
+                .routines(self.database)
+                .any(|other| body.contains(&other.name.to_lowercase()))
+    }
+
+    /// Returns a name with its schema, unless that is in the search path.
+    pub fn qualified(self, schema: &str, name: &str) -> String {
+        match self.path.iter().any(|own| own == schema) {
+            true => quote_ident(name),
+            false => format!("{}.{}", quote_ident(schema), quote_ident(name)),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The catalog: descriptors of all objects, their stored form, and the look-up of names.
+//!
+//! A statement is bound against a [`snapshot::Catalog`], which is immutable and contains everything at one
+//! catalog version.
+
+pub mod authorize;
+pub mod counters;
+pub mod descriptor;
+mod first_table;
+mod first_view;
+pub mod foreign_key;
+pub mod index;
+pub mod lookup;
+pub mod objects;
+pub mod partition;
+pub mod routine;
+pub mod security;
+pub mod snapshot;
+pub mod statistics;
+pub mod stored;
+pub mod system_table;
+pub mod update;
+mod uses;

@@ -1,0 +1,221 @@
+//! Descriptors of schemas, user-defined types and views.
+//!
+//! They are stored as rows of system tables, like those of tables (`descriptor.rs`).
+
+use serde::{Deserialize, Serialize};
+
+use super::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
+use super::first_view::ViewRow;
+use super::stored::StoredSql;
+use shardforge_value::types::DataType;
+use shardforge_value::types::enums::EnumType;
+
+/// A schema.
+///
+/// Every database has the schema `public`. It needs a row only after it was changed.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SchemaDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// Number of its database.
+    pub database: u32,
+    /// Its name.
+    pub name: String,
+    /// The role that owns it.
+    pub owner: u32,
+    /// Whether it exists. Only the row of a dropped `public` contains false.
+    pub exists: bool,
+}
+
+/// A user-defined type.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TypeDescriptor {
+    /// Number of its database.
+    pub database: u32,
+    /// The role that owns it.
+    pub owner: u32,
+    /// Its names, numbers and labels.
+    pub definition: EnumType,
+    /// The kind of type. For domains and composite types, `definition` contains only numbers and names.
+    #[serde(skip)]
+    pub shape: TypeShape,
+}
+
+/// Compares all fields, also the labels.
+impl PartialEq for TypeDescriptor {
+    fn eq(&self, other: &Self) -> bool {
+        let names = |ty: &Self| (ty.definition.schema.clone(), ty.definition.name.clone());
+        self.definition == other.definition
+            && self.definition.labels == other.definition.labels
+            && names(self) == names(other)
+            && self.shape == other.shape
+            && (self.database, self.owner) == (other.database, other.owner)
+    }
+}
+
+/// A comment on an object.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct CommentDescriptor {
+    /// The system table of the object, such as `pg_class`, by its number.
+    pub class: u32,
+    /// The number of the object.
+    pub object: u32,
+    /// For a column, its [`super::descriptor::ColumnDescriptor::id`] plus one; otherwise 0.
+    pub part: u32,
+    /// The text.
+    pub text: String,
+}
+
+/// An extension that was created in a database. Its functions always exist.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ExtensionDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// Number of its database.
+    pub database: u32,
+    /// Its name.
+    pub name: String,
+    /// Its schema.
+    pub schema: String,
+}
+
+/// A column of a view.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ViewField {
+    /// Its name.
+    pub name: String,
+    /// Its type.
+    pub ty: DataType,
+}
+
+/// A table or view in the FROM clause of a view's query, as it was when the view was created.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ViewTable {
+    /// The number of the table or view.
+    pub oid: u32,
+    /// The name that expressions use for it: its alias or its own name.
+    pub name: String,
+    /// Its schema, if it has no alias. Expressions may then contain `schema.table.column`.
+    pub schema: Option<String>,
+    /// The columns that expressions can name: [`super::descriptor::ColumnDescriptor::id`], or the position in a view,
+    /// and the name.
+    pub columns: Vec<(u16, String)>,
+}
+
+/// A column or a whole object that a view uses.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
+pub struct ViewUse {
+    /// The number of the table, view, sequence or type.
+    pub oid: u32,
+    /// [`super::descriptor::ColumnDescriptor::id`] of a table's column.
+    pub column: Option<u16>,
+}
+
+/// A view.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(from = "ViewRow", into = "ViewRow")]
+pub struct ViewDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// Number of its database.
+    pub database: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// The role that owns it.
+    pub owner: u32,
+    /// Its columns.
+    pub columns: Vec<ViewField>,
+    /// Its query.
+    pub query: StoredSql,
+    /// The tables of the query.
+    pub tables: Vec<ViewTable>,
+    /// What the query uses, in ascending order.
+    pub uses: Vec<ViewUse>,
+}
+
+/// The kinds of user-defined types.
+#[derive(Clone, Debug, Default, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub enum TypeShape {
+    /// An enumerated type.
+    #[default]
+    Enum,
+    /// A domain. Expressions have its base type.
+    Domain(DomainDefinition),
+    /// A composite type, with its fields.
+    Composite(Vec<(String, DataType)>),
+}
+
+/// A domain.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct DomainDefinition {
+    /// The base type.
+    pub base: DataType,
+    /// The precision of the base type, or the domain that this one restricts.
+    pub rules: TypeRules,
+    /// `NOT NULL`
+    pub not_null: bool,
+    /// Its default.
+    pub default: Option<StoredSql>,
+    /// Conditions on the column `value`.
+    pub checks: Vec<CheckDescriptor>,
+}
+
+impl DomainDefinition {
+    /// Returns a table whose only column is the `value` of the domain's conditions.
+    pub fn table_for(name: &str, base: &DataType) -> TableDescriptor {
+        let columns = vec![ColumnDescriptor::new(0, "value", base.clone())];
+        TableDescriptor { columns, ..TableDescriptor::new(0, 0, ("", name), 0) }
+    }
+}
+
+/// Restrictions of a type that casts and writes apply, but that expressions do not keep.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TypeRules {
+    /// The number of fractional digits of a time, timestamp or interval.
+    pub precision: Option<u8>,
+    /// OID of a domain.
+    pub domain: Option<u32>,
+}
+
+/// The definition of a materialized view.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct MaterializedView {
+    /// Its query.
+    pub view: ViewDescriptor,
+    /// False after `WITH NO DATA`.
+    pub is_populated: bool,
+}
+
+/// The value that a setting has when a session begins.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct DefaultSetting {
+    /// OID of the role, 0 for all, or [`Self::SYSTEM`].
+    pub role: u32,
+    /// OID of the database, or 0 for all.
+    pub database: u32,
+    /// The setting.
+    pub name: String,
+    /// Its value.
+    pub value: String,
+}
+
+impl DefaultSetting {
+    /// Stands for the role in a value of ALTER SYSTEM. No role has this OID, so earlier programs ignore the row.
+    pub const SYSTEM: u32 = 1;
+
+    /// Whether ALTER SYSTEM has set it.
+    pub fn is_of_system(&self) -> bool {
+        self.role == Self::SYSTEM
+    }
+}
+
+/// The sources of a table of CREATE TABLE AS or SELECT INTO. They may have been dropped since.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TableLineage {
+    /// The OID of the table.
+    pub table: u32,
+    /// The OID of each relation that its query names, with 0 and with the `attnum` of each named column.
+    pub sources: Vec<(u32, i16)>,
+}

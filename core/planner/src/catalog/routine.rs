@@ -1,0 +1,138 @@
+//! Descriptors of functions, procedures and triggers.
+
+use super::stored::{StoredSql, decode_resolved, resolutions};
+use super::system_table::{Described, SystemTable};
+use bytes::Bytes;
+use shardforge_base::codec::{CodecError, split_version, to_versioned};
+use shardforge_base::format;
+use shardforge_base::format::Format;
+use shardforge_base::key::Key;
+use shardforge_parser::ast::{ParameterMode, RoutineOptions, TriggerKind};
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
+use std::sync::Arc;
+
+/// A parameter of a routine.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RoutineParameter {
+    /// Its direction.
+    pub mode: ParameterMode,
+    /// Its name, or empty.
+    pub name: String,
+    /// Its type.
+    pub ty: DataType,
+    /// Its default.
+    pub default: Option<StoredSql>,
+    /// The OID of the domain, if `ty` is its base type.
+    pub domain: Option<u32>,
+}
+
+/// A function or procedure.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RoutineDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// OID of its database.
+    pub database: u32,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub name: String,
+    /// OID of its owner.
+    pub owner: u32,
+    /// All parameters.
+    pub parameters: Vec<RoutineParameter>,
+    /// The type of the result, or of its rows. `record` if it consists of output parameters.
+    pub returns: DataType,
+    /// The OID of the domain, if `returns` is its base type.
+    #[serde(skip)]
+    pub domain: Option<u32>,
+    /// Its code and other properties.
+    pub options: RoutineOptions,
+}
+
+impl RoutineDescriptor {
+    /// Returns the types of the input parameters, which distinguish routines of the same name.
+    pub fn signature(&self) -> impl Iterator<Item = &DataType> {
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.mode.is_input())
+            .map(|parameter| &parameter.ty)
+    }
+
+    /// Whether a call has an argument for a parameter. CALL has one for output parameters too.
+    pub fn takes(&self, parameter: &RoutineParameter) -> bool {
+        self.options.is_procedure || parameter.mode.is_input()
+    }
+
+    /// Returns the type of the result with its fields.
+    pub fn result(&self) -> DataType {
+        let outputs = self.parameters.iter().filter(|parameter| parameter.mode.is_output());
+        let field = |(output, number): (&RoutineParameter, u32)| {
+            (
+                if output.name.is_empty() {
+                    format!("column{number}")
+                } else {
+                    output.name.clone()
+                },
+                output.ty.clone(),
+            )
+        };
+        let fields: Vec<_> = outputs.zip(1..).map(field).collect();
+        if self.returns == DataType::Record && !fields.is_empty() {
+            DataType::Row(Arc::new(RowType::new(fields)))
+        } else {
+            self.returns.clone()
+        }
+    }
+
+    /// Returns `function` or `procedure`.
+    pub fn kind(&self) -> &'static str {
+        if self.options.is_procedure { "procedure" } else { "function" }
+    }
+}
+
+impl Described for RoutineDescriptor {
+    const TABLE: SystemTable = SystemTable::Routines;
+    const FORMAT: Format = format::ROUTINE;
+
+    fn key(&self) -> Key {
+        let types: Vec<_> = self.signature().map(|ty| ty.oid().to_string()).collect();
+        Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &((self, self.domain), resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let (version, parts) = split_version(Self::FORMAT, row)?;
+        match version {
+            1 => decode_resolved(parts, false, |own: Self| own),
+            _ => decode_resolved(parts, true, |(own, domain)| Self { domain, ..own }),
+        }
+    }
+}
+
+/// A trigger. It is part of its table's descriptor.
+#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct TriggerDescriptor {
+    /// Its number.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// Timing, level and events.
+    pub kind: TriggerKind,
+    /// Ids of the columns of `UPDATE OF`.
+    pub columns: Vec<u16>,
+    /// The condition in `WHEN`.
+    pub condition: Option<StoredSql>,
+    /// Ids of the columns that the trigger names.
+    pub uses: Vec<u16>,
+    /// OID of the function.
+    pub function: u32,
+    /// The values of `TG_ARGV`.
+    pub arguments: Vec<String>,
+    /// Whether it fires.
+    pub enabled: bool,
+}

@@ -1,0 +1,322 @@
+//! Roles, privileges and policies as the catalog stores them.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::descriptor::FIRST_USER_OID;
+use super::objects::ViewDescriptor;
+use super::snapshot::{Catalog, DATABASE_OWNER, Relation, UserType};
+use super::stored::{decode_resolved, resolutions};
+use super::system_table::{Described, SystemTable};
+use shardforge_base::auth::principal::{Principal, RoleGrant, SUPERUSER_OID};
+use shardforge_base::auth::privilege;
+use shardforge_base::auth::privilege::{AclItem, Rights, SecuredKind};
+use shardforge_base::codec::{CodecError, split_version, to_versioned};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format;
+use shardforge_base::format::Format;
+use shardforge_base::key::Key;
+use shardforge_base::shared_map::SharedMap;
+
+pub const READ_ALL_STATS: u32 = 3375;
+pub const SIGNAL_BACKEND: u32 = 4200;
+pub(super) const READ_ALL_DATA: u32 = 6181;
+pub(super) const WRITE_ALL_DATA: u32 = 6182;
+pub const MONITOR: u32 = 3373;
+
+/// Roles that every cluster has. They are not stored.
+const PREDEFINED_ROLES: &[(u32, &str)] = &[
+    (MONITOR, "pg_monitor"),
+    (3374, "pg_read_all_settings"),
+    (READ_ALL_STATS, "pg_read_all_stats"),
+    (3377, "pg_stat_scan_tables"),
+    (SIGNAL_BACKEND, "pg_signal_backend"),
+    (4544, "pg_checkpoint"),
+    (4569, "pg_read_server_files"),
+    (4570, "pg_write_server_files"),
+    (4571, "pg_execute_server_program"),
+    (DATABASE_OWNER, "pg_database_owner"),
+    (READ_ALL_DATA, "pg_read_all_data"),
+    (WRITE_ALL_DATA, "pg_write_all_data"),
+];
+
+/// The database, the object, and for default privileges of a role their schema (zero for all) and kind.
+pub type ProtectionKey = (u32, u32, Option<(u32, SecuredKind)>);
+
+/// The privileges and policies of one object. Objects without changes have none.
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Protection {
+    /// What it protects.
+    pub of: ProtectionKey,
+    /// The lists by `attnum`. Zero is the whole object.
+    pub lists: BTreeMap<i16, Vec<AclItem>>,
+    /// Policies apply.
+    pub row_security: bool,
+    /// They apply to the owner too.
+    pub is_forced: bool,
+    /// The policies of a table.
+    pub policies: Vec<RowPolicy>,
+}
+
+/// A row-level security policy.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct RowPolicy {
+    /// Its number.
+    pub oid: u32,
+    /// Unique within the table.
+    pub name: String,
+    /// The commands, as the privileges that they need.
+    pub commands: Rights,
+    /// AS RESTRICTIVE.
+    pub is_restrictive: bool,
+    /// The roles to which it applies.
+    pub roles: Vec<u32>,
+    /// For existing rows.
+    pub using: Option<PolicyCondition>,
+    /// For new rows.
+    pub check: Option<PolicyCondition>,
+}
+
+/// A condition, stored as the view `SELECT true FROM table WHERE condition` without a schema. So it keeps its
+/// meaning after a renaming and with any search path.
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct PolicyCondition {
+    /// The query.
+    pub view: ViewDescriptor,
+    /// It runs as a query for each row.
+    pub has_subquery: bool,
+}
+
+impl RowPolicy {
+    pub fn views(&self) -> impl Iterator<Item = &ViewDescriptor> {
+        self.using.iter().chain(&self.check).map(|condition| &condition.view)
+    }
+}
+
+impl Described for Protection {
+    const TABLE: SystemTable = SystemTable::Protections;
+    const FORMAT: Format = format::PROTECTION;
+
+    fn key(&self) -> Key {
+        let (database, object, defaults) = self.of;
+        let (schema, kind) = defaults.map_or((0, 0), |(schema, kind)| (schema, kind as u32 + 1));
+        Self::TABLE.key(&[database, object, schema, kind].map(u32::to_be_bytes).concat())
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let (version, parts) = split_version(Self::FORMAT, row)?;
+        decode_resolved(parts, 1 < version, |own: Self| own)
+    }
+}
+
+/// The part of a catalog that decides on access.
+#[derive(Clone, Debug)]
+pub struct SecurityCatalog {
+    pub roles: SharedMap<u32, Rc<Principal>>,
+    pub protections: SharedMap<ProtectionKey, Protection>,
+}
+
+impl Default for SecurityCatalog {
+    /// Has only the predefined roles.
+    fn default() -> Self {
+        let predefined = PREDEFINED_ROLES.iter().map(|(oid, name)| {
+            let mut role = Principal::plain(*oid, name);
+            let grant = |role| RoleGrant {
+                role,
+                grantor: SUPERUSER_OID,
+                admin: false,
+                inherit: None,
+                set: true,
+            };
+            if *oid == MONITOR {
+                role.options.member_of = [3374, READ_ALL_STATS, 3377].map(grant).into();
+            }
+            role
+        });
+        let mut roles = SharedMap::default();
+        predefined.for_each(|role| roles.set(role.oid, Some(Rc::new(role))));
+        Self { roles, protections: SharedMap::default() }
+    }
+}
+
+impl SecurityCatalog {
+    /// The condition of a policy, by the number of its view.
+    pub fn condition(&self, oid: u32) -> Option<&ViewDescriptor> {
+        self.protections
+            .values()
+            .flat_map(|own| &own.policies)
+            .flat_map(RowPolicy::views)
+            .find(|view| view.oid == oid)
+    }
+}
+
+/// An object that has an owner.
+pub struct Secured {
+    pub of: ProtectionKey,
+    pub kind: SecuredKind,
+    pub word: &'static str,
+    pub name: String,
+    pub owner: u32,
+}
+
+impl Catalog {
+    /// The role of this name.
+    pub fn principal(&self, name: &str) -> Option<&Rc<Principal>> {
+        self.principals().find(|role| role.name == name)
+    }
+
+    /// All roles.
+    pub fn principals(&self) -> impl Iterator<Item = &Rc<Principal>> {
+        self.security.roles.values()
+    }
+
+    /// Describes an object of a database, or any database.
+    pub fn secured(&self, database: u32, oid: u32) -> Option<Secured> {
+        let found = |of: u32, kind, word, name: &str, owner| {
+            Some(Secured { of: (of, oid, None), kind, word, name: name.to_owned(), owner })
+                .filter(|_| of == database || of == oid)
+        };
+        if let Some(relation) = self.relation_by_oid(oid) {
+            let kind = if matches!(relation, Relation::Sequence(_)) {
+                SecuredKind::Sequence
+            } else {
+                SecuredKind::Table
+            };
+            found(relation.database(), kind, kind_of(relation), relation.name(), relation.owner())
+        } else if let Some(routine) = self.routine(oid) {
+            found(
+                routine.database,
+                SecuredKind::Routine,
+                routine.kind(),
+                &routine.name,
+                routine.owner,
+            )
+        } else if let Some(UserType { descriptor, .. }) = self.type_by_oid(oid) {
+            found(
+                descriptor.database,
+                SecuredKind::Type,
+                "type",
+                &descriptor.definition.name,
+                descriptor.owner,
+            )
+        } else if let Some(own) = self.databases().find(|own| own.oid == oid) {
+            found(oid, SecuredKind::Database, "database", &own.name, own.owner)
+        } else {
+            self.schemas(database).find(|own| own.oid == oid).and_then(|own| {
+                found(database, SecuredKind::Schema, "schema", &own.name, own.owner)
+            })
+        }
+    }
+
+    /// The objects of a database and the database itself, without indexes and partitions.
+    pub fn all_secured(&self, database: u32) -> impl Iterator<Item = Secured> {
+        let is_part = |relation: &Relation| {
+            relation.index().is_some()
+                || matches!(relation, Relation::Table(table) if table.partition.is_some())
+        };
+        let oids = self
+            .relations(database)
+            .filter(move |relation| !is_part(relation))
+            .map(Relation::oid)
+            .chain(self.routines(database).map(|own| own.oid))
+            .chain(self.types(database).map(|own| own.descriptor.definition.oid))
+            .chain(self.schemas(database).map(|own| own.oid));
+        oids.chain([database]).filter_map(move |oid| self.secured(database, oid))
+    }
+
+    /// The list of an object or of one of its columns.
+    pub fn acl(&self, object: &Secured, column: i16) -> Vec<AclItem> {
+        object.list(self.security.protections.get(&object.of), column)
+    }
+}
+
+impl Secured {
+    /// How a role is written in the lists of this object.
+    pub fn stored(&self, role: u32) -> u32 {
+        if role == self.owner { privilege::OWNER } else { role }
+    }
+
+    /// The role that an item of its lists names.
+    pub fn role(&self, stored: u32) -> u32 {
+        if stored == privilege::OWNER { self.owner } else { stored }
+    }
+
+    /// The stored list, or the default.
+    pub fn list(&self, protection: Option<&Protection>, column: i16) -> Vec<AclItem> {
+        match protection.and_then(|own| own.lists.get(&column)) {
+            Some(list) => privilege::merged(list.iter().map(|item| AclItem {
+                grantee: self.stored(item.grantee),
+                grantor: self.stored(item.grantor),
+                ..*item
+            })),
+            None if column != 0 || self.of.2.is_some_and(|(schema, _)| schema != 0) => Vec::new(),
+            None if self.is_built_in_schema() => [
+                self.kind.default_list(),
+                vec![AclItem::from_owner(privilege::EVERY_ROLE, privilege::USAGE)],
+            ]
+            .concat(),
+            None => self.kind.default_list(),
+        }
+    }
+
+    pub(crate) fn is_built_in_schema(&self) -> bool {
+        self.kind == SecuredKind::Schema && self.of.2.is_none() && self.of.1 < FIRST_USER_OID
+    }
+}
+
+/// Returns the word for a kind of relations in messages.
+pub fn kind_of(relation: &Relation) -> &'static str {
+    match relation {
+        Relation::Table(table) if table.materialized.is_some() => "materialized view",
+        Relation::Table(_) => "table",
+        Relation::Index(..) => "index",
+        Relation::Sequence(_) => "sequence",
+        Relation::View(_) => "view",
+    }
+}
+
+impl Catalog {
+    /// The schema of a relation, a routine or a type.
+    pub fn schema_of(&self, oid: u32) -> Option<&str> {
+        self.relation_by_oid(oid)
+            .map(Relation::schema)
+            .or_else(|| Some(&self.routine(oid)?.schema))
+            .or_else(|| Some(&self.type_by_oid(oid)?.descriptor.definition.schema))
+    }
+
+    /// The `attnum` and the name of each column of a table or a view.
+    pub fn column_names(&self, oid: u32) -> Vec<(i16, &str)> {
+        match self.relation_by_oid(oid) {
+            Some(Relation::Table(table)) => table
+                .columns
+                .iter()
+                .map(|column| (column.id as i16 + 1, column.name.as_str()))
+                .collect(),
+            Some(Relation::View(view)) => {
+                (1..).zip(view.columns.iter().map(|column| column.name.as_str())).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The `attnum` of a column. Fails with 42703.
+    pub fn column_number(&self, oid: u32, name: &str) -> Result<i16, SqlError> {
+        let relation = self.relation_by_oid(oid).map_or("", Relation::name);
+        self.column_names(oid)
+            .into_iter()
+            .find(|(_, own)| *own == name)
+            .map(|(number, _)| number)
+            .ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::UNDEFINED_COLUMN,
+                    format!("column \"{name}\" of relation \"{relation}\" does not exist"),
+                )
+            })
+    }
+}

@@ -1,0 +1,390 @@
+//! Catalog snapshot: the whole catalog at one version, immutable and shared by sessions. The module `load` makes it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::descriptor::{DatabaseDescriptor, IndexDescriptor, SequenceDescriptor, TableDescriptor};
+use super::objects::{
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
+    TypeDescriptor, ViewDescriptor,
+};
+use super::routine::RoutineDescriptor;
+use super::security::SecurityCatalog;
+use super::update::CatalogRows;
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_base::id::TableId;
+use shardforge_base::key::Key;
+use shardforge_base::shared_map::SharedMap;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
+
+mod late;
+
+/// The schema of users' tables.
+pub const PUBLIC: &str = "public";
+/// The schema of PostgreSQL's system views.
+pub const PG_CATALOG: &str = "pg_catalog";
+/// The schema of the views that the SQL standard defines.
+pub const INFORMATION_SCHEMA: &str = "information_schema";
+
+/// The oid of the predefined role `pg_database_owner`, which owns the schema `public`.
+pub const DATABASE_OWNER: u32 = 6171;
+
+/// The schemas that every database has without a row in the catalog: name, oid and owner.
+const BUILT_IN: [(&str, u32, u32); 3] = [
+    (PG_CATALOG, 11, SUPERUSER_OID),
+    (PUBLIC, 2200, DATABASE_OWNER),
+    (INFORMATION_SCHEMA, 13_000, SUPERUSER_OID),
+];
+
+/// What the name of a relation refers to.
+#[derive(Clone, Debug)]
+pub enum Relation {
+    /// A table.
+    Table(Rc<TableDescriptor>),
+    /// An index: its table and its position in `indexes`.
+    Index(Rc<TableDescriptor>, usize),
+    /// A sequence.
+    Sequence(Rc<SequenceDescriptor>),
+    /// A view.
+    View(Rc<ViewDescriptor>),
+}
+
+impl Relation {
+    /// Its number.
+    pub fn oid(&self) -> u32 {
+        match self {
+            Self::Table(table) => table.oid,
+            Self::Index(table, at) => table.indexes[*at].oid,
+            Self::Sequence(sequence) => sequence.oid,
+            Self::View(view) => view.oid,
+        }
+    }
+
+    /// Its schema.
+    pub fn schema(&self) -> &str {
+        match self {
+            Self::Table(table) | Self::Index(table, _) => &table.schema,
+            Self::Sequence(sequence) => &sequence.schema,
+            Self::View(view) => &view.schema,
+        }
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Table(table) => &table.name,
+            Self::Index(table, at) => &table.indexes[*at].name,
+            Self::Sequence(sequence) => &sequence.name,
+            Self::View(view) => &view.name,
+        }
+    }
+
+    /// Number of its database.
+    pub fn database(&self) -> u32 {
+        match self {
+            Self::Table(table) | Self::Index(table, _) => table.database,
+            Self::Sequence(sequence) => sequence.database,
+            Self::View(view) => view.database,
+        }
+    }
+
+    /// The role that owns it.
+    pub fn owner(&self) -> u32 {
+        match self {
+            Self::Table(table) | Self::Index(table, _) => table.owner,
+            Self::Sequence(sequence) => sequence.owner,
+            Self::View(view) => view.owner,
+        }
+    }
+
+    /// Returns the descriptor if the relation is an index.
+    pub fn index(&self) -> Option<&IndexDescriptor> {
+        match self {
+            Self::Index(table, at) => table.indexes.get(*at),
+            Self::Table(_) | Self::Sequence(_) | Self::View(_) => None,
+        }
+    }
+}
+
+/// A user-defined type: its descriptor, and the type for columns and expressions.
+#[derive(Clone, Debug)]
+pub struct UserType {
+    /// The descriptor.
+    pub descriptor: Rc<TypeDescriptor>,
+    /// The type.
+    pub ty: DataType,
+}
+
+/// The whole catalog at one version.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    pub(super) version: u64,
+    pub(super) source: CatalogRows,
+    pub(super) databases: SharedMap<String, Rc<DatabaseDescriptor>>,
+    pub(super) schemas: SharedMap<(u32, String), Rc<SchemaDescriptor>>,
+    pub(super) relations: SharedMap<u32, Relation>,
+    /// Relations by database, schema, name and OID. The index of a partition may have the name of another relation.
+    pub(super) names: SharedMap<(u32, Rc<str>, Rc<str>, u32), Relation>,
+    pub(super) types: SharedMap<u32, UserType>,
+    pub(super) comments: SharedMap<(u32, u32, u32), Rc<CommentDescriptor>>,
+    pub(super) extensions: SharedMap<Key, Rc<ExtensionDescriptor>>,
+    /// Foreign keys by the number of the referenced table.
+    pub(super) references: SharedMap<u32, Rc<[Reference]>>,
+    pub(super) routines: SharedMap<u32, Rc<RoutineDescriptor>>,
+    /// Defaults of settings. Later ones have priority.
+    pub settings: SharedMap<Key, DefaultSetting>,
+    /// The sources of copied tables, by the OID of the table.
+    pub lineage: SharedMap<u32, Rc<TableLineage>>,
+    /// The executor's parsed and planned code of routines, by the OIDs of routine and table.
+    pub compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
+    pub security: Rc<SecurityCatalog>,
+    /// A newer catalog whose roles, privileges, policies, views and routines apply to these tables.
+    pub(super) present: Option<Rc<Self>>,
+    /// For AS OF SYSTEM TIME: this catalog without `present`. It must permit an access too.
+    pub(super) then: Option<Rc<Self>>,
+}
+
+/// A foreign key: its table, and its position in `foreign_keys`.
+pub type Reference = (Rc<TableDescriptor>, usize);
+
+impl Catalog {
+    /// Returns a function or procedure.
+    pub fn routine(&self, oid: u32) -> Option<&Rc<RoutineDescriptor>> {
+        self.present.as_ref().and_then(|now| now.routine(oid)).or_else(|| self.routines.get(&oid))
+    }
+
+    /// Returns the functions and procedures of a database.
+    pub fn routines(&self, database: u32) -> impl Iterator<Item = &Rc<RoutineDescriptor>> {
+        self.routines.values().filter(move |routine| routine.database == database)
+    }
+
+    /// Returns the queries of the views and materialized views of a database.
+    pub fn queries(&self, database: u32) -> impl Iterator<Item = &ViewDescriptor> {
+        let stored =
+            self.tables(database).filter_map(|table| Some(&table.materialized.as_ref()?.view));
+        self.views(database).map(|view| &**view).chain(stored)
+    }
+
+    /// Returns the type of the rows of a table or view.
+    pub fn row_type(&self, oid: u32) -> Option<DataType> {
+        Some(DataType::Row(match self.relation_by_oid(oid)? {
+            Relation::Table(table) => table.row_type(),
+            Relation::View(view) => {
+                let fields = view
+                    .columns
+                    .iter()
+                    .map(|column| (column.name.clone(), column.ty.clone()))
+                    .collect();
+                Arc::new(RowType::of_relation(oid, &view.schema, &view.name, fields))
+            }
+            Relation::Index(..) | Relation::Sequence(_) => return None,
+        }))
+    }
+
+    /// Returns the comments on an object and on its parts.
+    pub fn comments_on(&self, object: u32) -> impl Iterator<Item = &Rc<CommentDescriptor>> {
+        self.comments
+            .after(move |key| key.0 < object)
+            .take_while(move |(key, _)| key.0 == object)
+            .map(|(_, text)| text)
+    }
+
+    /// Returns all comments, ordered by object.
+    pub fn comments(&self) -> impl Iterator<Item = &Rc<CommentDescriptor>> {
+        self.comments.values()
+    }
+
+    /// Returns the extensions of a database, ordered by name.
+    pub fn extensions(&self, database: u32) -> impl Iterator<Item = &Rc<ExtensionDescriptor>> {
+        self.extensions.values().filter(move |extension| extension.database == database)
+    }
+
+    /// The version of this snapshot.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Returns a database by its name.
+    pub fn database(&self, name: &str) -> Option<&Rc<DatabaseDescriptor>> {
+        self.databases.get(name)
+    }
+
+    /// Returns all databases, ordered by name.
+    pub fn databases(&self) -> impl Iterator<Item = &Rc<DatabaseDescriptor>> {
+        self.databases.values()
+    }
+
+    /// Returns a relation by its number.
+    pub fn relation_by_oid(&self, oid: u32) -> Option<&Relation> {
+        self.holder_of(oid).relations.get(&oid)
+    }
+
+    /// Returns a table by its number.
+    pub fn table_by_oid(&self, oid: u32) -> Option<&Rc<TableDescriptor>> {
+        match self.relation_by_oid(oid)? {
+            Relation::Table(table) => Some(table),
+            Relation::Index(..) | Relation::Sequence(_) | Relation::View(_) => None,
+        }
+    }
+
+    /// Returns a sequence by its number.
+    pub fn sequence_by_oid(&self, oid: u32) -> Option<&Rc<SequenceDescriptor>> {
+        match self.relation_by_oid(oid)? {
+            Relation::Sequence(sequence) => Some(sequence),
+            Relation::Table(_) | Relation::Index(..) | Relation::View(_) => None,
+        }
+    }
+
+    /// Returns a view by its number.
+    pub fn view_by_oid(&self, oid: u32) -> Option<&Rc<ViewDescriptor>> {
+        match self.relation_by_oid(oid)? {
+            Relation::View(view) => {
+                self.present.as_ref().and_then(|now| now.view_by_oid(oid)).or(Some(view))
+            }
+            Relation::Table(_) | Relation::Index(..) | Relation::Sequence(_) => None,
+        }
+    }
+
+    /// Returns a relation by its name. Searches `schema`, or without it the schemas of `search_path` in
+    /// order.
+    pub fn relation(
+        &self,
+        database: u32,
+        search_path: &[String],
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<&Relation> {
+        match schema {
+            Some(schema) => self.named((database, schema, name)),
+            None => search_path.iter().find_map(|schema| self.named((database, schema, name))),
+        }
+    }
+
+    /// Returns all relations of a database, ordered by schema and name.
+    pub fn relations(&self, database: u32) -> impl Iterator<Item = &Relation> {
+        self.names
+            .after(move |own| own.0 < database)
+            .map(|(_, own)| own)
+            .take_while(move |own| own.database() == database)
+    }
+
+    /// Returns all tables of a database.
+    pub fn tables(&self, database: u32) -> impl Iterator<Item = &Rc<TableDescriptor>> {
+        self.relations(database).filter_map(|relation| match relation {
+            Relation::Table(table) => Some(table),
+            Relation::Index(..) | Relation::Sequence(_) | Relation::View(_) => None,
+        })
+    }
+
+    /// Returns all views of a database.
+    pub fn views(&self, database: u32) -> impl Iterator<Item = &Rc<ViewDescriptor>> {
+        self.relations(database).filter_map(|relation| match relation {
+            Relation::View(view) => Some(view),
+            Relation::Table(_) | Relation::Index(..) | Relation::Sequence(_) => None,
+        })
+    }
+
+    /// Returns the foreign keys that refer to a table.
+    pub fn references_to(&self, table: u32) -> &[Reference] {
+        self.holder_of(table).references.get(&table).map_or(&[], |all| &all[..])
+    }
+
+    /// Returns the table whose rows are stored under this id.
+    pub fn table_of_rows(&self, id: TableId) -> Option<&Rc<TableDescriptor>> {
+        self.relations.values().find_map(|relation| match relation {
+            Relation::Table(table) if table.id == id && table.partition.is_none() => Some(table),
+            _ => None, // another table, or without rows
+        })
+    }
+
+    /// Returns a schema by its name.
+    pub fn schema(&self, database: u32, name: &str) -> Option<Rc<SchemaDescriptor>> {
+        if let Some(schema) = self.schemas.get(&(database, name.to_owned())) {
+            return Some(Rc::clone(schema)).filter(|schema| schema.exists);
+        }
+        let (name, oid, owner) = BUILT_IN.into_iter().find(|(known, ..)| *known == name)?;
+        let name = name.to_owned();
+        Some(Rc::new(SchemaDescriptor { oid, database, name, owner, exists: true }))
+    }
+
+    /// Returns all schemas of a database, ordered by name.
+    pub fn schemas(&self, database: u32) -> impl Iterator<Item = Rc<SchemaDescriptor>> {
+        let own = self.schemas.after(move |own| own.0 < database).map(|(key, _)| key);
+        let own = own.take_while(|(known, _)| *known == database);
+        let mut names: Vec<&str> = own.map(|(_, name)| name.as_str()).collect();
+        names.extend(BUILT_IN.map(|(name, ..)| name));
+        names.sort_unstable();
+        names.dedup();
+        names.into_iter().filter_map(move |name| self.schema(database, name))
+    }
+
+    /// Whether a schema exists.
+    pub fn has_schema(&self, database: u32, schema: &str) -> bool {
+        self.later().into_iter().chain([self]).any(|own| own.schema(database, schema).is_some())
+    }
+
+    /// Returns a user-defined type by its number. The number of its array type returns the same type.
+    pub fn type_by_oid(&self, oid: u32) -> Option<&UserType> {
+        let of_array =
+            || self.types.values().find(|known| known.descriptor.definition.array_oid == oid);
+        self.types.get(&oid).or_else(of_array).or_else(|| self.later()?.type_by_oid(oid))
+    }
+
+    /// Returns the type with this OID and modifier, which may be built in or user-defined.
+    pub fn data_type(&self, oid: u32, typmod: i32) -> Option<DataType> {
+        DataType::from_oid(oid, typmod).or_else(|| self.row_type(oid)).or_else(|| {
+            let known = self.type_by_oid(oid)?;
+            let is_array = known.descriptor.definition.array_oid == oid;
+            Some(if is_array { DataType::array_of(known.ty.clone()) } else { known.ty.clone() })
+        })
+    }
+
+    /// Returns all user-defined types of a database, ordered by number.
+    pub fn types(&self, database: u32) -> impl Iterator<Item = &UserType> {
+        self.types.values().filter(move |known| known.descriptor.database == database)
+    }
+
+    /// Returns a user-defined type by its name. Searches as [`Self::relation`]. `_name` is the type of arrays of `name`.
+    pub fn user_type(
+        &self,
+        database: u32,
+        search_path: &[String],
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<DataType> {
+        if self.types.is_empty() {
+            return None;
+        }
+        let find = |schema: &str, name: &str| {
+            let is_it = |known: &&UserType| {
+                let definition = &known.descriptor.definition;
+                definition.schema == schema && definition.name == name
+            };
+            self.types(database).find(is_it).map(|known| known.ty.clone())
+        };
+        let either = |schema: &str| {
+            let of_array = || find(schema, name.strip_prefix('_')?).map(DataType::array_of);
+            find(schema, name).or_else(of_array)
+        };
+        match schema {
+            Some(schema) => either(schema),
+            None => search_path.iter().find_map(|schema| either(schema)),
+        }
+    }
+
+    /// The descriptor with which the rows of a table are read and written. For a partition it is that of its table.
+    pub fn storage_of(&self, table: Rc<TableDescriptor>) -> Rc<TableDescriptor> {
+        match table.partition.and_then(|(parent, _)| self.table_by_oid(parent)) {
+            Some(parent) => Rc::new(TableDescriptor {
+                name: table.name.clone(),
+                schema: table.schema.clone(),
+                partition: table.partition,
+                ..(**parent).clone()
+            }),
+            None => table,
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Statistics of tables, and a node's copy of them.
+//!
+//! They influence only plans, never results. So a node may use old or uncommitted ones.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::counters::{ChangeCounters, RowCounts, ScanCounters};
+use super::descriptor::ColumnDescriptor;
+use super::snapshot::Catalog;
+use super::system_table::{Described, SystemTable};
+use shardforge_base::format;
+use shardforge_base::format::Format;
+use shardforge_base::key::Key;
+use shardforge_base::time::{Mono, Wall};
+use shardforge_base::timestamp::Timestamp;
+use shardforge_value::datum::Datum;
+
+/// A relative change from which on cached plans are made again.
+const SIGNIFICANT: f64 = 0.2;
+/// Changed rows from which on a table is analyzed again: this number and [`SIGNIFICANT`] of its rows.
+const CHANGES_MIN: f64 = 50.0;
+/// The pause between two automatic analyses of a table grows up to this time.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The distribution of a column's values, as in `pg_stats`. Shares are fractions of all rows.
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct ColumnStatistics {
+    /// The id of the column, and the OID of the type that it had.
+    pub column: (u16, u32),
+    /// The share of NULL.
+    pub null_share: f64,
+    /// The average size of a value in bytes.
+    pub width: f64,
+    /// The number of distinct values without NULL.
+    pub distinct: f64,
+    /// The most common values with their shares.
+    pub common: Vec<(Datum, f64)>,
+    /// Ascending values that divide the others into groups of equal size.
+    pub bounds: Vec<Datum>,
+    /// The correlation between the order of the values and that of the rows, from -1 to 1.
+    pub correlation: f64,
+}
+
+/// What ANALYZE has found in a table.
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct TableStatistics {
+    /// The OID of the table.
+    pub table: u32,
+    /// The number of rows.
+    pub rows: f64,
+    /// The size of the rows without compression, in bytes.
+    pub bytes: f64,
+    /// The columns. Empty if the table has no rows.
+    pub columns: Vec<ColumnStatistics>,
+}
+
+impl TableStatistics {
+    /// Returns the position of a column in `columns`, unless it is new or its type has changed.
+    pub fn position(&self, column: &ColumnDescriptor) -> Option<usize> {
+        self.columns.binary_search_by_key(&(column.id, column.ty.oid()), |own| own.column).ok()
+    }
+
+    fn is_similar(&self, other: &Self) -> bool {
+        let near = |a: f64, b: f64| (a - b).abs() <= SIGNIFICANT * a.min(b);
+        let share =
+            |column: &ColumnStatistics| column.common.first().map_or(0.0, |(_, share)| *share);
+        near(self.rows, other.rows)
+            && self.columns.len() == other.columns.len()
+            && self.columns.iter().zip(&other.columns).all(|(a, b)| {
+                near(a.distinct, b.distinct)
+                    && (a.null_share - b.null_share).abs() + (share(a) - share(b)).abs()
+                        < SIGNIFICANT
+            })
+    }
+}
+
+impl Described for TableStatistics {
+    const TABLE: SystemTable = SystemTable::Statistics;
+    const FORMAT: Format = format::STATISTICS;
+
+    fn key(&self) -> Key {
+        Self::TABLE.key(&self.table.to_be_bytes())
+    }
+}
+
+#[derive(Debug, Default)]
+struct TableActivity {
+    statistics: Option<Rc<TableStatistics>>,
+    /// Rows that this node has changed since the last analysis, and how many of them are new.
+    changed: f64,
+    added: f64,
+    pause: Duration,
+    not_before: Mono,
+    counters: ChangeCounters,
+}
+
+/// The statistics that a node plans with.
+#[derive(Debug, Default)]
+pub struct StatisticsCache {
+    tables: RefCell<BTreeMap<u32, TableActivity>>,
+    /// By the OID of a table or an index.
+    scans: RefCell<BTreeMap<u32, Rc<ScanCounters>>>,
+    epoch: Cell<u64>,
+    /// When the stored statistics were last read.
+    pub loaded_at: Cell<Timestamp>,
+}
+
+impl StatisticsCache {
+    /// Returns a number that changes when plans should be made again.
+    pub fn epoch(&self) -> u64 {
+        self.epoch.get()
+    }
+
+    pub fn analyzed(&self, table: u32) -> Option<Rc<TableStatistics>> {
+        self.tables.borrow().get(&table)?.statistics.clone()
+    }
+
+    /// Like [`Self::analyzed`], but has only a number of rows if most rows are newer than the analysis.
+    pub fn current(&self, table: u32) -> Option<Rc<TableStatistics>> {
+        let tables = self.tables.borrow();
+        let own = tables.get(&table)?;
+        let rows = own.statistics.as_ref().map_or(0.0, |known| known.rows);
+        if CHANGES_MIN + 2.0 * rows < own.added {
+            return Some(Rc::new(TableStatistics {
+                table,
+                rows: rows + own.added,
+                ..TableStatistics::default()
+            }));
+        }
+        own.statistics.clone()
+    }
+
+    /// Counts committed changes.
+    pub fn count(&self, table: u32, [inserted, updated, deleted, truncated]: RowCounts) {
+        let mut tables = self.tables.borrow_mut();
+        let (own, written) = (tables.entry(table).or_default(), inserted + updated + deleted);
+        own.changed += (written + truncated).cast_signed() as f64;
+        own.added += (inserted.cast_signed() - (deleted + truncated).cast_signed()) as f64;
+        own.counters.inserted += inserted;
+        own.counters.updated += updated;
+        own.counters.deleted += deleted;
+        own.counters.since_analysis += written;
+    }
+
+    /// Counts an analysis by this node.
+    pub fn count_analysis(&self, table: u32, is_automatic: bool, now: Wall) {
+        let mut tables = self.tables.borrow_mut();
+        let own = &mut tables.entry(table).or_default().counters;
+        let kind = if is_automatic { &mut own.automatic } else { &mut own.manual };
+        *kind = (kind.0 + 1, Some(now));
+    }
+
+    /// Estimates the rows of a table: those of the last analysis, with this node's changes since then.
+    pub fn live_rows(&self, table: u32) -> u64 {
+        let rows =
+            |own: &TableActivity| own.statistics.as_ref().map_or(0.0, |it| it.rows) + own.added;
+        self.tables.borrow().get(&table).map_or(0.0, rows) as u64
+    }
+
+    pub fn changes(&self, table: u32) -> ChangeCounters {
+        self.tables.borrow().get(&table).map(|own| own.counters).unwrap_or_default()
+    }
+
+    /// Returns the counters of a table's full scans, or those of an index.
+    pub fn scans(&self, relation: u32) -> Rc<ScanCounters> {
+        Rc::clone(self.scans.borrow_mut().entry(relation).or_default())
+    }
+
+    /// Sets the counters of a table or an index to zero.
+    pub fn reset_counters(&self, relation: u32) {
+        if let Some(own) = self.scans.borrow().get(&relation) {
+            own.scans.set(0);
+            own.rows.set(0);
+        }
+        if let Some(own) = self.tables.borrow_mut().get_mut(&relation) {
+            own.counters = ChangeCounters::default();
+        }
+    }
+
+    /// Asks for an analysis if a scan has found far more rows than expected.
+    pub fn observe(&self, table: u32, rows: f64) {
+        if CHANGES_MIN + 2.0 * self.current(table).map_or(0.0, |known| known.rows) < rows {
+            let mut tables = self.tables.borrow_mut();
+            let own = tables.entry(table).or_default();
+            (own.changed, own.added) = (own.changed + rows, own.added + rows);
+        }
+    }
+
+    pub fn put(&self, new: TableStatistics) {
+        let mut tables = self.tables.borrow_mut();
+        let own = tables.entry(new.table).or_default();
+        // Small steps add up, so the order of magnitude counts too.
+        if own.statistics.as_ref().is_none_or(|old| {
+            !old.is_similar(&new)
+                || (old.rows as u64).checked_ilog2() != (new.rows as u64).checked_ilog2()
+        }) {
+            self.epoch.set(self.epoch.get() + 1);
+        }
+        (own.statistics, own.changed, own.added) = (Some(Rc::new(new)), 0.0, 0.0);
+        own.counters.since_analysis = 0;
+    }
+
+    /// Returns a table that should be analyzed now. It is not returned again before a pause.
+    pub fn take_due(&self, now: Mono) -> Option<u32> {
+        let mut tables = self.tables.borrow_mut();
+        let (table, own) = tables.iter_mut().find(|(_, own)| {
+            own.not_before <= now
+                && CHANGES_MIN
+                    + SIGNIFICANT * own.statistics.as_ref().map_or(0.0, |known| known.rows)
+                    < own.changed
+        })?;
+        own.pause = (4 * own.pause).clamp(Duration::from_secs(4), PAUSE_MAX);
+        own.not_before = now + own.pause;
+        Some(*table)
+    }
+
+    /// Removes the tables that are not in a catalog, and returns the keys of their statistics.
+    pub fn take_dropped(&self, catalog: &Catalog) -> Vec<Key> {
+        // A plan may count for a table that is newer than the catalog.
+        self.scans.borrow_mut().retain(|oid, counters| {
+            1 < Rc::strong_count(counters) || catalog.relation_by_oid(*oid).is_some()
+        });
+        self.tables
+            .borrow_mut()
+            .extract_if(.., |oid, _| catalog.table_by_oid(*oid).is_none())
+            .filter_map(|(_, own)| Some(own.statistics?.key()))
+            .collect()
+    }
+}

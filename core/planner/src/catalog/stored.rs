@@ -1,0 +1,218 @@
+//! Expressions and queries in descriptors: the text, and what the binder has resolved in it.
+//!
+//! The binder reads such a text without a search path and without the settings of a session. Each name and each literal
+//! whose meaning could change has an entry in [`Resolutions`]. A function or type without an entry is built in. See
+//! `docs/decisions/0330-resolved-definitions.md`.
+//!
+//! # Invariants
+//!
+//! * A text never changes. Positions are those of its tokens, in characters from 1.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::descriptor::{FIRST_USER_OID, TableDescriptor};
+use super::objects::{TypeDescriptor, TypeShape, ViewDescriptor};
+use super::routine::RoutineDescriptor;
+use super::security::Protection;
+use shardforge_base::codec::{CodecError, from_postcard};
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::ObjectName;
+use shardforge_parser::{TextPart, respelled};
+use shardforge_value::types::type_table::oid;
+
+/// An expression or query in a descriptor.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct StoredSql {
+    /// Its text.
+    pub text: String,
+    /// The meaning of its names and literals.
+    pub resolved: Box<Resolutions>,
+}
+
+/// What the binder has resolved in a text.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Resolutions {
+    /// By the position of a table in FROM: its place in [`ViewDescriptor::tables`], and the byte at which it ends with
+    /// its alias.
+    pub tables: BTreeMap<u32, (usize, usize)>,
+    /// By the position of a column of the table to which the expression belongs: its id, or `None` for the whole row.
+    pub columns: BTreeMap<u32, Option<u16>>,
+    /// By the OID of a table and the name of a field of its rows: the id of the column.
+    pub fields: BTreeMap<(u32, String), u16>,
+    /// By the position and the name of a call: the OID of the user-defined routine.
+    pub routines: BTreeMap<(u32, String), u32>,
+    /// By the parts of a name: the OID of the user-defined type, and whether the name is that of its arrays.
+    pub types: BTreeMap<Vec<String>, (u32, bool)>,
+    /// By a string and the OID and modifier of the type that it gets: its value.
+    pub literals: BTreeMap<(String, u32, i32), StoredLiteral>,
+    /// Set if an earlier program has stored the text and the upgrade has not resolved it yet. For a view it contains the
+    /// search path of that time.
+    pub pending: Option<Vec<String>>,
+}
+
+/// The value of a string whose conversion depends on the session, the time or the catalog.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct StoredLiteral {
+    /// The value in the encoding of `row::codec`.
+    pub value: Vec<u8>,
+    /// The positions at which the string has this value.
+    pub positions: BTreeSet<u32>,
+}
+
+/// Returns a text that contains only built-in functions and types.
+impl From<&str> for StoredSql {
+    fn from(text: &str) -> Self {
+        Self { text: text.to_owned(), resolved: Box::default() }
+    }
+}
+
+/// Writes only the text. The resolutions of all texts follow their descriptor.
+impl Serialize for StoredSql {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
+    }
+}
+
+impl<'de> Deserialize<'de> for StoredSql {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(Self::pending)
+    }
+}
+
+/// Returns the key of a type's name in [`Resolutions::types`].
+pub(crate) fn type_key(name: &ObjectName) -> Vec<String> {
+    name.parts.iter().map(|part| part.text.clone()).collect()
+}
+
+/// Returns the key of a call in [`Resolutions::routines`].
+pub(crate) fn call_key(name: &ObjectName) -> (u32, String) {
+    (name.position(), name.name().text.clone())
+}
+
+impl StoredSql {
+    /// Returns a text of an earlier program.
+    pub(super) fn pending(text: String) -> Self {
+        let resolved = Resolutions { pending: Some(Vec::new()), ..Resolutions::default() };
+        Self { text, resolved: Box::new(resolved) }
+    }
+
+    /// Returns the default with which a column takes the next value of a sequence.
+    pub fn next_value(sequence: u32) -> Self {
+        const CALL: &str = "nextval(";
+        let mut stored = Self::from(format!("{CALL}'{sequence}'::regclass)").as_str());
+        let positions = [CALL.len() as u32 + 1].into();
+        let literal = StoredLiteral { value: sequence.to_le_bytes().into(), positions };
+        stored.resolved.literals.insert((sequence.to_string(), oid::REGCLASS, -1), literal);
+        stored
+    }
+
+    /// Returns the OIDs of the user-defined routines, types and relations that the text names outside of FROM.
+    pub fn uses(&self) -> impl Iterator<Item = u32> {
+        let Resolutions { routines, types, literals, .. } = &*self.resolved;
+        let objects = literals
+            .iter()
+            .filter(|((_, ty, _), _)| matches!(*ty, oid::REGCLASS | oid::REGTYPE | oid::REGPROC))
+            .filter_map(|(_, own)| Some(u32::from_le_bytes(own.value[..].try_into().ok()?)));
+        let named = routines.values().copied().chain(types.values().map(|(oid, _)| *oid));
+        named.chain(objects).filter(|oid| FIRST_USER_OID <= *oid)
+    }
+
+    /// Returns the ids of the columns that the text names.
+    pub fn columns(&self) -> impl Iterator<Item = u16> {
+        self.resolved.columns.values().flatten().copied()
+    }
+
+    /// Moves the expression to a table in which its columns have other ids.
+    pub fn move_columns(&mut self, id: impl Fn(u16) -> u16) {
+        self.resolved.columns.values_mut().flatten().for_each(|own| *own = id(*own));
+    }
+
+    /// Returns the present name, in `table`, of the column or whole row with this name in the text.
+    pub fn column_name(&self, name: &ObjectName, table: &TableDescriptor) -> Option<String> {
+        Some(quote_ident(match self.resolved.columns.get(&name.position())? {
+            Some(id) => &table.column_by_id(*id)?.name,
+            None => &table.name,
+        }))
+    }
+
+    /// Returns the text with the present names of the columns of its table, for messages.
+    pub fn over(&self, table: &TableDescriptor) -> String {
+        respelled(&self.text, &BTreeMap::new(), |part| match part {
+            TextPart::Name(name) => self.column_name(name, table),
+            _ => None, // stays as it is written
+        })
+    }
+}
+
+/// A descriptor that contains expressions or queries.
+pub trait HasStoredSql: Clone {
+    /// Returns them in the order in which their resolutions are stored.
+    fn stored_mut(&mut self) -> Vec<&mut StoredSql>;
+}
+
+/// Returns the resolutions that follow a descriptor in its row.
+pub(super) fn resolutions(descriptor: &impl HasStoredSql) -> Vec<Resolutions> {
+    let mut copy = descriptor.clone();
+    copy.stored_mut().into_iter().map(|own| std::mem::take(&mut *own.resolved)).collect()
+}
+
+/// Decodes the parts of a descriptor and joins them. Resolutions follow the parts if `is_resolved` is set.
+pub(super) fn decode_resolved<P: DeserializeOwned, D: HasStoredSql>(
+    bytes: &[u8],
+    is_resolved: bool,
+    join: impl FnOnce(P) -> D,
+) -> Result<D, CodecError> {
+    if !is_resolved {
+        return from_postcard(bytes).map(join);
+    }
+    let (parts, all): (P, Vec<Resolutions>) = from_postcard(bytes)?;
+    let mut descriptor = join(parts);
+    let texts = descriptor.stored_mut();
+    if texts.len() != all.len() {
+        return Err(CodecError::Malformed("not one list of resolutions for each text"));
+    }
+    texts.into_iter().zip(all).for_each(|(text, resolved)| *text.resolved = resolved);
+    Ok(descriptor)
+}
+
+impl HasStoredSql for TableDescriptor {
+    fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
+        let mut all: Vec<_> = self.columns.iter_mut().flat_map(|own| &mut own.default).collect();
+        all.extend(self.checks.iter_mut().map(|check| &mut check.expr));
+        all.extend(self.indexes.iter_mut().flat_map(|index| index.options.stored_mut()));
+        all.extend(self.triggers.iter_mut().flat_map(|trigger| &mut trigger.condition));
+        all.extend(self.materialized.iter_mut().map(|own| &mut own.view.query));
+        all
+    }
+}
+
+impl HasStoredSql for TypeDescriptor {
+    fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
+        let TypeShape::Domain(domain) = &mut self.shape else { return Vec::new() };
+        let checks = domain.checks.iter_mut().map(|check| &mut check.expr);
+        domain.default.iter_mut().chain(checks).collect()
+    }
+}
+
+impl HasStoredSql for ViewDescriptor {
+    fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
+        vec![&mut self.query]
+    }
+}
+
+impl HasStoredSql for RoutineDescriptor {
+    fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
+        self.parameters.iter_mut().flat_map(|own| &mut own.default).collect()
+    }
+}
+
+impl HasStoredSql for Protection {
+    fn stored_mut(&mut self) -> Vec<&mut StoredSql> {
+        let policies = self.policies.iter_mut();
+        let conditions = policies.flat_map(|own| own.using.iter_mut().chain(&mut own.check));
+        conditions.map(|condition| &mut condition.view.query).collect()
+    }
+}

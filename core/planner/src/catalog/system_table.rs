@@ -1,0 +1,334 @@
+//! The system tables: the keys and the encoded rows of descriptors.
+//!
+//! A key consists of `table id u32be, index id 0 u32be` and a number (u32be) or a name. Every relation's name
+//! has a row of its own, so two transactions that create the same name conflict.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
+use super::first_table;
+use super::objects::{
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
+    TypeDescriptor, ViewDescriptor,
+};
+use super::stored::{decode_resolved, resolutions};
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::codec::{
+    CodecError, from_postcard, from_versioned, split_version, to_versioned,
+};
+use shardforge_base::format::{self, Format};
+use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::routing::IndexRef;
+
+/// The system tables.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum SystemTable {
+    /// [`DatabaseDescriptor`] by name.
+    Databases = 1,
+    /// [`TableDescriptor`] by oid.
+    Tables = 2,
+    /// [`SequenceDescriptor`] by oid.
+    Sequences = 3,
+    /// The next value of a sequence, by oid.
+    SequenceValues = 4,
+    /// [`Principal`] by name.
+    Principals = 5,
+    /// Counters by name.
+    Counters = 6,
+    /// The oid of a relation by (database, schema, name).
+    RelationNames = 7,
+    /// [`SchemaDescriptor`] by (database, name).
+    Schemas = 8,
+    /// [`TypeDescriptor`] by (database, schema, name).
+    Types = 9,
+    /// [`ViewDescriptor`] by oid.
+    Views = 10,
+    /// [`CommentDescriptor`] by (class, object, part).
+    Comments = 11,
+    /// [`ExtensionDescriptor`] by (database, name).
+    Extensions = 12,
+    /// Transactions of PREPARE TRANSACTION by name.
+    PreparedTransactions = 13,
+    /// Functions and procedures, by database, schema, name and input types.
+    Routines = 14,
+    /// Defaults of settings, by role, database and name.
+    DefaultSettings = 15,
+    /// Privileges and policies.
+    Protections = 16,
+    /// Statistics of tables, by OID. They do not belong to a version of the catalog.
+    Statistics = 17,
+    /// [`TableLineage`] by OID.
+    Lineage = 18,
+}
+
+/// The system tables of a snapshot. Most objects depend only on those of earlier tables.
+pub const TABLES: [SystemTable; 13] = [
+    SystemTable::Databases,
+    SystemTable::Principals,
+    SystemTable::Protections,
+    SystemTable::Schemas,
+    SystemTable::Types,
+    SystemTable::Tables,
+    SystemTable::Sequences,
+    SystemTable::Views,
+    SystemTable::Comments,
+    SystemTable::Extensions,
+    SystemTable::Routines,
+    SystemTable::DefaultSettings,
+    SystemTable::Lineage,
+];
+
+impl SystemTable {
+    /// Returns the keys of all tables of a snapshot.
+    pub fn definitions() -> Vec<(IndexRef, Span)> {
+        TABLES.iter().map(|table| (table.place(), table.span())).collect()
+    }
+
+    /// How requests address the table.
+    pub fn place(self) -> IndexRef {
+        IndexRef { table: TableId(self as u32), version: 1, index: IndexId(0) }
+    }
+
+    /// The range of all its keys.
+    pub fn span(self) -> Span {
+        Span::prefix(self.key(&[]))
+    }
+
+    /// Returns the key of a row.
+    pub fn key(self, rest: &[u8]) -> Key {
+        let mut key = BytesMut::with_capacity(8 + rest.len());
+        key.put_u32(self as u32);
+        key.put_u32(0);
+        key.put_slice(rest);
+        Key(key.freeze())
+    }
+
+    /// Returns the key of a row that is identified by a name. A zero byte ends the name, and names contain
+    /// none. No key is therefore a prefix of another; otherwise the store would mix up their versions.
+    pub fn key_of_name(self, name: &str) -> Key {
+        self.key(&[name.as_bytes(), &[0]].concat())
+    }
+
+    /// Returns the key of a row that is identified by a name in a database. The parts are a schema and the name of an
+    /// object in it, or the name of a schema.
+    pub(crate) fn key_in(self, database: u32, parts: &[&str]) -> Key {
+        let mut rest = BytesMut::with_capacity(64);
+        rest.put_u32(database);
+        for part in parts {
+            rest.put_slice(part.as_bytes());
+            // Names contain no zero byte. Without it, the key of `t` would be a prefix of the key of `t_pkey`.
+            rest.put_u8(0);
+        }
+        self.key(&rest)
+    }
+}
+
+/// Returns the key of the row for a relation's name.
+pub fn relation_key(database: u32, schema: &str, name: &str) -> Key {
+    SystemTable::RelationNames.key_in(database, &[schema, name])
+}
+
+/// Returns the key of the row for a schema.
+pub fn schema_key(database: u32, name: &str) -> Key {
+    SystemTable::Schemas.key_in(database, &[name])
+}
+
+/// A descriptor that is stored as a row of a system table.
+pub trait Described: Serialize + DeserializeOwned {
+    /// The system table that contains it.
+    const TABLE: SystemTable;
+    /// The format of its row.
+    const FORMAT: Format;
+    /// The key of its row.
+    fn key(&self) -> Key;
+
+    /// Encodes it as a row.
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, self)
+    }
+
+    /// Decodes a row. Never panics.
+    ///
+    /// # Errors
+    ///
+    /// [`CodecError`] if the bytes are not a descriptor of this kind.
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        from_versioned(Self::FORMAT, row)
+    }
+}
+
+impl Described for DatabaseDescriptor {
+    const TABLE: SystemTable = SystemTable::Databases;
+    const FORMAT: Format = format::DATABASE;
+    fn key(&self) -> Key {
+        Self::TABLE.key_of_name(&self.name)
+    }
+}
+
+impl Described for TableDescriptor {
+    const TABLE: SystemTable = SystemTable::Tables;
+    const FORMAT: Format = format::TABLE;
+    fn key(&self) -> Key {
+        Self::TABLE.key(&self.oid.to_be_bytes())
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, table) => first_table::decode(table),
+            (2, table) => from_postcard(table),
+            (version, parts) => {
+                decode_resolved(parts, 3 < version, |parts: (Self, Vec<_>, Vec<_>, _, _)| {
+                    let (mut table, rules, options, triggers, (materialized, partitioning)) = parts;
+                    table
+                        .columns
+                        .iter_mut()
+                        .zip(rules)
+                        .for_each(|(column, rules)| column.rules = rules);
+                    table
+                        .indexes
+                        .iter_mut()
+                        .zip(options)
+                        .for_each(|(index, options)| index.options = options);
+                    Self { triggers, partitioning, materialized, ..table }
+                })
+            }
+        }
+    }
+
+    /// The fields of each version follow those of the version before.
+    fn encode(&self) -> Bytes {
+        let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
+        let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
+        let kinds = (&self.materialized, &self.partitioning);
+        to_versioned(
+            Self::FORMAT,
+            &(self, rules, options, &self.triggers, kinds, resolutions(self)),
+        )
+    }
+}
+
+impl Described for SequenceDescriptor {
+    const TABLE: SystemTable = SystemTable::Sequences;
+    const FORMAT: Format = format::SEQUENCE;
+    fn key(&self) -> Key {
+        Self::TABLE.key(&self.oid.to_be_bytes())
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, self.sets))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, sequence) => from_postcard(sequence),
+            (_, sequence_and_sets) => {
+                let (sequence, sets): (Self, u32) = from_postcard(sequence_and_sets)?;
+                Ok(Self { sets, ..sequence })
+            }
+        }
+    }
+}
+
+impl Described for SchemaDescriptor {
+    const TABLE: SystemTable = SystemTable::Schemas;
+    const FORMAT: Format = format::SCHEMA;
+    fn key(&self) -> Key {
+        schema_key(self.database, &self.name)
+    }
+}
+
+impl Described for TypeDescriptor {
+    const TABLE: SystemTable = SystemTable::Types;
+    const FORMAT: Format = format::TYPE;
+    fn key(&self) -> Key {
+        let names = [self.definition.schema.as_str(), self.definition.name.as_str()];
+        Self::TABLE.key_in(self.database, &names)
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, &self.shape, resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, ty) => from_postcard(ty),
+            (version, parts) => {
+                decode_resolved(parts, 2 < version, |(ty, shape)| Self { shape, ..ty })
+            }
+        }
+    }
+}
+
+impl Described for DefaultSetting {
+    const TABLE: SystemTable = SystemTable::DefaultSettings;
+    const FORMAT: Format = format::DEFAULT_SETTING;
+
+    /// More specific defaults sort later.
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.role, &[&self.database.to_string(), &self.name])
+    }
+}
+
+impl Described for TableLineage {
+    const TABLE: SystemTable = SystemTable::Lineage;
+    const FORMAT: Format = format::LINEAGE;
+    fn key(&self) -> Key {
+        Self::TABLE.key(&self.table.to_be_bytes())
+    }
+}
+
+impl Described for ViewDescriptor {
+    const TABLE: SystemTable = SystemTable::Views;
+    const FORMAT: Format = format::VIEW;
+    fn key(&self) -> Key {
+        Self::TABLE.key(&self.oid.to_be_bytes())
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, resolutions(self)))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let (version, parts) = split_version(Self::FORMAT, row)?;
+        decode_resolved(parts, 1 < version, |own: Self| own)
+    }
+}
+
+impl Described for CommentDescriptor {
+    const TABLE: SystemTable = SystemTable::Comments;
+    const FORMAT: Format = format::COMMENT;
+    fn key(&self) -> Key {
+        let parts = [self.class, self.object, self.part].map(u32::to_be_bytes);
+        Self::TABLE.key(&parts.concat())
+    }
+}
+
+impl Described for ExtensionDescriptor {
+    const TABLE: SystemTable = SystemTable::Extensions;
+    const FORMAT: Format = format::EXTENSION;
+    fn key(&self) -> Key {
+        Self::TABLE.key_in(self.database, &[&self.name])
+    }
+}
+
+impl Described for Principal {
+    const TABLE: SystemTable = SystemTable::Principals;
+    const FORMAT: Format = format::ROLE;
+    fn key(&self) -> Key {
+        Self::TABLE.key_of_name(&self.name)
+    }
+
+    fn encode(&self) -> Bytes {
+        to_versioned(Self::FORMAT, &(self, &self.options))
+    }
+
+    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        match split_version(Self::FORMAT, row)? {
+            (1, role) => from_postcard(role),
+            (_, parts) => from_postcard(parts).map(|(role, options)| Self { options, ..role }),
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Makes a catalog snapshot from an earlier one and the rows that differ. The first one is made from an empty one.
+//!
+//! Only the rows that differ are decoded, and those whose decoded form depends on them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
+use super::objects::{
+    CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
+    TypeDescriptor, TypeShape, ViewDescriptor,
+};
+use super::routine::RoutineDescriptor;
+use super::security::Protection;
+use super::snapshot::{Catalog, Relation, UserType};
+use super::system_table::{Described, SystemTable, TABLES};
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::codec::CodecError;
+use shardforge_base::key::Key;
+use shardforge_base::shared_map::SharedMap;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_value::types::DataType;
+use shardforge_value::types::enums::EnumType;
+use shardforge_value::types::record::RowType;
+
+/// A change reaches the objects that depend on it through at most so many others.
+const ROUNDS_MAX: usize = 256;
+
+/// A row: the position of its table in [`TABLES`], and its key.
+pub type RowId = (usize, Key);
+/// New rows. `None` stands for a removed one.
+pub type RowChanges = BTreeMap<RowId, Option<Bytes>>;
+
+/// The rows from which a snapshot was made.
+#[derive(Clone, Debug, Default)]
+pub struct CatalogRows {
+    /// When they were read.
+    pub at: Timestamp,
+    pub rows: SharedMap<RowId, Bytes>,
+    /// Those that the reading transaction had written itself.
+    pub uncommitted: Vec<RowId>,
+    /// Each row with each OID on which its decoded form depends.
+    users: SharedMap<(u32, RowId), ()>,
+}
+
+/// How the decoded form of a row depends on others. The OID of a database stands for all its types and routines.
+#[derive(Default)]
+struct RowLinks {
+    defines: Vec<u32>,
+    uses: Vec<u32>,
+}
+
+impl Catalog {
+    /// Returns the rows from which the snapshot was made.
+    pub fn source(&self) -> &CatalogRows {
+        &self.source
+    }
+
+    /// Returns the snapshot of another version, whose rows were read at `at`. It shares all unchanged objects.
+    ///
+    /// # Errors
+    ///
+    /// [`CodecError`] if a row cannot be decoded.
+    pub fn changed(
+        self,
+        version: u64,
+        at: Timestamp,
+        mut changes: RowChanges,
+        uncommitted: Vec<RowId>,
+    ) -> Result<Self, CodecError> {
+        let mut catalog =
+            Self { version, compiled: RefCell::default(), present: None, then: None, ..self };
+        (catalog.source.at, catalog.source.uncommitted) = (at, uncommitted);
+        for _ in 0..ROUNDS_MAX {
+            if changes.is_empty() {
+                break;
+            }
+            changes = catalog.apply(&changes)?;
+        }
+        Ok(catalog)
+    }
+
+    /// Replaces rows. Returns those that must be decoded again because of this.
+    fn apply(&mut self, changes: &RowChanges) -> Result<RowChanges, CodecError> {
+        // Each changed OID, with the last row that has defined it anew.
+        let mut changed = BTreeMap::new();
+        // All old objects go first, because a new one may have the name of another old one.
+        for id in changes.keys() {
+            if let Some(old) = self.source.rows.get(id).cloned() {
+                changed.extend(self.set_row(id, &old, false)?.into_iter().map(|oid| (oid, None)));
+            }
+        }
+        for (id, row) in changes {
+            if let Some(row) = row {
+                changed.extend(self.set_row(id, row, true)?.into_iter().map(|oid| (oid, Some(id))));
+            }
+        }
+        let mut stale = RowChanges::new();
+        for (oid, definer) in changed {
+            let users = self.source.users.after(|(used, _)| *used < oid);
+            for ((_, id), ()) in users.take_while(|((used, _), ())| *used == oid) {
+                if !changes.contains_key(id) || Some(id) < definer {
+                    stale.insert(id.clone(), self.source.rows.get(id).cloned());
+                }
+            }
+        }
+        Ok(stale)
+    }
+
+    /// Adds or removes a row and its objects. Returns the OIDs that it defines.
+    fn set_row(&mut self, id: &RowId, row: &Bytes, is_added: bool) -> Result<Vec<u32>, CodecError> {
+        let mut links = RowLinks::default();
+        match TABLES[id.0] {
+            SystemTable::Types => self.set_type(Described::decode(row)?, is_added, &mut links),
+            SystemTable::Tables => {
+                let table = self.complete_table(Described::decode(row)?, &mut links);
+                self.set_table(&Rc::new(table), is_added, &mut links);
+            }
+            SystemTable::Views => {
+                let mut view = ViewDescriptor::decode(row)?;
+                view.columns.iter_mut().for_each(|own| self.complete(&mut own.ty, &mut links));
+                links.defines.push(view.oid);
+                self.set_relation(Relation::View(Rc::new(view)), is_added);
+            }
+            SystemTable::Routines => {
+                let mut own = RoutineDescriptor::decode(row)?;
+                own.parameters.iter_mut().for_each(|it| self.complete(&mut it.ty, &mut links));
+                self.complete(&mut own.returns, &mut links);
+                links.defines.push(own.database);
+                self.routines.set(own.oid, is_added.then(|| Rc::new(own)));
+            }
+            table => self.set_independent(table, &id.1, row, is_added)?, // they have no links
+        }
+        self.source.rows.set(id.clone(), is_added.then(|| row.clone()));
+        for oid in links.uses {
+            self.source.users.set((oid, id.clone()), is_added.then_some(()));
+        }
+        Ok(links.defines)
+    }
+
+    fn set_independent(
+        &mut self,
+        table: SystemTable,
+        key: &Key,
+        row: &[u8],
+        is_added: bool,
+    ) -> Result<(), CodecError> {
+        match table {
+            SystemTable::Databases => {
+                let own = DatabaseDescriptor::decode(row)?;
+                self.databases.set(own.name.clone(), is_added.then(|| Rc::new(own)));
+            }
+            SystemTable::Principals => {
+                let own = Principal::decode(row)?;
+                Rc::make_mut(&mut self.security).roles.set(own.oid, is_added.then(|| Rc::new(own)));
+            }
+            SystemTable::Protections => {
+                let own = Protection::decode(row)?;
+                Rc::make_mut(&mut self.security).protections.set(own.of, is_added.then_some(own));
+            }
+            SystemTable::Schemas => {
+                let own = SchemaDescriptor::decode(row)?;
+                self.schemas.set((own.database, own.name.clone()), is_added.then(|| Rc::new(own)));
+            }
+            SystemTable::Sequences => {
+                let own = SequenceDescriptor::decode(row)?;
+                self.set_relation(Relation::Sequence(Rc::new(own)), is_added);
+            }
+            SystemTable::Comments => {
+                let own = CommentDescriptor::decode(row)?;
+                self.comments
+                    .set((own.object, own.class, own.part), is_added.then(|| Rc::new(own)));
+            }
+            SystemTable::Extensions => {
+                let own = ExtensionDescriptor::decode(row)?;
+                self.extensions.set(key.clone(), is_added.then(|| Rc::new(own)));
+            }
+            SystemTable::DefaultSettings => {
+                self.settings.set(key.clone(), is_added.then_some(DefaultSetting::decode(row)?));
+            }
+            SystemTable::Lineage => {
+                let own = TableLineage::decode(row)?;
+                self.lineage.set(own.table, is_added.then(|| Rc::new(own)));
+            }
+            _ => unreachable!("{table:?} has links, or is no part of a snapshot"), // see `TABLES`
+        }
+        Ok(())
+    }
+
+    /// Replaces a stored type, which only has the number of a user-defined type, by the whole type.
+    fn complete(&self, ty: &mut DataType, links: &mut RowLinks) {
+        match ty {
+            DataType::Enum(stored) => {
+                links.uses.push(stored.oid);
+                if let Some(known) = self.data_type(stored.oid, -1) {
+                    *ty = known;
+                }
+            }
+            DataType::Array(element) if matches!(**element, DataType::Enum(_)) => {
+                self.complete(element, links);
+            }
+            _ => {} // complete
+        }
+    }
+
+    fn set_type(&mut self, mut descriptor: TypeDescriptor, is_added: bool, links: &mut RowLinks) {
+        let own = descriptor.definition.clone();
+        links.defines.extend([own.oid, own.array_oid, descriptor.database]);
+        let ty = match &mut descriptor.shape {
+            TypeShape::Enum => DataType::Enum(Arc::new(own)),
+            TypeShape::Domain(domain) => {
+                self.complete(&mut domain.base, links);
+                domain.base.clone()
+            }
+            TypeShape::Composite(fields) => {
+                fields.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
+                let EnumType { oid, array_oid, schema, name, .. } = own;
+                let fields = fields.clone();
+                DataType::Row(Arc::new(RowType { fields, oid, array_oid, schema, name }))
+            }
+        };
+        let oid = descriptor.definition.oid;
+        self.types.set(oid, is_added.then(|| UserType { descriptor: Rc::new(descriptor), ty }));
+    }
+
+    fn complete_table(&self, mut table: TableDescriptor, links: &mut RowLinks) -> TableDescriptor {
+        table.columns.iter_mut().for_each(|column| self.complete(&mut column.ty, links));
+        for options in table.indexes.iter_mut().map(|index| &mut index.options) {
+            options.expressions.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
+            if options.predicate.is_some() || !options.expressions.is_empty() {
+                // The index keeps its bound expressions.
+                links.uses.push(table.database);
+            }
+        }
+        let columns = table.materialized.iter_mut().flat_map(|own| &mut own.view.columns);
+        columns.for_each(|column| self.complete(&mut column.ty, links));
+        table
+    }
+
+    fn set_table(&mut self, table: &Rc<TableDescriptor>, is_added: bool, links: &mut RowLinks) {
+        links.defines.push(table.oid);
+        for part in table.partitions() {
+            self.set_table(&Rc::new(table.derived(part)), is_added, links);
+        }
+        for at in 0..table.indexes.len() {
+            self.set_relation(Relation::Index(Rc::clone(table), at), is_added);
+        }
+        for (at, key) in table.foreign_keys.iter().enumerate() {
+            let mut all = self.references_to(key.table).to_vec();
+            all.retain(|(other, place)| (other.oid, *place) != (table.oid, at));
+            all.extend(is_added.then(|| (Rc::clone(table), at)));
+            all.sort_by_key(|(other, place)| (other.oid, *place));
+            self.references.set(key.table, (!all.is_empty()).then(|| all.into()));
+        }
+        self.set_relation(Relation::Table(Rc::clone(table)), is_added);
+    }
+
+    fn set_relation(&mut self, relation: Relation, is_added: bool) {
+        let name =
+            (relation.database(), relation.schema().into(), relation.name().into(), relation.oid());
+        self.names.set(name, is_added.then(|| relation.clone()));
+        self.relations.set(relation.oid(), is_added.then_some(relation));
+    }
+}

@@ -1,0 +1,78 @@
+//! The user-defined types and routines that other objects use.
+
+use super::descriptor::{ColumnDescriptor, TableDescriptor};
+use super::objects::{TypeDescriptor, TypeShape};
+use super::routine::RoutineDescriptor;
+use super::stored::StoredSql;
+use shardforge_value::types::DataType;
+
+impl ColumnDescriptor {
+    /// Returns the OID of the column's domain or other user-defined type.
+    pub fn user_type(&self) -> Option<u32> {
+        self.rules.domain.or(self.ty.user_oid())
+    }
+}
+
+impl TableDescriptor {
+    /// Returns the checks, indexes and triggers: OID, kind, name, and the OIDs that each uses.
+    pub fn parts(&self) -> impl Iterator<Item = (u32, &'static str, &str, Vec<u32>)> {
+        let checks = self
+            .checks
+            .iter()
+            .map(|own| (own.oid, "constraint", own.name.as_str(), own.expr.uses().collect()));
+        let indexes = self.indexes.iter().map(|own| {
+            (
+                own.oid,
+                "index",
+                own.name.as_str(),
+                own.options.stored().flat_map(StoredSql::uses).collect(),
+            )
+        });
+        let triggers = self.triggers.iter().map(|own| {
+            (
+                own.oid,
+                "trigger",
+                own.name.as_str(),
+                own.condition.iter().flat_map(StoredSql::uses).chain([own.function]).collect(),
+            )
+        });
+        checks.chain(indexes).chain(triggers)
+    }
+}
+
+impl RoutineDescriptor {
+    /// Returns the OIDs of the objects in the parameters and the result. The code does not count.
+    pub fn uses(&self) -> Vec<u32> {
+        let types = self
+            .parameters
+            .iter()
+            .map(|own| &own.ty)
+            .chain([&self.returns])
+            .filter_map(DataType::user_oid);
+        types
+            .chain(self.parameters.iter().filter_map(|own| own.domain))
+            .chain(self.domain)
+            .chain(self.parameters.iter().flat_map(|own| &own.default).flat_map(StoredSql::uses))
+            .collect()
+    }
+}
+
+impl TypeDescriptor {
+    /// Returns the OIDs of the objects in the definition.
+    pub fn uses(&self) -> Vec<u32> {
+        match &self.shape {
+            TypeShape::Enum => Vec::new(),
+            TypeShape::Composite(fields) => {
+                fields.iter().filter_map(|(_, ty)| ty.user_oid()).collect()
+            }
+            TypeShape::Domain(domain) => {
+                let texts = domain.checks.iter().map(|check| &check.expr).chain(&domain.default);
+                texts
+                    .flat_map(StoredSql::uses)
+                    .chain(domain.rules.domain)
+                    .chain(domain.base.user_oid())
+                    .collect()
+            }
+        }
+    }
+}

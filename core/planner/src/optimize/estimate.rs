@@ -1,0 +1,199 @@
+//! The cost model: rows and time of physical operators.
+//!
+//! A unit is about 10 ns. The cost of a column block lies between that of a cached and that of a stored one.
+
+use std::rc::Rc;
+
+use super::conjuncts;
+use super::selectivity::Selectivity;
+use crate::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::catalog::statistics::TableStatistics;
+use crate::plan::{ColumnEstimate, Estimate, JoinType, Lookup, PhysicalPlan};
+use shardforge_value::expr::{CompareOp, Expr};
+
+/// Costs for each row: in a column block, in a range of an index, and found by its key.
+pub(super) const BLOCK_ROW: f64 = 2.0;
+pub(super) const RANGE_ROW: f64 = 30.0;
+pub(super) const KEYED_ROW: f64 = 800.0;
+/// The cost of starting workers.
+pub(super) const BLOCK_START: f64 = 10_000.0;
+/// Costs for each row: added to a hash table, and passed by any other operator.
+pub(super) const HASHED_ROW: f64 = 5.0;
+pub(super) const PASSED_ROW: f64 = 1.0;
+/// The rows of a source without statistics.
+const UNKNOWN_ROWS: f64 = 1_000.0;
+/// The rows that a plan below LIMIT is expected to deliver.
+pub(super) const FIRST_ROWS: f64 = 50.0;
+
+/// Keeps a number of rows in a range in which products of a few of them are finite.
+pub(super) fn bounded_rows(rows: f64) -> f64 {
+    rows.clamp(1.0, 1e30)
+}
+
+/// Returns the rows and columns of a whole table.
+pub(super) fn table_estimate(
+    table: &TableDescriptor,
+    statistics: Option<&Rc<TableStatistics>>,
+) -> Estimate {
+    let rows = statistics.map_or(UNKNOWN_ROWS, |known| bounded_rows(known.rows));
+    let column = |(ordinal, column): (usize, &ColumnDescriptor)| {
+        let origin = statistics.and_then(|known| Some((Rc::clone(known), known.position(column)?)));
+        let is_unique = table.indexes.iter().any(|index| {
+            index.unique && index.options.is_plain() && index.ordinals(table).eq([ordinal])
+        });
+        ColumnEstimate {
+            distinct: if is_unique {
+                Some(rows)
+            } else {
+                origin.as_ref().map(|(known, at)| known.columns[*at].distinct.max(1.0))
+            },
+            table_rows: rows,
+            origin,
+        }
+    };
+    Estimate {
+        rows,
+        cost: rows * RANGE_ROW,
+        columns: table.columns.iter().enumerate().map(column).collect(),
+    }
+}
+
+/// Returns the rows of a join whose condition holds for `share` of all pairs.
+pub(super) fn join_rows(kind: JoinType, left: f64, right: f64, share: f64) -> f64 {
+    let (pairs, matched) = (left * right * share, 1.0 - (-right * share).exp());
+    bounded_rows(match kind {
+        JoinType::Inner => pairs,
+        JoinType::Left => pairs.max(left),
+        JoinType::Right => pairs.max(right),
+        JoinType::Full => pairs.max(left).max(right),
+        JoinType::Semi => left * matched,
+        JoinType::Anti => left * (1.0 - matched).max(0.1),
+    })
+}
+
+/// Returns the cost of looking up one key.
+pub(super) fn lookup_cost(lookup: &Lookup, table: &[ColumnEstimate]) -> f64 {
+    let index = &lookup.scan.table.indexes[lookup.index];
+    let columns = || {
+        index
+            .columns
+            .iter()
+            .take(lookup.keys.len())
+            .filter_map(|key| table.get(usize::from(key.column)))
+    };
+    let keys: f64 = columns()
+        .map(|column| column.distinct.unwrap_or(column.table_rows / 10.0).max(1.0))
+        .product();
+    KEYED_ROW
+        + columns().next().map_or(1.0, |column| (column.table_rows / keys).max(1.0))
+            * if index.primary { RANGE_ROW } else { KEYED_ROW }
+}
+
+fn group_count(input: &Estimate, keys: &[Expr]) -> f64 {
+    let known = Selectivity { columns: &input.columns, now: 0 };
+    keys.iter().map(|key| known.distinct(key).unwrap_or(200.0)).product::<f64>().min(input.rows)
+}
+
+fn projected_columns(input: &Estimate, exprs: &[Expr]) -> Vec<ColumnEstimate> {
+    exprs
+        .iter()
+        .map(|expr| {
+            Selectivity { columns: &input.columns, now: 0 }
+                .column(expr)
+                .cloned()
+                .unwrap_or_default()
+        })
+        .collect()
+}
+
+/// Estimates a plan.
+pub(super) fn estimate(plan: &PhysicalPlan) -> Estimate {
+    let mut inputs = plan.inputs().into_iter().map(estimate);
+    let mut own = inputs.next().unwrap_or(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
+    own.cost += own.rows * PASSED_ROW;
+    match plan {
+        PhysicalPlan::Scan(scan) => own = Estimate::clone(&scan.estimate),
+        PhysicalPlan::Values { rows, .. } => {
+            (own.rows, own.cost) = (rows.len() as f64, rows.len() as f64)
+        }
+        PhysicalPlan::Counted { .. } => own.cost -= own.rows * PASSED_ROW,
+        PhysicalPlan::Filter { predicate, .. }
+        | PhysicalPlan::ViewScan { filter: Some(predicate), .. } => {
+            own.rows *= Selectivity { columns: &own.columns, now: 0 }.of_all([predicate])
+        }
+        PhysicalPlan::Project { exprs, .. } => own.columns = projected_columns(&own, exprs),
+        PhysicalPlan::Expand { .. } => own.rows *= 100.0,
+        PhysicalPlan::Apply { subqueries, .. } => {
+            own.cost += subqueries
+                .iter()
+                .zip(inputs)
+                .map(|(subquery, each)| {
+                    each.cost * if subquery.outer.is_empty() { 1.0 } else { own.rows }
+                })
+                .sum::<f64>()
+        }
+        PhysicalPlan::Aggregate { keys, .. } => {
+            own = Estimate {
+                rows: group_count(&own, keys),
+                cost: own.cost + own.rows * PASSED_ROW,
+                columns: projected_columns(&own, keys),
+            }
+        }
+        PhysicalPlan::Distinct { on, .. } => {
+            own.rows = group_count(
+                &own,
+                &on.clone().unwrap_or_else(|| (0..plan.width()).map(Expr::Column).collect()),
+            )
+        }
+        PhysicalPlan::Sort { .. } => own.cost += own.rows * own.rows.log2(),
+        PhysicalPlan::TopK { limit, .. }
+        | PhysicalPlan::Limit { limit: Some(limit), .. }
+        | PhysicalPlan::Lock { limit: Some(limit), .. } => {
+            own.rows = own.rows.min(match limit {
+                Expr::Const(count, _) => count.as_i64().unwrap_or(i64::MAX) as f64,
+                _ => FIRST_ROWS,
+            })
+        }
+        PhysicalPlan::Append { .. } | PhysicalPlan::Recursive { .. } => inputs
+            .for_each(|more| (own.rows, own.cost) = (own.rows + more.rows, own.cost + more.cost)),
+        PhysicalPlan::NestedLoop { kind, left, .. } | PhysicalPlan::HashJoin { kind, left, .. } => {
+            own.columns.resize(left.width(), ColumnEstimate::default());
+            own = join_estimate(plan, *kind, own, inputs.next().unwrap_or_default());
+        }
+        _ => {} // as many rows as the first input
+    }
+    Estimate { rows: bounded_rows(own.rows), ..own }
+}
+
+fn join_estimate(plan: &PhysicalPlan, kind: JoinType, left: Estimate, right: Estimate) -> Estimate {
+    let (conditions, cost): (Vec<Expr>, f64) = match plan {
+        PhysicalPlan::HashJoin { left_keys, right_keys, residual, lookup, .. } => {
+            let equal = |(a, b): (&Expr, &Expr)| {
+                Expr::compare(
+                    CompareOp::Eq,
+                    a.clone(),
+                    conjuncts::renamed(b.clone(), &|at| at + left.columns.len()),
+                )
+            };
+            (
+                left_keys.iter().zip(right_keys).map(equal).chain(residual.clone()).collect(),
+                lookup.as_ref().map_or(right.cost + right.rows * HASHED_ROW, |lookup| {
+                    left.rows * lookup_cost(lookup, &right.columns)
+                }),
+            )
+        }
+        PhysicalPlan::NestedLoop { on, .. } => {
+            (on.iter().cloned().collect(), right.cost + left.rows * right.rows * PASSED_ROW)
+        }
+        _ => Default::default(),
+    };
+    let mut columns = [left.columns, right.columns].concat();
+    let rows = join_rows(
+        kind,
+        left.rows,
+        right.rows,
+        Selectivity { columns: &columns, now: 0 }.of_all(&conditions),
+    );
+    columns.truncate(plan.width());
+    Estimate { rows, cost: left.cost + cost, columns }
+}

@@ -1,0 +1,226 @@
+//! Chooses join methods: a hash join if there is an equality, otherwise a nested loop.
+//!
+//! For small tables, a hash join whose right side has an index on the join keys starts with index
+//! look-ups, and reads the whole right side only after many left rows. An inner join swaps its sides if
+//! conditions restrict the right side to few rows and the left side can be looked up.
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+use super::access::column_of;
+use super::lower::fold;
+use super::{conjuncts, order};
+use crate::plan::{
+    Access, JoinMethod, JoinType, LogicalPlan, Lookup, PhysicalPlan, ScanMethod, ScanSource,
+    TableScan,
+};
+use shardforge_value::expr::{CompareOp, Expr};
+
+/// Up to this number, constant rows count as few.
+const FEW_ROWS: usize = 100;
+/// Without statistics, a join reads its whole right side after so many look-ups.
+const LOOKUPS_MAX: usize = 1_024;
+
+/// A join input after lowering.
+pub(super) struct Side {
+    pub(super) plan: PhysicalPlan,
+    /// The same rows as a full scan with a filter, if the input is a table.
+    pub(super) table: Option<TableScan>,
+}
+
+/// Returns the full scan for [`Side::table`], with its conditions and the columns that are read. Returns
+/// `None` if the plan is no table.
+pub(super) fn table_of(
+    plan: &LogicalPlan,
+    conjuncts: &[Expr],
+    needed: &[bool],
+) -> Option<TableScan> {
+    if let LogicalPlan::Filter { input, predicate } = plan {
+        let mut needed = needed.to_vec();
+        conjuncts::mark(predicate, &mut needed); // The inner condition may be a policy, so it comes first.
+        return table_of(input, &[&[fold(predicate.clone())], conjuncts].concat(), &needed);
+    }
+    let LogicalPlan::Scan { source: ScanSource::Table(table), row_ids } = plan else { return None };
+    Some(TableScan {
+        table: Rc::clone(table),
+        access: Access::Full,
+        filter: conjuncts::join(conjuncts.to_vec()),
+        needed: needed.iter().take(table.columns.len()).copied().collect(),
+        reverse: false,
+        limit: None,
+        offset: None,
+        lock: None,
+        row_ids: *row_ids,
+        reader: OnceCell::new(),
+        method: ScanMethod::Rows,
+        estimate: Rc::default(),
+    })
+}
+
+/// Joins two inputs on the conditions `on`. `ordered` means that the left rows are sorted and only the first
+/// of them are needed.
+pub(super) fn join(
+    kind: JoinType,
+    left: Side,
+    right: Side,
+    on: Vec<Expr>,
+    lateral: Vec<(usize, Expr)>,
+    ordered: bool,
+) -> PhysicalPlan {
+    let (left_width, right_width) = (left.plan.width(), right.plan.width());
+    if !lateral.is_empty() {
+        let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
+        return PhysicalPlan::NestedLoop { kind, left, right, on: conjuncts::join(on), lateral };
+    }
+    let (mut left_keys, mut right_keys, mut residual) = (Vec::new(), Vec::new(), Vec::new());
+    for conjunct in on {
+        match equality(&conjunct, left_width, right_width) {
+            Some((l, r)) => {
+                left_keys.push(l);
+                right_keys.push(r);
+            }
+            None => residual.push(conjunct),
+        }
+    }
+    let residual = conjuncts::join(residual);
+    if left_keys.is_empty() {
+        let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
+        return PhysicalPlan::NestedLoop { kind, left, right, on: residual, lateral };
+    }
+    let swaps = kind == JoinType::Inner
+        && !is_short(&left.plan)
+        && is_short(&right.plan)
+        && (!ordered || is_one_row(&right.plan));
+    if swaps && let Some(lookup) = lookup(left.table.as_ref(), &left_keys, true) {
+        let swapped = |column: usize| match column.checked_sub(left_width) {
+            Some(column) => column,
+            None => column + right_width,
+        };
+        let join = PhysicalPlan::HashJoin {
+            kind,
+            left: Rc::new(right.plan),
+            right: Rc::new(left.plan),
+            left_keys: right_keys,
+            right_keys: left_keys,
+            residual: residual.map(|residual| conjuncts::renamed(residual, &swapped)),
+            lookup: Some(Box::new(lookup)),
+            method: JoinMethod::HashRight,
+        };
+        let exprs = (0..left_width + right_width).map(|at| Expr::Column(swapped(at))).collect();
+        return PhysicalPlan::Project { input: Rc::new(join), exprs };
+    }
+    // If the right side has few rows, a hash table of all of them is cheaper than look-ups.
+    let hashed = is_one_row(&right.plan) || (is_short(&right.plan) && !is_short(&left.plan));
+    let lookup = match kind {
+        JoinType::Inner | JoinType::Left | JoinType::Semi | JoinType::Anti if !hashed => {
+            lookup(right.table.as_ref(), &right_keys, false).map(Box::new)
+        }
+        // To find right rows without a match, all of them have to be read.
+        _ => None,
+    };
+    let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
+    PhysicalPlan::HashJoin {
+        kind,
+        left,
+        right,
+        left_keys,
+        right_keys,
+        residual,
+        lookup,
+        method: JoinMethod::HashRight,
+    }
+}
+
+/// Returns the index whose first columns are join keys. A unique index with all columns is preferred, then
+/// the one with the most. Returns `None` if there is none.
+pub(super) fn lookup(table: Option<&TableScan>, keys: &[Expr], always: bool) -> Option<Lookup> {
+    let scan = table?;
+    let place = |column: u16| {
+        let column = usize::from(column);
+        let fits = scan.table.columns.get(column).is_some_and(|c| order::is_like_key(&c.ty));
+        keys.iter().position(|key| fits && column_of(key) == Some(column))
+    };
+    let mut best: Option<(bool, usize, Vec<usize>)> = None;
+    for (index, descriptor) in
+        scan.table.indexes.iter().enumerate().filter(|(_, index)| index.options.is_plain())
+    {
+        let found: Vec<usize> =
+            descriptor.columns.iter().map_while(|column| place(column.column)).collect();
+        let whole = descriptor.unique && found.len() == descriptor.columns.len();
+        let better =
+            |known: &(bool, usize, Vec<usize>)| (known.0, known.2.len()) < (whole, found.len());
+        if !found.is_empty() && best.as_ref().is_none_or(better) {
+            best = Some((whole, index, found));
+        }
+    }
+    let (_, index, keys) = best?;
+    Some(Lookup { scan: scan.clone(), index, keys, always, rows_max: LOOKUPS_MAX })
+}
+
+/// Whether a plan probably returns few rows, because of an equality or a limit.
+fn is_short(plan: &PhysicalPlan) -> bool {
+    match plan {
+        PhysicalPlan::Scan(scan) => match &scan.access {
+            Access::Points { .. } | Access::Prefixes { .. } | Access::AnyOf { .. } => true,
+            Access::Range { prefix, .. } => !prefix.is_empty(),
+            Access::Full => false,
+        },
+        PhysicalPlan::Filter { input, .. }
+        | PhysicalPlan::Project { input, .. }
+        | PhysicalPlan::Apply { input, .. }
+        | PhysicalPlan::Sort { input, .. }
+        | PhysicalPlan::Lock { input, .. }
+        | PhysicalPlan::Window { input, .. }
+        | PhysicalPlan::Renew { input, .. }
+        | PhysicalPlan::Counted { input, .. }
+        | PhysicalPlan::Distinct { input, .. } => is_short(input),
+        PhysicalPlan::TopK { .. } | PhysicalPlan::Limit { limit: Some(_), .. } => true,
+        PhysicalPlan::Limit { input, .. } => is_short(input),
+        PhysicalPlan::Aggregate { input, keys, .. } => keys.is_empty() || is_short(input),
+        PhysicalPlan::Values { rows, .. } => rows.len() <= FEW_ROWS,
+        PhysicalPlan::HashJoin { left, lookup, .. } => lookup.is_some() && is_short(left),
+        PhysicalPlan::ViewScan { .. }
+        | PhysicalPlan::Expand { .. }
+        | PhysicalPlan::CteScan { .. }
+        | PhysicalPlan::NestedLoop { .. }
+        | PhysicalPlan::Append { .. }
+        | PhysicalPlan::Recursive { .. }
+        | PhysicalPlan::Work { .. }
+        | PhysicalPlan::SetOperation { .. } => false,
+    }
+}
+
+/// Whether a plan reads one row by its complete key.
+fn is_one_row(plan: &PhysicalPlan) -> bool {
+    match plan {
+        PhysicalPlan::Scan(scan) => {
+            matches!(&scan.access, Access::Points { keys, .. } if keys.len() == 1)
+        }
+        PhysicalPlan::Filter { input, .. } | PhysicalPlan::Project { input, .. } => {
+            is_one_row(input)
+        }
+        _ => false, // unknown without statistics
+    }
+}
+
+/// Returns the two operands of `left key = right key`. Each operand reads only its own side. Returns `None`
+/// for other conditions.
+fn equality(conjunct: &Expr, left: usize, right: usize) -> Option<(Expr, Expr)> {
+    let Expr::Compare { op: CompareOp::Eq, left: a, right: b } = conjunct else { return None };
+    if conjunct.is_volatile() {
+        return None;
+    }
+    let is_left = |e: &Expr| !e.columns().is_empty() && conjuncts::reads_only(e, 0..left);
+    let is_right =
+        |e: &Expr| !e.columns().is_empty() && conjuncts::reads_only(e, left..left + right);
+    let (l, r) = if is_left(a) && is_right(b) {
+        (a, b)
+    } else if is_left(b) && is_right(a) {
+        (b, a)
+    } else {
+        return None;
+    };
+    let mut right_key = (**r).clone();
+    conjuncts::shift_down(&mut right_key, left);
+    Some(((**l).clone(), right_key))
+}

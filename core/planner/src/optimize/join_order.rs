@@ -1,0 +1,514 @@
+//! Chooses the order and the methods of the joins of a graph by cost.
+//!
+//! Up to 8 relations all trees are compared by dynamic programming. Above that, the join with the smallest result is
+//! made first. Below LIMIT, a chain of look-ups that stops early competes with the best tree.
+//!
+//! # Source
+//!
+//! Selinger and others, "Access Path Selection in a Relational Database Management System" (1979).
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::access::column_of;
+use super::estimate::{
+    FIRST_ROWS, HASHED_ROW, KEYED_ROW, PASSED_ROW, bounded_rows, estimate, join_rows, lookup_cost,
+};
+use super::join::Side;
+use super::join_graph::{GraphRelation, JoinGraph, RelationSet};
+use super::lower::{Lowering, filtered};
+use super::order::Wanted;
+use super::range_join::JoinRange;
+use super::selectivity::Selectivity;
+use super::{conjuncts, join, order};
+use crate::plan::{
+    ColumnEstimate, Estimate, JoinMethod, JoinType, LogicalPlan, Lookup, PhysicalPlan, SortKey,
+    TableScan,
+};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{CompareOp, Expr};
+
+const EXHAUSTIVE_MAX: usize = 8;
+/// Look-ups up to this cost are preferred to a faster scan, which would conflict with every writer of the table.
+const FEW_LOOKUPS: f64 = 100.0 * KEYED_ROW;
+/// Sorted inputs with so many rows are merged, because their hash table would spill more than once.
+const MERGED_ROWS: f64 = 5e7;
+/// A semi join hashes its left side only if a right row has at most so many matches.
+const LEFT_MATCHES_MAX: f64 = 16.0;
+/// A nested loop computes both ends of a range for each pair. That costs so many times what its estimate counts. The
+/// cost of reading ranges is divided instead, so that it also competes with the nested loop of the swapped sides.
+const RANGE_TEST: f64 = 10.0;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+enum Strategy {
+    HashRight,
+    HashLeft,
+    LookUp,
+    Range,
+}
+
+#[derive(Debug)]
+struct JoinTree {
+    set: RelationSet,
+    rows: f64,
+    cost: f64,
+    parts: Option<(Rc<JoinTree>, Rc<JoinTree>, Strategy)>,
+}
+
+/// An equality: a set of relations, another one, and the operand that reads the latter.
+type JoinKey = (RelationSet, RelationSet, Expr);
+
+struct JoinPlanner<'a> {
+    graph: JoinGraph<'a>,
+    lowering: Lowering<'a>,
+    /// The columns that the result needs.
+    needed: Vec<bool>,
+    sides: Vec<Option<Side>>,
+    columns: Vec<ColumnEstimate>,
+    /// The share of rows that pass the conditions on a set of relations, and that of each ON clause.
+    shares: BTreeMap<RelationSet, f64>,
+    on_shares: Vec<f64>,
+    keys: Vec<JoinKey>,
+}
+
+/// Plans a join, unless its tables are small and the written order is good enough.
+pub(super) fn reordered(
+    lowering: Lowering<'_>,
+    plan: &LogicalPlan,
+    above: &[Expr],
+    needed: &[bool],
+) -> Option<PhysicalPlan> {
+    let (graph, planning) = (JoinGraph::new(plan, above)?, lowering.planning);
+    if !(planning.is_large(plan)
+        || graph.has_needless_product()
+        || planning.disabled.hash_join
+        || planning.disabled.nested_loop)
+    {
+        return None;
+    }
+    let (mut planner, leaves) = JoinPlanner::new(graph, lowering, needed);
+    let mut best = if leaves.len() <= EXHAUSTIVE_MAX {
+        planner.exhaustive(&leaves)
+    } else {
+        planner.greedy(leaves.clone(), None)
+    }?;
+    if let Some((at, side, chain)) = planner.early_chain(leaves, best.rows)
+        && chain.cost < best.cost
+    {
+        (planner.sides[at], best) = (Some(side), chain);
+    }
+    let (joined, layout) = planner.build(&best)?;
+    let exprs =
+        planner.graph.output.iter().map(|column| placed(&Expr::Column(*column), &layout)).collect();
+    Some(PhysicalPlan::Project { input: Rc::new(joined.plan), exprs })
+}
+
+/// Rewrites an expression for a row that has the columns `layout`.
+fn placed(expr: &Expr, layout: &[usize]) -> Expr {
+    conjuncts::renamed(expr.clone(), &|column| {
+        layout.iter().take_while(|own| **own != column).count()
+    })
+}
+
+fn is_within(part: RelationSet, whole: RelationSet) -> bool {
+    part & !whole == 0
+}
+
+/// Whether a condition is checked at the join of two sets. One on a single relation follows its outer join.
+fn is_due(condition: RelationSet, left: RelationSet, right: RelationSet) -> bool {
+    is_within(condition, left | right)
+        && !is_within(condition, left)
+        && (right.is_power_of_two() || !is_within(condition, right))
+}
+
+impl<'a> JoinPlanner<'a> {
+    fn new(
+        graph: JoinGraph<'a>,
+        lowering: Lowering<'a>,
+        wanted: &[bool],
+    ) -> (Self, Vec<Rc<JoinTree>>) {
+        let mut needed = vec![false; graph.relations.last().map_or(0, |last| last.columns.end)];
+        graph
+            .output
+            .iter()
+            .zip(wanted)
+            .for_each(|(column, is_wanted)| needed[*column] |= is_wanted);
+        let (sides, columns, shares, on_shares, keys) = Default::default();
+        let (mut own, mut leaves) =
+            (Self { graph, lowering, needed, sides, columns, shares, on_shares, keys }, Vec::new());
+        for at in 0..own.graph.relations.len() {
+            let side = own.side(at, None, Vec::new());
+            let Estimate { rows, cost, columns } = estimate(&side.plan);
+            own.columns.extend(columns);
+            own.columns.resize(
+                own.graph.relations[at].columns.end,
+                ColumnEstimate { table_rows: rows, ..ColumnEstimate::default() },
+            );
+            own.sides.push(Some(side));
+            leaves.push(Rc::new(JoinTree { set: 1 << at, rows, cost, parts: None }));
+        }
+        let (graph, known) =
+            (&own.graph, Selectivity { columns: &own.columns, now: lowering.planning.now });
+        own.on_shares = graph.relations.iter().map(|relation| known.of_all(&relation.on)).collect();
+        for (set, _) in &graph.conditions {
+            own.shares.entry(*set).or_insert_with(|| {
+                known.of_all(
+                    graph.conditions.iter().filter(|(other, _)| other == set).map(|(_, part)| part),
+                )
+            });
+        }
+        for part in graph
+            .conditions
+            .iter()
+            .map(|(_, part)| part)
+            .chain(graph.relations.iter().flat_map(|relation| &relation.on))
+        {
+            if let Expr::Compare { op: CompareOp::Eq, left, right } = part
+                && let (a @ 1.., b @ 1..) = (graph.set_of(left), graph.set_of(right))
+            {
+                own.keys.extend([(a, b, (**right).clone()), (b, a, (**left).clone())]);
+            }
+        }
+        (own, leaves)
+    }
+
+    /// Returns the columns that are read after the relations of a set have been joined.
+    fn live_columns(&self, set: RelationSet) -> Vec<bool> {
+        let (mut live, is_open) =
+            (self.needed.clone(), |part| set.is_power_of_two() || !is_within(part, set));
+        let on = self
+            .graph
+            .relations
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| is_open(1 << at))
+            .flat_map(|(_, relation)| &relation.on);
+        self.graph
+            .conditions
+            .iter()
+            .filter(|(own, _)| is_open(*own))
+            .map(|(_, part)| part)
+            .chain(on)
+            .for_each(|part| conjuncts::mark(part, &mut live));
+        live
+    }
+
+    /// Plans a relation. The conditions `more` read its own columns.
+    fn side(&self, at: usize, order: Option<Wanted<'_>>, more: Vec<Expr>) -> Side {
+        let GraphRelation { plan, columns, filters, .. } = &self.graph.relations[at];
+        let filters: Vec<Expr> = filters
+            .iter()
+            .map(|part| conjuncts::renamed(part.clone(), &|column| column - columns.start))
+            .chain(more)
+            .collect();
+        let mut needed = self.live_columns(1 << at)[columns.clone()].to_vec();
+        filters.iter().for_each(|part| conjuncts::mark(part, &mut needed));
+        Side {
+            table: join::table_of(plan, &filters, &needed),
+            plan: self.lowering.wanting(order).lower((*plan).clone(), filters, needed),
+        }
+    }
+
+    /// Returns the relation of a set that is the right side of a left, semi or anti join.
+    fn dependent(&self, set: RelationSet) -> Option<&GraphRelation<'a>> {
+        Some(&self.graph.relations[set.ilog2() as usize])
+            .filter(|relation| set.is_power_of_two() && relation.kind != JoinType::Inner)
+    }
+
+    /// Returns the conditions that are checked at the join of two sets, apart from an ON clause.
+    fn due(&self, left: RelationSet, right: RelationSet) -> impl Iterator<Item = &Expr> {
+        let conditions = self.graph.conditions.iter();
+        conditions.filter(move |(set, _)| is_due(*set, left, right)).map(|(_, part)| part)
+    }
+
+    /// Returns the range of an index that a join can read for each left row, if its right side is a table.
+    fn range(&self, left: &JoinTree, right: &JoinTree) -> Option<JoinRange<'_>> {
+        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
+        if right.parts.is_some() || disabled.nested_loop || disabled.index_scan {
+            return None;
+        }
+        let table = &self.sides[at].as_ref()?.table.as_ref()?.table;
+        let conditions: Vec<&Expr> = match self.dependent(right.set) {
+            Some(own) => own.on.iter().collect(),
+            None => self.due(left.set, right.set).collect(),
+        };
+        JoinRange::find(&self.graph, &conditions, (left.set, at), table)
+    }
+
+    /// Returns the cheapest join of two trees, if they may be joined.
+    fn joined(
+        &self,
+        left: &Rc<JoinTree>,
+        right: &Rc<JoinTree>,
+        keeps_order: bool,
+    ) -> Option<Rc<JoinTree>> {
+        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
+        let (kind, after, on) = self
+            .dependent(right.set)
+            .map_or((JoinType::Inner, 0, 1.0), |own| (own.kind, own.after, self.on_shares[at]));
+        if self.dependent(left.set).is_some() || !is_within(after, left.set) {
+            return None;
+        }
+        let share: f64 = self
+            .shares
+            .iter()
+            .filter(|(set, _)| is_due(**set, left.set, right.set))
+            .map(|(_, share)| share)
+            .product();
+        let rows = bounded_rows(join_rows(kind, left.rows, right.rows, on) * share);
+        let keys = || {
+            self.keys.iter().filter(|(a, b, _)| is_within(*a, left.set) && is_within(*b, right.set))
+        };
+        let has_keys = keys().next().is_some();
+        let hashed = |build: f64, probe: f64| {
+            right.cost
+                + build * HASHED_ROW
+                + probe * PASSED_ROW * if has_keys { 1.0 } else { build }
+        };
+        let mut best = (hashed(right.rows, left.rows), Strategy::HashRight);
+        if kind != JoinType::Inner
+            && has_keys
+            && !keeps_order
+            && !disabled.hash_join
+            && left.rows < right.rows
+            && left.rows * on <= LEFT_MATCHES_MAX
+        {
+            best = (hashed(left.rows, right.rows), Strategy::HashLeft);
+        }
+        if right.parts.is_none() && has_keys && !disabled.nested_loop && !disabled.index_scan {
+            let columns = &self.graph.relations[at].columns;
+            let keys: Vec<Expr> = keys()
+                .filter_map(|(.., key)| Some(Expr::Column(column_of(key)? - columns.start)))
+                .collect();
+            if let Some(lookup) =
+                join::lookup(self.sides[at].as_ref()?.table.as_ref(), &keys, false)
+            {
+                let cost = left.rows * lookup_cost(&lookup, &self.columns[columns.clone()]);
+                if cost < FEW_LOOKUPS && 2.0 * left.rows <= self.columns[columns.start].table_rows {
+                    best = (cost.min(right.cost / 2.0), Strategy::LookUp);
+                } else if cost < best.0 || disabled.hash_join && disabled.merge_join {
+                    best = (cost, Strategy::LookUp);
+                }
+            }
+        }
+        if !has_keys && let Some(range) = self.range(left, right) {
+            let table_rows = self.columns[self.graph.relations[at].columns.start].table_rows;
+            let cost = range.cost(left.rows, table_rows) / RANGE_TEST;
+            if cost < best.0 || disabled.full_scan {
+                best = (cost, Strategy::Range);
+            }
+        }
+        Some(Rc::new(JoinTree {
+            set: left.set | right.set,
+            rows,
+            cost: left.cost + best.0 + 2.0 * rows * PASSED_ROW,
+            parts: Some((Rc::clone(left), Rc::clone(right), best.1)),
+        }))
+    }
+
+    fn exhaustive(&self, leaves: &[Rc<JoinTree>]) -> Option<Rc<JoinTree>> {
+        let mut best: Vec<Option<Rc<JoinTree>>> = vec![None];
+        for set in 1..=self.graph.all() as usize {
+            let subsets =
+                std::iter::successors(Some(set), |part| Some((part.checked_sub(1)?) & set))
+                    .skip(1)
+                    .filter(|part| *part != 0);
+            let trees = subsets.filter_map(|right| {
+                self.joined(best[set ^ right].as_ref()?, best[right].as_ref()?, false)
+            });
+            let tree = if set.is_power_of_two() {
+                leaves.get(set.ilog2() as usize).cloned()
+            } else {
+                trees.min_by(|a, b| a.cost.total_cmp(&b.cost))
+            };
+            best.push(tree);
+        }
+        best.pop()?
+    }
+
+    /// Joins the pair that adds the fewest rows and the least cost, until one tree is left. All joins extend `first`,
+    /// if it is given.
+    fn greedy(
+        &self,
+        mut trees: Vec<Rc<JoinTree>>,
+        first: Option<RelationSet>,
+    ) -> Option<Rc<JoinTree>> {
+        while 1 < trees.len() {
+            let lefts =
+                trees.iter().filter(|left| first.is_none_or(|first| is_within(first, left.set)));
+            let pairs = lefts.flat_map(|left| {
+                trees.iter().filter(|right| left.set != right.set).map(move |right| (left, right))
+            });
+            let ranked = pairs.filter_map(|(left, right)| {
+                let (tree, is_related) = (
+                    self.joined(left, right, first.is_some())?,
+                    self.dependent(right.set).is_some()
+                        || self.shares.keys().any(|set| is_due(*set, left.set, right.set)),
+                );
+                Some(((!is_related, tree.rows as u128, tree.cost as u128), tree))
+            });
+            let (_, best) = ranked.min_by_key(|(rank, _)| *rank)?;
+            trees.retain(|tree| !is_within(tree.set, best.set));
+            trees.push(best);
+        }
+        trees.pop()
+    }
+
+    /// Plans for the first rows: one table is read in the wanted order, and the others are joined to it.
+    fn early_chain(
+        &self,
+        mut leaves: Vec<Rc<JoinTree>>,
+        all_rows: f64,
+    ) -> Option<(usize, Side, Rc<JoinTree>)> {
+        let wanted = self.lowering.order.filter(|wanted| wanted.limited)?;
+        let mut keys = order::through(
+            wanted.keys,
+            &self.graph.output.iter().copied().map(Expr::Column).collect::<Vec<_>>(),
+        )?;
+        let set = keys.iter().fold(0, |set, key| set | self.graph.set_of(&key.expr)).max(1);
+        let at = set.ilog2() as usize;
+        if !set.is_power_of_two()
+            || self.dependent(set).is_some()
+            || self.sides[at].as_ref()?.table.is_none()
+        {
+            return None;
+        }
+        keys.iter_mut().for_each(|key| {
+            conjuncts::shift_down(&mut key.expr, self.graph.relations[at].columns.start)
+        });
+        let side = Some(self.side(at, Some(Wanted { keys: &keys, limited: true }), Vec::new()))
+            .filter(|side| keys.is_empty() || order::is_given(&side.plan, &keys))?;
+        let rows = bounded_rows(leaves[at].rows * (FIRST_ROWS / all_rows).min(1.0));
+        leaves[at] = Rc::new(JoinTree {
+            set,
+            rows,
+            cost: estimate(&side.plan).cost * (rows / FIRST_ROWS).max(1.0),
+            parts: None,
+        });
+        Some((at, side, self.greedy(leaves, Some(set))?))
+    }
+
+    /// Returns the plan of a tree and its columns. Those that nothing reads any more are NULL.
+    fn build(&mut self, tree: &JoinTree) -> Option<(Side, Vec<usize>)> {
+        let at = tree.set.ilog2() as usize;
+        let (side, layout) = match &tree.parts {
+            Some((left, right, strategy)) => self.build_join(left, right, *strategy)?,
+            None => (self.sides[at].take()?, self.graph.relations[at].columns.clone().collect()),
+        };
+        if tree.rows < self.lowering.planning.large_rows {
+            return Some((side, layout));
+        }
+        let live = self.live_columns(tree.set);
+        let exprs = layout
+            .iter()
+            .enumerate()
+            .map(
+                |(at, column)| {
+                    if live[*column] { Expr::Column(at) } else { Expr::constant(Datum::Null) }
+                },
+            )
+            .collect();
+        Some((
+            Side { plan: PhysicalPlan::Project { input: Rc::new(side.plan), exprs }, ..side },
+            layout,
+        ))
+    }
+
+    fn build_join(
+        &mut self,
+        left: &JoinTree,
+        right: &JoinTree,
+        strategy: Strategy,
+    ) -> Option<(Side, Vec<usize>)> {
+        let mut lateral = Vec::new();
+        if strategy == Strategy::Range {
+            let at = right.set.ilog2() as usize;
+            let start = self.graph.relations[at].columns.start;
+            let bounds;
+            (lateral, bounds) =
+                self.range(left, right)?.parameters(start, self.lowering).into_iter().unzip();
+            self.sides[at] = Some(self.side(at, None, bounds));
+        }
+        let (mut first, mut second) = (self.build(left)?, self.build(right)?);
+        lateral.iter_mut().for_each(|(_, value)| *value = placed(value, &first.1));
+        let due: Vec<Expr> = self.due(left.set, right.set).cloned().collect();
+        let (mut kind, on, above) = match self.dependent(right.set) {
+            Some(own) => (own.kind, own.on.clone(), due),
+            None => (JoinType::Inner, due, Vec::new()),
+        };
+        if (kind, strategy) == (JoinType::Left, Strategy::HashLeft) {
+            (kind, first, second) = (JoinType::Right, second, first);
+        }
+        let (mut layout, disabled) =
+            ([first.1, second.1].concat(), self.lowering.planning.disabled);
+        let on = on.iter().map(|part| placed(part, &layout)).collect();
+        let mut plan = if disabled.hash_join && disabled.merge_join && strategy != Strategy::LookUp
+        {
+            PhysicalPlan::NestedLoop {
+                kind,
+                left: Rc::new(first.0.plan),
+                right: Rc::new(second.0.plan),
+                on: conjuncts::join(on),
+                lateral,
+            }
+        } else {
+            let [left, right] =
+                [first.0.plan, second.0.plan].map(|plan| Side { plan, table: None });
+            join::join(kind, left, right, on, lateral, true)
+        };
+        self.set_method(&mut plan, strategy, (right, second.0.table.as_ref()));
+        layout.truncate(plan.width());
+        Some((
+            Side {
+                plan: filtered(plan, above.iter().map(|part| placed(part, &layout)).collect()),
+                table: None,
+            },
+            layout,
+        ))
+    }
+
+    /// Makes a hash join use a strategy. The table is that of its right side.
+    fn set_method(
+        &self,
+        plan: &mut PhysicalPlan,
+        strategy: Strategy,
+        (right, table): (&JoinTree, Option<&TableScan>),
+    ) {
+        let PhysicalPlan::HashJoin { kind, right_keys, lookup, method, .. } = plan else { return };
+        let disabled = self.lowering.planning.disabled;
+        match strategy {
+            Strategy::LookUp => {
+                let rows_max = (4.0 * (right.cost + right.rows * HASHED_ROW) / KEYED_ROW) as usize;
+                *lookup = join::lookup(table, right_keys, disabled.hash_join)
+                    .map(|own| Box::new(Lookup { rows_max: own.rows_max.max(rows_max), ..own }));
+            }
+            Strategy::HashLeft if *kind != JoinType::Right => *method = JoinMethod::HashLeft,
+            Strategy::HashRight
+                if !disabled.merge_join && (disabled.hash_join || MERGED_ROWS <= right.rows) =>
+            {
+                self.merge(plan)
+            }
+            Strategy::HashLeft | Strategy::HashRight | Strategy::Range => {}
+        }
+    }
+
+    /// Makes a hash join a merge join if its inputs are sorted. Sorts them if hash joins are turned off.
+    fn merge(&self, plan: &mut PhysicalPlan) {
+        let PhysicalPlan::HashJoin { left, right, left_keys, right_keys, method, .. } = plan else {
+            return;
+        };
+        for (input, keys) in [(left, left_keys), (right, right_keys)] {
+            let keys: Vec<_> = keys
+                .iter()
+                .map(|key| SortKey { expr: key.clone(), descending: false, nulls_first: false })
+                .collect();
+            if !self.lowering.is_sorted(input, &keys) {
+                if !self.lowering.planning.disabled.hash_join {
+                    return;
+                }
+                *input = Rc::new(PhysicalPlan::Sort { input: Rc::clone(input), keys });
+            }
+        }
+        *method = JoinMethod::Merge;
+    }
+}

@@ -1,0 +1,166 @@
+//! Sort orders that an index provides. They make a sort unnecessary.
+//!
+//! A sort passes its order down as a hint ([`Wanted`]), which a scan uses to choose index and direction.
+//! Whether the rows arrive in this order is then checked on the finished plan ([`is_given`]). A wrong hint
+//! costs time, but the result is always sorted.
+//!
+//! Keys sort as their values do, with NULL above all (`row::codec`). An index entry also contains the primary
+//! key after its own columns, wherever two entries could otherwise be equal.
+
+use crate::catalog::descriptor::{IndexColumn, TableDescriptor};
+use crate::plan::{Access, JoinMethod, JoinType, PhysicalPlan, SortKey, TableScan};
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+use super::conjuncts;
+
+/// A requested order of a plan's rows.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted<'a> {
+    /// The sort keys, over the plan's columns.
+    pub(super) keys: &'a [SortKey],
+    /// Whether only the first rows are needed. An index is then worth a look-up for each of them.
+    pub(super) limited: bool,
+}
+
+/// Converts an order over the columns of a projection into an order over its input. Returns `None` if a key
+/// is computed.
+pub(super) fn through(keys: &[SortKey], exprs: &[Expr]) -> Option<Vec<SortKey>> {
+    let moved = |key: &SortKey| {
+        let expr = conjuncts::through(&key.expr, exprs)?;
+        Some(SortKey { expr, ..key.clone() })
+    };
+    keys.iter().map(moved).collect()
+}
+
+/// Whether a join returns its rows in the order of its left input.
+pub(super) fn keeps_left_order(kind: JoinType) -> bool {
+    match kind {
+        JoinType::Inner | JoinType::Left | JoinType::Semi | JoinType::Anti => true,
+        // Right rows without a match come last.
+        JoinType::Right | JoinType::Full => false,
+    }
+}
+
+/// Whether an order reads only the first `width` columns.
+pub(super) fn reads_first(keys: &[SortKey], width: usize) -> bool {
+    keys.iter().all(|key| conjuncts::reads_only(&key.expr, 0..width))
+}
+
+/// Whether a plan's rows arrive in this order without a sort.
+pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
+    match plan {
+        PhysicalPlan::Scan(scan) => {
+            let TableScan { table, access, reverse, .. } = &**scan;
+            gives(table, access, *reverse, keys)
+        }
+        PhysicalPlan::Project { input, exprs } => {
+            through(keys, exprs).is_some_and(|keys| is_given(input, &keys))
+        }
+        PhysicalPlan::Filter { input, .. }
+        | PhysicalPlan::Lock { input, .. }
+        | PhysicalPlan::Limit { input, .. }
+        | PhysicalPlan::Distinct { input, .. }
+        | PhysicalPlan::Renew { input, .. }
+        | PhysicalPlan::Counted { input, .. } => is_given(input, keys),
+        PhysicalPlan::Apply { input, .. }
+        | PhysicalPlan::Expand { input, .. }
+        | PhysicalPlan::Window { input, .. } => {
+            reads_first(keys, input.width()) && is_given(input, keys)
+        }
+        PhysicalPlan::HashJoin { method: JoinMethod::HashLeft, .. } => false,
+        PhysicalPlan::NestedLoop { kind, left, .. } | PhysicalPlan::HashJoin { kind, left, .. } => {
+            keeps_left_order(*kind) && reads_first(keys, left.width()) && is_given(left, keys)
+        }
+        PhysicalPlan::Sort { keys: sorted, .. } | PhysicalPlan::TopK { keys: sorted, .. } => {
+            sorted.starts_with(keys)
+        }
+        PhysicalPlan::Values { .. }
+        | PhysicalPlan::ViewScan { .. }
+        | PhysicalPlan::CteScan { .. }
+        | PhysicalPlan::Aggregate { .. }
+        | PhysicalPlan::Append { .. }
+        | PhysicalPlan::Recursive { .. }
+        | PhysicalPlan::Work { .. }
+        | PhysicalPlan::SetOperation { .. } => false,
+    }
+}
+
+/// Whether an access to a table returns the rows in this order.
+pub(super) fn gives(
+    table: &TableDescriptor,
+    access: &Access,
+    reverse: bool,
+    keys: &[SortKey],
+) -> bool {
+    // The index, how many of its first columns have a fixed value, and whether the next one is not null.
+    let (at, fixed, not_null) = match access {
+        Access::Points { keys, .. } => return keys.len() <= 1,
+        Access::Full if table.hidden_rowid => return false,
+        Access::Full => (0, 0, false),
+        Access::Prefixes { index, prefixes } => match prefixes.as_slice() {
+            [one] => (*index, one.len(), false),
+            _ => return false, // the prefixes are in no order
+        },
+        Access::AnyOf { .. } => return false,
+        Access::Range { index, prefix, low, high, not_null } => {
+            (*index, prefix.len(), low.is_some() || high.is_some() || *not_null)
+        }
+    };
+    let Some(index) = table.indexes.get(at) else { return false };
+    let behind = table.primary().filter(|_| !index.primary);
+    let columns = index.columns.iter().chain(behind.iter().flat_map(|key| &key.columns));
+    let mut known: Vec<u16> = index.columns.iter().take(fixed).map(|key| key.column).collect();
+    let no_null = index.columns.get(fixed).filter(|_| not_null).map(|key| key.column);
+    let mut columns = columns.skip(fixed);
+    for key in keys {
+        let column = match &key.expr {
+            Expr::Column(column) => *column,
+            Expr::Const(..) | Expr::Param(_) => continue, // does not affect the order
+            _ => return false,                            // not in any index
+        };
+        if known.iter().any(|known| usize::from(*known) == column) {
+            continue;
+        }
+        let Some(next) = columns.find(|next| !known.contains(&next.column)) else {
+            // All columns of the primary key are fixed, so no two rows are equal in the order so far.
+            return !table.hidden_rowid;
+        };
+        if usize::from(next.column) != column
+            || !is_in_order(table, *next, reverse, no_null == Some(next.column), key)
+        {
+            return false;
+        }
+        known.push(next.column);
+    }
+    true
+}
+
+/// Whether the values of a key column arrive in the order that a sort would give them.
+fn is_in_order(
+    table: &TableDescriptor,
+    column: IndexColumn,
+    reverse: bool,
+    no_null: bool,
+    key: &SortKey,
+) -> bool {
+    let Some(descriptor) = table.columns.get(usize::from(column.column)) else { return false };
+    let descending = column.descending != reverse;
+    // NULL is larger than all values: it comes last, or first in descending order.
+    let nulls_fit = key.nulls_first == descending || no_null || !descriptor.nullable;
+    key.descending == descending && nulls_fit && is_like_key(&descriptor.ty)
+}
+
+/// Whether the keys of a type compare exactly as its values do. Those of json types do not.
+pub(super) fn is_like_key(ty: &DataType) -> bool {
+    match ty {
+        DataType::Json | DataType::Jsonb => false,
+        DataType::Array(element) => is_like_key(element),
+        _ => true, // guaranteed by `row::codec`
+    }
+}
+
+impl Wanted<'_> {
+    /// Few rows in any order.
+    pub(super) const FIRST_ROWS: Self = Self { keys: &[], limited: true };
+}

@@ -1,0 +1,166 @@
+//! Entry point of the optimizer.
+
+use std::cell::{Cell, RefCell};
+
+use super::Planning;
+use super::conjuncts;
+use super::inline::inline_ctes;
+use super::lower::{Lowering, fold};
+use super::renumber::Renumber;
+use crate::bind::{self, BoundRoot, BoundStatement, Names};
+use crate::plan::{
+    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource, MergePlan,
+    ModifySource, Plan, PlanRoot, TableScan, UpdatePlan,
+};
+use shardforge_base::border::PanicSite;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::Statement;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+/// Binds and optimizes a query, INSERT, UPDATE or DELETE.
+///
+/// # Errors
+///
+/// Those of [`bind::bind`].
+pub fn plan(
+    statement: &Statement,
+    hints: &[Option<DataType>],
+    names: &dyn Names,
+) -> Result<Plan, SqlError> {
+    budget::bounded(|| Ok(optimize(bind::bind(statement, hints, names)?, &Planning::default())))
+}
+
+/// Converts a bound statement into a plan that the executor can run.
+pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
+    PanicSite::Optimizer.pass();
+    let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes } = bound;
+    if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice()) {
+        inline_ctes(query, &mut ctes, planning);
+    }
+    let (needs_order, slots) = (&Cell::new(false), &RefCell::new(slot_types));
+    let lowering = Lowering { parameters: &parameters, slots, order: None, planning, needs_order };
+    let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).collect();
+    let lower = |root| match root {
+        BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
+            PlanRoot::Merge(MergePlan {
+                source: JoinSource { table, plan: lowering.whole(plan), first },
+                actions,
+                returning,
+            })
+        }
+        BoundRoot::Query(plan) => PlanRoot::Query(lowering.whole(plan)),
+        BoundRoot::Insert { table, source, conflict, returning } => {
+            let source = lowering.whole(source);
+            let conflict = conflict.map(|conflict| on_conflict(lowering, conflict));
+            PlanRoot::Insert(InsertPlan { table, source, conflict, returning })
+        }
+        BoundRoot::Update { source, assignments, returning } => {
+            let source = change(lowering, source);
+            let assignments = folded(assignments);
+            PlanRoot::Update(UpdatePlan { source, assignments, returning })
+        }
+        BoundRoot::Delete { source, returning } => {
+            PlanRoot::Delete(DeletePlan { source: change(lowering, source), returning })
+        }
+    };
+    let (root, changes) =
+        (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
+    let parameter_slots = parameters.len() + slots.borrow().len();
+    let mut plan = Plan {
+        root,
+        fields,
+        parameters,
+        parameter_slots,
+        ctes,
+        changes,
+        needs_order: needs_order.get(),
+    };
+    if !slots.borrow().is_empty() {
+        renumber(&mut plan);
+    }
+    plan
+}
+
+fn folded(assignments: Vec<(usize, Expr)>) -> Vec<(usize, Expr)> {
+    assignments.into_iter().map(|(at, value)| (at, fold(value))).collect()
+}
+
+fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> ConflictPlan {
+    let bind::BoundConflict { indexes, update } = conflict;
+    let update = update.map(|update| {
+        let bind::BoundConflictUpdate { subqueries, assignments, filter } = update;
+        let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery));
+        ConflictUpdatePlan {
+            subqueries: subqueries.collect(),
+            assignments: folded(assignments),
+            filter: filter.map(fold),
+        }
+    });
+    ConflictPlan { indexes, update }
+}
+
+fn change(lowering: Lowering<'_>, source: bind::BoundChange) -> ChangeSource {
+    match source {
+        bind::BoundChange::Scan(source) => ChangeSource::Scan(modify(lowering, source)),
+        bind::BoundChange::Join(bind::BoundJoin { table, plan, first }) => {
+            ChangeSource::Join(JoinSource { table, plan: lowering.whole(plan), first })
+        }
+    }
+}
+
+/// Selects the access to the rows that a statement changes.
+fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
+    let bind::BoundModify { table, subqueries, filter } = source;
+    let width = table.columns.len();
+    let mut all = Vec::new();
+    if let Some(filter) = filter {
+        conjuncts::split(fold(filter), &mut all);
+    }
+    let (below, above): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|conjunct| conjuncts::reads_only(conjunct, 0..width));
+    let condition = conjuncts::join(below.clone());
+    // The whole row and all its index entries are written again.
+    let needed = vec![true; width + 1]; // the scan must find the versions, as for row ids
+
+    let scan = TableScan { row_ids: false, ..super::scan::scan(table, below, needed, lowering) };
+    let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery)).collect();
+    ModifySource { scan, condition, subqueries, filter: conjuncts::join(above) }
+}
+
+fn renumber(plan: &mut Plan) {
+    let renumber = Renumber { client_count: plan.parameters.len() };
+    plan.ctes.iter_mut().for_each(|cte| renumber.plan(cte));
+    let assignments = |assignments: &mut Vec<(usize, Expr)>| {
+        assignments.iter_mut().for_each(|(_, value)| renumber.expr(value));
+    };
+    let modify = |source: &mut ChangeSource| match source {
+        ChangeSource::Join(source) => renumber.plan(&mut source.plan),
+        ChangeSource::Scan(source) => {
+            renumber.scan(&mut source.scan);
+            source.condition.iter_mut().for_each(|condition| renumber.expr(condition));
+            renumber.subqueries(&mut source.subqueries);
+            source.filter.iter_mut().for_each(|filter| renumber.expr(filter));
+        }
+    };
+    for root in plan.changes.iter_mut().map(|(_, root)| root).chain([&mut plan.root]) {
+        match root {
+            PlanRoot::Merge(merge) => renumber.plan(&mut merge.source.plan),
+            PlanRoot::Query(query) => renumber.plan(query),
+            PlanRoot::Insert(insert) => {
+                renumber.plan(&mut insert.source);
+                if let Some(update) = insert.conflict.as_mut().and_then(|on| on.update.as_mut()) {
+                    renumber.subqueries(&mut update.subqueries);
+                    update.filter.iter_mut().for_each(|filter| renumber.expr(filter));
+                    assignments(&mut update.assignments);
+                }
+            }
+            PlanRoot::Update(update) => {
+                modify(&mut update.source);
+                assignments(&mut update.assignments);
+            }
+            PlanRoot::Delete(delete) => modify(&mut delete.source),
+        }
+    }
+}

@@ -1,0 +1,433 @@
+//! Physical plan nodes.
+
+use std::cell::{Cell, OnceCell};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use super::{Aggregate, JoinType, LockedTable, RowLock, SetCall, SortKey, Subquery, WindowCall};
+use crate::catalog::descriptor::TableDescriptor;
+use crate::catalog::statistics::TableStatistics;
+use shardforge_base::budget;
+use shardforge_value::expr::Expr;
+
+/// One end of a range of keys.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct RangeBound {
+    /// The value, of the column's type. Reads no column. Null makes the range empty.
+    pub value: Expr,
+    /// Whether the range includes the value itself.
+    pub inclusive: bool,
+}
+
+/// How a scan finds the rows of a table. The values read no column, so they are computed before the scan
+/// begins.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Access {
+    /// Reads all rows.
+    Full,
+    /// Reads the rows with these keys. Each is a complete key of a unique index. A key that contains a null
+    /// finds nothing, and a key that occurs twice finds its row once.
+    Points {
+        /// Position in the table's `indexes`.
+        index: usize,
+        /// The keys. Their values have the columns' types.
+        keys: Vec<Vec<Expr>>,
+    },
+    /// Reads rows whose index key begins with one of these prefixes. A prefix that contains a null finds
+    /// nothing, and a prefix that occurs twice finds its rows once.
+    Prefixes {
+        /// Position in the table's `indexes`.
+        index: usize,
+        /// Values of the first key columns, of the columns' types. All prefixes have the same length.
+        prefixes: Vec<Vec<Expr>>,
+    },
+    /// Reads rows whose index key begins with `prefix` and whose next key column equals an element of an
+    /// array.
+    AnyOf {
+        /// Position in the table's `indexes`.
+        index: usize,
+        /// Values of the first key columns, of the columns' types.
+        prefix: Vec<Expr>,
+        /// The array. Its elements have the column's type, or both are integers.
+        array: Expr,
+    },
+    /// Reads rows whose index key begins with `prefix` and whose next key column is between the bounds.
+    Range {
+        /// Position in the table's `indexes`.
+        index: usize,
+        /// Values of the first key columns.
+        prefix: Vec<Expr>,
+        /// Lower bound of the next key column.
+        low: Option<RangeBound>,
+        /// Upper bound of the next key column.
+        high: Option<RangeBound>,
+        /// Whether to skip nulls in the next key column. A bound skips them, too.
+        not_null: bool,
+    },
+}
+
+/// A scan of a stored table.
+#[derive(Clone, Debug)]
+pub struct TableScan {
+    /// The table. Its columns are in the order of their ordinals.
+    pub table: Rc<TableDescriptor>,
+    /// How its rows are found.
+    pub access: Access,
+    /// Only rows for which this is true are returned. Omits conditions that `access` fully checks.
+    pub filter: Option<Expr>,
+    /// Which columns are read. The others may be null.
+    pub needed: Vec<bool>,
+    /// Whether to scan backwards.
+    pub reverse: bool,
+    /// How many rows that pass the filter are needed. Reads no column. Null means no limit.
+    pub limit: Option<Expr>,
+    /// How many more rows an OFFSET skips. The scan reads them in addition to `limit`.
+    pub offset: Option<Expr>,
+    /// How to lock the rows that are found. Rows that the filter removes are locked, too.
+    pub lock: Option<RowLock>,
+    /// Whether a column that identifies the row follows the table's columns: its version and key as `bytea`.
+    pub row_ids: bool,
+    /// The executor's codec for the table's rows and keys, cached by the first scan.
+    pub reader: OnceCell<Rc<dyn std::any::Any>>,
+    /// How the rows are read.
+    pub method: ScanMethod,
+    /// What the optimizer expects.
+    pub estimate: Rc<Estimate>,
+}
+
+/// How a join reads only the matching rows of its right side, through an index.
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    /// The scan of the right side. Its access is `Full`, and its filter contains all conditions on the right
+    /// rows alone.
+    pub scan: TableScan,
+    /// Position in the table's `indexes`.
+    pub index: usize,
+    /// Positions of the join's keys that are the first columns of the index.
+    pub keys: Vec<usize>,
+    /// Whether to use the index for any number of left rows. If false, the join reads the whole right side
+    /// once there are many.
+    pub always: bool,
+    /// The number of keys and rows after which the join reads the whole right side instead.
+    pub rows_max: usize,
+}
+
+/// A tree of operators that the executor runs. A copy of a node shares its inputs and subqueries.
+#[derive(Clone, Debug)]
+pub enum PhysicalPlan {
+    /// Constant rows.
+    Values {
+        /// The rows.
+        rows: Vec<Vec<Expr>>,
+        /// Number of columns.
+        width: usize,
+    },
+    /// Scans a table.
+    Scan(Rc<TableScan>),
+    /// Reads a system view.
+    ViewScan {
+        /// Its schema.
+        schema: String,
+        /// Its name.
+        name: String,
+        /// Number of columns.
+        width: usize,
+        /// Only rows for which this is true are returned.
+        filter: Option<Expr>,
+    },
+    /// Calls set-returning functions for each row; see [`super::LogicalPlan::Expand`].
+    Expand {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The functions.
+        calls: Vec<SetCall>,
+        /// Whether a counter follows as the last column (WITH ORDINALITY).
+        ordinality: bool,
+    },
+    /// A common table expression, by its number in [`super::Plan::ctes`].
+    CteScan {
+        /// Its number.
+        number: usize,
+        /// Number of columns.
+        width: usize,
+    },
+    /// Returns the rows for which a condition is true.
+    Filter {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The condition.
+        predicate: Expr,
+    },
+    /// Computes new columns from each row.
+    Project {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The columns.
+        exprs: Vec<Expr>,
+    },
+    /// Appends one column for each subquery.
+    Apply {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The subqueries.
+        subqueries: Rc<[Subquery<PhysicalPlan>]>,
+    },
+    /// Joins by comparing every pair of rows. Keeps the right side in memory, or runs it again for each left
+    /// row if `lateral` is not empty.
+    NestedLoop {
+        /// Which rows the join returns.
+        kind: JoinType,
+        /// The left input.
+        left: Rc<PhysicalPlan>,
+        /// The right input.
+        right: Rc<PhysicalPlan>,
+        /// The condition over both rows.
+        on: Option<Expr>,
+        /// Parameters that the right side reads: (parameter, value over the left row).
+        lateral: Vec<(usize, Expr)>,
+    },
+    /// Joins by a hash table over the keys of the right side, or by index look-ups in it if there are few
+    /// left rows.
+    HashJoin {
+        /// Which rows the join returns.
+        kind: JoinType,
+        /// The left input.
+        left: Rc<PhysicalPlan>,
+        /// The right input.
+        right: Rc<PhysicalPlan>,
+        /// Keys, computed from the left row.
+        left_keys: Vec<Expr>,
+        /// Keys, computed from the right row, of the same types.
+        right_keys: Vec<Expr>,
+        /// Another condition over both rows.
+        residual: Option<Expr>,
+        /// Index for looking up right rows. Always `None` if the join returns right rows without a match.
+        lookup: Option<Box<Lookup>>,
+        /// How matching rows are found.
+        method: JoinMethod,
+    },
+    /// Returns one row for each group: the keys, then the aggregates.
+    Aggregate {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The values that define a group.
+        keys: Vec<Expr>,
+        /// The aggregates.
+        aggregates: Vec<Aggregate>,
+        /// The grouping sets; see [`super::LogicalPlan::Aggregate`].
+        sets: Vec<Vec<usize>>,
+    },
+    /// Computes window functions. The input is sorted by the partition and then by the order.
+    Window {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The values that define a partition.
+        partition: Vec<Expr>,
+        /// The order within a partition.
+        order: Vec<SortKey>,
+        /// The functions. Each appends a column.
+        calls: Vec<WindowCall>,
+    },
+    /// Sorts the rows.
+    Sort {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The sort keys, most significant first.
+        keys: Vec<SortKey>,
+    },
+    /// Returns the first rows of a sort order, without sorting all rows.
+    TopK {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The sort keys, most significant first.
+        keys: Vec<SortKey>,
+        /// The number of rows to return. Reads no column. Null means no limit.
+        limit: Expr,
+        /// The number of rows to skip first.
+        offset: Option<Expr>,
+    },
+    /// Returns a part of the rows.
+    Limit {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The number of rows to return. Null means no limit.
+        limit: Option<Expr>,
+        /// The number of rows to skip first.
+        offset: Option<Expr>,
+        /// The order of the input, if the rows that are equal to the last one in it are returned as well (WITH TIES).
+        ties: Option<Vec<SortKey>>,
+    },
+    /// Locks rows and returns a part of them. Rows that the offset skips are locked, too.
+    Lock {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The tables whose rows are locked.
+        tables: Vec<LockedTable>,
+        /// The number of rows to return. Null means no limit.
+        limit: Option<Expr>,
+        /// The number of rows to skip first.
+        offset: Option<Expr>,
+    },
+    /// Removes duplicates. With keys, returns the first row of each key.
+    Distinct {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The keys of DISTINCT ON.
+        on: Option<Vec<Expr>>,
+    },
+    /// Returns all rows of all inputs.
+    Append {
+        /// The input operator.
+        inputs: Vec<PhysicalPlan>,
+    },
+    /// INTERSECT or EXCEPT, comparing whole rows.
+    SetOperation {
+        /// INTERSECT if true, EXCEPT otherwise.
+        intersect: bool,
+        /// Whether duplicates are kept (ALL).
+        all: bool,
+        /// The left input.
+        left: Rc<PhysicalPlan>,
+        /// The right input.
+        right: Rc<PhysicalPlan>,
+    },
+    /// A recursive query; see [`super::LogicalPlan::Recursive`].
+    Recursive {
+        /// Its number, under which the second term reads the rows.
+        number: usize,
+        /// Whether duplicates are kept (UNION ALL).
+        all: bool,
+        /// The first term.
+        first: Rc<PhysicalPlan>,
+        /// The second term.
+        step: Rc<PhysicalPlan>,
+    },
+    /// The rows of the last run of a recursive query.
+    Work {
+        /// The number of the query.
+        number: usize,
+        /// Number of columns.
+        width: usize,
+    },
+    /// Drops the rows of common table expressions before its input runs, because they depend on values of outer rows.
+    Renew {
+        /// The input operator.
+        input: Rc<PhysicalPlan>,
+        /// The numbers of the expressions.
+        ctes: Range<usize>,
+    },
+    /// Counts rows for EXPLAIN ANALYZE.
+    Counted {
+        /// The operator.
+        input: Rc<PhysicalPlan>,
+        /// Its counters.
+        actual: ActualRows,
+    },
+}
+
+impl PhysicalPlan {
+    /// Returns the number of columns.
+    pub fn width(&self) -> usize {
+        budget::step();
+        match self {
+            Self::Values { width, .. }
+            | Self::ViewScan { width, .. }
+            | Self::CteScan { width, .. }
+            | Self::Work { width, .. } => *width,
+            Self::Scan(scan) => scan.table.columns.len() + usize::from(scan.row_ids),
+            Self::Expand { input, calls, ordinality } => {
+                let own: usize = calls.iter().map(|call| call.width).sum();
+                input.width() + own + usize::from(*ordinality)
+            }
+            Self::Filter { input, .. }
+            | Self::Sort { input, .. }
+            | Self::TopK { input, .. }
+            | Self::Limit { input, .. }
+            | Self::Lock { input, .. }
+            | Self::Distinct { input, .. }
+            | Self::Counted { input, .. }
+            | Self::Renew { input, .. } => input.width(),
+            Self::Project { exprs, .. } => exprs.len(),
+            Self::Apply { input, subqueries } => input.width() + subqueries.len(),
+            Self::NestedLoop { kind: JoinType::Semi | JoinType::Anti, left, .. }
+            | Self::HashJoin { kind: JoinType::Semi | JoinType::Anti, left, .. } => left.width(),
+            Self::NestedLoop { left, right, .. } | Self::HashJoin { left, right, .. } => {
+                left.width() + right.width()
+            }
+            Self::Aggregate { keys, aggregates, sets, .. } => {
+                keys.len() + aggregates.len() + usize::from(!sets.is_empty())
+            }
+            Self::Window { input, calls, .. } => input.width() + calls.len(),
+            Self::Recursive { first, .. } => first.width(),
+            Self::Append { inputs } => inputs.first().map_or(0, Self::width),
+            Self::SetOperation { left, .. } => left.width(),
+        }
+    }
+}
+
+/// How a scan reads its rows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum ScanMethod {
+    /// Row by row.
+    Rows,
+    /// From the keys of a secondary index alone.
+    IndexOnly,
+    /// In column blocks, on worker threads. The scan reads the whole table forwards.
+    Blocks,
+}
+
+/// How a join with equal keys finds matching rows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum JoinMethod {
+    /// In a hash table of the right side.
+    HashRight,
+    /// In a hash table of the left side. Only for semi and anti joins.
+    HashLeft,
+    /// Both sides are sorted by the keys. Not for right and full joins.
+    Merge,
+}
+
+/// What an operator has done.
+#[derive(Clone, Debug, Default)]
+pub struct ActualRows {
+    /// The rows that it has returned in all runs.
+    pub rows: Arc<AtomicU64>,
+    /// The number of its runs.
+    pub loops: Rc<Cell<u64>>,
+}
+
+/// What the optimizer expects of the values of a column.
+#[derive(Clone, Debug, Default)]
+pub struct ColumnEstimate {
+    /// The number of distinct values before any condition.
+    pub distinct: Option<f64>,
+    /// The rows of the table that it comes from.
+    pub table_rows: f64,
+    /// The statistics of that table, and the position of the column in them.
+    pub origin: Option<(Rc<TableStatistics>, usize)>,
+}
+
+/// What the optimizer expects of an operator.
+#[derive(Clone, Debug, Default)]
+pub struct Estimate {
+    /// The number of rows.
+    pub rows: f64,
+    /// The time for all rows, with the inputs. The unit is about 10 ns.
+    pub cost: f64,
+    /// The first columns. Nothing is known about the others.
+    pub columns: Vec<ColumnEstimate>,
+}
+impl Access {
+    /// Returns the position of the index that it reads.
+    pub fn index(&self) -> Option<usize> {
+        match self {
+            Self::Full => None,
+            Self::Points { index, .. }
+            | Self::Prefixes { index, .. }
+            | Self::AnyOf { index, .. }
+            | Self::Range { index, .. } => Some(*index),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Plan of a whole statement.
+
+use std::rc::Rc;
+
+use super::{PhysicalPlan, Subquery, TableScan};
+use crate::catalog::descriptor::TableDescriptor;
+use shardforge_base::auth::privilege::Rights;
+use shardforge_parser::ast::{LockStrength, LockWait, TriggerKind};
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+/// A column of a result.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Field {
+    /// Its name.
+    pub name: String,
+    /// Its type.
+    pub ty: DataType,
+    /// `pg_class.oid` of the table if the value is an unchanged table column, otherwise 0.
+    pub table_oid: u32,
+    /// `pg_attribute.attnum` of that column, or 0.
+    pub column: i16,
+}
+
+/// How rows are locked.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct RowLock {
+    /// Whether the lock is shared or exclusive.
+    pub strength: LockStrength,
+    /// What to do if another transaction holds a conflicting lock.
+    pub wait: LockWait,
+}
+
+/// A table whose rows a query locks before it returns them.
+#[derive(Clone, Debug)]
+pub struct LockedTable {
+    /// The column that identifies the row; see [`TableScan::row_ids`].
+    pub column: usize,
+    /// The table.
+    pub table: Rc<TableDescriptor>,
+    /// The kind of lock.
+    pub lock: RowLock,
+}
+
+/// A planned statement.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The operation.
+    pub root: PlanRoot,
+    /// Columns of the result. Empty for a statement without RETURNING.
+    pub fields: Vec<Field>,
+    /// Types of the client's parameters, beginning with `$1`.
+    pub parameters: Vec<DataType>,
+    /// Number of all parameters. Those after the client's are values that subqueries and LATERAL read from
+    /// outer rows.
+    pub parameter_slots: usize,
+    /// Common table expressions. Each runs at most once and may read earlier ones.
+    pub ctes: Vec<PhysicalPlan>,
+    /// The statements in WITH that change rows, with the numbers of their results.
+    pub changes: Vec<(usize, PlanRoot)>,
+    /// Whether a sort was omitted because rows arrive in order. A join that spills must then restore their order.
+    pub needs_order: bool,
+}
+
+/// The operation of a statement.
+#[derive(Clone, Debug)]
+pub enum PlanRoot {
+    /// Returns rows.
+    Query(PhysicalPlan),
+    /// Inserts.
+    Insert(InsertPlan),
+    /// Updates.
+    Update(UpdatePlan),
+    /// Deletes.
+    Delete(DeletePlan),
+    /// MERGE
+    Merge(MergePlan),
+}
+
+/// An INSERT.
+#[derive(Clone, Debug)]
+pub struct InsertPlan {
+    /// The table.
+    pub table: Rc<TableDescriptor>,
+    /// The rows to insert. Each has all columns of the table in the order of their ordinals, with defaults
+    /// and of the columns' types. NOT NULL is not checked yet.
+    pub source: PhysicalPlan,
+    /// ON CONFLICT.
+    pub conflict: Option<ConflictPlan>,
+    /// RETURNING, computed from the new row.
+    pub returning: Option<Vec<Expr>>,
+}
+
+/// ON CONFLICT of an INSERT.
+#[derive(Clone, Debug)]
+pub struct ConflictPlan {
+    /// Positions of the unique indexes whose duplicates it handles.
+    pub indexes: Vec<usize>,
+    /// DO UPDATE. `None` for DO NOTHING.
+    pub update: Option<ConflictUpdatePlan>,
+}
+
+/// DO UPDATE. Expressions read the existing row, the row that was to be inserted, and the subqueries' values.
+#[derive(Clone, Debug)]
+pub struct ConflictUpdatePlan {
+    /// Subqueries whose values follow both rows.
+    pub subqueries: Rc<[Subquery<PhysicalPlan>]>,
+    /// (ordinal, new value) for each assignment.
+    pub assignments: Vec<(usize, Expr)>,
+    /// Only rows for which this is true are updated.
+    pub filter: Option<Expr>,
+}
+
+/// Selects the rows that a statement changes.
+#[derive(Clone, Debug)]
+pub enum ChangeSource {
+    /// By conditions on the table alone.
+    Scan(ModifySource),
+    /// By a join with other tables.
+    Join(JoinSource),
+}
+
+impl ChangeSource {
+    /// Returns the table whose rows are changed.
+    pub fn table(&self) -> &Rc<TableDescriptor> {
+        match self {
+            Self::Scan(source) => &source.scan.table,
+            Self::Join(source) => &source.table,
+        }
+    }
+}
+
+/// Selects the rows of a table that a statement changes, by a join with other tables. A row that occurs several
+/// times is changed once.
+#[derive(Clone, Debug)]
+pub struct JoinSource {
+    /// The table.
+    pub table: Rc<TableDescriptor>,
+    /// The join. Its rows contain the table's columns, followed by a column that identifies the row (see
+    /// [`TableScan::row_ids`]).
+    pub plan: PhysicalPlan,
+    /// The position of the table's first column.
+    pub first: usize,
+}
+
+/// Selects the rows of one table that a statement changes.
+#[derive(Clone, Debug)]
+pub struct ModifySource {
+    /// Scan for candidates. A row is locked exclusively once all conditions are true for it.
+    pub scan: TableScan,
+    /// All conditions on the row alone, including those that the scan's access checks. They are checked again
+    /// if the row changed before it was locked.
+    pub condition: Option<Expr>,
+    /// Subqueries whose values follow the row's columns in `filter` and in the new values of an update.
+    pub subqueries: Rc<[Subquery<PhysicalPlan>]>,
+    /// Another condition, over the row and the subqueries' values.
+    pub filter: Option<Expr>,
+}
+
+/// An UPDATE.
+#[derive(Clone, Debug)]
+pub struct UpdatePlan {
+    /// The rows to update.
+    pub source: ChangeSource,
+    /// (ordinal, new value) for each assignment. The value has the column's type and is computed from the old
+    /// row and the subqueries' values.
+    pub assignments: Vec<(usize, Expr)>,
+    /// RETURNING, computed from the new row. With a join, from its row with the new values.
+    pub returning: Option<Vec<Expr>>,
+}
+
+/// A DELETE.
+#[derive(Clone, Debug)]
+pub struct DeletePlan {
+    /// The rows to delete.
+    pub source: ChangeSource,
+    /// RETURNING, computed from the old row. With a join, from its row.
+    pub returning: Option<Vec<Expr>>,
+}
+
+/// MERGE
+#[derive(Clone, Debug)]
+pub struct MergePlan {
+    /// The left join of the source with the target.
+    pub source: JoinSource,
+    /// The WHEN clauses.
+    pub actions: Vec<MergeAction>,
+    /// RETURNING, over a joined row with the new values.
+    pub returning: Option<Vec<Expr>>,
+}
+
+/// A WHEN clause of MERGE. Its expressions read a joined row.
+#[derive(Clone, Debug)]
+pub struct MergeAction {
+    /// It applies to rows that have a target row.
+    pub matched: bool,
+    /// Its condition.
+    pub condition: Option<Expr>,
+    /// What it does, as an event of triggers. `None` for DO NOTHING.
+    pub event: Option<u8>,
+    /// The new values by the ordinals of their columns.
+    pub values: Vec<(usize, Expr)>,
+}
+
+/// An event of triggers, with the assignments of an UPDATE.
+pub(crate) type ChangeEvent<'a> = (u8, &'a [(usize, Expr)]);
+
+impl PlanRoot {
+    /// Returns the kinds of changes that the statement can make.
+    pub fn events(&self) -> Vec<ChangeEvent<'_>> {
+        match self {
+            Self::Query(_) => Vec::new(),
+            Self::Update(update) => vec![(TriggerKind::UPDATE, &update.assignments)],
+            Self::Delete(_) => vec![(TriggerKind::DELETE, &[])],
+            Self::Insert(insert) => {
+                let update = insert.conflict.as_ref().and_then(|on| on.update.as_ref());
+                [(TriggerKind::INSERT, &[][..])]
+                    .into_iter()
+                    .chain(update.map(|update| (TriggerKind::UPDATE, &update.assignments[..])))
+                    .collect()
+            }
+            Self::Merge(merge) => merge
+                .actions
+                .iter()
+                .filter_map(|action| Some((action.event?, &action.values[..])))
+                .collect(),
+        }
+    }
+
+    /// Returns the table whose rows the statement changes.
+    pub fn target(&self) -> Option<&Rc<TableDescriptor>> {
+        match self {
+            Self::Query(_) => None,
+            Self::Insert(insert) => Some(&insert.table),
+            Self::Update(update) => Some(update.source.table()),
+            Self::Delete(delete) => Some(delete.source.table()),
+            Self::Merge(merge) => Some(&merge.source.table),
+        }
+    }
+
+    /// Returns the query that finds its rows, unless that is a single scan.
+    pub fn query_mut(&mut self) -> Option<&mut PhysicalPlan> {
+        match self {
+            Self::Query(plan) | Self::Insert(InsertPlan { source: plan, .. }) => Some(plan),
+            Self::Merge(MergePlan { source, .. })
+            | Self::Update(UpdatePlan { source: ChangeSource::Join(source), .. })
+            | Self::Delete(DeletePlan { source: ChangeSource::Join(source), .. }) => {
+                Some(&mut source.plan)
+            }
+            Self::Update(_) | Self::Delete(_) => None,
+        }
+    }
+}
+
+/// A condition of the policies that a row must meet, or the statement fails.
+#[derive(Clone, Debug)]
+pub struct RowCheck {
+    /// The table that stores the row.
+    pub table: u32,
+    /// INSERT, UPDATE or DELETE.
+    pub command: Rights,
+    /// It applies to the new row, not to the old one.
+    pub is_new: bool,
+    /// Over the columns of the table.
+    pub condition: Expr,
+}

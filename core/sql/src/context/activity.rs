@@ -1,0 +1,237 @@
+//! What the sessions of a node are doing, for `pg_stat_activity`, `pg_locks` and messages about deadlocks.
+
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+
+use serde::{Deserialize, Serialize};
+
+use super::services::{ClientInfo, Services};
+use super::transaction::OpenTransaction;
+use crate::protocol::TransactionStatus;
+use shardforge_base::id::TableId;
+use shardforge_base::id::TxnId;
+use shardforge_base::key::Key;
+use shardforge_base::time::Wall;
+use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_kv::txn::advisory::AdvisoryLocks;
+
+/// Length of the text of a statement that is kept, in bytes. PostgreSQL's `track_activity_query_size`.
+const QUERY_BYTES: usize = 1_023;
+
+/// The activity of one session.
+pub struct Activity {
+    pub(crate) advisory: Rc<AdvisoryLocks>,
+    pub(crate) connected: Wall,
+    /// The client's `host:port`.
+    pub(crate) client: RefCell<String>,
+    /// The status after the last statement. `None` while one runs.
+    idle: Cell<Option<TransactionStatus>>,
+    pub(crate) changed: Cell<Wall>,
+    pub(crate) query: RefCell<String>,
+    pub(crate) query_start: Cell<Option<Wall>>,
+    open: RefCell<Weak<OpenTransaction>>,
+}
+
+impl Activity {
+    pub fn new(advisory: Rc<AdvisoryLocks>, now: Wall) -> Rc<Self> {
+        Rc::new(Self {
+            advisory,
+            connected: now,
+            client: RefCell::default(),
+            idle: Cell::new(Some(TransactionStatus::Idle)),
+            changed: Cell::new(now),
+            query: RefCell::default(),
+            query_start: Cell::default(),
+            open: RefCell::default(),
+        })
+    }
+
+    /// Records the start of a statement.
+    pub fn begin(&self, sql: &str, now: Wall) {
+        let mut query = self.query.borrow_mut();
+        query.clear();
+        query.push_str(&sql[..sql.floor_char_boundary(QUERY_BYTES)]);
+        self.query_start.set(Some(now));
+        self.idle.set(None);
+        self.changed.set(now);
+    }
+
+    /// Records that the session waits for the client.
+    pub fn end(&self, status: TransactionStatus, now: Wall) {
+        if self.idle.replace(Some(status)) != Some(status) {
+            self.changed.set(now);
+        }
+    }
+
+    /// Sets the open transaction.
+    pub(crate) fn use_transaction(&self, open: &Rc<OpenTransaction>) {
+        *self.open.borrow_mut() = Rc::downgrade(open);
+    }
+
+    /// Returns the open transaction, if there is one.
+    pub fn transaction(&self) -> Option<Rc<OpenTransaction>> {
+        self.open.borrow().upgrade()
+    }
+
+    /// Returns the state as in `pg_stat_activity`.
+    pub fn state(&self) -> &'static str {
+        match self.idle.get() {
+            None => "active",
+            Some(TransactionStatus::Idle) => "idle",
+            Some(TransactionStatus::InTransaction) => "idle in transaction",
+            Some(TransactionStatus::Failed) => "idle in transaction (aborted)",
+        }
+    }
+
+    /// Whether the session waits for a lock.
+    pub(crate) fn awaits_lock(&self) -> bool {
+        self.advisory.is_waiting()
+            || self.transaction().is_some_and(|open| open.txn.awaited_lock().is_some())
+    }
+}
+
+/// The state of a session at one moment, in the form in which other nodes receive it.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SessionView {
+    pub(crate) process: u32,
+    /// The role that has logged in.
+    pub(crate) role: u32,
+    pub(crate) database: String,
+    pub(crate) application: String,
+    pub(crate) connected: Wall,
+    pub(crate) changed: Wall,
+    /// Other nodes do not receive it.
+    #[serde(skip)]
+    pub(crate) client: String,
+    pub(crate) state: String,
+    pub(crate) query: String,
+    pub(crate) query_start: Option<Wall>,
+    pub(crate) awaits_lock: bool,
+    pub(crate) open: Option<OpenView>,
+    /// The advisory locks, and whether each is granted.
+    pub(crate) advisory: Vec<(Key, LockMode, bool)>,
+}
+
+/// The open transaction of a [`SessionView`].
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OpenView {
+    pub(crate) number: u64,
+    pub(crate) began: Wall,
+    /// The tables that it uses, and those that it has closed to others (`true`).
+    pub(crate) tables: Vec<(TableId, TableUse, bool)>,
+    pub(crate) waits_since: Option<Wall>,
+}
+
+impl SessionView {
+    fn of(process: u32, client: &ClientInfo) -> Self {
+        let activity = &client.activity;
+        let open = activity.transaction().map(|open| OpenView {
+            number: open.txn.id().number,
+            began: open.began,
+            tables: open.txn.used_tables(),
+            waits_since: open.txn.awaited_lock(),
+        });
+        Self {
+            process,
+            role: client.role,
+            database: client.database.clone(),
+            application: client.application.clone(),
+            connected: activity.connected,
+            changed: activity.changed.get(),
+            client: activity.client.borrow().clone(),
+            state: activity.state().to_owned(),
+            query: activity.query.borrow().clone(),
+            query_start: activity.query_start.get(),
+            awaits_lock: activity.awaits_lock(),
+            open,
+            advisory: activity.advisory.list(),
+        }
+    }
+
+    /// Returns an upper bound of the encoded size in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let locks = self.advisory.len() + self.open.as_ref().map_or(0, |open| open.tables.len());
+        200 + self.application.len() + self.query.len() + 40 * locks
+    }
+}
+
+/// An order to cancel the running statement of a session, or to end the session.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct InterruptOrder {
+    /// The process number of the session.
+    pub process: u32,
+    /// What the session must have, because its number may have been used again.
+    pub proof: InterruptionProof,
+}
+
+/// Why a session may be interrupted.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub enum InterruptionProof {
+    /// A client has sent this secret in a cancel request.
+    Secret(u32),
+    /// A role may interrupt the session that began at this time. With `true` the session ends.
+    Permitted(Wall, bool),
+}
+
+impl Services {
+    /// Returns the sessions of this node.
+    pub(crate) fn own_sessions(&self) -> Vec<SessionView> {
+        self.clients
+            .borrow()
+            .iter()
+            .map(|(process, client)| SessionView::of(*process, client))
+            .collect()
+    }
+
+    /// Returns the sessions of all nodes that answer, in the order of their process numbers.
+    pub(crate) async fn all_sessions(&self) -> Vec<SessionView> {
+        let mut all = self.config.node_services.other_sessions().await;
+        all.extend(self.own_sessions());
+        all.sort_by_key(|session| session.process);
+        all
+    }
+
+    /// Interrupts a session of any node.
+    pub fn interrupt(&self, session: &SessionView, terminate: bool) {
+        match self.clients.borrow().get(&session.process) {
+            Some(client) => client.signal.interrupt(terminate),
+            None => {
+                let proof = InterruptionProof::Permitted(session.connected, terminate);
+                self.config
+                    .node_services
+                    .interrupt_elsewhere(InterruptOrder { process: session.process, proof });
+            }
+        }
+    }
+}
+
+/// Describes a deadlock with the processes of its sessions. Returns `None` if a session of another node is part of it.
+///
+/// `cycle` is the description of the lock table: `t1.1.5 waits for t1.1.7; t1.1.7 waits for t1.1.5`.
+pub(crate) fn describe_deadlock(services: &Services, cycle: &str) -> Option<String> {
+    let clients = services.clients.borrow();
+    let process = |holder: &str| {
+        let is_holder = |id: TxnId| id.to_string() == holder;
+        let found = clients.iter().find(|(_, client)| {
+            let open = client.activity.transaction();
+            open.is_some_and(|open| is_holder(open.txn.id()))
+                || client.activity.advisory.holder().is_some_and(is_holder)
+                || client.activity.advisory.waiting_holder().is_some_and(is_holder)
+        });
+        found.map(|(process, client)| (*process, client))
+    };
+    let mut lines = Vec::new();
+    for wait in cycle.split("; ") {
+        let (waiter, blocker) = wait.split_once(" waits for ")?;
+        let ((waiter, client), (blocker, _)) = (process(waiter)?, process(blocker)?);
+        // A session with advisory locks and its transaction are two members of the cycle.
+        if waiter != blocker {
+            let lock = match client.activity.advisory.is_waiting() {
+                true => "an advisory lock",
+                false => "a row or table lock",
+            };
+            lines.push(format!("Process {waiter} waits for {lock}; blocked by process {blocker}."));
+        }
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}

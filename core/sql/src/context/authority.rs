@@ -1,0 +1,174 @@
+//! The role of a running statement, and the authorization of its plan.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::execution::{ExecContext, SessionFacts};
+use super::temporary::{NO_TEMPORARY, is_temporary};
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::authorize::{Authority, Operation, Reach, Requirement};
+use shardforge_planner::catalog::snapshot::{Catalog, DATABASE_OWNER};
+use shardforge_planner::plan::RowCheck;
+use shardforge_value::expr::SessionInfo;
+
+/// Most roles for which a plan keeps its result.
+const ROLES_MAX: usize = 16;
+
+/// What a plan needs to run.
+#[derive(Debug, Default)]
+pub(crate) struct PlanAccess {
+    pub(crate) requirements: BTreeSet<Requirement>,
+    /// The plan depends on the policies of this role.
+    pub(crate) role: Option<u32>,
+    pub(crate) has_policies: bool,
+    pub(crate) checks: Vec<RowCheck>,
+    /// The number of its lists of assignments.
+    pub(crate) updates: usize,
+    /// The roles that were authorized with the catalog of the plan. Another catalog has another plan.
+    authorized: RefCell<Vec<u32>>,
+}
+
+impl PlanAccess {
+    pub(crate) fn is_for(&self, role: u32) -> bool {
+        self.role.is_none_or(|own| own == role)
+    }
+
+    pub(crate) fn is_authorized(&self, role: u32) -> bool {
+        !self.has_policies && self.authorized.borrow().contains(&role)
+    }
+}
+
+impl ExecContext {
+    pub(crate) fn authority<'a>(&self, catalog: &'a Catalog) -> Authority<'a> {
+        Authority { catalog, database: self.facts.database.oid, role: self.facts.user.oid }
+    }
+
+    /// Authorizes the current role.
+    pub(crate) fn authorize(
+        &self,
+        catalog: &Catalog,
+        operation: Operation,
+        oid: u32,
+    ) -> Result<(), SqlError> {
+        self.authority(catalog).authorize(operation, oid)?;
+        self.open.note_permitted(self.facts.user.oid, operation, oid);
+        Ok(())
+    }
+
+    /// Call this before a statement changes the catalog. The commit then checks the privileges again.
+    pub(crate) fn note_definition(&self, catalog: &Rc<Catalog>, may_restrict: bool) {
+        self.open.note_definition(
+            catalog,
+            (self.facts.database.oid, self.facts.user.oid),
+            may_restrict,
+        );
+    }
+
+    /// The role whose privileges and policies apply to the plan of the statement.
+    pub(crate) fn plan_role(&self) -> u32 {
+        self.nesting.plan_role.unwrap_or(self.facts.user.oid)
+    }
+
+    pub(crate) fn denied(&self, message: impl Into<String>) -> SqlError {
+        SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+    }
+
+    /// Authorizes all operations of a plan that was made with this version of the catalog.
+    pub(crate) fn authorize_plan(&self, access: &PlanAccess, version: u64) -> Result<(), SqlError> {
+        let (role, mut is_shared) = (
+            self.plan_role(),
+            !self.open.has_own_catalog() && self.open.txn.catalog_version() == version,
+        );
+        let is_known = is_shared
+            && bug!(
+                self.services.config.faults,
+                81,
+                !access.authorized.borrow().is_empty(),
+                access.authorized.borrow().contains(&role)
+            );
+        if !is_known && !access.requirements.is_empty() {
+            let catalog = self.catalog()?;
+            for needed in &access.requirements {
+                let authority =
+                    Authority { role: needed.role.unwrap_or(role), ..self.authority(&catalog) };
+                match authority.authorize(needed.operation, needed.object) {
+                    // No role has a privilege for this schema, and other sessions must not use it.
+                    Err(_) if self.is_own_schema(&catalog, needed.object) => is_shared = false,
+                    result => result?,
+                }
+            }
+            if !access.is_for(role) {
+                return Err(self.denied("the plan has the policies of another role"));
+            }
+            if is_shared
+                && catalog.version() == version
+                && access.authorized.borrow().len() < ROLES_MAX
+            {
+                access.authorized.borrow_mut().push(role);
+            }
+        }
+        if access.has_policies && self.settings().show("row_security")? == "off" {
+            return Err(self.denied("query would be affected by row-level security policy"));
+        }
+        Ok(())
+    }
+
+    fn is_own_schema(&self, catalog: &Catalog, oid: u32) -> bool {
+        let own = catalog.schema(self.facts.database.oid, &self.facts.temporary.schema());
+        own.is_some_and(|schema| schema.oid == oid)
+    }
+
+    /// Continues as the owner of the code that will run. That code cannot change the role.
+    pub(crate) fn become_owner(&mut self, catalog: &Catalog, owner: u32) {
+        self.nesting.has_fixed_role = true;
+        self.facts.set_user(
+            catalog
+                .present()
+                .security
+                .roles
+                .get(&owner)
+                .cloned()
+                .unwrap_or_else(|| Rc::new(Principal::plain(owner, ""))),
+        );
+    }
+
+    /// A context for the expressions of a table or view that another role may own.
+    pub(crate) fn as_owner(&self, catalog: &Catalog, owner: u32) -> Self {
+        let mut child = self.child(Rc::from([]));
+        child.become_owner(catalog, owner);
+        child.nesting.caller = self.nesting.caller.or(Some(self.facts.user.oid));
+        if !self.authority(catalog).reaches(owner, Reach::Privileges) {
+            child.facts.search_path = child.trusted_path(catalog);
+        }
+        child
+    }
+
+    /// The search path without the schemas of other ordinary roles and without temporary objects. With them, a caller
+    /// could choose what the names in an owner's code refer to.
+    fn trusted_path(&self, catalog: &Catalog) -> Rc<[String]> {
+        let authority = self.authority(catalog);
+        let is_trusted = |name: &&String| {
+            catalog.present().schema(authority.database, name).is_some_and(|schema| {
+                [authority.role, DATABASE_OWNER].contains(&schema.owner)
+                    || Authority { role: schema.owner, ..authority }.is_superuser()
+            })
+        };
+        let path = self.facts.search_path.iter().filter(|name| !is_temporary(name));
+        path.filter(is_trusted).cloned().chain([NO_TEMPORARY.to_owned()]).collect()
+    }
+}
+
+impl SessionFacts {
+    pub(super) fn set_user(&mut self, user: Rc<Principal>) {
+        self.info = Rc::new(SessionInfo {
+            user: user.name.clone(),
+            session_user: self.settings.roles().session.name.clone(),
+            database: self.database.name.clone(),
+            backend_pid: self.info.backend_pid,
+        });
+        self.user = user;
+    }
+}

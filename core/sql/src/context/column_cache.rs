@@ -1,0 +1,147 @@
+//! The column cache: decoded and compressed blocks of tables, which all sessions of a node share.
+//!
+//! A block has the rows of a span at a timestamp. Writes do not change the cache. Each scan asks the shards when the
+//! spans were written (`txn::block`), and reads those again that have changed.
+//!
+//! # Invariants
+//!
+//! * The blocks of a table do not overlap, and contain only committed rows.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use shardforge_base::id::TableId;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::timestamp::Timestamp;
+use shardforge_base::work;
+use shardforge_value::vector::packed::PackedVector;
+
+/// The rows of a span in columns.
+#[derive(Clone, Debug)]
+pub(crate) struct ColumnBlock {
+    pub(crate) span: Span,
+    pub(crate) at: Timestamp,
+    pub(crate) rows: usize,
+    /// By ordinal. Only columns that a scan has needed are present.
+    pub(crate) columns: Vec<Option<Arc<PackedVector>>>,
+}
+
+impl ColumnBlock {
+    fn size_bytes(&self) -> usize {
+        size_of::<Self>()
+            + 2 * self.span.start.0.len()
+            + self
+                .columns
+                .iter()
+                .map(|column| 8 + column.as_ref().map_or(0, |column| column.size_bytes()))
+                .sum::<usize>()
+    }
+}
+
+/// A table, and a hash of the definitions of its columns.
+pub(crate) type TableShape = (TableId, u128);
+
+#[derive(Debug, Default)]
+struct CachedTable {
+    blocks: BTreeMap<Key, Rc<ColumnBlock>>,
+    /// The number of the last scan that has needed each column, and at the end that of the last scan at all.
+    used: Vec<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ColumnCache {
+    tables: BTreeMap<TableShape, CachedTable>,
+    pub(crate) bytes: usize,
+    scans: u64,
+}
+
+impl ColumnCache {
+    /// Records the columns that a scan needs, and returns its number.
+    pub(crate) fn begin_scan(&mut self, table: TableShape, needed: &[bool]) -> u64 {
+        self.scans += 1;
+        let used = &mut self.tables.entry(table).or_default().used;
+        used.resize(needed.len() + 1, 0);
+        used.iter_mut()
+            .zip(needed.iter().chain(&[true]))
+            .filter(|(_, needed)| **needed)
+            .for_each(|(used, _)| *used = self.scans);
+        self.scans
+    }
+
+    /// Returns the first block that begins at a key or after it.
+    pub(crate) fn block_from(&self, table: TableShape, start: &Key) -> Option<Rc<ColumnBlock>> {
+        self.tables
+            .get(&table)?
+            .blocks
+            .range::<Key, _>(start..)
+            .next()
+            .map(|(_, block)| Rc::clone(block))
+    }
+
+    /// Adds a block in the place of those that it overlaps. A scan displaces only what was last used before it. So a
+    /// table that is larger than the cache keeps its first blocks.
+    pub(crate) fn insert(
+        &mut self,
+        (table, scan): (TableShape, u64),
+        block: ColumnBlock,
+        bytes_max: usize,
+    ) {
+        let Some(own) = self.tables.get_mut(&table) else { return };
+        while let Some((start, old)) = own
+            .blocks
+            .range::<Key, _>((Bound::Unbounded, Bound::Excluded(&block.span.end)))
+            .next_back()
+            && block.span.start < old.span.end
+        {
+            self.bytes -= old.size_bytes();
+            own.blocks.remove(&start.clone());
+        }
+        while bytes_max < self.bytes + block.size_bytes() {
+            if !self.evict_before(scan) {
+                return;
+            }
+        }
+        if let Some(own) = self.tables.get_mut(&table) {
+            self.bytes += block.size_bytes();
+            own.used
+                .iter_mut()
+                .zip(&block.columns)
+                .for_each(|(used, column)| *used = u64::from(column.is_some()).max(*used));
+            own.blocks.insert(block.span.start.clone(), Rc::new(block));
+        }
+    }
+
+    /// Removes the least recently used column, or a table that has none left.
+    fn evict_before(&mut self, scan: u64) -> bool {
+        let uses = self.tables.iter().flat_map(|(shape, table)| {
+            table.used.iter().enumerate().map(move |(column, used)| (*used, *shape, column))
+        });
+        let Some((_, shape, column)) = uses.filter(|(used, ..)| (1..scan).contains(used)).min()
+        else {
+            return false;
+        };
+        match self.tables.get_mut(&shape).filter(|table| column + 1 < table.used.len()) {
+            Some(table) => {
+                table.used[column] = 0;
+                work::charge(table.blocks.len() as u64);
+                self.bytes -= table
+                    .blocks
+                    .values_mut()
+                    .filter_map(|block| Rc::make_mut(block).columns[column].take())
+                    .map(|old| old.size_bytes())
+                    .sum::<usize>();
+            }
+            None => self.retain(|other| other != shape),
+        }
+        true
+    }
+
+    /// Removes the tables for which `keeps` is false.
+    pub(crate) fn retain(&mut self, keeps: impl Fn(TableShape) -> bool) {
+        for (_, table) in self.tables.extract_if(.., |shape, _| !keeps(*shape)) {
+            self.bytes -= table.blocks.values().map(|block| block.size_bytes()).sum::<usize>();
+        }
+    }
+}

@@ -1,0 +1,490 @@
+//! Execution context of a statement: session data, memory accounting, notices, and data that expressions need.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::activity::SessionView;
+use super::advisory::{self, AdvisoryCall};
+use super::nesting::Nesting;
+use super::objects::SessionObjects;
+use super::references::PendingReferences;
+use super::services::Services;
+use super::settings::role::{authorize_change, is_for_superusers, is_role};
+use super::settings::{SettingsView, search_path_of};
+use super::temporary::{TemporaryObjects, is_temporary};
+use super::transaction::OpenTransaction;
+use super::volatile::SequenceMemory;
+use crate::protocol::NoticeSeverity;
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::budget;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::time::Wall;
+use shardforge_base::work;
+use shardforge_kv::txn::advisory::AdvisoryLocks;
+use shardforge_kv::txn::notify::Listener;
+use shardforge_kv::txn::types::LockWait;
+use shardforge_parser::ast::Setting;
+use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor};
+use shardforge_planner::catalog::security::SIGNAL_BACKEND;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::optimize::DisabledMethods;
+use shardforge_value::codec::style::TextStyle;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{EvalProgress, SessionInfo};
+use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
+use shardforge_value::types::record::{Record, RowType};
+
+/// The least work of providing a [`Need`], in rows.
+const NEED_ROWS: usize = 10;
+/// Maximum number of notices of one statement.
+const NOTICES_MAX: usize = 1_000;
+/// Size of their texts above which large ones are dropped, in bytes. All are sent at once.
+const NOTICE_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of calls of `set_config` in one statement.
+const SETTING_CHANGES_MAX: usize = 10_000;
+
+/// Data of the session that a statement uses.
+#[derive(Clone)]
+pub(crate) struct SessionFacts {
+    pub(crate) user: Rc<Principal>,
+    pub(crate) database: Rc<DatabaseDescriptor>,
+    pub(crate) search_path: Rc<[String]>,
+    pub(crate) info: Rc<SessionInfo>,
+    pub(crate) zone: Rc<Zone>,
+    pub(crate) style: TextStyle,
+    pub(crate) settings: SettingsView,
+    pub(crate) wait: LockWait,
+    pub(crate) sequences: Rc<SequenceMemory>,
+    pub(crate) temporary: Rc<TemporaryObjects>,
+    pub(crate) advisory: Rc<AdvisoryLocks>,
+    pub(crate) listener: Rc<Listener>,
+    pub(crate) objects: Rc<SessionObjects>,
+    pub(crate) disabled: DisabledMethods,
+    /// `work_mem` in bytes, if it is not the default.
+    pub(crate) work_bytes: Option<usize>,
+}
+
+/// Something that an expression needs and that requires waiting.
+#[derive(Clone, Debug)]
+pub(crate) enum Need {
+    /// The next values of a sequence.
+    Values(Rc<SequenceDescriptor>),
+    /// A new value for a sequence.
+    Set(Rc<SequenceDescriptor>, i64, bool),
+    /// The next time slice.
+    Pause,
+    /// A pause of this duration.
+    Sleep(std::time::Duration),
+    /// A change of advisory locks.
+    Advisory(AdvisoryCall),
+    /// The last value of a sequence.
+    State(Rc<SequenceDescriptor>),
+    /// The result of a routine or of a domain's checks, which the executor computes.
+    Routine(u32, Vec<Datum>),
+    /// The result of a function for backups or checks, by its name and its argument.
+    Maintenance(String, Datum),
+}
+
+/// The execution context of one statement.
+pub(crate) struct ExecContext {
+    pub(crate) services: Rc<Services>,
+    pub(crate) open: Rc<OpenTransaction>,
+    pub(crate) parameters: Rc<[Datum]>,
+    pub(crate) facts: SessionFacts,
+    /// The result of `statement_timestamp()`.
+    pub(crate) began: Wall,
+    /// Changed rows that foreign keys must check at the end of the statement.
+    pub(crate) references: RefCell<PendingReferences>,
+    /// The OIDs of the roles and other objects to which a schema change refers.
+    pub(crate) named_objects: RefCell<Vec<u32>>,
+    notices: RefCell<Vec<(NoticeSeverity, SqlError)>>,
+    /// The settings after the calls of `set_config` in this statement.
+    settings: RefCell<SettingsView>,
+    /// These calls, which the session repeats at the end of the statement.
+    setting_changes: RefCell<Vec<Setting>>,
+    memory_bytes: Cell<usize>,
+    need: RefCell<Option<Need>>,
+    /// What the current evaluation has completed.
+    pub(crate) progress: EvalProgress,
+    /// The result of the need that was met last.
+    met: RefCell<Option<Datum>>,
+    pub(crate) nesting: Nesting,
+    /// Memory that operators which can spill have reserved, in bytes.
+    pub(crate) reserved_bytes: Cell<usize>,
+    /// Bytes written to temporary files, and those of them that were removed.
+    pub(crate) temporary_bytes: Cell<usize>,
+    pub(crate) removed_bytes: Cell<usize>,
+    /// The number of its first temporary file.
+    pub(crate) first_file: Cell<u64>,
+}
+
+impl std::fmt::Debug for ExecContext {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ExecContext({:?})", self.open)
+    }
+}
+
+impl ExecContext {
+    pub(crate) fn new(
+        services: Rc<Services>,
+        open: Rc<OpenTransaction>,
+        parameters: Rc<[Datum]>,
+        facts: SessionFacts,
+    ) -> Self {
+        let began = services.clock.now().wall;
+        open.txn.set_lock_wait(facts.wait);
+        let settings = RefCell::new(facts.settings.clone());
+        Self {
+            services,
+            open,
+            parameters,
+            facts,
+            began,
+            references: RefCell::default(),
+            named_objects: RefCell::default(),
+            notices: RefCell::default(),
+            settings,
+            setting_changes: RefCell::default(),
+            memory_bytes: Cell::new(0),
+            reserved_bytes: Cell::new(0),
+            temporary_bytes: Cell::new(0),
+            removed_bytes: Cell::new(0),
+            first_file: Cell::new(u64::MAX),
+            need: RefCell::default(),
+            progress: EvalProgress::default(),
+            met: RefCell::default(),
+            nesting: Nesting::default(),
+        }
+    }
+
+    /// Adds a notice. It is sent to the client at the end of the statement.
+    pub(crate) fn notice(&self, severity: NoticeSeverity, notice: SqlError) {
+        let mut notices = self.notices.borrow_mut();
+        let bytes = notice.size_bytes();
+        let is_small = bytes <= NOTICE_BYTES_MAX / NOTICES_MAX;
+        if notices.len() < NOTICES_MAX
+            && (is_small
+                || bytes + notices.iter().map(|(_, own)| own.size_bytes()).sum::<usize>()
+                    <= NOTICE_BYTES_MAX)
+            && self.charge(bytes).is_ok()
+        {
+            notices.push((severity, notice));
+        }
+    }
+
+    pub(crate) fn take_notices(&self) -> Vec<(NoticeSeverity, SqlError)> {
+        self.notices.take()
+    }
+
+    /// Returns the current settings, with the changes of this statement.
+    pub(crate) fn settings(&self) -> SettingsView {
+        self.settings.borrow().clone()
+    }
+
+    /// Changes a setting. The session adopts the change at the end of the statement.
+    ///
+    /// # Errors
+    ///
+    /// Those of SET; 54000 if the statement changes too many settings.
+    pub(crate) fn change_setting(&self, change: Setting) -> Result<(), SqlError> {
+        if is_for_superusers(&change.name) {
+            authorize_change(&change.name, self.authority(&*self.catalog()?))?;
+        }
+        self.adopt_setting(change)
+    }
+
+    /// Changes a setting for which the current role or that of a routine was authorized.
+    fn adopt_setting(&self, change: Setting) -> Result<(), SqlError> {
+        let (name, value) = (&change.name, change.value.as_deref());
+        let changed = match is_role(name) {
+            true if self.nesting.has_fixed_role => {
+                return Err(self.denied(format!(
+                    "cannot set parameter \"{name}\" within security-definer function"
+                )));
+            }
+            true => self.settings().with_role(name, value, &*self.catalog()?)?,
+            false => self.settings().changed(name, value)?,
+        };
+        let mut changes = self.setting_changes.borrow_mut();
+        if SETTING_CHANGES_MAX <= changes.len() {
+            let message = "a statement can call set_config at most 10000 times";
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.charge(name.len() + value.map_or(0, str::len))?;
+        self.open.volatile.forbid_repeat();
+        changes.push(change);
+        *self.settings.borrow_mut() = changed;
+        Ok(())
+    }
+
+    /// Returns the state of the settings, for [`Self::restore_settings`].
+    pub(crate) fn mark_settings(&self) -> (usize, SettingsView) {
+        (self.setting_changes.borrow().len(), self.settings())
+    }
+
+    /// Undoes the changes of settings since a mark.
+    pub(crate) fn restore_settings(&self, (changes, settings): (usize, SettingsView)) {
+        self.setting_changes.borrow_mut().truncate(changes);
+        self.settings.replace(settings);
+    }
+
+    /// Whether the settings may differ from those of `facts`. A child has the present ones.
+    pub(crate) fn has_changed_settings(&self) -> bool {
+        !self.setting_changes.borrow().is_empty()
+    }
+
+    pub(crate) fn take_setting_changes(&self) -> Vec<Setting> {
+        self.setting_changes.take()
+    }
+
+    /// Adds to the memory that the statement uses.
+    ///
+    /// # Errors
+    ///
+    /// 53200 if a query exceeds its memory limit.
+    pub(crate) fn charge(&self, bytes: usize) -> Result<(), SqlError> {
+        let held = self.memory_bytes.get().saturating_add(bytes);
+        budget::check_memory(held)?;
+        self.memory_bytes.set(held);
+        Ok(())
+    }
+
+    /// Runs work while the caller holds so many bytes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::charge`] and of the work.
+    pub(crate) async fn holding<T>(
+        &self,
+        bytes: usize,
+        work: impl Future<Output = Result<T, SqlError>>,
+    ) -> Result<T, SqlError> {
+        self.charge(bytes)?;
+        let result = work.await;
+        self.release(bytes);
+        result
+    }
+
+    /// Returns the memory charged to the statement in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes.get()
+    }
+
+    /// Reduces the charged memory to `bytes`, after operators have ended.
+    pub(crate) fn release_to(&self, bytes: usize) {
+        self.memory_bytes.set(self.memory_bytes.get().min(bytes));
+    }
+
+    /// Subtracts from the memory that the statement uses.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.memory_bytes.set(self.memory_bytes.get().saturating_sub(bytes));
+    }
+
+    /// Records the work for a number of rows. Pauses if the statement has used up its time slice.
+    pub(crate) async fn tick(&self, rows: usize) {
+        work::charge(work::ROW * rows as u64);
+        self.pause_if_spent().await;
+    }
+
+    /// Pauses if the statement has used up its time slice. Every loop that computes must call this.
+    #[inline]
+    pub(crate) async fn pause_if_spent(&self) {
+        if work::is_slice_spent() {
+            self.services.clock.pause().await;
+        }
+    }
+
+    /// Returns a new, unique object id.
+    pub(crate) async fn new_number(&self) -> Result<u32, SqlError> {
+        self.pause_if_spent().await;
+        self.services.clock.continue_in_foreground();
+        self.services
+            .numbers
+            .object(&self.services.source)
+            .await
+            .inspect(|number| self.nesting.new_numbers.borrow_mut().push(*number))
+    }
+
+    /// Returns the catalog that the statement sees.
+    ///
+    /// # Errors
+    ///
+    /// XX000 if the statement has changed the catalog and not read it again.
+    pub(crate) fn catalog(&self) -> Result<Rc<Catalog>, SqlError> {
+        self.open
+            .held_catalog()
+            .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "the catalog is not loaded"))
+    }
+
+    /// Returns what an expression needs, if this was the reason for its failure.
+    pub(crate) fn take_need(&self) -> Option<Need> {
+        self.need.take().or_else(|| self.progress.take_pause().then_some(Need::Pause))
+    }
+
+    /// Provides what an expression needs.
+    pub(crate) async fn fetch(&self, need: Need) -> Result<(), SqlError> {
+        let source = &self.services.source;
+        self.tick(NEED_ROWS).await;
+        // A sequence's values are taken in a separate transaction, whose commit holds a latch.
+        self.services.clock.continue_in_foreground();
+        if !matches!(need, Need::Values(_)) {
+            self.open.volatile.forbid_repeat();
+        }
+        match need {
+            Need::Values(sequence) => {
+                let version = self.catalog()?.version();
+                self.services.numbers.refill(source, &sequence, version).await
+            }
+            Need::Set(sequence, value, called) => {
+                // The value then takes effect with the commit of this transaction.
+                if self.open.restart_if_altered(&self.services, &sequence, self.facts.wait).await? {
+                    return Ok(());
+                }
+                let numbers = &self.services.numbers;
+                let is_new = self.open.is_new_sequence(sequence.oid);
+                numbers.set_sequence(source, &sequence, (value, called), is_new).await?;
+                self.meet(Datum::Bool(true));
+                Ok(())
+            }
+            Need::State(sequence) => {
+                let (last, is_called) =
+                    self.services.numbers.state(source, &self.open.txn, &sequence).await?;
+                let ty = RowType::new(vec![
+                    (String::new(), DataType::Int8),
+                    (String::new(), DataType::Bool),
+                ]);
+                self.meet(Record::datum(
+                    &Arc::new(ty),
+                    vec![Datum::Int8(last), Datum::Bool(is_called)],
+                ));
+                Ok(())
+            }
+            Need::Routine(..) | Need::Maintenance(..) | Need::Pause => {
+                Err(SqlError::unsupported("a routine in this place"))
+            }
+            Need::Sleep(time) => {
+                let clock = &self.services.clock;
+                clock.sleep_until(clock.now().mono + time).await;
+                self.meet(Datum::Bool(true));
+                Ok(())
+            }
+            Need::Advisory(call) => {
+                let result = Box::pin(advisory::perform(self, call)).await?;
+                self.meet(Datum::Bool(result));
+                Ok(())
+            }
+        }
+    }
+
+    /// Records what an expression needs. Returns the error with which it must fail, so that it is evaluated again.
+    pub(crate) fn ask(&self, need: Need) -> SqlError {
+        *self.need.borrow_mut() = Some(need);
+        SqlError::unsupported("a function with side effects in this place")
+    }
+
+    /// Ends an evaluation. The side effects of the next one are counted anew.
+    pub(crate) fn end_evaluation(&self) {
+        self.progress.end_pass(self.need.borrow().is_some());
+    }
+
+    /// Returns the result of the need that the calling function has asked for, once it is met.
+    pub(crate) fn take_met(&self) -> Option<bool> {
+        self.met.take()?.as_bool()
+    }
+
+    /// Stores the result of a need.
+    pub(crate) fn meet(&self, result: Datum) {
+        *self.met.borrow_mut() = Some(result);
+    }
+
+    /// Returns the result of a need if it is met, and otherwise asks for it.
+    pub(crate) fn result_of(&self, need: impl FnOnce() -> Need) -> Result<Datum, SqlError> {
+        self.met.take().ok_or_else(|| self.ask(need()))
+    }
+
+    /// Creates the context of a routine that this statement calls, or of a statement of this routine.
+    pub(crate) fn child(&self, parameters: Rc<[Datum]>) -> Self {
+        let mut facts = SessionFacts { settings: self.settings(), ..self.facts.clone() };
+        if self.setting_changes.borrow().iter().any(|change| change.name == "search_path") {
+            facts.search_path = search_path_of(
+                &facts.settings.show("search_path").unwrap_or_default(),
+                &facts.user.name,
+            );
+        }
+        if self.has_changed_settings() {
+            let (zone, style) = facts.settings.formats();
+            (facts.zone, facts.style) = (Rc::new(zone), style);
+        }
+        if !facts.search_path.iter().any(|schema| is_temporary(schema)) {
+            facts.search_path = facts.temporary.extend(&facts.search_path);
+        }
+        if self.setting_changes.borrow().iter().any(|change| is_role(&change.name)) {
+            facts.set_user(Rc::clone(&facts.settings.roles().current));
+        }
+        let child = Self::new(Rc::clone(&self.services), Rc::clone(&self.open), parameters, facts);
+        Self {
+            began: self.began,
+            memory_bytes: Cell::new(self.memory_bytes.get() + self.nesting.held.bytes()),
+            nesting: self.nesting.child(),
+            ..child
+        }
+    }
+
+    /// Takes over the notices and changed settings of a child.
+    pub(crate) fn absorb(&self, child: &Self) -> Result<(), SqlError> {
+        self.absorb_notices(child);
+        child.take_setting_changes().into_iter().try_for_each(|change| self.adopt_setting(change))
+    }
+
+    /// Takes over the notices of a child.
+    pub(crate) fn absorb_notices(&self, child: &Self) {
+        child
+            .take_notices()
+            .into_iter()
+            .for_each(|(severity, notice)| self.notice(severity, notice));
+    }
+
+    /// Allows the routines that this statement calls to change rows.
+    pub(crate) fn allow_nested_writes(&self) {
+        self.nesting.allows_writes.set(true);
+        self.open.txn.check_inserts_at_once();
+    }
+}
+
+impl ExecContext {
+    /// Whether `session_replication_role` disables triggers and foreign keys.
+    pub(crate) fn is_replica(&self) -> bool {
+        self.settings.borrow().show("session_replication_role").is_ok_and(|role| role == "replica")
+    }
+}
+
+impl ExecContext {
+    /// Interrupts the chosen sessions of all nodes, and returns whether there are any. Only privileged roles may choose other roles.
+    pub(crate) async fn interrupt(
+        &self,
+        is_chosen: impl Fn(&SessionView) -> bool,
+        terminate: bool,
+    ) -> Result<bool, SqlError> {
+        let sessions = self.services.all_sessions().await;
+        let (catalog, mut found) = (self.catalog()?, false);
+        let reaches = |role| self.authority(&catalog).reaches(role, Reach::Privileges);
+        for client in sessions.iter().filter(|session| is_chosen(session)) {
+            let other =
+                catalog.present().security.roles.get(&client.role).filter(|other| !other.superuser);
+            if !self.authority(&catalog).is_superuser()
+                && !other.is_some_and(|other| reaches(other.oid) || reaches(SIGNAL_BACKEND))
+            {
+                return Err(self.denied(
+                    "must be a member of the role of the session or of pg_signal_backend",
+                ));
+            }
+            self.services.interrupt(client, terminate);
+            found = true;
+        }
+        self.open.volatile.forbid_repeat();
+        Ok(found)
+    }
+}

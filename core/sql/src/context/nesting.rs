@@ -1,0 +1,87 @@
+//! State of a statement that runs other statements: in routines, in triggers, or in WITH.
+//!
+//! # Invariants
+//!
+//! * A statement and its STABLE routines read as of one command. Each statement of a VOLATILE routine has a new one.
+//! * A routine changes rows only if all statements around it have `allows_writes`.
+//! * A row is only replaced if it still has the values that were read. Otherwise its index entries would be wrong.
+
+use super::authority::PlanAccess;
+use super::held::HeldMemory;
+use shardforge_base::id::TableId;
+use shardforge_base::key::Key;
+use shardforge_kv::txn::types::{CommandNumber, RowWrite};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_value::datum::Row;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use std::rc::Rc;
+
+/// An AFTER trigger that fires at the end of the statement.
+pub(crate) struct TriggerEvent {
+    pub(crate) table: Rc<TableDescriptor>,
+    /// The position among the table's triggers.
+    pub(crate) trigger: usize,
+    pub(crate) event: u8,
+    /// The role that has changed the row. The trigger runs as this role.
+    pub(crate) role: u32,
+    pub(crate) old: Option<Row>,
+    pub(crate) new: Option<Row>,
+}
+
+#[derive(Default)]
+pub(crate) struct Nesting {
+    /// The number of triggers around the statement.
+    pub(crate) triggers: usize,
+    /// The statement must not change anything.
+    pub(crate) is_read_only: bool,
+    pub(crate) allows_writes: Cell<bool>,
+    /// The command as of which the statement reads. With [`CommandNumber::NEWEST`] it has to begin one.
+    pub(crate) command: Cell<CommandNumber>,
+    /// The plan calls VOLATILE routines. So it writes each row before it computes the next one.
+    pub(crate) goes_row_by_row: Cell<bool>,
+    pub(crate) held: HeldMemory,
+    /// A routine that the statement has called has changed rows.
+    pub(crate) has_nested_writes: Cell<bool>,
+    /// The tables of this statement and those around it. Their definitions must not change.
+    pub(crate) tables: RefCell<Vec<TableId>>,
+    pub(crate) events: RefCell<Vec<TriggerEvent>>,
+    /// With a change in WITH: the tables and events whose BEFORE STATEMENT triggers have fired.
+    pub(crate) begun_events: RefCell<Vec<(u32, u8)>>,
+    /// With a change in WITH: the rows that a part of the statement has replaced.
+    pub(crate) replaced: RefCell<Option<BTreeSet<Key>>>,
+    /// The statement runs with the privileges of an owner.
+    pub(crate) has_fixed_role: bool,
+    /// The role for which it does so, if the role has not called a routine of this owner. It receives the errors.
+    pub(crate) caller: Option<u32>,
+    /// For the condition of a policy: the role whose privileges its subqueries have.
+    pub(crate) plan_role: Option<u32>,
+    /// That of the plan, while it changes rows.
+    pub(crate) access: RefCell<Option<Rc<PlanAccess>>>,
+    /// The object numbers that the statement has drawn.
+    pub(crate) new_numbers: RefCell<Vec<u32>>,
+    /// The writes that the statement had not passed to its transaction when it failed.
+    pub(crate) discarded: RefCell<Vec<RowWrite>>,
+}
+
+impl Nesting {
+    pub(super) fn child(&self) -> Self {
+        Self {
+            has_fixed_role: self.has_fixed_role,
+            caller: self.caller,
+            plan_role: self.plan_role,
+            triggers: self.triggers,
+            is_read_only: self.is_read_only || !self.allows_writes.get(),
+            tables: self.tables.clone(),
+            command: self.command.clone(),
+            held: HeldMemory::nested(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the statement has changes in WITH.
+    pub(crate) fn has_parts(&self) -> bool {
+        self.replaced.borrow().is_some()
+    }
+}

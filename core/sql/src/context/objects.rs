@@ -1,0 +1,124 @@
+//! Prepared statements and cursors of a session, for `pg_prepared_statements` and `pg_cursors`.
+
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+
+use super::audit::SessionAudit;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::limit;
+use shardforge_base::time::Wall;
+use shardforge_value::types::DataType;
+
+/// A line of `pg_prepared_statements`. The statement owns it.
+#[derive(Debug)]
+pub(crate) struct PreparedLine {
+    pub(crate) name: String,
+    pub(crate) statement: Rc<str>,
+    pub(crate) created: Wall,
+    pub(crate) parameters: Vec<DataType>,
+    /// Whether PREPARE has created it, and not the protocol.
+    pub(crate) from_sql: bool,
+}
+
+/// A line of `pg_cursors`. The cursor owns it.
+#[derive(Debug)]
+pub(crate) struct CursorLine {
+    pub(crate) name: String,
+    pub(crate) statement: Rc<str>,
+    pub(crate) is_holdable: bool,
+    pub(crate) is_binary: bool,
+    pub(crate) is_scrollable: bool,
+    pub(crate) created: Wall,
+}
+
+/// The objects of a session. Lines disappear together with their owners.
+#[derive(Debug, Default)]
+pub(crate) struct SessionObjects {
+    pub(crate) audit: Rc<SessionAudit>,
+    prepared: RefCell<Vec<Weak<PreparedLine>>>,
+    cursors: RefCell<Vec<Weak<CursorLine>>>,
+    /// Memory of all that the session keeps between statements, in bytes.
+    kept_bytes: Cell<usize>,
+}
+
+fn add<T>(list: &RefCell<Vec<Weak<T>>>, line: T) -> Rc<T> {
+    let mut list = list.borrow_mut();
+    if list.len() == list.capacity() {
+        list.retain(|line| 0 < line.strong_count());
+    }
+    let line = Rc::new(line);
+    list.push(Rc::downgrade(&line));
+    line
+}
+
+fn lines<T>(list: &RefCell<Vec<Weak<T>>>) -> Vec<Rc<T>> {
+    list.borrow().iter().filter_map(Weak::upgrade).collect()
+}
+
+impl SessionObjects {
+    pub(crate) fn add_prepared(&self, line: PreparedLine) -> Rc<PreparedLine> {
+        add(&self.prepared, line)
+    }
+
+    pub(crate) fn add_cursor(&self, line: CursorLine) -> Rc<CursorLine> {
+        add(&self.cursors, line)
+    }
+
+    pub(crate) fn prepared(&self) -> Vec<Rc<PreparedLine>> {
+        lines(&self.prepared)
+    }
+
+    pub(crate) fn cursors(&self) -> Vec<Rc<CursorLine>> {
+        lines(&self.cursors)
+    }
+}
+
+/// Memory that a session keeps. It counts towards the maximum of the session until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct KeptMemory {
+    objects: Rc<SessionObjects>,
+    bytes: usize,
+}
+
+impl KeptMemory {
+    pub(crate) fn new(objects: &Rc<SessionObjects>) -> Self {
+        Self { objects: Rc::clone(objects), bytes: 0 }
+    }
+
+    /// Returns the memory in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds to the memory.
+    ///
+    /// # Errors
+    ///
+    /// 53200 if the session keeps too much.
+    pub(crate) fn add(&mut self, bytes: usize) -> Result<(), SqlError> {
+        let total = self.objects.kept_bytes.get() + bytes;
+        if limit::SESSION_MEMORY_MAX < total {
+            let detail = format!(
+                "The prepared statements, portals, cursors and savepoints of a session can use at most {} bytes.",
+                limit::SESSION_MEMORY_MAX
+            );
+            return Err(SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory").detail(detail));
+        }
+        self.objects.kept_bytes.set(total);
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    /// Subtracts from the memory.
+    pub(crate) fn remove(&mut self, bytes: usize) {
+        let bytes = bytes.min(self.bytes);
+        self.objects.kept_bytes.set(self.objects.kept_bytes.get() - bytes);
+        self.bytes -= bytes;
+    }
+}
+
+impl Drop for KeptMemory {
+    fn drop(&mut self) {
+        self.remove(self.bytes);
+    }
+}

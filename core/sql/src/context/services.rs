@@ -1,0 +1,232 @@
+//! Services that all statements of a node share: transactions, clock, catalog cache, sequences and the list of
+//! clients.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use futures_util::future::LocalBoxFuture;
+
+use super::activity::Activity;
+use super::column_cache::ColumnCache;
+use super::file_space::FileSpace;
+use super::server::{AnalyticSettings, NodeServices, ServerSettings, key_overrides};
+use super::telemetry::Telemetry;
+use crate::store::cache::CatalogCache;
+use crate::store::numbers::Numbers;
+use shardforge_base::auth::origin::TlsRule;
+use shardforge_base::border::{self, PanicSite};
+use shardforge_base::buggify::Faults;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::{Incarnation, NodeId};
+use shardforge_base::rng::SecretRng;
+use shardforge_base::time::{Mono, Wall};
+use shardforge_base::{limit, stack, work};
+use shardforge_kv::step::StepHandle;
+use shardforge_kv::storage::compute::{ComputeJob, WorkerRequest};
+use shardforge_kv::txn::notify::Notifier;
+use shardforge_kv::txn::source::TxnSource;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::statistics::StatisticsCache;
+use shardforge_value::expr::clear_regex_cache;
+
+/// Parsing a text of this length can take a millisecond.
+const LONG_TEXT_BYTES: usize = 8 << 10;
+
+/// Configuration of a node's SQL server.
+pub struct InstanceConfig {
+    /// The node.
+    pub node: NodeId,
+    /// The node's incarnation. Together with the node it makes generated row ids unique.
+    pub incarnation: Incarnation,
+    /// Whether clients are accepted without authentication.
+    pub insecure: bool,
+    /// The clients that must use TLS.
+    pub tls_rule: TlsRule,
+    /// Seed for cancel keys, mock verifiers and `random()`.
+    pub seed: u64,
+    /// Planted bugs, for tests of the tests.
+    pub faults: Faults,
+    /// Whether a panic in a statement ends only its session.
+    pub contains_panics: bool,
+    /// The first settings.
+    pub server: ServerSettings,
+    /// The node.
+    pub node_services: Rc<dyn NodeServices>,
+    /// The same on all nodes and after a restart, so that an unknown role always gets the same salt.
+    pub cluster_secret: u64,
+    /// Makes those numbers unpredictable.
+    pub secret: [u8; 32],
+}
+
+/// A connected client.
+pub struct ClientInfo {
+    /// The role that has logged in.
+    pub(crate) role: u32,
+    pub(crate) database: String,
+    pub(crate) application: String,
+    pub activity: Rc<Activity>,
+    pub(crate) signal: Rc<dyn SessionSignal>,
+}
+
+/// The services of a node.
+pub struct Services {
+    pub config: InstanceConfig,
+    pub source: Rc<TxnSource>,
+    pub clock: StepHandle,
+    /// When the node has begun to serve SQL.
+    pub(crate) started: Wall,
+    pub catalog: CatalogCache,
+    pub(crate) numbers: Numbers,
+    pub notifier: Rc<Notifier>,
+    pub(crate) rng: RefCell<SecretRng>,
+    /// By process number.
+    pub clients: RefCell<BTreeMap<u32, ClientInfo>>,
+    rowids: Cell<u64>,
+    /// The current settings.
+    pub server: Rc<RefCell<ServerSettings>>,
+    /// The version of the catalog whose values of ALTER SYSTEM they contain.
+    overridden_at: Cell<Option<u64>>,
+    pub(crate) statistics: Rc<StatisticsCache>,
+    pub telemetry: Telemetry,
+    pub(crate) columns: RefCell<ColumnCache>,
+    /// Memory that operators which can spill have reserved, in bytes.
+    pub(crate) reserved_bytes: Cell<usize>,
+    pub(crate) temporary: FileSpace,
+    /// The number of panics in statements, and the time of the last one.
+    pub panics: Cell<(u64, Mono)>,
+}
+
+impl Services {
+    pub fn new(config: InstanceConfig, source: Rc<TxnSource>, clock: StepHandle) -> Self {
+        let rng = SecretRng::new(&config.secret, config.seed);
+        // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
+        let rowids = Cell::new(clock.now().wall.unix_ms() << 18);
+        Self {
+            server: Rc::new(RefCell::new(config.server.clone())),
+            config,
+            notifier: Notifier::new(Rc::clone(&source)),
+            source,
+            started: clock.now().wall,
+            clock,
+            catalog: CatalogCache::default(),
+            numbers: Numbers::default(),
+            overridden_at: Cell::new(None),
+            statistics: Rc::default(),
+            telemetry: Telemetry::default(),
+            columns: RefCell::default(),
+            reserved_bytes: Cell::new(0),
+            temporary: FileSpace::default(),
+            panics: Cell::default(),
+            rng: RefCell::new(rng),
+            clients: RefCell::default(),
+            rowids,
+        }
+    }
+
+    /// Passes the keys that ALTER SYSTEM has set to the node, unless it has those of a newer catalog. The catalog must
+    /// be a committed one.
+    pub(crate) fn adopt_overrides(&self, catalog: &Catalog) {
+        if self.overridden_at.get() < Some(catalog.version()) {
+            self.overridden_at.set(Some(catalog.version()));
+            self.config.node_services.set_overrides(key_overrides(catalog));
+        }
+    }
+
+    /// Returns 64 random bits.
+    pub fn random(&self) -> u64 {
+        self.rng.borrow_mut().next_u64()
+    }
+
+    /// Returns a new row id for a table without a primary key. It is unique in the cluster, and ids of one node are
+    /// ascending.
+    pub(crate) fn next_rowid(&self) -> (i64, i64) {
+        self.next_rowids(1)
+    }
+
+    /// Returns the first of so many row ids. The others have the following second parts.
+    pub(crate) fn next_rowids(&self, count: usize) -> (i64, i64) {
+        let counter = self.rowids.get();
+        self.rowids.set(counter + count as u64);
+        let incarnation = self.config.incarnation.0 & 0xffff_ffff;
+        let high = (u64::from(self.config.node.0) << 32 | incarnation) as i64;
+        (high, counter as i64)
+    }
+
+    pub(crate) fn analytic(&self) -> AnalyticSettings {
+        self.server.borrow().analytic
+    }
+
+    /// Pauses if the task has used up its time slice.
+    #[inline]
+    pub(crate) async fn pause_if_spent(&self) {
+        if work::is_slice_spent() {
+            self.clock.pause().await;
+        }
+    }
+
+    /// Parses a text. The parser cannot pause, so a worker parses a long one.
+    pub(crate) async fn parsed<T: Send + 'static>(
+        &self,
+        text: &str,
+        parse: impl FnOnce(&str) -> Result<T, SqlError> + Send + 'static,
+    ) -> Result<T, SqlError> {
+        if !(LONG_TEXT_BYTES..=limit::STATEMENT_BYTES_MAX).contains(&text.len()) {
+            return parse(text);
+        }
+        let text = text.to_owned();
+        self.compute(move || parse(&text)).await
+    }
+
+    /// Starts a job on a worker thread at once. Dropping the future cancels it, unless it has begun. A panic of the
+    /// job continues in the task that awaits it.
+    pub fn compute<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, SqlError> + Send + 'static,
+    ) -> LocalBoxFuture<'static, Result<T, SqlError>> {
+        let contains_panics = self.config.contains_panics;
+        let (job, output) = ComputeJob::new(move || {
+            let job = || {
+                PanicSite::Worker.pass();
+                stack::measured(job)
+            };
+            if contains_panics { border::catch(job) } else { Some(job()) }
+        });
+        let reply = self.config.node_services.work(WorkerRequest::Compute(job));
+        Box::pin(async move {
+            match reply.await.ok().and_then(|_| output.into_result()) {
+                Some(Some(result)) => result,
+                Some(None) => std::panic::resume_unwind(Box::new("a job has panicked")),
+                None => Err(SqlError::new(sqlstate::INTERNAL_ERROR, "a worker thread failed")),
+            }
+        })
+    }
+
+    /// Runs statements within the border (see `base::border`), and measures their stack from here. Returns `None` after
+    /// a panic. The shared caches are dropped then, because they may be half changed.
+    pub(crate) async fn contained<F: Future>(&self, mut work: Pin<&mut F>) -> Option<F::Output> {
+        let output = poll_fn(|task| {
+            let mut poll = || stack::measured(|| work.as_mut().poll(task));
+            let polled =
+                if self.config.contains_panics { border::catch(poll) } else { Some(poll()) };
+            polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
+        })
+        .await;
+        if output.is_none() {
+            self.panics.set((self.panics.get().0 + 1, self.clock.now().mono));
+            self.catalog.clear();
+            self.columns.take();
+            clear_regex_cache();
+        }
+        output
+    }
+}
+
+/// Lets one session interrupt another one.
+pub(crate) trait SessionSignal: std::fmt::Debug {
+    /// Cancels the running statement. With `terminate`, the session then ends with 57P01.
+    fn interrupt(&self, terminate: bool);
+}

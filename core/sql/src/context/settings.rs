@@ -1,0 +1,578 @@
+//! Run-time parameters of a session: SET, RESET, SHOW, start-up options, and their rollback.
+//!
+//! There are three sets of values: the current ones, those after a COMMIT (without SET LOCAL), and those after a
+//! ROLLBACK. Values are stored as text in PostgreSQL's canonical form. Frequently used ones are also stored in parsed
+//! form.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `guc.c`, including its error messages.
+
+pub(crate) mod role;
+mod size;
+mod system;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::modes::{Modes, level_name, level_of};
+use super::search_path;
+use super::server::ServerSettings;
+use super::setting_table::{Access, Kind, SETTINGS, find};
+use super::setting_value::{cannot_change, canonical_change, displayed, is_constant, style_of};
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::authorize::Authority;
+use shardforge_planner::optimize::DisabledMethods;
+use shardforge_value::codec::style::TextStyle;
+use shardforge_value::types::datetime::Zone;
+
+/// Maximum number of custom parameters (such as `myapp.user`) in one session.
+const CUSTOM_MAX: usize = 256;
+/// Maximum length of a value in bytes.
+const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// The values of all parameters.
+#[derive(Clone, Debug)]
+struct Values {
+    /// The values in the order of the table. `None` means the default.
+    known: Vec<Option<Rc<str>>>,
+    custom: BTreeMap<String, Rc<str>>,
+    server: Rc<RefCell<ServerSettings>>,
+    roles: role::SessionRoles,
+    /// The values of ALTER SYSTEM. A parameter has that source while it shares one of them.
+    of_system: Vec<Rc<str>>,
+}
+
+impl Values {
+    fn get(&self, at: usize) -> &str {
+        self.known[at].as_deref().unwrap_or(SETTINGS[at].default)
+    }
+
+    /// Returns the value of a parameter of the table.
+    fn of(&self, name: &str) -> &str {
+        find(name).map_or("", |at| self.get(at))
+    }
+
+    fn style(&self) -> TextStyle {
+        let names = ["DateStyle", "IntervalStyle", "bytea_output", "extra_float_digits"];
+        let [date, interval, bytea, digits] = names.map(|name| self.of(name));
+        style_of(date, interval, bytea, digits)
+    }
+}
+
+/// The parameters of one session.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    /// The values that RESET restores: the defaults and those of the start-up packet.
+    initial: Rc<Values>,
+    now: Rc<Values>,
+    after_commit: Rc<Values>,
+    before: Option<Rc<Values>>,
+    changed: bool,
+    reported: BTreeMap<&'static str, Rc<str>>,
+    hot: Hot,
+}
+
+/// Parsed values of the parameters that every statement needs.
+#[derive(Clone, Debug)]
+pub(crate) struct Hot {
+    /// `statement_timeout`; zero means no limit.
+    pub(crate) statement_timeout: Duration,
+    /// `lock_timeout`; zero means no limit.
+    pub(crate) lock_timeout: Duration,
+    /// `idle_in_transaction_session_timeout`; zero means no limit.
+    pub(crate) idle_in_transaction_timeout: Duration,
+    /// `idle_session_timeout`; zero means no limit.
+    pub(crate) idle_timeout: Duration,
+    /// `transaction_timeout`; zero means no limit.
+    pub(crate) transaction_timeout: Duration,
+    /// `log_min_duration_statement`.
+    pub(crate) slow_from: Duration,
+    /// `transaction_retry`: whether a transaction block is repeated after a conflict.
+    pub(crate) retries: bool,
+    /// The modes of new transactions.
+    pub(crate) modes: Modes,
+    /// The schemas to search, in order.
+    pub(crate) search_path: Rc<[String]>,
+    /// The time zone.
+    pub(crate) zone: Rc<Zone>,
+    /// `DateStyle`, `IntervalStyle`, `bytea_output` and `extra_float_digits`.
+    pub(crate) style: TextStyle,
+    /// The lowest severity of notices to send: 0 notice, 1 warning, 2 error.
+    pub(crate) messages: u8,
+    pub(crate) disabled: DisabledMethods,
+    /// `work_mem` in bytes, if it is not the default.
+    pub(crate) work_bytes: Option<usize>,
+}
+
+/// How long a changed value is valid.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Scope {
+    /// For the session: SET and SET SESSION.
+    Session,
+    /// For the transaction: SET LOCAL.
+    Local,
+}
+
+impl Settings {
+    /// Returns the defaults for a user, without the parameters of the start-up packet.
+    pub(crate) fn new(user: &str) -> Self {
+        let known = vec![None; SETTINGS.len()];
+        let values = Rc::new(Values {
+            known,
+            custom: BTreeMap::new(),
+            server: Rc::default(),
+            of_system: Vec::new(),
+            roles: role::SessionRoles::of(Rc::new(Principal::plain(0, user))),
+        });
+        let mut settings = Self::of(&values, &values);
+        settings.force("session_authorization", user);
+        settings.freeze_initial();
+        settings
+    }
+
+    fn of(now: &Rc<Values>, initial: &Rc<Values>) -> Self {
+        Self {
+            initial: Rc::clone(initial),
+            now: Rc::clone(now),
+            after_commit: Rc::clone(now),
+            before: None,
+            changed: true,
+            reported: BTreeMap::new(),
+            hot: Hot::of(now, &now.roles.current.name),
+        }
+    }
+
+    /// Returns `application_name`, and skips the next reports.
+    pub(crate) fn take_application(&mut self) -> &str {
+        self.changed = false;
+        self.now.of("application_name")
+    }
+
+    /// Makes the current values those that RESET restores.
+    pub(crate) fn freeze_initial(&mut self) {
+        self.initial = Rc::clone(&self.now);
+    }
+
+    /// Applies one parameter of the start-up packet. RESET restores this value.
+    pub(crate) fn start_up(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
+        self.set(name, value, Scope::Session, false)?;
+        self.initial = Rc::clone(&self.now);
+        Ok(())
+    }
+
+    /// Applies the start-up packet's `options`: `-c name=value` or `--name=value`, with backslash escapes.
+    pub(crate) fn start_up_options(
+        &mut self,
+        options: &str,
+        authority: Authority<'_>,
+    ) -> Result<(), SqlError> {
+        let mut words = split_options(options).into_iter();
+        while let Some(word) = words.next() {
+            let pair = match word.strip_prefix("-c") {
+                Some("") => words.next().unwrap_or_default(),
+                Some(rest) => rest.to_owned(),
+                None => match word.strip_prefix("--") {
+                    Some(rest) => rest.to_owned(),
+                    None => {
+                        let message =
+                            format!("invalid command-line argument for server process: {word}");
+                        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+                    }
+                },
+            };
+            let Some((name, value)) = pair.split_once('=') else {
+                let message = format!("-c {pair} requires a value");
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+            };
+            self.start_up_by(&name.replace('-', "_"), value, authority)?;
+        }
+        Ok(())
+    }
+
+    /// SET. `in_block` means that a ROLLBACK must restore the old value. The caller authorizes the change with
+    /// [`role::authorize_change`].
+    pub(crate) fn set(
+        &mut self,
+        name: &str,
+        value: &str,
+        scope: Scope,
+        in_block: bool,
+    ) -> Result<(), SqlError> {
+        if VALUE_BYTES_MAX < value.len().max(name.len()) {
+            let message = format!("value of parameter \"{name}\" is too long");
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let Some(at) = find(name) else {
+            return self.set_custom(name, value, scope, in_block);
+        };
+        let canonical = canonical_change(&SETTINGS[at], self.now.get(at), value)?;
+        self.save_for_rollback(in_block);
+        self.store(scope, |values| values.known[at] = Some(Rc::from(canonical.as_str())));
+        Ok(())
+    }
+
+    /// RESET name, or SET name TO DEFAULT.
+    pub(crate) fn reset(&mut self, name: &str, scope: Scope, block: bool) -> Result<(), SqlError> {
+        let Some(at) = find(name) else {
+            if !self.now.custom.contains_key(&name.to_ascii_lowercase()) && !name.contains('.') {
+                return Err(unrecognized(name));
+            }
+            self.save_for_rollback(block);
+            let initial = self.initial.custom.get(&name.to_ascii_lowercase()).cloned();
+            let value = initial.unwrap_or_else(|| Rc::from(""));
+            self.store(scope, |values| {
+                values.custom.insert(name.to_ascii_lowercase(), Rc::clone(&value));
+            });
+            return Ok(());
+        };
+        if is_constant(&SETTINGS[at]) {
+            return Err(cannot_change(&SETTINGS[at]));
+        }
+        self.save_for_rollback(block);
+        let value = self.initial.known[at].clone();
+        self.store(scope, |values| values.known[at].clone_from(&value));
+        Ok(())
+    }
+
+    /// RESET ALL.
+    pub(crate) fn reset_all(&mut self, in_block: bool) {
+        self.save_for_rollback(in_block);
+        let (lasting, local) = (self.after_commit.roles.clone(), self.now.roles.clone());
+        self.now = Rc::clone(&self.initial);
+        self.after_commit = Rc::clone(&self.initial);
+        self.store_roles(&lasting, Scope::Session);
+        self.store_roles(&local, Scope::Local);
+    }
+
+    /// Sets a parameter that clients cannot change.
+    pub(crate) fn force(&mut self, name: &str, value: &str) {
+        if let Some(at) = find(name) {
+            self.store(Scope::Session, |values| values.known[at] = Some(Rc::from(value)));
+        }
+    }
+
+    /// Returns a copy of the current values. `modes` are those of the current transaction.
+    pub(crate) fn view(&self, modes: Modes) -> SettingsView {
+        SettingsView { now: Rc::clone(&self.now), initial: Rc::clone(&self.initial), modes }
+    }
+
+    /// Returns a parameter's name in its canonical spelling.
+    pub(crate) fn spelling(name: &str) -> String {
+        find(name).map_or_else(|| name.to_ascii_lowercase(), |at| SETTINGS[at].name.to_owned())
+    }
+
+    /// Returns the parsed values.
+    pub(crate) fn hot(&self) -> &Hot {
+        &self.hot
+    }
+
+    /// Ends the effect of SET LOCAL. After a rollback, also restores the values before the transaction.
+    pub(crate) fn transaction_ended(&mut self, committed: bool) {
+        let before = self.before.take();
+        if let (false, Some(before)) = (committed, before) {
+            self.after_commit = before;
+        }
+        if !Rc::ptr_eq(&self.now, &self.after_commit) {
+            self.now = Rc::clone(&self.after_commit);
+            self.refresh();
+        }
+    }
+
+    /// Returns the values that ROLLBACK TO restores.
+    pub(crate) fn mark(&self) -> SettingsMark {
+        SettingsMark { now: Rc::clone(&self.now), after_commit: Rc::clone(&self.after_commit) }
+    }
+
+    /// Restores the values at a savepoint of the current transaction.
+    pub(crate) fn restore(&mut self, mark: &SettingsMark) {
+        self.after_commit = Rc::clone(&mark.after_commit);
+        if !Rc::ptr_eq(&self.now, &mark.now) {
+            self.now = Rc::clone(&mark.now);
+            self.refresh();
+        }
+    }
+
+    /// Returns a value for a parameter in its canonical form.
+    ///
+    /// # Errors
+    ///
+    /// 22023 if the value is invalid.
+    pub(crate) fn canonical(name: &str, value: &str) -> Result<String, SqlError> {
+        let row = &SETTINGS[find(name).ok_or_else(|| unrecognized(name))?];
+        canonical_change(row, row.default, value)
+    }
+
+    /// Returns the values to report to the client, if any parameter has changed since the last call.
+    pub(crate) fn take_reports(&mut self) -> Option<Vec<(&'static str, Rc<str>)>> {
+        if !std::mem::take(&mut self.changed) {
+            return None;
+        }
+        let reported = SETTINGS.iter().enumerate().filter(|(_, row)| row.report);
+        Some(reported.map(|(at, row)| (row.name, Rc::from(self.now.get(at)))).collect())
+    }
+
+    /// Records that a value is reported to the client. Returns `false` if the client has already received it.
+    pub(crate) fn note_report(&mut self, name: &'static str, value: &Rc<str>) -> bool {
+        let old = self.reported.insert(name, Rc::clone(value));
+        old.is_none_or(|old| old != *value)
+    }
+
+    fn set_custom(
+        &mut self,
+        name: &str,
+        value: &str,
+        scope: Scope,
+        in_block: bool,
+    ) -> Result<(), SqlError> {
+        if !name.contains('.') {
+            return Err(unrecognized(name));
+        }
+        if self.now.server.borrow().key(name).is_some() {
+            let message =
+                format!("parameter \"{name}\" can only be changed in the configuration file");
+            return Err(SqlError::new(sqlstate::CANT_CHANGE_RUNTIME_PARAM, message));
+        }
+        let name = name.to_ascii_lowercase();
+        if CUSTOM_MAX <= self.now.custom.len() && !self.now.custom.contains_key(&name) {
+            let message = "too many custom parameters";
+            return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        self.save_for_rollback(in_block);
+        self.store(scope, |values| {
+            values.custom.insert(name.clone(), Rc::from(value));
+        });
+        Ok(())
+    }
+
+    fn save_for_rollback(&mut self, in_block: bool) {
+        if in_block && self.before.is_none() {
+            self.before = Some(Rc::clone(&self.after_commit));
+        }
+    }
+
+    fn store(&mut self, scope: Scope, change: impl Fn(&mut Values)) {
+        change(Rc::make_mut(&mut self.now));
+        if scope == Scope::Session {
+            change(Rc::make_mut(&mut self.after_commit));
+        }
+        self.refresh();
+    }
+
+    fn refresh(&mut self) {
+        self.changed = true;
+        self.hot = Hot::of(&self.now, &self.now.roles.current.name);
+    }
+
+    /// Takes the defaults of the node.
+    pub(crate) fn use_server(&mut self, server: &Rc<RefCell<ServerSettings>>) {
+        let own = server.borrow();
+        let has_tls = own.key("security.tls_enabled").is_some_and(|key| key.value == "true");
+        let texts = [
+            ("statement_timeout", Some(own.statement_timeout.as_millis().to_string())),
+            ("max_prepared_transactions", Some(own.prepared_transactions_max.to_string())),
+            ("log_min_duration_statement", own.slow_statement_ms.map(|ms| ms.to_string())),
+            ("consistency_level", own.allows_stale.then(|| "bounded_staleness".to_owned())),
+            ("max_connections", own.key("sql.max_connections").map(|key| key.value.clone())),
+            ("ssl", has_tls.then(|| "on".to_owned())),
+        ];
+        self.store(Scope::Session, |values| {
+            values.server = Rc::clone(server);
+            for (at, text) in
+                texts.iter().filter_map(|(name, text)| Some((find(name)?, text.as_deref()?)))
+            {
+                values.known[at] = Some(text.into());
+            }
+        });
+    }
+}
+
+/// The values at a savepoint: the current ones, and those after a COMMIT.
+#[derive(Debug)]
+pub(crate) struct SettingsMark {
+    now: Rc<Values>,
+    after_commit: Rc<Values>,
+}
+
+/// The values of all parameters at one point in time.
+#[derive(Clone, Debug)]
+pub(crate) struct SettingsView {
+    now: Rc<Values>,
+    initial: Rc<Values>,
+    modes: Modes,
+}
+
+/// A line of `pg_settings`.
+#[derive(Debug)]
+pub(crate) struct SettingLine {
+    pub(crate) name: &'static str,
+    /// The value without its unit.
+    pub(crate) value: String,
+    /// The value as SHOW displays it.
+    pub(crate) shown: String,
+    pub(crate) unit: &'static str,
+    pub(crate) category: &'static str,
+    pub(crate) about: &'static str,
+    pub(crate) context: &'static str,
+    pub(crate) kind: &'static str,
+    pub(crate) range: Option<(&'static str, &'static str)>,
+    pub(crate) choices: Option<Vec<&'static str>>,
+    pub(crate) default: &'static str,
+    pub(crate) reset: String,
+    /// Whether the value is that of ALTER SYSTEM.
+    pub(crate) is_of_system: bool,
+}
+
+impl SettingsView {
+    fn value(&self, at: usize) -> &str {
+        let word = |value: bool| if value { "on" } else { "off" };
+        match SETTINGS[at].name {
+            "transaction_isolation" => level_name(self.modes.level),
+            "transaction_read_only" => word(self.modes.read_only),
+            "transaction_deferrable" => word(self.modes.deferrable),
+            _ => self.now.get(at), // all others belong to the session
+        }
+    }
+
+    /// Returns the values after a change by `set_config`. Without a value, it restores the initial one.
+    ///
+    /// # Errors
+    ///
+    /// Those of SET.
+    pub(crate) fn changed(&self, name: &str, value: Option<&str>) -> Result<Self, SqlError> {
+        let mut settings = Settings::of(&self.now, &self.initial);
+        match value {
+            Some(value) => settings.set(name, value, Scope::Session, false)?,
+            None => settings.reset(name, Scope::Session, false)?,
+        }
+        Ok(settings.view(self.modes))
+    }
+
+    /// Returns the value of a parameter as SHOW displays it.
+    pub(crate) fn show(&self, name: &str) -> Result<String, SqlError> {
+        match find(name) {
+            Some(at) => Ok(displayed(&SETTINGS[at], self.value(at))),
+            None => match self.now.custom.get(&name.to_ascii_lowercase()) {
+                Some(value) => Ok(value.to_string()),
+                None => Err(unrecognized(name)),
+            },
+        }
+    }
+
+    /// Returns the time zone and the styles, with which values are converted to text and back.
+    pub(crate) fn formats(&self) -> (Zone, TextStyle) {
+        (Zone::of_setting(self.now.of("TimeZone")).unwrap_or_default(), self.now.style())
+    }
+
+    /// Returns all parameters, for SHOW ALL and `pg_settings`.
+    pub(crate) fn all(&self) -> Vec<SettingLine> {
+        let rows = SETTINGS.iter().enumerate().filter(|(_, row)| !row.hidden);
+        let line = |(at, row): (usize, &'static super::setting_table::Row)| {
+            let (kind, range, choices) = match &row.kind {
+                Kind::Bool => ("bool", None, None),
+                Kind::Number { range, whole, .. } => {
+                    (if *whole { "integer" } else { "real" }, Some(*range), None)
+                }
+                Kind::Enum(choices) => ("enum", None, Some(choices.clone())),
+                Kind::Text => ("string", None, None),
+            };
+            SettingLine {
+                name: row.name,
+                value: self.value(at).to_owned(),
+                shown: displayed(row, self.value(at)),
+                unit: row.unit,
+                category: row.category,
+                about: row.about,
+                context: match row.access {
+                    Access::User | Access::Fixed => "user",
+                    Access::Superuser => "superuser",
+                    Access::Internal => "internal",
+                    Access::Restart => "postmaster",
+                    Access::Reload => "sighup",
+                },
+                kind,
+                range,
+                choices,
+                default: row.default,
+                is_of_system: self.now.is_of_system(at),
+                reset: self.initial.get(at).to_owned(),
+            }
+        };
+        rows.map(line).collect()
+    }
+}
+
+impl Hot {
+    fn of(values: &Values, user: &str) -> Self {
+        let text = |name: &str| values.of(name);
+        let ms = |name: &str| Duration::from_millis(text(name).parse().unwrap_or(0));
+        Self {
+            statement_timeout: ms("statement_timeout"),
+            lock_timeout: ms("lock_timeout"),
+            idle_in_transaction_timeout: ms("idle_in_transaction_session_timeout"),
+            idle_timeout: ms("idle_session_timeout"),
+            transaction_timeout: ms("transaction_timeout"),
+            slow_from: text("log_min_duration_statement")
+                .parse()
+                .map_or(Duration::MAX, Duration::from_millis),
+            retries: text("transaction_retry") == "on",
+            disabled: DisabledMethods {
+                hash_join: text("enable_hashjoin") == "off",
+                merge_join: text("enable_mergejoin") == "off",
+                nested_loop: text("enable_nestloop") == "off",
+                index_scan: text("enable_indexscan") == "off",
+                full_scan: text("enable_seqscan") == "off",
+            },
+            work_bytes: text("work_mem")
+                .parse::<usize>()
+                .ok()
+                .filter(|kib| *kib != 4_096)
+                .map(|kib| kib << 10),
+            modes: Modes {
+                level: level_of(text("default_transaction_isolation")),
+                read_only: text("default_transaction_read_only") == "on",
+                deferrable: text("default_transaction_deferrable") == "on",
+                allows_stale: text("consistency_level") == "bounded_staleness",
+            },
+            search_path: search_path_of(text("search_path"), user),
+            zone: Rc::new(Zone::of_setting(text("TimeZone")).unwrap_or_default()),
+            style: values.style(),
+            messages: match text("client_min_messages") {
+                "warning" => 1,
+                "error" => 2,
+                _ => 0, // lower levels include notices
+            },
+        }
+    }
+}
+
+fn unrecognized(name: &str) -> SqlError {
+    let message = format!("unrecognized configuration parameter \"{name}\"");
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+}
+
+pub(crate) fn search_path_of(value: &str, user: &str) -> Rc<[String]> {
+    let names = search_path::parse(value).unwrap_or_default().into_iter();
+    names.map(|name| if name == "$user" { user.to_owned() } else { name }).collect()
+}
+
+/// Splits at white space. A backslash escapes the next character.
+fn split_options(options: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut chars = options.chars();
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => word.get_or_insert_default().extend(chars.next()),
+            c if c.is_ascii_whitespace() => words.extend(word.take()),
+            c => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    words
+}
+
+#[cfg(test)]
+mod tests;

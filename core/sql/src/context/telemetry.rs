@@ -1,0 +1,155 @@
+//! The statistics of a node's statements and databases, and the records for its logs and traces.
+//!
+//! The time does not advance within an input, so a short statement would take none. Its duration is therefore counted after the
+//! input, when the shell has measured that (`Telemetry::settle`).
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use shardforge_base::error::SqlState;
+use shardforge_base::map::stable_hash;
+use shardforge_base::time::{Mono, Now, Wall};
+use shardforge_base::trace::{TraceParent, TracedStep};
+use shardforge_parser::fingerprint;
+
+/// With more statements, the tenth that has not run for the longest time is removed.
+const STATEMENTS_MAX: usize = 5_000;
+
+/// A statement that is logged or traced. It contains no literal, parameter, row or error message.
+#[derive(Clone, Debug)]
+pub struct StatementRecord {
+    /// Its text without literals. Empty after a syntax error.
+    pub query: String,
+    /// The current role.
+    pub user: String,
+    /// The database.
+    pub database: String,
+    /// The client's `host:port`.
+    pub client: String,
+    /// The process number of the session.
+    pub process: u32,
+    /// Its start.
+    pub began: Now,
+    /// The time until the last input that it has needed.
+    pub duration: Duration,
+    /// The rows that it has returned or changed.
+    pub rows: u64,
+    /// Its error.
+    pub state: Option<SqlState>,
+    /// How often the node has repeated its transaction.
+    pub retries: u8,
+    /// Whether it has reached `log_min_duration_statement`.
+    pub is_slow: bool,
+    /// Set if it ends a notable transaction: `aborted`, `retried`, `slow`, `prepared` or `finished`, and its duration.
+    pub transaction: Option<(&'static str, Duration)>,
+    /// Set if it is traced: the client's span, and the steps.
+    pub trace: Option<(Option<TraceParent>, Vec<TracedStep>)>,
+}
+
+/// A duration for a histogram.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Timed {
+    /// Of a successful statement.
+    Statement,
+    /// Of a commit with writes.
+    Commit,
+}
+
+/// The executions of a statement. Times are in milliseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Executions {
+    pub(crate) calls: u64,
+    pub(crate) rows: u64,
+    pub(crate) total: f64,
+    pub(crate) squares: f64,
+    pub(crate) min: f64,
+    pub(crate) max: f64,
+}
+
+/// A row of `pg_stat_statements`.
+#[derive(Debug)]
+pub struct StatementCounters {
+    /// The OIDs of the role and the database.
+    pub(crate) owner: (u32, u32),
+    pub(crate) query: String,
+    pub(crate) executions: RefCell<Executions>,
+    used: Cell<Mono>,
+}
+
+/// A row of `pg_stat_database`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DatabaseCounters {
+    pub(crate) commits: u64,
+    pub(crate) rollbacks: u64,
+    pub(crate) deadlocks: u64,
+    pub(crate) sessions: u64,
+    /// Rows that were returned, inserted, updated and deleted.
+    pub(crate) rows: [u64; 4],
+    /// The time of the last `pg_stat_reset`.
+    pub(crate) reset: Option<Wall>,
+}
+
+/// The id of a statement in the statistics and in the logs.
+pub fn query_id(query: &str) -> i64 {
+    stable_hash(query.as_bytes()).cast_signed()
+}
+
+type Statements = BTreeMap<(i64, (u32, u32)), Rc<StatementCounters>>;
+/// A statement with its duration so far and its rows. Without a statement it is a commit.
+type Ended = (Option<Rc<StatementCounters>>, Duration, u64);
+
+#[derive(Default)]
+pub struct Telemetry {
+    pub(crate) statements: RefCell<Statements>,
+    pub(crate) databases: RefCell<BTreeMap<u32, Rc<RefCell<DatabaseCounters>>>>,
+    /// What has ended in this input.
+    pub ended: RefCell<Vec<Ended>>,
+}
+
+impl Telemetry {
+    /// Returns the counters of a statement.
+    pub(crate) fn counters(
+        &self,
+        owner: (u32, u32),
+        sql: &str,
+        now: Mono,
+    ) -> Rc<StatementCounters> {
+        let (query, mut all) = (fingerprint(sql), self.statements.borrow_mut());
+        let key = (query_id(&query), owner);
+        if STATEMENTS_MAX <= all.len() && !all.contains_key(&key) {
+            let mut ages =
+                Vec::from_iter(all.iter().map(|(key, counters)| (counters.used.get(), *key)));
+            for (_, key) in ages.select_nth_unstable(STATEMENTS_MAX / 10).0 {
+                all.remove(key);
+            }
+        }
+        let new = || {
+            Rc::new(StatementCounters {
+                owner,
+                query,
+                executions: RefCell::default(),
+                used: Cell::new(now),
+            })
+        };
+        Rc::clone(all.entry(key).or_insert_with(new))
+    }
+
+    /// Counts what has ended in an input. `now` is its start, and they share the time that it `took`.
+    pub fn settle(&self, now: Mono, took: Duration, observe: &mut dyn FnMut(Timed, f64)) {
+        let mut ended = self.ended.borrow_mut();
+        let share = took.as_secs_f64() / ended.len() as f64;
+        while let Some((statement, before, rows)) = ended.pop() {
+            let seconds = before.as_secs_f64() + share;
+            observe(if statement.is_some() { Timed::Statement } else { Timed::Commit }, seconds);
+            let Some(statement) = statement else { continue };
+            let (own, ms) = (&mut *statement.executions.borrow_mut(), 1_000.0 * seconds);
+            (own.min, own.max) =
+                (if own.calls == 0 { ms } else { own.min.min(ms) }, own.max.max(ms));
+            (own.calls, own.rows, own.total, own.squares) =
+                (own.calls + 1, own.rows + rows, own.total + ms, own.squares + ms * ms);
+            statement.used.set(now);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Temporary tables of a session.
+//!
+//! They belong to a schema of their own, `pg_temp_` and the number of the session's process. The schema comes first in
+//! the search path of the session, so other sessions do not find its tables. It is removed when the session ends.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use shardforge_parser::ast::OnCommit;
+
+/// The name that a session uses for its schema of temporary objects.
+pub(crate) const PG_TEMP: &str = "pg_temp";
+/// A schema of temporary objects that never exists. In a search path it takes the place of the session's.
+pub(super) const NO_TEMPORARY: &str = "pg_temp_none";
+/// Begins the names of the schemas of temporary objects.
+const PREFIX: &str = "pg_temp_";
+
+/// Whether a schema contains temporary objects.
+pub(crate) fn is_temporary(schema: &str) -> bool {
+    schema.starts_with(PREFIX)
+}
+
+/// A search path of the settings, and the same with the schema of temporary objects.
+type Extended = (Rc<[String]>, Rc<[String]>);
+
+/// The temporary objects of a session.
+#[derive(Debug, Default)]
+pub(crate) struct TemporaryObjects {
+    process: Cell<u32>,
+    /// Whether the session has created a temporary object.
+    in_use: Cell<bool>,
+    path: RefCell<Option<Extended>>,
+    /// What happens to tables at the end of each transaction, by their numbers.
+    on_commit: RefCell<BTreeMap<u32, OnCommit>>,
+}
+
+impl TemporaryObjects {
+    /// Sets the number of the session's process.
+    pub(crate) fn belong_to(&self, process: u32) {
+        self.process.set(process);
+    }
+
+    /// Returns the name of the schema.
+    pub(crate) fn schema(&self) -> String {
+        format!("{PREFIX}{}", self.process.get())
+    }
+
+    /// Whether the session has created a temporary object.
+    pub(crate) fn in_use(&self) -> bool {
+        self.in_use.get()
+    }
+
+    /// Adds the schema to the search path of the session.
+    pub(crate) fn begin(&self) {
+        self.in_use.set(true);
+    }
+
+    /// Call this after all temporary objects were removed.
+    pub(crate) fn end(&self) {
+        self.in_use.set(false);
+        self.on_commit.borrow_mut().clear();
+    }
+
+    /// Returns the search path with the schema of temporary objects. It comes first, unless `path` contains `pg_temp`.
+    pub(crate) fn extend(&self, path: &Rc<[String]>) -> Rc<[String]> {
+        if !self.in_use.get() {
+            return Rc::clone(path);
+        }
+        let mut cached = self.path.borrow_mut();
+        if let Some((known, extended)) = &*cached
+            && Rc::ptr_eq(known, path)
+        {
+            return Rc::clone(extended);
+        }
+        let own = self.schema();
+        let is_named = path.iter().any(|schema| schema == PG_TEMP);
+        let first = (!is_named).then(|| own.clone());
+        let named = path.iter().map(|schema| if schema == PG_TEMP { &own } else { schema });
+        let extended: Rc<[String]> = first.into_iter().chain(named.cloned()).collect();
+        *cached = Some((Rc::clone(path), Rc::clone(&extended)));
+        extended
+    }
+
+    /// Records what happens to a table at the end of each transaction.
+    pub(crate) fn at_commit(&self, table: u32, action: OnCommit) {
+        if action != OnCommit::PreserveRows {
+            self.on_commit.borrow_mut().insert(table, action);
+        }
+    }
+
+    /// Returns the tables that change at the end of a transaction.
+    pub(crate) fn due(&self) -> Vec<(u32, OnCommit)> {
+        self.on_commit.borrow().iter().map(|(table, action)| (*table, *action)).collect()
+    }
+
+    /// Removes a table that does not exist any more.
+    pub(crate) fn drop_table(&self, table: u32) {
+        self.on_commit.borrow_mut().remove(&table);
+    }
+}

@@ -1,0 +1,200 @@
+//! Keeps the roles and privileges of an open transaction up to date, whatever its snapshot is.
+//!
+//! A transaction reads its tables with the catalog of its snapshot. If the cluster has a newer catalog, that one
+//! decides on access (`Catalog::present`). See `docs/decisions/0340-newest-privileges.md`.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
+
+use futures_util::future::{Either, select};
+
+use super::OpenTransaction;
+use crate::context::services::Services;
+use crate::store::load::load_catalog;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::authorize::{Authority, Operation};
+use shardforge_planner::catalog::snapshot::Catalog;
+
+/// What a transaction keeps about privileges.
+#[derive(Default)]
+pub(super) struct HeldAuthority {
+    /// The newest committed catalog, if the transaction reads an older one.
+    present: RefCell<Option<Rc<Catalog>>>,
+    /// The client has chosen the snapshot, or it is stale. Later tables do not exist in it.
+    is_earlier: Cell<bool>,
+    used: RefCell<Option<Box<UsedAuthority>>>,
+}
+
+/// What has permitted the changes of the catalog in a transaction.
+struct UsedAuthority {
+    /// The catalog before the first change.
+    first: Rc<Catalog>,
+    database: u32,
+    roles: BTreeSet<u32>,
+    /// The role, the operation and the object.
+    operations: BTreeSet<(u32, Operation, u32)>,
+    /// A change may take access away from others.
+    restricts: bool,
+}
+
+impl HeldAuthority {
+    pub(super) fn new(is_earlier: bool) -> Self {
+        Self { is_earlier: Cell::new(is_earlier), ..Self::default() }
+    }
+
+    /// Whether a newer catalog than that of the snapshot decides on access.
+    pub(super) fn is_ahead(&self) -> bool {
+        self.present.borrow().is_some()
+    }
+}
+
+impl OpenTransaction {
+    /// Whether the privileges of this transaction are certain to be the newest ones.
+    pub(super) fn has_newest_authority(&self) -> bool {
+        self.txn.leased_catalog_version() == Some(self.authority_version())
+    }
+
+    fn authority_version(&self) -> u64 {
+        let present = self.authority.present.borrow().as_ref().map_or(0, |now| now.version());
+        present.max(self.txn.catalog_version())
+    }
+
+    /// Makes the newest roles, privileges and routines apply.
+    pub(crate) async fn renew_authority(&self, services: &Services) -> Result<(), SqlError> {
+        if self.has_newest_authority() {
+            Ok(())
+        } else {
+            Box::pin(self.load_authority(services)).await
+        }
+    }
+
+    async fn load_authority(&self, services: &Services) -> Result<(), SqlError> {
+        let version = self.authority_version();
+        let present = match self.txn.is_stale() {
+            true => newer_catalog_if_reachable(version, services).await?,
+            false => newer_catalog(version, services).await?,
+        };
+        let Some(present) = present else { return Ok(()) };
+        let catalog = self.with_present(&self.catalog().await?, Rc::clone(&present)).await?;
+        self.catalog.replace(Some(catalog));
+        self.authority.present.replace(Some(present));
+        Ok(())
+    }
+
+    /// Prepares a catalog that was read at the timestamp of this transaction for its statements.
+    pub(super) async fn with_authority(
+        &self,
+        catalog: Rc<Catalog>,
+    ) -> Result<Rc<Catalog>, SqlError> {
+        let is_overtaken = |present: &mut Rc<Catalog>| {
+            present.version() <= catalog.version() && !self.authority.is_earlier.get()
+        };
+        self.authority.present.borrow_mut().take_if(is_overtaken);
+        let Some(present) = self.authority.present.borrow().clone() else { return Ok(catalog) };
+        Box::pin(self.with_present(&catalog, present)).await
+    }
+
+    async fn with_present(
+        &self,
+        catalog: &Rc<Catalog>,
+        mut present: Rc<Catalog>,
+    ) -> Result<Rc<Catalog>, SqlError> {
+        let is_earlier = self.authority.is_earlier.get();
+        if self.catalog_is_own.get() && !is_earlier {
+            // Its own changes apply too.
+            let _view = self.txn.view_newest().await?;
+            present = Rc::new(load_catalog(&self.txn, present.version(), Some(&present)).await?);
+        }
+        Ok(catalog.with_present(present, is_earlier))
+    }
+
+    /// Loads the catalog of an earlier state. Roles, privileges and policies remain those of the present.
+    pub(crate) async fn load_earlier_catalog(&self) -> Result<(), SqlError> {
+        self.authority.present.replace(Some(self.catalog().await?));
+        self.authority.is_earlier.set(true);
+        self.catalog_changed();
+        self.catalog().await.map(drop)
+    }
+
+    /// Whether the transaction reads a state that its client has chosen, or a stale one.
+    pub(crate) fn is_earlier(&self) -> bool {
+        self.authority.is_earlier.get()
+    }
+
+    /// Records that a role begins to change the catalog. `restricts` means that others may lose access.
+    pub(crate) fn note_definition(
+        &self,
+        catalog: &Rc<Catalog>,
+        (database, role): (u32, u32),
+        restricts: bool,
+    ) {
+        let mut used = self.authority.used.borrow_mut();
+        let used = used.get_or_insert_with(|| {
+            let (roles, operations) = Default::default();
+            let first = Rc::clone(catalog);
+            Box::new(UsedAuthority { first, database, roles, operations, restricts })
+        });
+        used.roles.insert(role);
+        used.restricts |= restricts;
+    }
+
+    /// Records a permitted operation, if the transaction has begun to change the catalog.
+    pub(crate) fn note_permitted(&self, role: u32, operation: Operation, oid: u32) {
+        if let Some(used) = &mut *self.authority.used.borrow_mut() {
+            used.operations.insert((role, operation, oid));
+        }
+    }
+
+    /// Fails with 42501 if a role has lost a privilege with which it has changed the catalog. Otherwise returns whether the
+    /// changes may take access away from others.
+    pub(super) async fn confirm_authority(&self, services: &Services) -> Result<bool, SqlError> {
+        let Some(used) = self.authority.used.take() else { return Ok(false) };
+        let (first, database) = (used.first.present(), used.database);
+        let Some(now) = newer_catalog(first.version(), services).await? else {
+            return Ok(used.restricts);
+        };
+        let both = |role| [first, &*now].map(|catalog| Authority { catalog, database, role });
+        let is_revoked = |&(role, operation, oid): &(u32, Operation, u32)| {
+            let permits = both(role).map(|authority| authority.authorize(operation, oid).is_ok());
+            permits == [true, false] && now.secured(database, oid).is_some()
+        };
+        if used.roles.iter().map(|role| both(*role)).any(|[first, now]| now.is_weaker_than(first))
+            || used.operations.iter().any(is_revoked)
+        {
+            let message =
+                "permission denied to commit: the role has lost privileges during the transaction";
+            return Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message));
+        }
+        Ok(used.restricts)
+    }
+}
+
+/// Returns the newest committed catalog if it is newer than `version`.
+async fn newer_catalog(version: u64, services: &Services) -> Result<Option<Rc<Catalog>>, SqlError> {
+    let source = &services.source;
+    let newest = source.oracle().catalog_version(source.deadline()).await?;
+    if newest <= version {
+        return Ok(None);
+    }
+    Ok(Some(match services.catalog.at(newest) {
+        Some(catalog) => catalog,
+        None => services.catalog.refresh(source).await?,
+    }))
+}
+
+/// As [`newer_catalog`]. Without a majority, the newest catalog that this node has read counts.
+async fn newer_catalog_if_reachable(
+    version: u64,
+    services: &Services,
+) -> Result<Option<Rc<Catalog>>, SqlError> {
+    match select(pin!(services.source.loss_of_majority()), pin!(newer_catalog(version, services)))
+        .await
+    {
+        Either::Left(_) => {
+            Ok(services.catalog.newest().filter(|newest| version < newest.version()))
+        }
+        Either::Right((newer, _)) => newer,
+    }
+}

@@ -1,0 +1,152 @@
+//! Savepoints of an open transaction: what ROLLBACK TO restores beyond writes and locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::OpenTransaction;
+use crate::context::notify::NotificationMark;
+use crate::context::references::ConstraintModes;
+use crate::context::services::Services;
+use crate::store::numbers::Restarted;
+use crate::store::publish;
+use crate::store::rows;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::TableId;
+use shardforge_kv::replica::request::TableUse;
+use shardforge_kv::txn::types::LockWait;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::system_table::Described;
+
+/// How long to wait for the lock on a descriptor. The transaction normally holds it.
+const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
+
+/// The state of a transaction when a savepoint was set.
+#[derive(Debug)]
+pub(super) struct SavedState {
+    catalog_is_own: bool,
+    changed_catalog: bool,
+    new_tables: BTreeMap<TableId, bool>,
+    /// The lowest accepted descriptor versions of the tables in `fenced`, by oid.
+    fences: BTreeMap<u32, u32>,
+    tables: Rc<[(TableId, TableUse)]>,
+    new_sequences: BTreeSet<u32>,
+    restarted: BTreeMap<u32, Restarted>,
+    notifications: NotificationMark,
+    constraint_modes: ConstraintModes,
+}
+
+impl OpenTransaction {
+    /// Sets a savepoint. The others are addressed by their positions, from 0.
+    ///
+    /// A bulk load cannot be undone. So rows of tables that exist now are buffered from now on.
+    pub(crate) fn set_savepoint(&self) {
+        self.end_bulk_loads();
+        let tables = self.table_uses();
+        self.savepoints.borrow_mut().push(Rc::new(SavedState {
+            tables,
+            catalog_is_own: self.catalog_is_own.get(),
+            changed_catalog: self.changed_catalog.get(),
+            new_tables: self.new_tables.borrow().clone(),
+            fences: self.fences(),
+            new_sequences: self.new_sequences.borrow().clone(),
+            restarted: self.restarted.borrow().clone(),
+            notifications: self.notifications.borrow().mark(),
+            constraint_modes: self.constraint_modes.borrow().clone(),
+        }));
+        self.txn.set_savepoint();
+    }
+
+    /// Sets a savepoint within a statement, which may have one that only covers writes. Returns its number, and the
+    /// argument for [`Self::release_inner_savepoint`].
+    pub(crate) fn set_inner_savepoint(&self) -> (usize, usize) {
+        let (number, before) = (self.txn.savepoint_count(), self.savepoints.borrow().len());
+        self.set_savepoint();
+        let mut savepoints = self.savepoints.borrow_mut();
+        let state = Rc::clone(&savepoints[before]);
+        savepoints.resize(number + 1, state);
+        (number, before)
+    }
+
+    pub(crate) fn release_inner_savepoint(&self, (number, before): (usize, usize)) {
+        self.release_savepoint(number);
+        self.savepoints.borrow_mut().truncate(before);
+    }
+
+    /// Removes a savepoint and the later ones. What was done since stays.
+    pub(crate) fn release_savepoint(&self, savepoint: usize) {
+        self.savepoints.borrow_mut().truncate(savepoint);
+        self.txn.release_savepoint(savepoint);
+    }
+
+    /// Restores the state at a savepoint, and removes the later savepoints. May be repeated.
+    ///
+    /// # Errors
+    ///
+    /// If the catalog cannot be read. The transaction cannot continue then.
+    pub(crate) async fn roll_back_to(
+        &self,
+        savepoint: usize,
+        services: &Services,
+    ) -> Result<(), SqlError> {
+        let Some(state) = self.savepoints.borrow().get(savepoint).cloned() else { return Ok(()) };
+        self.savepoints.borrow_mut().truncate(savepoint + 1);
+        self.txn.undo_writes(savepoint).await?;
+        let has_own_catalog = self.catalog_is_own.replace(state.catalog_is_own);
+        if has_own_catalog {
+            self.outdate_catalog();
+        }
+        self.changed_catalog.set(state.changed_catalog);
+        self.new_tables.borrow_mut().clone_from(&state.new_tables);
+        self.new_sequences.borrow_mut().clone_from(&state.new_sequences);
+        self.restore_restarted(&state.restarted);
+        self.notifications.borrow_mut().rewind(state.notifications);
+        self.constraint_modes.borrow_mut().clone_from(&state.constraint_modes);
+        if self.fences() == state.fences {
+            self.txn.release_locks(savepoint).await;
+            self.txn.restore_table_uses(&state.tables);
+        } else {
+            // The locks on the descriptors are still needed.
+            self.replace_refused().await?;
+        }
+        if self.has_begun() && !self.catalog_is_own.get() {
+            self.renew_catalog(services).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the tables that the transaction uses. Savepoints share a list that has not changed.
+    fn table_uses(&self) -> Rc<[(TableId, TableUse)]> {
+        let used = self.txn.used_tables().into_iter().filter(|(.., is_closed)| !is_closed);
+        let used: Rc<[_]> = used.map(|(table, what, _)| (table, what)).collect();
+        let last = self.savepoints.borrow().last().map(|state| Rc::clone(&state.tables));
+        last.filter(|last| *last == used).unwrap_or(used)
+    }
+
+    fn fences(&self) -> BTreeMap<u32, u32> {
+        self.fenced.borrow().iter().map(|(oid, (_, version))| (*oid, *version)).collect()
+    }
+
+    /// Sequences keep the values that were drawn since the savepoint, unless they were restarted since.
+    fn restore_restarted(&self, old: &BTreeMap<u32, Restarted>) {
+        let mut restarted = self.restarted.borrow_mut();
+        restarted.retain(|oid, now| old.get(oid).is_some_and(|old| old.is_same_restart(now)));
+        for (oid, old) in old {
+            restarted.entry(*oid).or_insert_with(|| old.clone());
+        }
+    }
+
+    /// Gives the tables whose shards refuse the restored descriptors a later version of them.
+    async fn replace_refused(&self) -> Result<(), SqlError> {
+        let fenced: Vec<_> = self.fenced.borrow().values().cloned().collect();
+        for (old, version) in fenced {
+            let locked = rows::lock::<TableDescriptor>(&self.txn, old.value.key(), WAIT).await?;
+            let Some(locked) = locked.filter(|locked| locked.value.version < version) else {
+                continue;
+            };
+            publish::put(&self.txn, &locked, version).await?;
+            self.changed_catalog.set(true);
+            self.catalog_changed();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! CREATE INDEX, and the replacement of a table's descriptor.
+
+use super::create_table;
+use super::fill::{self, Filling};
+use super::{lock, names};
+use crate::context::execution::ExecContext;
+use crate::protocol::NoticeSeverity;
+use crate::store::rows::{self, Locked};
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::IndexId;
+use shardforge_kv::replica::request::TableUse;
+use shardforge_parser::ast::{CreateIndex, Name};
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
+
+pub(super) async fn create_index(
+    create: &CreateIndex,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| {
+        let table = names::table(context, catalog, &create.table)?;
+        // If the index exists, nothing is changed and no lock is needed. So this works after writes in the same
+        // transaction.
+        let skipped = create.if_not_exists && is_taken(catalog, &table, create.name.as_ref());
+        Ok((!skipped).then_some(table))
+    };
+    let locked = lock::bind_against(context, TableUse::Write, find).await?;
+    let Some(locked) = locked else {
+        let name = create.name.as_ref().map_or("", |name| &name.text);
+        let exists = names::exists_already(name);
+        let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
+        context.notice(NoticeSeverity::Notice, notice);
+        return Ok(());
+    };
+    let (catalog, table) = (context.open.catalog().await?, &locked.value);
+    create_table::storage_options(context, &create.options, create.tablespace.as_ref())?;
+    context.open.catalog().await?;
+    let (columns, options) = super::index::describe(create, table, context)?;
+    let has_entries = options.has_entries();
+    if !has_entries {
+        context.notice(
+            NoticeSeverity::Notice,
+            SqlError::new(sqlstate::SUCCESS, "queries do not use indexes of this access method"),
+        );
+    }
+    if is_taken(&catalog, table, create.name.as_ref()) {
+        let name = create.name.as_ref().map_or("", |name| &name.text);
+        return Err(names::exists_already(name));
+    }
+    let name = match &create.name {
+        Some(name) => name.text.clone(),
+        None => {
+            let names: Vec<_> = create
+                .columns
+                .iter()
+                .map(|key| super::index::key_name(&key.value.expr))
+                .chain(create.key.include.iter().map(|name| name.text.as_str()))
+                .collect();
+            let joined = names.join("_");
+            let parts = (table.name.as_str(), joined.as_str(), "idx");
+            names::choose(&catalog, table.database, &table.schema, parts, &[])
+        }
+    };
+    let oid = context.new_number().await?;
+    let mut new = (**table).clone();
+    new.version += 1;
+    let id = added_id(context, &mut new, oid);
+    let (unique, primary, constraint) = (create.unique, false, false);
+    new.indexes.push(IndexDescriptor {
+        id,
+        oid,
+        name: name.clone(),
+        unique,
+        primary,
+        constraint,
+        columns,
+        options,
+    });
+    names::claim(context, &table.schema, &name, oid).await?;
+    lock::fence(context, &locked).await?;
+    let at = new.indexes.len() - 1;
+    let filling = Filling { indexes: vec![at], ..Filling::default() };
+    if has_entries {
+        fill::table(context, table, &new, &filling).await?;
+    }
+    replace(context, &locked, &new).await
+}
+
+/// Whether a relation already has the name of the new index.
+fn is_taken(catalog: &Catalog, table: &TableDescriptor, name: Option<&Name>) -> bool {
+    let relation =
+        |name: &Name| catalog.relation(table.database, &[], Some(&table.schema), &name.text);
+    name.and_then(relation).is_some()
+}
+
+/// Returns the id for an index on a table that is visible to other transactions. This is its oid, which is never used
+/// again. A failed index build leaves entries in the store, and a later index must not find them.
+pub(super) fn added_id(context: &ExecContext, table: &mut TableDescriptor, oid: u32) -> IndexId {
+    let fresh = IndexId(oid);
+    debug_assert!(table.indexes.iter().all(|index| index.id != fresh), "an oid was used twice");
+    // B61: the id comes from the descriptor's counter, which a rollback resets.
+    bug!(context.services.config.faults, 61, create_table::next_index(table), fresh)
+}
+
+/// Replaces the descriptor of a locked table.
+pub(super) async fn replace(
+    context: &ExecContext,
+    old: &Locked<TableDescriptor>,
+    new: &TableDescriptor,
+) -> Result<(), SqlError> {
+    rows::replace(&context.open.txn, old, new).await?;
+    context.open.catalog_changed();
+    Ok(())
+}

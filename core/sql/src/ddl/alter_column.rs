@@ -1,0 +1,383 @@
+//! ALTER TABLE … ALTER COLUMN.
+
+use std::rc::Rc;
+
+use super::change::{TableChange, owned_sequences};
+use super::create_table::Draft;
+use super::definition::resolve_again;
+use super::domain::default_of;
+use super::{default, foreign_key, lock, sequence};
+use crate::execute::planned::{self, PlanFacts};
+use crate::protocol::NoticeSeverity;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{self, ColumnChange, SequenceOptions, TypeName};
+use shardforge_planner::bind::{StoredKind, bind_conversion, bind_default, rules_in};
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use shardforge_planner::catalog::objects::TypeRules;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+
+/// Changes the column at this position.
+pub(super) async fn alter(
+    change: &mut TableChange<'_>,
+    ordinal: usize,
+    what: &ColumnChange,
+) -> Result<(), SqlError> {
+    let column = change.new.columns[ordinal].clone();
+    let is_identity = column.generated.is_some() && !column.is_computed();
+    match what {
+        ColumnChange::Type { ty, using } => {
+            return set_type(change, ordinal, ty, using.as_ref()).await;
+        }
+        ColumnChange::Default(expr) => {
+            check_plain(change, &column, false)?;
+            let text = default::of_column(expr, &column, change.context).await?;
+            change.new.columns[ordinal].default = text;
+        }
+        ColumnChange::DropDefault => {
+            check_plain(change, &column, true)?;
+            change.new.columns[ordinal].default =
+                default_of(column.rules, &*change.context.open.catalog().await?);
+        }
+        ColumnChange::Storage => {}
+        ColumnChange::NotNull => {
+            if column.nullable {
+                change.new.columns[ordinal].nullable = false;
+                change.not_null.insert(column.id);
+            }
+        }
+        ColumnChange::Nullable => {
+            if is_identity {
+                return Err(identity_problem(change, &column, sqlstate::SYNTAX_ERROR, "is an"));
+            }
+            set_nullable(change, ordinal)?;
+        }
+        ColumnChange::AddIdentity { always, options } => {
+            return add_identity(change, ordinal, *always, options).await;
+        }
+        ColumnChange::SetIdentity { always, options } => {
+            if !is_identity {
+                let state = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+                return Err(identity_problem(change, &column, state, "is not an"));
+            }
+            if let Some(always) = always {
+                change.new.columns[ordinal].generated = Some(kind(*always));
+            }
+            if **options != SequenceOptions::default() {
+                change_sequences(change, &column, options).await?;
+            }
+        }
+        ColumnChange::DropIdentity { if_exists } => {
+            if !is_identity {
+                let state = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+                return skip(
+                    change,
+                    identity_problem(change, &column, state, "is not an"),
+                    *if_exists,
+                );
+            }
+            change.remove_sequences(ordinal, false).await?;
+            let column = &mut change.new.columns[ordinal];
+            (column.generated, column.default) = (None, None);
+        }
+        ColumnChange::DropExpression { if_exists } => {
+            if !column.is_computed() {
+                return skip(change, not_computed(change, &column), *if_exists);
+            }
+            let column = &mut change.new.columns[ordinal];
+            (column.generated, column.default) = (None, None);
+        }
+    }
+    Ok(())
+}
+
+fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
+    let mut keys = change.new.primary().into_iter().flat_map(|primary| &primary.columns);
+    if keys.any(|key| usize::from(key.column) == ordinal) {
+        let name = &change.new.columns[ordinal].name;
+        let message = format!("column \"{name}\" is in a primary key");
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+    }
+    change.new.columns[ordinal].nullable = true;
+    Ok(())
+}
+
+fn not_computed(change: &TableChange<'_>, column: &ColumnDescriptor) -> SqlError {
+    let (name, table) = (&column.name, &change.new.name);
+    let message =
+        format!("column \"{name}\" of relation \"{table}\" is not a stored generated column");
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn kind(always: bool) -> Generated {
+    if always { Generated::Always } else { Generated::ByDefault }
+}
+
+/// Returns an error about the identity of a column. `verb` is `is an` or `is not an`.
+fn identity_problem(
+    change: &TableChange<'_>,
+    column: &ColumnDescriptor,
+    state: shardforge_base::error::SqlState,
+    verb: &str,
+) -> SqlError {
+    let (name, table) = (&column.name, &change.new.name);
+    let message = format!("column \"{name}\" of relation \"{table}\" {verb} identity column");
+    SqlError::new(state, message)
+}
+
+/// Sends an error as a notice if the statement has IF EXISTS.
+fn skip(change: &TableChange<'_>, problem: SqlError, if_exists: bool) -> Result<(), SqlError> {
+    if !if_exists {
+        return Err(problem);
+    }
+    let notice = SqlError::new(sqlstate::SUCCESS, format!("{}, skipping", problem.message));
+    change.context.notice(NoticeSeverity::Notice, notice);
+    Ok(())
+}
+
+/// Fails if the default of a column belongs to GENERATED. `drops` is set for DROP DEFAULT.
+fn check_plain(
+    change: &TableChange<'_>,
+    column: &ColumnDescriptor,
+    drops: bool,
+) -> Result<(), SqlError> {
+    if column.generated.is_none() {
+        return Ok(());
+    }
+    if column.is_computed() {
+        let message = format!(
+            "column \"{}\" of relation \"{}\" is a generated column",
+            column.name, change.new.name
+        );
+        let error = SqlError::new(sqlstate::SYNTAX_ERROR, message);
+        let hint = "Use ALTER TABLE ... ALTER COLUMN ... DROP EXPRESSION instead.";
+        return Err(if drops { error.hint(hint) } else { error });
+    }
+    let error = identity_problem(change, column, sqlstate::SYNTAX_ERROR, "is an");
+    let hint = "Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead.";
+    Err(if drops { error.hint(hint) } else { error })
+}
+
+async fn add_identity(
+    change: &mut TableChange<'_>,
+    ordinal: usize,
+    always: bool,
+    options: &SequenceOptions,
+) -> Result<(), SqlError> {
+    let column = change.new.columns[ordinal].clone();
+    let (name, table) = (&column.name, &change.new.name);
+    let problem = match (&column.generated, column.nullable, &column.default) {
+        (Some(Generated::Always | Generated::ByDefault), ..) => "is already an identity column",
+        (_, true, _) => "must be declared NOT NULL before identity can be added",
+        (_, _, Some(_)) => "already has a default value",
+        (_, false, None) => "",
+    };
+    if !problem.is_empty() {
+        let message = format!("column \"{name}\" of relation \"{table}\" {problem}");
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    let catalog = change.context.open.catalog().await?;
+    let mut draft = Draft::extending(change.context, &catalog, change.new.clone());
+    let default = draft.owned_sequence(&column, options).await?;
+    let described = &mut draft.table.columns[ordinal];
+    (described.default, described.generated) = (Some(default), Some(kind(always)));
+    change.extend(draft).await
+}
+
+/// Changes the sequence of an identity column.
+async fn change_sequences(
+    change: &TableChange<'_>,
+    column: &ColumnDescriptor,
+    options: &SequenceOptions,
+) -> Result<(), SqlError> {
+    let catalog = change.context.open.catalog().await?;
+    for owned in owned_sequences(&catalog, change.new.oid, column.id) {
+        let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(owned.oid).map(Rc::clone));
+        if let Some(locked) = lock::bind(change.context, find).await? {
+            sequence::change(options, &locked, change.context).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn set_type(
+    change: &mut TableChange<'_>,
+    ordinal: usize,
+    name: &TypeName,
+    using: Option<&ast::Expr>,
+) -> Result<(), SqlError> {
+    let to = planned::data_type(name, change.context).await?;
+    let before = Rc::new(change.new.clone());
+    let column = &before.columns[ordinal];
+    check_conversion(column, &to, using)?;
+    check_users(change, ordinal).await?;
+    let facts = PlanFacts::of(change.context).await?;
+    let old = change.old.value.columns.iter().position(|old| old.id == column.id);
+    let Some(old) = old else {
+        return Err(SqlError::unsupported("a type change of a new column"));
+    };
+    let value = match column.is_computed() {
+        true => Expr::Const(Datum::Null, to.clone()), // computed again
+        false => bind_conversion(&change.old.value, old, (&to, using), &facts)?,
+    };
+    if let (false, Some(text)) = (column.is_computed(), &column.default) {
+        bind_default(text, &to, &column.name, &facts).map_err(|_| {
+            let message = format!(
+                "default for column \"{}\" cannot be cast automatically to type {}",
+                column.name,
+                to.base_name()
+            );
+            SqlError::new(sqlstate::DATATYPE_MISMATCH, message)
+        })?;
+    }
+    if column.generated.is_some() && !column.is_computed() {
+        if !matches!(to, DataType::Int2 | DataType::Int4 | DataType::Int8) {
+            let message = "identity column type must be smallint, integer, or bigint";
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        let options = SequenceOptions { ty: Some(name.clone()), ..SequenceOptions::default() };
+        change_sequences(change, column, &options).await?;
+    }
+    let is_plain = is_column(&value, old);
+    let rules = rules_in(name, &facts);
+    let keeps_rules = rules == column.rules || rules == TypeRules::default();
+    change.new.columns[ordinal].rules = rules;
+    if column.default == default_of(column.rules, &facts.catalog) {
+        change.new.columns[ordinal].default = default_of(rules, &facts.catalog);
+    }
+    if !(keeps_bytes(&column.ty, &to) && is_plain && keeps_rules) {
+        change.converts = true;
+        change.values[ordinal] = value;
+        change.not_null.extend((!column.nullable).then_some(column.id));
+        let reads = change.new.checks.iter().filter(|check| check.columns.contains(&column.id));
+        change.checks.extend(reads.filter(|check| check.valid).map(|check| check.oid));
+    }
+    let keeps_precision = column.rules.precision.unwrap_or(6) <= rules.precision.unwrap_or(6);
+    let stays_equal = is_plain && keeps_precision && keeps_values(&column.ty, &to);
+    change.new.columns[ordinal].ty = to;
+    check_references(change, column.id, &column.name, stays_equal).await?;
+    change.context.open.catalog().await?;
+    resolve_users(change, &before, ordinal)?;
+    super::index::retype((&before, &mut change.new), ordinal, change.context)
+}
+
+/// Fails if a column cannot have a type, or cannot get its values from `USING`.
+fn check_conversion(
+    column: &ColumnDescriptor,
+    to: &DataType,
+    using: Option<&ast::Expr>,
+) -> Result<(), SqlError> {
+    if to.is_transient() {
+        let message = format!("column \"{}\" has pseudo-type {}", column.name, to.name());
+        return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+    }
+    if column.is_computed() && using.is_some() {
+        return Err(SqlError::unsupported("USING for a generated column"));
+    }
+    Ok(())
+}
+
+/// Resolves the constraints that read a column, and its own expression, for its new type.
+fn resolve_users(
+    change: &mut TableChange<'_>,
+    before: &Rc<TableDescriptor>,
+    ordinal: usize,
+) -> Result<(), SqlError> {
+    let (table, context) = (Rc::new(change.new.clone()), change.context);
+    let column = &mut change.new.columns[ordinal];
+    for check in change.new.checks.iter_mut().filter(|check| check.columns.contains(&column.id)) {
+        check.expr = resolve_again(&check.expr, (before, StoredKind::Check(&table)), context)?.0;
+    }
+    if let (true, Some(own)) = (column.is_computed(), &mut column.default) {
+        *own = resolve_again(own, (before, StoredKind::Computed(&table, ordinal)), context)?.0;
+    }
+    Ok(())
+}
+
+/// Fails if a new type or new values of a column could violate foreign keys.
+async fn check_references(
+    change: &TableChange<'_>,
+    id: u16,
+    name: &str,
+    stays_equal: bool,
+) -> Result<(), SqlError> {
+    let (table, catalog) = (&change.new, change.context.open.catalog().await?);
+    let own = table.foreign_keys.iter().filter(|key| key.columns.contains(&id));
+    let mut count = 0;
+    for key in own {
+        count += 1;
+        if let Some(parent) = catalog.table_by_oid(key.table) {
+            let parent = if parent.oid == table.oid { table } else { &**parent };
+            foreign_key::check_columns(table, parent, key)?;
+        }
+    }
+    for (other, at) in change.references_to(Some(id), None).await? {
+        count += 1;
+        let other = if other.oid == table.oid { table } else { &*other };
+        if let Some(key) = other.foreign_keys.get(at) {
+            foreign_key::check_columns(other, table, key)?;
+        }
+    }
+    if 0 < count && !stays_equal {
+        let what = format!("a change of the values of column \"{name}\" in a foreign key");
+        return Err(SqlError::unsupported(what));
+    }
+    Ok(())
+}
+
+/// Whether an expression is a column, perhaps with a cast.
+fn is_column(value: &Expr, column: usize) -> bool {
+    match value {
+        Expr::Column(at) => *at == column,
+        Expr::Cast { expr, .. } => is_column(expr, column),
+        _ => false, // changes the value
+    }
+}
+
+/// Whether the conversion of a key gives an equal value if it succeeds. Others round.
+fn keeps_values(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Numeric { precision: from }, DataType::Numeric { precision: Some((_, to)) }) => {
+            from.is_some_and(|(_, from)| from <= *to)
+        }
+        _ => true, // fails for a value that does not fit
+    }
+}
+
+/// Whether every stored value of type `from` is the same value of type `to`, in rows and in keys.
+fn keeps_bytes(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Varchar(_) | DataType::Text, DataType::Text | DataType::Varchar(None)) => true,
+        (DataType::Varchar(Some(from)), DataType::Varchar(Some(to))) => from <= to,
+        (DataType::Numeric { .. }, DataType::Numeric { precision: None }) => true,
+        (
+            DataType::Numeric { precision: Some((from, scale)) },
+            DataType::Numeric { precision: Some((to, same)) },
+        ) => scale == same && from <= to,
+        _ => from == to, // any other conversion may change the bytes
+    }
+}
+
+/// Fails if another object depends on the type of a column.
+async fn check_users(change: &TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
+    let column = &change.new.columns[ordinal];
+    if let Some(user) = change.computed_from(ordinal).await?.first() {
+        let message = "cannot alter type of a column used by a generated column";
+        let user = &change.new.columns[*user].name;
+        let detail = format!("Column \"{}\" is used by generated column \"{user}\".", column.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
+    }
+    if let Some(view) = change.views_of(ordinal).await?.first() {
+        let message = "cannot alter type of a column used by a view or rule";
+        let detail =
+            format!("rule _RETURN on view {} depends on column \"{}\"", view.name, column.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
+    }
+    if change.new.triggers.iter().any(|trigger| trigger.uses.contains(&column.id)) {
+        let message = "cannot alter type of a column used in a trigger definition";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(())
+}

@@ -1,0 +1,379 @@
+//! ALTER TABLE.
+
+use std::rc::Rc;
+
+use super::change::{TableChange, owned_sequences};
+use super::create_table::{self, Draft};
+use super::{alter_column, drop, foreign_key, lock, names, sequence};
+use crate::context::execution::ExecContext;
+use crate::protocol::NoticeSeverity;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{
+    AlterObject, AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
+    ObjectChange, ObjectKind, SequenceOptions, TableConstraint, TableConstraintKind,
+};
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
+
+pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Result<(), SqlError> {
+    if let [AlterTableAction::Owner(owner)] = alter.actions.as_slice()
+        && let Some(Relation::Sequence(_)) =
+            names::find(context, &*context.open.catalog().await?, &alter.name)?
+    {
+        let (name, options) = (alter.name.clone(), SequenceOptions::default());
+        let owner = Some(owner.clone());
+        let alter = AlterSequence { name, if_exists: alter.if_exists, options, owner };
+        return sequence::alter(&alter, context).await;
+    }
+    if let [AlterTableAction::Owner(owner)] = alter.actions.as_slice()
+        && let Some(Relation::View(_)) =
+            names::find(context, &*context.open.catalog().await?, &alter.name)?
+    {
+        let (name, change) = (alter.name.clone(), ObjectChange::Owner(owner.clone()));
+        return super::view::alter(
+            &AlterObject { kind: ObjectKind::View, name, if_exists: alter.if_exists, change },
+            context,
+        )
+        .await;
+    }
+    if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {
+        return set_schema(alter, to, context).await;
+    }
+    let find = |catalog: &Catalog| match alter.if_exists {
+        true => names::find_table(context, catalog, &alter.name),
+        false => names::table(context, catalog, &alter.name).map(Some),
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        names::skipped(context, &alter.name);
+        return Ok(());
+    };
+    let mut change = TableChange::new(context, locked);
+    let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
+    actions.sort_by_key(|action| pass(action));
+    for action in actions {
+        // Each action copies and checks the whole descriptor.
+        let new = &change.new;
+        let parts =
+            new.columns.len() + new.indexes.len() + new.checks.len() + new.foreign_keys.len();
+        context.tick(parts).await;
+        apply(&mut change, action).await?;
+    }
+    change.finish().await
+}
+
+/// Moves a table with the sequences of its columns, or a sequence, to another schema.
+async fn set_schema(alter: &AlterTable, to: &Name, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let Some(found) = names::find(context, &catalog, &alter.name)? else {
+        if alter.if_exists {
+            names::skipped(context, &alter.name);
+            return Ok(());
+        }
+        return Err(names::undefined(&alter.name));
+    };
+    if found.schema() == to.text {
+        return Ok(());
+    }
+    names::hold_schema(context, &to.text).await?;
+    names::set_schema(context, found.oid(), &to.text).await?;
+    if let Relation::Table(table) = found {
+        for column in &table.columns {
+            for owned in owned_sequences(&catalog, table.oid, column.id) {
+                names::set_schema(context, owned.oid, &to.text).await?;
+            }
+        }
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the order in which PostgreSQL performs an action: it first drops, then changes types, then adds.
+fn pass(action: &AlterTableAction) -> u8 {
+    match action {
+        AlterTableAction::DropColumn { .. } | AlterTableAction::DropConstraint { .. } => 0,
+        AlterTableAction::AlterColumn { change, .. } => match change {
+            ColumnChange::DropDefault
+            | ColumnChange::Storage
+            | ColumnChange::Nullable
+            | ColumnChange::DropExpression { .. } => 0,
+            ColumnChange::Type { .. } => 1,
+            ColumnChange::Default(_)
+            | ColumnChange::NotNull
+            | ColumnChange::AddIdentity { .. }
+            | ColumnChange::SetIdentity { .. }
+            | ColumnChange::DropIdentity { .. } => 3,
+        },
+        AlterTableAction::AddColumn { .. } => 2,
+        AlterTableAction::AddConstraint(constraint) => match constraint.kind {
+            TableConstraintKind::PrimaryKey
+            | TableConstraintKind::Unique
+            | TableConstraintKind::Exclude(_) => 4,
+            TableConstraintKind::Check(_) | TableConstraintKind::ForeignKey(_) => 5,
+        },
+        AlterTableAction::ValidateConstraint(_)
+        | AlterTableAction::Owner(_)
+        | AlterTableAction::Schema(_)
+        | AlterTableAction::EnableTrigger(..)
+        | AlterTableAction::Options(_) => 6,
+    }
+}
+
+async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Result<(), SqlError> {
+    let context = change.context;
+    match action {
+        _ if change.new.materialized.is_some() && !matches!(action, AlterTableAction::Owner(_)) => {
+            Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not a table", change.new.name),
+            ))
+        }
+        AlterTableAction::EnableTrigger(name, enabled) => {
+            super::trigger::enable(&mut change.new, name.as_ref(), *enabled)
+        }
+        AlterTableAction::AddConstraint(constraint) => add_constraint(change, constraint).await,
+        AlterTableAction::AddColumn { column, if_not_exists } => {
+            add_column(change, column, *if_not_exists).await
+        }
+        AlterTableAction::DropColumn { name, if_exists, cascade } => {
+            drop_column(change, name, *if_exists, *cascade).await
+        }
+        AlterTableAction::DropConstraint { name, if_exists, cascade } => {
+            drop_constraint(change, name, *if_exists, *cascade).await
+        }
+        AlterTableAction::ValidateConstraint(name) => validate(change, name),
+        AlterTableAction::AlterColumn { name, change: what } => {
+            let ordinal = change.ordinal(&name.text)?;
+            alter_column::alter(change, ordinal, what).await
+        }
+        AlterTableAction::Owner(name) => set_owner(change, name).await,
+        // The grammar of PostgreSQL does not allow it beside other actions.
+        AlterTableAction::Schema(name) => {
+            Err(SqlError::new(sqlstate::SYNTAX_ERROR, "syntax error at or near \"schema\"")
+                .at(name.position))
+        }
+        AlterTableAction::Options(options) => create_table::storage_options(context, options, None),
+    }
+}
+
+pub(super) fn notice(context: &ExecContext, message: String) {
+    context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+}
+
+async fn add_constraint(
+    change: &mut TableChange<'_>,
+    constraint: &TableConstraint,
+) -> Result<(), SqlError> {
+    if let Some(index) = &constraint.key.index {
+        return adopt_index(change, constraint, index).await;
+    }
+    let catalog = change.context.open.catalog().await?;
+    let mut draft = Draft::extending(change.context, &catalog, change.new.clone());
+    draft.constraint(constraint)?;
+    draft.settle().await?;
+    change.extend(draft).await
+}
+
+async fn add_column(
+    change: &mut TableChange<'_>,
+    column: &ColumnDefinition,
+    if_not_exists: bool,
+) -> Result<(), SqlError> {
+    if change.new.ordinal(&column.name.text).is_some() {
+        let message = format!(
+            "column \"{}\" of relation \"{}\" already exists",
+            column.name, change.new.name
+        );
+        if !if_not_exists {
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+        }
+        let notice = SqlError::new(sqlstate::DUPLICATE_COLUMN, format!("{message}, skipping"));
+        change.context.notice(NoticeSeverity::Notice, notice);
+        return Ok(());
+    }
+    let catalog = change.context.open.catalog().await?;
+    let mut draft = Draft::extending(change.context, &catalog, change.new.clone());
+    draft.column(column).await?;
+    draft.settle().await?;
+    change.extend(draft).await
+}
+
+pub(super) async fn drop_column(
+    change: &mut TableChange<'_>,
+    name: &Name,
+    if_exists: bool,
+    cascade: bool,
+) -> Result<(), SqlError> {
+    let table = change.new.name.clone();
+    if if_exists && change.new.ordinal(&name.text).is_none() {
+        let message = format!("column \"{name}\" of relation \"{table}\" does not exist, skipping");
+        notice(change.context, message);
+        return Ok(());
+    }
+    let ordinal = change.ordinal(&name.text)?;
+    let mut others = change.computed_from(ordinal).await?;
+    let mut views = Vec::new();
+    for at in others.iter().chain([&ordinal]) {
+        views.extend(change.views_of(*at).await?);
+    }
+    let column = |at: &usize| format!("column {} of table {table}", change.new.columns[*at].name);
+    let mut names: Vec<String> = others.iter().map(column).collect();
+    names.extend(views.iter().map(|view| format!("view {}", view.name)));
+    let mut keys = Vec::new();
+    for at in others.iter().chain([&ordinal]) {
+        let references = change.references_to(Some(change.new.columns[*at].id), None).await?;
+        // A foreign key that refers to several of the columns is removed once.
+        let is_new = |key: &Reference| !keys.contains(key);
+        keys.extend(references.into_iter().filter(is_new).collect::<Vec<_>>());
+    }
+    // A foreign key is a part of its own columns.
+    keys.retain(|(table, at)| {
+        table.oid != change.new.oid
+            || !table.foreign_keys[*at].columns.contains(&change.new.columns[ordinal].id)
+    });
+    names.extend(keys.iter().map(foreign_key::shown));
+    let triggers =
+        change.new.triggers.iter().filter(|own| own.uses.contains(&change.new.columns[ordinal].id));
+    names.extend(triggers.map(|own| format!("trigger {} on table {table}", own.name)));
+    if !names.is_empty() && !cascade {
+        let message = format!(
+            "cannot drop column {name} of table {table} because other objects depend on it"
+        );
+        let detail =
+            names.iter().map(|other| format!("{other} depends on column {name} of table {table}"));
+        return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .detail(detail.collect::<Vec<_>>().join("\n"))
+            .hint("Use DROP ... CASCADE to drop the dependent objects too."));
+    }
+    let cascades = |other: &String| format!("drop cascades to {other}");
+    match names.as_slice() {
+        [] => {}
+        [one] => notice(change.context, cascades(one)),
+        many => {
+            let message = format!("drop cascades to {} other objects", many.len());
+            let detail: Vec<_> = many.iter().map(cascades).collect();
+            let notice = SqlError::new(sqlstate::SUCCESS, message).detail(detail.join("\n"));
+            change.context.notice(NoticeSeverity::Notice, notice);
+        }
+    }
+    for view in views {
+        drop::cascade_to_view(change.context, view.oid).await?;
+    }
+    change.remove_references(&keys).await?;
+    for at in others.iter().chain([&ordinal]) {
+        change.remove_sequences(*at, cascade).await?;
+    }
+    // The last column first, so that the other ordinals remain valid.
+    others.push(ordinal);
+    others.sort_unstable();
+    while let Some(ordinal) = others.pop() {
+        change.remove_column(ordinal).await?;
+    }
+    Ok(())
+}
+
+async fn drop_constraint(
+    change: &mut TableChange<'_>,
+    name: &Name,
+    if_exists: bool,
+    cascade: bool,
+) -> Result<(), SqlError> {
+    let is_it = |held: &str| held == name.text;
+    if let Some(at) = change.new.foreign_keys.iter().position(|key| is_it(&key.name)) {
+        change.new.foreign_keys.remove(at);
+        return Ok(());
+    }
+    if let Some(at) = change.new.checks.iter().position(|check| is_it(&check.name)) {
+        change.new.checks.remove(at);
+        return Ok(());
+    }
+    let mut indexes = change.new.indexes.iter();
+    if let Some(at) = indexes.position(|index| index.constraint && is_it(&index.name)) {
+        let (oid, catalog) = (change.new.indexes[at].oid, change.context.open.catalog().await?);
+        let keys = change.references_to(None, Some(oid)).await?;
+        let views = catalog.queries(change.new.database);
+        let views: Vec<_> = views.filter(|view| names::is_used_by(view, oid)).collect();
+        let what = format!("constraint {name} on table {}", change.new.name);
+        let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
+        let of_views = views.iter().map(|view| (format!("view {}", view.name), what.clone()));
+        let dependents: Vec<_> = of_keys.chain(of_views).collect();
+        if !dependents.is_empty() && !cascade {
+            return Err(foreign_key::depended_on(&what, dependents));
+        }
+        for (dependent, _) in dependents {
+            notice(change.context, format!("drop cascades to {dependent}"));
+        }
+        for view in views {
+            drop::cascade_to_view(change.context, view.oid).await?;
+        }
+        change.remove_references(&keys).await?;
+        return change.remove_index(at).await;
+    }
+    let message =
+        format!("constraint \"{name}\" of relation \"{}\" does not exist", change.new.name);
+    if !if_exists {
+        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+    }
+    notice(change.context, format!("{message}, skipping"));
+    Ok(())
+}
+
+fn validate(change: &mut TableChange<'_>, name: &Name) -> Result<(), SqlError> {
+    let table = &mut change.new;
+    if table.foreign_keys.iter().any(|key| key.name == name.text) {
+        change.validated.push(name.clone());
+        return Ok(());
+    }
+    if let Some(check) = table.checks.iter_mut().find(|check| check.name == name.text) {
+        if !check.valid {
+            check.valid = true;
+            change.checks.insert(check.oid);
+        }
+        return Ok(());
+    }
+    let is_key = table.indexes.iter().any(|index| index.constraint && index.name == name.text);
+    let (state, problem) = match is_key {
+        true => (sqlstate::WRONG_OBJECT_TYPE, "is not a foreign key or check constraint"),
+        false => (sqlstate::UNDEFINED_OBJECT, "does not exist"),
+    };
+    let message = format!("constraint \"{name}\" of relation \"{}\" {problem}", table.name);
+    Err(SqlError::new(state, message))
+}
+
+/// Gives the table and the sequences of its columns another owner.
+async fn set_owner(change: &mut TableChange<'_>, name: &Name) -> Result<(), SqlError> {
+    let catalog = change.context.open.catalog().await?;
+    change.new.owner = names::role(change.context, &catalog, name)?.oid;
+    for column in &change.new.columns {
+        for owned in owned_sequences(&catalog, change.new.oid, column.id) {
+            let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(owned.oid).map(Rc::clone));
+            let Some(locked) = lock::bind(change.context, find).await? else { continue };
+            sequence::set_owner(&locked, change.new.owner, change.context).await?;
+        }
+    }
+    Ok(())
+}
+
+/// ADD CONSTRAINT … USING INDEX. The index gets the name of the constraint.
+async fn adopt_index(
+    change: &mut TableChange<'_>,
+    constraint: &TableConstraint,
+    name: &Name,
+) -> Result<(), SqlError> {
+    let fits = |index: &IndexDescriptor| {
+        index.name == name.text && index.unique && !index.constraint && index.options.is_plain()
+    };
+    let Some(at) = change.new.indexes.iter().position(fits) else {
+        let message = format!("\"{name}\" is not a unique index on columns of the table");
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+    };
+    let name = &constraint.name.as_ref().unwrap_or(name).text;
+    if constraint.kind == TableConstraintKind::PrimaryKey {
+        return Err(SqlError::unsupported("PRIMARY KEY USING INDEX").hint("Name the columns."));
+    }
+    super::check::check_unused(&change.new, name)?;
+    change.new.indexes[at].constraint = true;
+    if change.new.indexes[at].name == *name {
+        return Ok(());
+    }
+    super::rename::rename_index_at(&mut change.new, at, name, change.context).await
+}

@@ -1,0 +1,92 @@
+//! New CHECK constraints: their names and their form in the catalog.
+
+use std::rc::Rc;
+
+use super::{definition, names};
+use crate::context::execution::ExecContext;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::CheckClause;
+use shardforge_planner::bind::StoredKind;
+use shardforge_planner::catalog::descriptor::{CheckDescriptor, TableDescriptor};
+use shardforge_value::expr::Expr;
+
+/// A CHECK constraint that is not part of a descriptor yet.
+pub(super) struct CheckDraft {
+    pub(super) name: Option<String>,
+    clause: CheckClause,
+    /// Position in the query string. Constraints are added in this order.
+    pub(super) position: u32,
+}
+
+impl CheckDraft {
+    pub(super) fn new(name: Option<String>, clause: &CheckClause, position: u32) -> Self {
+        Self { name, clause: clause.clone(), position }
+    }
+
+    /// Binds the condition and returns the constraint for the catalog.
+    pub(super) fn describe(
+        self,
+        oid: u32,
+        table: &TableDescriptor,
+        context: &ExecContext,
+    ) -> Result<CheckDescriptor, SqlError> {
+        let (shared, catalog) = (Rc::new(table.clone()), context.catalog()?);
+        let kind = StoredKind::Check(&shared);
+        let (expr, (bound, _)) = definition::resolve(&self.clause.condition, kind, context)?;
+        let ordinals = used_columns(&bound);
+        let name = match self.name {
+            Some(name) => check_unused(table, &name).map(|()| name)?,
+            None => {
+                // The name contains the column if there is only one.
+                let column = match ordinals.as_slice() {
+                    [one] => table.columns[*one].name.as_str(),
+                    _ => "",
+                };
+                let others = || catalog.tables(table.database);
+                let is_taken = |name: &str| {
+                    has_constraint(table, name)
+                        || others().any(|other| {
+                            other.schema == table.schema && has_constraint(other, name)
+                        })
+                };
+                names::choose_unless((table.name.as_str(), column, "check"), is_taken)
+            }
+        };
+        Ok(CheckDescriptor {
+            oid,
+            name,
+            expr,
+            columns: ordinals.iter().map(|at| table.columns[*at].id).collect(),
+            valid: !self.clause.not_valid,
+            no_inherit: self.clause.no_inherit,
+        })
+    }
+}
+
+/// Whether a table has a constraint with this name.
+pub(super) fn has_constraint(table: &TableDescriptor, name: &str) -> bool {
+    table.constraint_names().any(|held| held == name)
+}
+
+/// Fails with 42710 if the table has a constraint of this name.
+pub(super) fn check_unused(table: &TableDescriptor, name: &str) -> Result<(), SqlError> {
+    if has_constraint(table, name) {
+        let message =
+            format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+        return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
+    }
+    Ok(())
+}
+
+/// Returns the columns that an expression reads, in the order of their first use.
+pub(super) fn used_columns(expr: &Expr) -> Vec<usize> {
+    let mut columns = Vec::new();
+    expr.walk(&mut |part| {
+        if let Expr::Column(at) = part
+            && !columns.contains(at)
+        {
+            columns.push(*at);
+        }
+    });
+    columns
+}

@@ -1,0 +1,201 @@
+//! COMMENT ON.
+
+use super::depend::{Object, Target};
+use super::{names, permit};
+use crate::context::execution::ExecContext;
+use crate::store::rows;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Comment, CommentTarget, Name, ObjectKind, ObjectName};
+use shardforge_planner::catalog::objects::CommentDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::system_table::Described;
+
+/// Numbers of the system tables that contain the objects.
+const CLASS: u32 = 1259;
+const NAMESPACE: u32 = 2615;
+const TYPE: u32 = 1247;
+const DATABASE: u32 = 1262;
+const ROLE: u32 = 1260;
+const CONSTRAINT: u32 = 2606;
+const EXTENSION: u32 = 3079;
+const PROCEDURE: u32 = 1255;
+const TRIGGER: u32 = 2620;
+
+pub(super) async fn comment(comment: &Comment, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let (class, object, part) = match &comment.target {
+        CommentTarget::Object(kind, name) => {
+            let (class, object) = find(context, &catalog, *kind, name)?;
+            (class, object, 0)
+        }
+        CommentTarget::Routine(name) => {
+            (PROCEDURE, super::routine::find(name, context, &catalog)?.oid, 0)
+        }
+        CommentTarget::Trigger(name, table) => {
+            let table = names::table(context, &catalog, table)?;
+            (TRIGGER, table.triggers[super::trigger::find(&table, name)?].oid, 0)
+        }
+        CommentTarget::Column(table, column) => column_of(context, &catalog, table, column)?,
+        CommentTarget::Constraint(name, table) => {
+            let table = names::table(context, &catalog, table)?;
+            let keys = table.indexes.iter().filter(|index| index.constraint).map(|own| own.oid);
+            let oids = keys
+                .chain(table.checks.iter().map(|own| own.oid))
+                .chain(table.foreign_keys.iter().map(|own| own.oid));
+            let found = table.constraint_names().zip(oids).find(|(own, _)| *own == name.text);
+            let found = found.ok_or_else(|| {
+                let table = &table.name;
+                let message = format!("constraint \"{name}\" for table \"{table}\" does not exist");
+                SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+            })?;
+            (CONSTRAINT, found.1, 0)
+        }
+    };
+    permit::authorize_comment(context, &catalog, &comment.target, object)?;
+    context.open.change_catalog()?;
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let text = comment.text.clone().unwrap_or_default();
+    let row = CommentDescriptor { class, object, part, text };
+    let table = CommentDescriptor::TABLE;
+    match row.text.is_empty() {
+        true => {
+            rows::remove(txn, table, row.key(), wait).await?;
+        }
+        false => rows::put(txn, table, row.key(), row.encode(), wait).await?,
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the system table and the number of an object.
+fn find(
+    context: &ExecContext,
+    catalog: &Catalog,
+    kind: ObjectKind,
+    name: &ObjectName,
+) -> Result<(u32, u32), SqlError> {
+    let text = &name.name().text;
+    let missing =
+        |what: &str, state| SqlError::new(state, format!("{what} \"{name}\" does not exist"));
+    let (class, found, error) = match kind {
+        ObjectKind::Schema => {
+            let found = catalog.schema(context.facts.database.oid, text).map(|schema| schema.oid);
+            (NAMESPACE, found, missing("schema", sqlstate::INVALID_SCHEMA_NAME))
+        }
+        ObjectKind::Type | ObjectKind::Domain => {
+            let found = names::find_type(context, catalog, name)?.map(|ty| ty.definition.oid);
+            (TYPE, found, missing("type", sqlstate::UNDEFINED_OBJECT))
+        }
+        ObjectKind::Database => {
+            let found = catalog.database(text).map(|database| database.oid);
+            (DATABASE, found, missing("database", sqlstate::INVALID_CATALOG_NAME))
+        }
+        ObjectKind::Role => {
+            let found = catalog.principal(text).map(|role| role.oid);
+            (ROLE, found, missing("role", sqlstate::UNDEFINED_OBJECT))
+        }
+        ObjectKind::Extension => {
+            let mut extensions = catalog.extensions(context.facts.database.oid);
+            let found = extensions.find(|known| known.name == *text).map(|known| known.oid);
+            (EXTENSION, found, missing("extension", sqlstate::UNDEFINED_OBJECT))
+        }
+        ObjectKind::Table
+        | ObjectKind::Index
+        | ObjectKind::Sequence
+        | ObjectKind::MaterializedView
+        | ObjectKind::View => {
+            let found = names::find(context, catalog, name)?;
+            let word = super::drop::word(kind);
+            if let Some(other) = found.filter(|relation| names::kind_of(relation) != word) {
+                let article = if word == "index" { "an" } else { "a" };
+                let message = format!("\"{}\" is not {article} {word}", other.name());
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+            }
+            let found = found.map(Relation::oid);
+            (CLASS, found, missing("relation", sqlstate::UNDEFINED_TABLE))
+        }
+    };
+    found.map(|oid| (class, oid)).ok_or(error)
+}
+
+fn column_of(
+    context: &ExecContext,
+    catalog: &Catalog,
+    table: &ObjectName,
+    column: &Name,
+) -> Result<(u32, u32, u32), SqlError> {
+    let relation = names::find(context, catalog, table)?.ok_or_else(|| {
+        let message = format!("relation \"{table}\" does not exist");
+        SqlError::new(sqlstate::UNDEFINED_TABLE, message)
+    })?;
+    let id = match relation {
+        Relation::Table(table) => {
+            table.ordinal(&column.text).map(|at| u32::from(table.columns[at].id))
+        }
+        Relation::View(view) => {
+            let found = view.columns.iter().position(|known| known.name == column.text);
+            found.and_then(|at| u32::try_from(at).ok())
+        }
+        Relation::Index(..) | Relation::Sequence(_) => None,
+    };
+    let id = id.ok_or_else(|| {
+        let relation = relation.name();
+        let message = format!("column \"{column}\" of relation \"{relation}\" does not exist");
+        SqlError::new(sqlstate::UNDEFINED_COLUMN, message)
+    })?;
+    Ok((CLASS, relation.oid(), id + 1))
+}
+
+/// Adds a comment on the column of a new table.
+pub(super) async fn on_column(
+    context: &ExecContext,
+    table: u32,
+    column: u16,
+    text: &str,
+) -> Result<(), SqlError> {
+    let (part, text) = (u32::from(column) + 1, text.to_owned());
+    let row = CommentDescriptor { class: CLASS, object: table, part, text };
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    rows::put(txn, CommentDescriptor::TABLE, row.key(), row.encode(), wait).await?;
+    Ok(())
+}
+
+/// Removes the comments on objects that are dropped.
+pub(super) async fn remove(
+    context: &ExecContext,
+    catalog: &Catalog,
+    targets: &[Target],
+) -> Result<(), SqlError> {
+    for target in targets {
+        let (Object::Schema(oid)
+        | Object::Relation(oid)
+        | Object::Routine(oid)
+        | Object::Type(oid)) = target.object
+        else {
+            continue;
+        };
+        let indexes = catalog.table_by_oid(oid).map_or(&[][..], |table| &table.indexes);
+        for oid in indexes.iter().map(|index| index.oid).chain([oid]) {
+            remove_on(context, catalog, oid).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the comments on one object.
+pub(super) async fn remove_on(
+    context: &ExecContext,
+    catalog: &Catalog,
+    oid: u32,
+) -> Result<(), SqlError> {
+    for comment in catalog.comments_on(oid) {
+        rows::remove(
+            &context.open.txn,
+            CommentDescriptor::TABLE,
+            comment.key(),
+            context.facts.wait,
+        )
+        .await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,579 @@
+//! CREATE TABLE.
+
+use std::rc::Rc;
+
+use super::check::CheckDraft;
+use super::domain::default_of;
+use super::foreign_key::{self, ReferenceDraft};
+use super::index::key_options;
+use super::{comment, default, definition, names, sequence, temporary};
+use crate::context::execution::ExecContext;
+use crate::execute::planned;
+use crate::pg_catalog;
+use crate::protocol::NoticeSeverity;
+use crate::store::rows;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::IndexId;
+use shardforge_base::limit;
+use shardforge_parser::ast::{
+    ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, Name, SequenceOptions,
+    SourceExpr, StorageOption, TableConstraint, TableConstraintKind, TypeName,
+};
+use shardforge_planner::bind::{StoredKind, rules_in};
+use shardforge_planner::catalog::descriptor::{
+    CheckDescriptor, ColumnDescriptor, Generated, IndexColumn, IndexDescriptor, SequenceDescriptor,
+    TableDescriptor,
+};
+use shardforge_planner::catalog::index::IndexOptions;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::types::DataType;
+
+pub(super) async fn create_table(
+    create: &CreateTable,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let temporary = temporary::action(&create.name, create.temporary);
+    let schema = match temporary {
+        Some(_) => temporary::schema_for(context, &create.name).await?,
+        None => names::schema_for_new(context, &catalog, &create.name)?,
+    };
+    let catalog = context.open.catalog().await?;
+    let name = &create.name.name().text;
+    let database = context.facts.database.oid;
+    if catalog.relation(database, &[], Some(&schema), name).is_some() {
+        let exists = names::exists_already(name);
+        if !create.if_not_exists {
+            return Err(exists);
+        }
+        let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
+        context.notice(NoticeSeverity::Notice, notice);
+        return Ok(());
+    }
+    names::check_no_type(context, &catalog, &schema, name)?;
+    storage_options(context, &create.options, create.tablespace.as_ref())?;
+    let mut draft = Draft::new(context, &catalog, &schema, name).await?;
+    let mut likes = create.likes.iter().peekable();
+    for (at, column) in create.columns.iter().enumerate() {
+        while let Some(like) = likes.next_if(|like| like.before == at) {
+            draft.like(like)?;
+        }
+        draft.column(column).await?;
+    }
+    for like in likes {
+        draft.like(like)?;
+    }
+    if let Some((column, is_list)) = &create.partition_key {
+        draft.table.partitioning =
+            Some(super::partition::by_column(&draft.table, column, *is_list)?);
+    }
+    for constraint in &create.constraints {
+        draft.constraint(constraint)?;
+    }
+    if let Some(action) = temporary {
+        context.facts.temporary.at_commit(draft.table.oid, action);
+    }
+    draft.write().await
+}
+
+/// A table that is being created, or gets new columns and constraints.
+pub(super) struct Draft<'a> {
+    pub(super) context: &'a ExecContext,
+    pub(super) catalog: &'a Catalog,
+    pub(super) table: TableDescriptor,
+    /// The sequences of the new columns.
+    pub(super) sequences: Vec<SequenceDescriptor>,
+    /// Unique constraints: name, columns, and whether it is the primary key.
+    pub(super) keys: Vec<(Option<String>, Vec<u16>, bool, IndexOptions)>,
+    checks: Vec<CheckDraft>,
+    /// Ordinals and expressions of computed columns.
+    computed: Vec<(usize, SourceExpr)>,
+    /// Ordinals of copied identity columns, and the options of their sequences.
+    pub(super) identities: Vec<(usize, SequenceOptions)>,
+    /// Copied CHECK constraints. Their numbers are replaced.
+    pub(super) copied_checks: Vec<CheckDescriptor>,
+    /// Indexes of other tables to be copied. Their names and numbers are replaced.
+    pub(super) indexes: Vec<IndexDescriptor>,
+    /// Comments on columns: the id of the column and the text.
+    pub(super) comments: Vec<(u16, String)>,
+    /// New foreign keys.
+    pub(super) references: Vec<ReferenceDraft>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) async fn new(
+        context: &'a ExecContext,
+        catalog: &'a Catalog,
+        schema: &str,
+        name: &str,
+    ) -> Result<Self, SqlError> {
+        let oid = context.new_number().await?;
+        let (database, owner) = (context.facts.database.oid, context.facts.user.oid);
+        let table = TableDescriptor::new(oid, database, (schema, name), owner);
+        Ok(Self::extending(context, catalog, table))
+    }
+
+    /// Begins a change of a table.
+    pub(super) fn extending(
+        context: &'a ExecContext,
+        catalog: &'a Catalog,
+        table: TableDescriptor,
+    ) -> Self {
+        let (sequences, keys, checks, computed) = Default::default();
+        let (identities, copied_checks, indexes, comments) = Default::default();
+        Self {
+            context,
+            catalog,
+            table,
+            sequences,
+            keys,
+            checks,
+            computed,
+            identities,
+            copied_checks,
+            indexes,
+            comments,
+            references: Vec::new(),
+        }
+    }
+
+    /// Adds a column. Its sequences, keys and checks are only collected.
+    pub(super) async fn column(&mut self, column: &ColumnDefinition) -> Result<(), SqlError> {
+        if self.table.ordinal(&column.name.text).is_some() {
+            let message = format!("column \"{}\" specified more than once", column.name);
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+        }
+        if limit::COLUMNS_MAX <= usize::from(self.table.next_column()) {
+            let message = format!("tables can have at most {} columns", limit::COLUMNS_MAX);
+            return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+        }
+        let ordinal = u16::try_from(self.table.columns.len()).unwrap_or(u16::MAX);
+        let (ty, serial) = column_type(&column.ty, self.context).await?;
+        if ty.is_transient() {
+            let message = format!("column \"{}\" has pseudo-type {}", column.name, ty.name());
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        }
+        let id = self.table.next_column();
+        let mut described = ColumnDescriptor::new(id, &column.name.text, ty);
+        if serial {
+            described.nullable = false;
+            described.default =
+                Some(self.owned_sequence(&described, &SequenceOptions::default()).await?);
+        }
+        let mut may_be_null = column.constraints.iter().map(|constraint| &constraint.kind);
+        let may_be_null = may_be_null.any(|kind| *kind == ColumnConstraintKind::Null);
+        for constraint in &column.constraints {
+            self.column_constraint(&mut described, ordinal, constraint).await?;
+            let is_not_null = matches!(
+                constraint.kind,
+                ColumnConstraintKind::NotNull | ColumnConstraintKind::Identity { .. }
+            );
+            if may_be_null && is_not_null {
+                let what = "conflicting NULL/NOT NULL declarations";
+                return Err(declared(what, &self.table.name, &column.name.text, constraint));
+            }
+        }
+        described.rules = rules_in(&column.ty, &pg_catalog::scope(self.context, self.catalog));
+        if described.default.is_none()
+            && !column
+                .constraints
+                .iter()
+                .any(|own| matches!(own.kind, ColumnConstraintKind::Default(_)))
+        {
+            described.default = default_of(described.rules, self.catalog);
+        }
+        self.table.columns.push(described);
+        Ok(())
+    }
+
+    async fn column_constraint(
+        &mut self,
+        described: &mut ColumnDescriptor,
+        ordinal: u16,
+        constraint: &ColumnConstraint,
+    ) -> Result<(), SqlError> {
+        let name = constraint.name.as_ref().map(|name| name.text.clone());
+        let is_value = matches!(
+            constraint.kind,
+            ColumnConstraintKind::Default(_)
+                | ColumnConstraintKind::Identity { .. }
+                | ColumnConstraintKind::Computed(_)
+        );
+        if is_value && described.default.is_some() {
+            return Err(second_value(&self.table.name, described, constraint));
+        }
+        match &constraint.kind {
+            ColumnConstraintKind::Null => {}
+            ColumnConstraintKind::NotNull => described.nullable = false,
+            ColumnConstraintKind::Default(expr) => {
+                // A default may name the sequence of an earlier column, which must be in the catalog then.
+                let is_named = |own: &mut SequenceDescriptor| expr.text.contains(&own.name);
+                for named in Vec::from_iter(self.sequences.extract_if(.., is_named)) {
+                    sequence::write(self.context, &named).await?;
+                    self.context.open.catalog_changed();
+                }
+                described.default = default::of_column(expr, described, self.context).await?;
+            }
+            ColumnConstraintKind::PrimaryKey => {
+                self.key(name, vec![ordinal], true, IndexOptions::default())?
+            }
+            ColumnConstraintKind::Unique(key) => {
+                self.key(name, vec![ordinal], false, key_options(&self.table, key)?)?
+            }
+            ColumnConstraintKind::Check(clause) => {
+                self.checks.push(CheckDraft::new(name, clause, constraint.position));
+            }
+            ColumnConstraintKind::References(clause) => {
+                let columns = vec![Name { text: described.name.clone(), position: 0 }];
+                let (name, clause) = (constraint.name.clone(), (**clause).clone());
+                self.references.push(ReferenceDraft { name, columns, clause });
+            }
+            ColumnConstraintKind::Identity { always, options } => {
+                described.nullable = false;
+                described.generated =
+                    Some(if *always { Generated::Always } else { Generated::ByDefault });
+                described.default = Some(self.owned_sequence(described, options).await?);
+            }
+            ColumnConstraintKind::Computed(source) => {
+                described.generated = Some(Generated::Stored);
+                described.default = Some(source.text.as_str().into()); // `settle` resolves it
+                self.computed.push((usize::from(ordinal), source.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the sequence of a SERIAL or identity column. Returns the default of the column.
+    pub(super) async fn owned_sequence(
+        &mut self,
+        column: &ColumnDescriptor,
+        options: &SequenceOptions,
+    ) -> Result<StoredSql, SqlError> {
+        if !matches!(column.ty, DataType::Int2 | DataType::Int4 | DataType::Int8) {
+            let message = "identity column type must be smallint, integer, or bigint";
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        let taken: Vec<_> = self.sequences.iter().map(|s| s.name.clone()).collect();
+        let parts = (self.table.name.as_str(), column.name.as_str(), "seq");
+        let schema = &self.table.schema;
+        let name = match &options.name {
+            Some(name) => name.name().text.clone(),
+            None => names::choose(self.catalog, self.table.database, schema, parts, &taken),
+        };
+        let oid = self.context.new_number().await?;
+        let mut made = sequence::with_defaults(self.context, oid, schema, &name, &column.ty);
+        sequence::apply(options, &mut made, true, self.context).await?;
+        made.owner = self.table.owner;
+        made.owned_by = Some((self.table.oid, column.id));
+        self.sequences.push(made);
+        Ok(StoredSql::next_value(oid))
+    }
+
+    /// Adds a constraint of the whole table.
+    pub(super) fn constraint(&mut self, constraint: &TableConstraint) -> Result<(), SqlError> {
+        if let TableConstraintKind::ForeignKey(clause) = &constraint.kind {
+            let (name, columns) = (constraint.name.clone(), constraint.columns.clone());
+            self.references.push(ReferenceDraft { name, columns, clause: (**clause).clone() });
+            return Ok(());
+        }
+        if let TableConstraintKind::Check(clause) = &constraint.kind {
+            let name = constraint.name.as_ref().map(|name| name.text.clone());
+            self.checks.push(CheckDraft::new(name, clause, constraint.position));
+            return Ok(());
+        }
+        let columns = key_columns(&self.table, &constraint.columns)?;
+        let name = constraint.name.as_ref().map(|name| name.text.clone());
+        if let TableConstraintKind::Exclude(index) = &constraint.kind {
+            let (keys, options) =
+                super::index::describe(index, &Rc::new(self.table.clone()), self.context)?;
+            return self.key(name, keys.iter().map(|key| key.column).collect(), false, options);
+        }
+        let primary = constraint.kind == TableConstraintKind::PrimaryKey;
+        if columns.is_empty() {
+            return Err(SqlError::unsupported("USING INDEX in CREATE TABLE"));
+        }
+        self.key(name, columns, primary, key_options(&self.table, &constraint.key)?)
+    }
+
+    pub(super) fn key(
+        &mut self,
+        name: Option<String>,
+        columns: Vec<u16>,
+        primary: bool,
+        options: IndexOptions,
+    ) -> Result<(), SqlError> {
+        if primary && self.keys.iter().any(|(_, _, primary, _)| *primary) {
+            let message =
+                format!("multiple primary keys for table \"{}\" are not allowed", self.table.name);
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        }
+        self.keys.push((name, columns, primary, options));
+        Ok(())
+    }
+
+    /// Binds the expressions of computed columns, which may refer to later columns, and adds the CHECK constraints.
+    pub(super) async fn settle(&mut self) -> Result<(), SqlError> {
+        for (ordinal, options) in std::mem::take(&mut self.identities) {
+            let column = self.table.columns[ordinal].clone();
+            let default = self.owned_sequence(&column, &options).await?;
+            self.table.columns[ordinal].default = Some(default);
+        }
+        for check in std::mem::take(&mut self.copied_checks) {
+            let oid = self.context.new_number().await?;
+            self.table.checks.push(CheckDescriptor { oid, ..check });
+        }
+        self.context.open.catalog().await?;
+        if !self.computed.is_empty() {
+            let table = Rc::new(self.table.clone());
+            for (ordinal, source) in std::mem::take(&mut self.computed) {
+                let kind = StoredKind::Computed(&table, ordinal);
+                let (stored, _) = definition::resolve(&source, kind, self.context)?;
+                self.table.columns[ordinal].default = Some(stored);
+            }
+        }
+        self.checks.sort_by_key(|check| check.position);
+        let first = self.table.checks.len();
+        for check in std::mem::take(&mut self.checks) {
+            let name = check.name.as_deref().unwrap_or_default();
+            if self.table.checks.iter().skip(first).any(|other| other.name == name) {
+                let message = format!("check constraint \"{name}\" already exists");
+                return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
+            }
+            let oid = self.context.new_number().await?;
+            let check = check.describe(oid, &self.table, self.context)?;
+            self.table.checks.push(check);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn write(mut self) -> Result<(), SqlError> {
+        let inherited = self.table.checks.len();
+        self.settle().await?;
+        // No rows exist, so NOT VALID has no effect. Only a detached partition has rows and earlier checks.
+        self.table.checks[inherited..].iter_mut().for_each(|check| check.valid = true);
+        self.keys.sort_by_key(|(_, _, primary, _)| !primary);
+        let mut taken: Vec<String> = vec![self.table.name.clone()];
+        for (name, columns, primary, options) in std::mem::take(&mut self.keys) {
+            let oid = self.context.new_number().await?;
+            let id = if primary { IndexId(0) } else { next_index(&mut self.table) };
+            let draft = KeyDraft { id, oid, name, columns, primary, options };
+            taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
+        }
+        self.copy_indexes(&taken).await?;
+        let context = self.context;
+        context.open.change_catalog()?;
+        for reference in std::mem::take(&mut self.references) {
+            foreign_key::add(context, &mut self.table, &reference).await?;
+        }
+        names::hold_schema(context, &self.table.schema).await?;
+        for column in &self.table.columns {
+            names::hold_type(context, column.user_type()).await?;
+        }
+        names::claim(context, &self.table.schema, &self.table.name, self.table.oid).await?;
+        for index in &self.table.indexes {
+            names::claim(context, &self.table.schema, &index.name, index.oid).await?;
+        }
+        for sequence in &self.sequences {
+            sequence::write(context, sequence).await?;
+        }
+        for (column, text) in &self.comments {
+            comment::on_column(context, self.table.oid, *column, text).await?;
+        }
+        rows::insert_described(&context.open.txn, &self.table).await?;
+        context.open.made_table(self.table.id);
+        context.open.catalog_changed();
+        Ok(())
+    }
+}
+
+/// A key to be added to a table.
+pub(super) struct KeyDraft {
+    pub(super) id: IndexId,
+    pub(super) oid: u32,
+    pub(super) name: Option<String>,
+    pub(super) columns: Vec<u16>,
+    pub(super) primary: bool,
+    pub(super) options: IndexOptions,
+}
+
+/// Adds the index of a PRIMARY KEY or UNIQUE constraint to a descriptor. Returns the index's name.
+pub(super) fn add_key(
+    catalog: &Catalog,
+    table: &mut TableDescriptor,
+    draft: KeyDraft,
+    taken: &[String],
+) -> Result<String, SqlError> {
+    let KeyDraft { id, oid, name, columns, primary, options } = draft;
+    super::index::check_count(columns.len())?;
+
+    let name = match name {
+        Some(name) => {
+            let exists = catalog.relation(table.database, &[], Some(&table.schema), &name);
+            if exists.is_some() || taken.contains(&name) {
+                return Err(names::exists_already(&name));
+            }
+            super::check::check_unused(table, &name)?;
+            name
+        }
+        None => {
+            let joined: Vec<_> = columns
+                .iter()
+                .map(|at| {
+                    table
+                        .columns
+                        .get(usize::from(*at))
+                        .map_or("expr", |column| column.name.as_str())
+                })
+                .collect();
+            let joined = joined.join("_");
+            let parts = if primary {
+                (table.name.as_str(), "", "pkey")
+            } else {
+                (
+                    table.name.as_str(),
+                    joined.as_str(),
+                    if options.operators.is_empty() { "key" } else { "excl" },
+                )
+            };
+            let own = table.constraint_names().map(str::to_owned);
+            let taken: Vec<_> = own.chain(taken.iter().cloned()).collect();
+            names::choose(catalog, table.database, &table.schema, parts, &taken)
+        }
+    };
+    let ascending =
+        |column: &u16| IndexColumn { column: *column, descending: false, nulls_first: false };
+    let index = IndexDescriptor {
+        id,
+        oid,
+        name: name.clone(),
+        unique: !options.is_checked_later(),
+        primary,
+        constraint: true,
+        options,
+        columns: columns.iter().map(ascending).collect(),
+    };
+    super::index::check_keys(table, &index)?;
+    if primary {
+        for column in &columns {
+            table.columns[usize::from(*column)].nullable = false;
+        }
+        table.hidden_rowid = false;
+        table.shard_key = columns.first().copied().into_iter().collect();
+        table.indexes.insert(0, index);
+    } else {
+        table.indexes.push(index);
+    }
+    Ok(name)
+}
+
+/// Returns the next id for an index on a table that no other transaction can see yet. A rollback resets the counter,
+/// but it also removes the table.
+pub(super) fn next_index(table: &mut TableDescriptor) -> IndexId {
+    let id = IndexId(table.next_index);
+    table.next_index += 1;
+    id
+}
+
+/// Returns the ordinals of a key's columns.
+pub(super) fn key_columns(table: &TableDescriptor, columns: &[Name]) -> Result<Vec<u16>, SqlError> {
+    let mut ordinals = Vec::with_capacity(columns.len());
+    for column in columns {
+        let Some(ordinal) = table.ordinal(&column.text) else {
+            let message = format!("column \"{column}\" named in key does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message).at(column.position));
+        };
+        let ordinal = u16::try_from(ordinal).unwrap_or(u16::MAX);
+        if ordinals.contains(&ordinal) {
+            let message = format!("column \"{column}\" appears twice in a key constraint");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message).at(column.position));
+        }
+        ordinals.push(ordinal);
+    }
+    Ok(ordinals)
+}
+
+/// Returns the error for a second DEFAULT or GENERATED of a column.
+fn second_value(table: &str, column: &ColumnDescriptor, constraint: &ColumnConstraint) -> SqlError {
+    use ColumnConstraintKind::{Computed, Default, Identity};
+    use Generated::{Always, ByDefault, Stored};
+    let what = match (&constraint.kind, column.generated) {
+        (Identity { .. }, Some(Always | ByDefault)) => "multiple identity specifications",
+        (Identity { .. }, None) | (Default(_), Some(Always | ByDefault)) => {
+            "both default and identity specified"
+        }
+        (Default(_), None) => "multiple default values specified",
+        (Computed(_), Some(Stored)) => "multiple generation clauses specified",
+        (Default(_), Some(Stored)) | (Computed(_), None) => {
+            "both default and generation expression specified"
+        }
+        _ => "both identity and generation expression specified",
+    };
+    declared(what, table, &column.name, constraint)
+}
+
+fn declared(what: &str, table: &str, column: &str, constraint: &ColumnConstraint) -> SqlError {
+    let message = format!("{what} for column \"{column}\" of table \"{table}\"");
+    SqlError::new(sqlstate::SYNTAX_ERROR, message).at(constraint.position)
+}
+
+async fn column_type(name: &TypeName, context: &ExecContext) -> Result<(DataType, bool), SqlError> {
+    let serial = match name.name.name().text.as_str() {
+        "serial" | "serial4" => DataType::Int4,
+        "bigserial" | "serial8" => DataType::Int8,
+        "smallserial" | "serial2" => DataType::Int2,
+        _ => return Ok((planned::data_type(name, context).await?, false)), // not a serial type
+    };
+    if name.array {
+        let message = "array of serial is not implemented";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(name.position));
+    }
+    Ok((serial, true))
+}
+
+/// Checks the options of `WITH (…)` and TABLESPACE. Options of PostgreSQL's storage are accepted with a notice.
+pub(super) fn storage_options(
+    context: &ExecContext,
+    options: &[StorageOption],
+    tablespace: Option<&Name>,
+) -> Result<(), SqlError> {
+    for option in options {
+        let name = option.name.text.as_str();
+        match name {
+            "sharding" if option.value.as_deref() == Some("hash") => {}
+            "sharding" | "shard_key" => {
+                let what = format!("storage parameter \"{name}\" other than its default");
+                return Err(SqlError::unsupported(what).at(option.name.position));
+            }
+            "fillfactor"
+            | "oids"
+            | "parallel_workers"
+            | "user_catalog_table"
+            | "toast_tuple_target"
+            | "deduplicate_items"
+            | "fastupdate"
+            | "gin_pending_list_limit"
+            | "buffering"
+            | "pages_per_range"
+            | "autosummarize" => {
+                let message = format!("storage parameter \"{name}\" has no effect");
+                context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+            }
+            name if name.starts_with("autovacuum_") || name.starts_with("toast.") => {
+                let message = format!("storage parameter \"{name}\" has no effect");
+                context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+            }
+            name => {
+                let message = format!("unrecognized parameter \"{name}\"");
+                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+            }
+        }
+    }
+    match tablespace {
+        Some(space) if space.text != "pg_default" => {
+            let message = format!("tablespace \"{space}\" does not exist");
+            Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message))
+        }
+        _ => Ok(()), // the default, which is the only one
+    }
+}

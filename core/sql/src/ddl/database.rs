@@ -1,0 +1,279 @@
+//! CREATE DATABASE, DROP DATABASE, DROP ROLE, and the default settings of both.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::{drop, lock, names};
+use crate::context::execution::ExecContext;
+use crate::context::settings::Settings;
+use crate::context::settings::role::authorize_change;
+use crate::protocol::NoticeSeverity;
+use crate::store::rows;
+use crate::store::two_phase::PreparedTransaction;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{CreateDatabase, Name, ObjectName, Setting};
+use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
+use shardforge_planner::catalog::objects::DefaultSetting;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
+
+pub(super) async fn create(create: &CreateDatabase, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let name = &create.name.text;
+    if catalog.database(name).is_some() {
+        let message = format!("database \"{name}\" already exists");
+        let exists = SqlError::new(sqlstate::DUPLICATE_DATABASE, message);
+        if !create.if_not_exists {
+            return Err(exists);
+        }
+        let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
+        context.notice(NoticeSeverity::Notice, notice);
+        return Ok(());
+    }
+    let mut owner = context.facts.user.oid;
+    for option in &create.options {
+        let value = option.value.as_deref().unwrap_or_default();
+        match (option.name.text.as_str(), value) {
+            ("owner", role) => match catalog.principal(role) {
+                Some(principal) => owner = principal.oid,
+                None => return Err(no_role(role)),
+            },
+            ("encoding", given) if is_utf8(given) => {}
+            ("template", "template0" | "template1" | "default") => {}
+            ("lc_collate" | "lc_ctype" | "locale", "C" | "C.UTF-8" | "POSIX") => {}
+            ("tablespace", "pg_default") => {}
+            (name, value) => {
+                let what = format!("CREATE DATABASE … {} {value}", name.to_uppercase());
+                return Err(SqlError::unsupported(what).at(option.name.position));
+            }
+        }
+    }
+    context.open.change_catalog()?;
+    let oid = context.new_number().await?;
+    let database = DatabaseDescriptor { oid, name: name.clone(), owner };
+    match rows::insert_described(&context.open.txn, &database).await {
+        Err(TxnError::Duplicate { .. }) => {
+            let message = format!("database \"{name}\" already exists");
+            return Err(SqlError::new(sqlstate::DUPLICATE_DATABASE, message));
+        }
+        other => other?,
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+fn is_utf8(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    matches!(name.as_str(), "utf8" | "utf-8" | "unicode" | "default")
+}
+
+pub(super) async fn drop(
+    name: &ObjectName,
+    (if_exists, force): (bool, bool),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let name = &name.name().text;
+    let is_used = await_sessions(name, force, context).await?;
+    let find = |catalog: &Catalog| match catalog.database(name) {
+        Some(database) => {
+            check_unused(context, database, is_used)?;
+            Ok(Some(Rc::clone(database)))
+        }
+        None => Ok(None),
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        let message = format!("database \"{name}\" does not exist");
+        if if_exists {
+            let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
+            context.notice(NoticeSeverity::Notice, notice);
+            return Ok(());
+        }
+        return Err(SqlError::new(sqlstate::INVALID_CATALOG_NAME, message));
+    };
+    check_no_prepared(context, &locked.value.name).await?;
+    let catalog = context.open.catalog().await?;
+    for relation in catalog.relations(locked.value.oid) {
+        match relation {
+            Relation::Table(table) if table.partition.is_some() => {} // removed with its table
+            Relation::Table(table) => {
+                let find = |catalog: &Catalog| match catalog.relation_by_oid(table.oid) {
+                    Some(Relation::Table(table)) => Ok(Some(Rc::clone(table))),
+                    Some(_) | None => Ok(None), // replaced meanwhile
+                };
+                if let Some(table) = lock::bind(context, find).await? {
+                    drop::remove_table(context, &table).await?;
+                }
+            }
+            Relation::Sequence(sequence) => drop::remove_sequence(context, sequence.oid).await?,
+            Relation::View(view) => drop::remove_view(context, view.oid).await?,
+            Relation::Index(..) => {} // removed with its table
+        }
+    }
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    for known in catalog.types(locked.value.oid) {
+        rows::remove(txn, SystemTable::Types, known.descriptor.key(), wait).await?;
+    }
+    for routine in catalog.routines(locked.value.oid) {
+        rows::remove(txn, SystemTable::Routines, routine.key(), wait).await?;
+    }
+    for extension in catalog.extensions(locked.value.oid) {
+        rows::remove(txn, SystemTable::Extensions, extension.key(), wait).await?;
+    }
+    remove_defaults(context, &catalog, |own| own.database == locked.value.oid).await?;
+    for schema in catalog.schemas(locked.value.oid) {
+        rows::remove(txn, SystemTable::Schemas, schema.key(), wait).await?;
+    }
+    rows::delete(txn, &locked).await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Fails with 55006 if a prepared transaction belongs to the database.
+async fn check_no_prepared(context: &ExecContext, name: &str) -> Result<(), SqlError> {
+    let prepared: Vec<PreparedTransaction> = rows::load_all(&context.open.txn).await?;
+    if prepared.iter().all(|prepared| prepared.database != name) {
+        return Ok(());
+    }
+    let message = format!("database \"{name}\" is being accessed by other users");
+    Err(SqlError::new(sqlstate::OBJECT_IN_USE, message).detail("A prepared transaction uses it."))
+}
+
+/// Fails with 55006 if a session uses the database.
+fn check_unused(
+    context: &ExecContext,
+    database: &DatabaseDescriptor,
+    is_used: bool,
+) -> Result<(), SqlError> {
+    if database.oid == context.facts.database.oid {
+        let message = "cannot drop the currently open database";
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+    }
+    let name = &database.name;
+    if is_used || context.services.clients.borrow().values().any(|other| other.database == *name) {
+        let message = format!("database \"{name}\" is being accessed by other users");
+        return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+    }
+    Ok(())
+}
+
+fn no_role(name: &str) -> SqlError {
+    let message = format!("role \"{name}\" does not exist");
+    SqlError::new(sqlstate::UNDEFINED_OBJECT, message)
+}
+
+pub(super) async fn drop_role(
+    name: &ObjectName,
+    if_exists: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let name = &name.name().text;
+    let find = |catalog: &Catalog| {
+        let principal = catalog.principal(name);
+        if principal.is_some_and(|role| role.oid < FIRST_USER_OID) {
+            let message =
+                format!("cannot drop role {name} because it is required by the database system");
+            return Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message));
+        }
+        if principal.is_some_and(|principal| {
+            [context.facts.user.oid, context.facts.settings.roles().session.oid]
+                .contains(&principal.oid)
+        }) {
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, "current user cannot be dropped"));
+        }
+        principal.map(|role| super::owned::check_unused(catalog, role)).transpose()?;
+        Ok(principal.map(Rc::clone))
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        if if_exists {
+            let message = format!("role \"{name}\" does not exist, skipping");
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+            return Ok(());
+        }
+        return Err(no_role(name));
+    };
+    context.open.txn.lock_object(locked.value.oid, LockMode::Exclusive, context.facts.wait).await?;
+    lock::see_dependents(context).await?;
+    find(&*context.open.catalog().await?)?;
+    rows::delete(&context.open.txn, &locked).await?;
+    remove_defaults(context, &*context.open.catalog().await?, |own| own.role == locked.value.oid)
+        .await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Sets or removes a default of a setting, or all defaults, for a database, a role or both.
+pub(super) async fn set_default(
+    database: Option<&Name>,
+    role: Option<&Name>,
+    setting: Option<&Setting>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let role =
+        role.map_or(Ok(0), |name| names::role(context, &catalog, name).map(|role| role.oid))?;
+    let database = database.map_or(Ok(0), |name| {
+        catalog.database(&name.text).map(|found| found.oid).ok_or_else(|| {
+            SqlError::new(
+                sqlstate::INVALID_CATALOG_NAME,
+                format!("database \"{name}\" does not exist"),
+            )
+        })
+    })?;
+    let permit = |name: &str| authorize_change(name, context.authority(&catalog));
+    setting.map(|setting| permit(&setting.name)).transpose()?;
+    context.open.change_catalog()?;
+    remove_defaults(context, &catalog, |own| {
+        // RESET ALL keeps what the role may not change.
+        (own.role, own.database) == (role, database)
+            && permit(&own.name).is_ok()
+            && setting.is_none_or(|setting| setting.name == own.name)
+    })
+    .await?;
+    if let Some(Setting { name, value: Some(value), .. }) = setting {
+        // A wrong value would prevent all logins.
+        Settings::new("").start_up(name, value)?;
+        let new = DefaultSetting { role, database, name: name.clone(), value: value.clone() };
+        rows::put(
+            &context.open.txn,
+            DefaultSetting::TABLE,
+            new.key(),
+            new.encode(),
+            context.facts.wait,
+        )
+        .await?;
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+pub(super) async fn remove_defaults(
+    context: &ExecContext,
+    catalog: &Catalog,
+    is_it: impl Fn(&&DefaultSetting) -> bool,
+) -> Result<(), SqlError> {
+    for own in catalog.settings.values().filter(is_it) {
+        rows::remove(&context.open.txn, DefaultSetting::TABLE, own.key(), context.facts.wait)
+            .await?;
+    }
+    Ok(())
+}
+
+/// Waits up to a second for the sessions of a database, whose clients may just have left. With `force` it ends them.
+/// Returns whether one remains on any node.
+async fn await_sessions(name: &str, force: bool, context: &ExecContext) -> Result<bool, SqlError> {
+    let services = &context.services;
+    if name == context.facts.database.name {
+        return Ok(true);
+    }
+    context.interrupt(|session| force && session.database == name, true).await?;
+    let until = services.clock.now().mono + Duration::from_secs(1);
+    while services.all_sessions().await.iter().any(|session| session.database == name) {
+        if until <= services.clock.now().mono {
+            return Ok(true);
+        }
+        services.clock.sleep(Duration::from_millis(10)).await;
+    }
+    Ok(false)
+}

@@ -1,0 +1,110 @@
+//! Resolves the expressions of a statement that the catalog will store.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
+use crate::pg_catalog::spelling;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::SourceExpr;
+use shardforge_planner::bind::deparse::split_name;
+use shardforge_planner::bind::{Definer, LiteralReader, StoredKind, bind_stored, define, print};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{EvalContext, Expr, const_fold};
+use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
+
+/// An expression in the form that the catalog stores, bound, and its type.
+pub(super) type Defined = (StoredSql, (Expr, DataType));
+
+/// Resolves an expression with the names and settings of the session.
+pub(super) fn resolve(
+    source: &SourceExpr,
+    kind: StoredKind<'_>,
+    context: &ExecContext,
+) -> Result<Defined, SqlError> {
+    let facts = PlanFacts::held(context)?;
+    let table = match kind {
+        StoredKind::Check(table) | StoredKind::Computed(table, _) => Some(&**table),
+        _ => None, // has no table, or a stored one
+    };
+    let table =
+        table.filter(|table| table.oid != 0 && facts.catalog.table_by_oid(table.oid).is_none());
+    let literals = NewTable { table, context };
+    // Positions refer to the text of the expression, and the client expects those in the whole statement.
+    let defined = define(&source.text, kind, Definer::new(&facts, &literals)).map_err(|error| {
+        error.with(|fields| {
+            fields.position = fields.position.map(|position| position + source.position - 1)
+        })
+    })?;
+    context.named_objects.borrow_mut().extend(defined.0.uses());
+    Ok(defined)
+}
+
+/// Reads the literals of a table that is being created. Its own name is not in the catalog yet.
+struct NewTable<'a> {
+    table: Option<&'a TableDescriptor>,
+    context: &'a ExecContext,
+}
+
+impl LiteralReader for NewTable<'_> {
+    fn read(&self, cast: &Expr) -> Result<Option<Datum>, SqlError> {
+        if let (Some(table), Expr::Cast { expr, to: DataType::Regclass, .. }) = (self.table, cast)
+            && let Expr::Const(Datum::Text(name), _) = &**expr
+            && [table.schema.clone(), table.name.clone()].ends_with(&split_name(name))
+        {
+            return Ok(Some(Datum::Oid(table.oid)));
+        }
+        LiteralReader::read(self.context, cast)
+    }
+}
+
+/// Resolves an expression again after the type of one of its columns has changed. `before` is its table without that
+/// change. It can call no other routines than before, and its constants keep their types.
+pub(super) fn resolve_again(
+    stored: &StoredSql,
+    (before, kind): (&Rc<TableDescriptor>, StoredKind<'_>),
+    context: &ExecContext,
+) -> Result<Defined, SqlError> {
+    let facts = PlanFacts::held(context)?;
+    let (spelling, routines) = (spelling(context, &facts.catalog), Vec::from_iter(stored.uses()));
+    let define = |text: &str, kind| {
+        define(text, kind, Definer { routines: Some(&routines), ..Definer::new(&facts, context) })
+    };
+    // The printed form names the type of each constant.
+    let typed = || {
+        let (bound, _) = bind_stored(stored, StoredKind::Key(before), &facts).ok()?;
+        let text = print::printed(&bound, &before.columns, false, spelling).ok()?;
+        let (_, (again, _)) = define(&text, StoredKind::Key(before)).ok()?;
+        is_same(&again, &bound).then_some(text)
+    };
+    let written =
+        || spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, before));
+    // The expression of a computed column does not read that column.
+    let text = if let StoredKind::Computed(..) = kind { None } else { typed() };
+    define(&text.unwrap_or_else(written), kind).map_err(SqlError::without_position)
+}
+
+/// Whether two expressions are equal after their constant parts are computed. It does not matter whether a cast is
+/// explicit, except for types with a maximum length.
+pub(super) fn is_same(one: &Expr, other: &Expr) -> bool {
+    let comparable = |expr: &Expr| {
+        let mut expr = expr.clone();
+        mark_casts(&mut expr);
+        const_fold(expr, &EvalContext::new(&Zone::default()))
+    };
+    budget::bounded(|| Ok(comparable(one) == comparable(other))).unwrap_or(false)
+}
+
+fn mark_casts(expr: &mut Expr) {
+    if let Expr::Cast { to, explicit, .. } = expr
+        && to.typmod() == -1
+    {
+        *explicit = true;
+    }
+    expr.children_mut().into_iter().for_each(mark_casts);
+}

@@ -1,0 +1,392 @@
+//! Dependencies between objects: what DROP must remove with an object, and the messages about it.
+//!
+//! Indexes and constraints belong to their table, and are removed with it.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `dependency.c`: `findDependentObjects` and `reportDependentObjects`. The order of the lines in messages
+//! follows from the order in which objects are found.
+
+use super::names;
+use crate::context::execution::ExecContext;
+use crate::pg_catalog::routine_signature;
+use crate::protocol::NoticeSeverity;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::objects::TypeShape;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_value::types::DataType;
+
+/// Maximum number of objects in a message.
+const REPORTED_MAX: usize = 100;
+
+/// An object that DROP can remove, by its number.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Object {
+    Schema(u32),
+    /// A table, view or sequence.
+    Relation(u32),
+    Type(u32),
+    /// The type of arrays of a type. It has no descriptor of its own.
+    ArrayOf(u32),
+    /// A column: the table and the ordinal.
+    Column(u32, u16),
+    /// The default of a column.
+    Default(u32, u16),
+    /// A foreign key: its table, and its own number.
+    ForeignKey(u32, u32),
+    Routine(u32),
+    /// A check, index or trigger: the OIDs of its table and of itself.
+    Part(u32, u32),
+}
+
+impl Object {
+    /// Returns the OID by which definitions name the object.
+    pub(super) fn oid(self) -> Option<u32> {
+        match self {
+            Self::Relation(oid) | Self::Type(oid) | Self::Routine(oid) => Some(oid),
+            _ => None,
+        }
+    }
+
+    /// Returns the OID of the table that the object is a part of.
+    pub(super) fn table(self) -> Option<u32> {
+        match self {
+            Self::Column(table, _)
+            | Self::Default(table, _)
+            | Self::ForeignKey(table, _)
+            | Self::Part(table, _) => Some(table),
+            _ => None,
+        }
+    }
+
+    /// The order in which PostgreSQL finds dependent objects is the reverse of this one.
+    fn order(self) -> (u32, u16) {
+        match self {
+            Self::Schema(oid)
+            | Self::Relation(oid)
+            | Self::Type(oid)
+            | Self::ForeignKey(_, oid)
+            | Self::Routine(oid)
+            | Self::Part(_, oid) => (oid, 0),
+            Self::ArrayOf(oid) => (oid + 1, 0),
+            Self::Column(oid, at) | Self::Default(oid, at) => (oid, at + 1),
+        }
+    }
+}
+
+/// An object to be removed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Target {
+    pub(super) object: Object,
+    /// The object on which it depends. `None` if the statement names it.
+    because: Option<Object>,
+    /// Whether it is a part of another object, and is removed without a message.
+    is_part: bool,
+}
+
+/// Returns the objects to be removed. An object follows those that depend on it.
+pub(super) fn targets(catalog: &Catalog, database: u32, roots: &[Object]) -> Vec<Target> {
+    let mut search = Search { catalog, database, found: Vec::new(), open: roots.to_vec() };
+    for root in roots {
+        search.visit(Target { object: *root, because: None, is_part: false });
+    }
+    let mut found = search.found;
+    let tables: Vec<Object> = found.iter().map(|target| target.object).collect();
+    // The columns of a removed table are removed with it.
+    found.retain(|target| {
+        target.object.table().is_none_or(|oid| !tables.contains(&Object::Relation(oid)))
+    });
+    found
+}
+
+/// Returns the objects whose definitions name an object.
+pub(super) fn users(catalog: &Catalog, database: u32, oid: u32) -> Vec<Object> {
+    let search = Search { catalog, database, found: Vec::new(), open: Vec::new() };
+    search.users_of(oid).into_iter().map(|(object, _)| object).collect()
+}
+
+struct Search<'a> {
+    catalog: &'a Catalog,
+    database: u32,
+    found: Vec<Target>,
+    /// Objects whose dependent objects are being searched, and those that the statement names.
+    open: Vec<Object>,
+}
+
+impl Search<'_> {
+    /// Adds an object after its dependent objects. The depth of the recursion is that of the search for views on views,
+    /// which the binder limits.
+    fn visit(&mut self, target: Target) {
+        if let Some(known) = self.found.iter_mut().find(|known| known.object == target.object) {
+            known.is_part |= target.is_part;
+            return;
+        }
+        if target.because.is_some() && self.open.contains(&target.object) {
+            return;
+        }
+        self.open.push(target.object);
+        let mut dependent = self.dependent(target.object);
+        dependent.sort_by_key(|(object, _)| std::cmp::Reverse(object.order()));
+        for (object, is_part) in dependent {
+            self.visit(Target { object, because: Some(target.object), is_part });
+        }
+        self.open.pop();
+        self.found.push(target);
+    }
+
+    /// Returns the objects that depend directly on an object, and whether each is a part of it.
+    fn dependent(&self, object: Object) -> Vec<(Object, bool)> {
+        match object {
+            Object::Schema(oid) => self.in_schema(oid),
+            Object::Relation(oid) => {
+                let mut found = self.users_of(oid);
+                found.extend(
+                    self.catalog
+                        .table_by_oid(oid)
+                        .into_iter()
+                        .flat_map(|table| table.partitions())
+                        .map(|part| (Object::Relation(part.oid), true)),
+                );
+                let others = self.catalog.references_to(oid).iter();
+                found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
+                    (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
+                }));
+                for relation in self.catalog.relations(self.database) {
+                    if let Relation::Sequence(sequence) = relation
+                        && sequence.owned_by.is_some_and(|(owner, _)| owner == oid)
+                    {
+                        found.push((Object::Relation(sequence.oid), true));
+                    }
+                }
+                found
+            }
+            Object::Type(oid) => {
+                let mut found = self.users_of(oid);
+                found.push((Object::ArrayOf(oid), true));
+                found.extend(self.columns_of(oid, false));
+                found
+            }
+            Object::ArrayOf(oid) => self.columns_of(oid, true),
+            Object::Routine(oid) => self.users_of(oid),
+            Object::Part(..)
+            | Object::Column(..)
+            | Object::Default(..)
+            | Object::ForeignKey(..) => Vec::new(),
+        }
+    }
+
+    fn in_schema(&self, oid: u32) -> Vec<(Object, bool)> {
+        let mut schemas = self.catalog.schemas(self.database);
+        let Some(schema) = schemas.find(|schema| schema.oid == oid) else { return Vec::new() };
+        let relations = self.catalog.relations(self.database).filter(|relation| {
+            relation.schema() == schema.name && !matches!(relation, Relation::Index(..))
+        });
+        let types = self.catalog.types(self.database).map(|known| &known.descriptor.definition);
+        let types = types.filter(|definition| definition.schema == schema.name);
+        let relations = relations.map(|relation| (Object::Relation(relation.oid()), false));
+        let routines = self
+            .catalog
+            .routines(self.database)
+            .filter(|own| own.schema == schema.name)
+            .map(|own| (Object::Routine(own.oid), false));
+        relations
+            .chain(routines)
+            .chain(types.map(|definition| (Object::Type(definition.oid), false)))
+            .collect()
+    }
+
+    /// Returns the objects whose definitions name an object.
+    fn users_of(&self, oid: u32) -> Vec<(Object, bool)> {
+        let (catalog, database) = (self.catalog, self.database);
+        let mut found: Vec<_> = catalog
+            .queries(database)
+            .filter(|view| names::is_used_by(view, oid))
+            .map(|view| Object::Relation(view.oid))
+            .collect();
+        found.extend(
+            catalog
+                .routines(database)
+                .filter(|own| own.uses().contains(&oid))
+                .map(|own| Object::Routine(own.oid)),
+        );
+        found.extend(
+            catalog
+                .types(database)
+                .filter(|own| own.descriptor.uses().contains(&oid))
+                .map(|own| Object::Type(own.descriptor.definition.oid)),
+        );
+        for table in
+            catalog.tables(database).filter(|table| table.partition.is_none() && table.oid != oid)
+        {
+            // The parts and the default of a column of a dropped type are removed with the column.
+            for (at, column) in table
+                .columns
+                .iter()
+                .enumerate()
+                .filter(|(_, column)| column.user_type() != Some(oid))
+            {
+                if column.default.iter().flat_map(|own| own.uses()).any(|used| used == oid) {
+                    found.push(if column.is_computed() {
+                        Object::Column(table.oid, ordinal(at))
+                    } else {
+                        Object::Default(table.oid, ordinal(at))
+                    });
+                }
+            }
+            found.extend(
+                table
+                    .parts()
+                    .filter(|(.., uses)| uses.contains(&oid))
+                    .map(|part| Object::Part(table.oid, part.0)),
+            );
+        }
+        found.into_iter().map(|object| (object, false)).collect()
+    }
+
+    fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
+        let mut found = Vec::new();
+        for table in self.catalog.tables(self.database).filter(|table| table.partition.is_none()) {
+            let columns = table.columns.iter().enumerate().filter(|(_, column)| {
+                column.user_type() == Some(oid)
+                    && is_array == (column.rules.domain.is_none() && column.ty.element().is_some())
+            });
+            found.extend(columns.map(|(at, _)| (Object::Column(table.oid, ordinal(at)), false)));
+        }
+        found
+    }
+}
+
+fn ordinal(at: usize) -> u16 {
+    u16::try_from(at).unwrap_or(u16::MAX)
+}
+
+/// Returns what PostgreSQL calls an object in messages.
+pub(super) fn describe(context: &ExecContext, catalog: &Catalog, object: Object) -> String {
+    let name = |ty: &DataType, oid: u32| {
+        let shown = crate::pg_catalog::name_of(context, ty, oid);
+        shown.unwrap_or_else(|| oid.to_string())
+    };
+    let column = |table: u32, at: u16| {
+        let column = catalog.table_by_oid(table).and_then(|t| t.columns.get(usize::from(at)));
+        let column = column.map_or("", |column| column.name.as_str());
+        format!("column {column} of table {}", name(&DataType::Regclass, table))
+    };
+    match object {
+        Object::Schema(oid) => format!("schema {}", name(&DataType::Regnamespace, oid)),
+        Object::Type(oid) => format!("type {}", name(&DataType::Regtype, oid)),
+        Object::ArrayOf(oid) => format!("type {}[]", name(&DataType::Regtype, oid)),
+        Object::Column(table, at) => column(table, at),
+        Object::Routine(oid) => format!(
+            "function {}",
+            catalog.routine(oid).map(|own| routine_signature(context, own)).unwrap_or_default()
+        ),
+        Object::Part(table, oid) => match catalog
+            .table_by_oid(table)
+            .and_then(|table| table.parts().find(|part| part.0 == oid))
+        {
+            Some((_, kind, own, _)) if kind != "index" => {
+                format!("{kind} {own} on table {}", name(&DataType::Regclass, table))
+            }
+            _ => format!("index {}", name(&DataType::Regclass, oid)),
+        },
+        Object::Default(table, at) => format!("default value for {}", column(table, at)),
+        Object::ForeignKey(table, oid) => {
+            let keys =
+                catalog.table_by_oid(table).map_or(&[][..], |table| table.foreign_keys.as_slice());
+            let key = keys.iter().find(|key| key.oid == oid).map_or("", |key| key.name.as_str());
+            format!("constraint {key} on table {}", name(&DataType::Regclass, table))
+        }
+        Object::Relation(oid) => {
+            let kind = catalog.relation_by_oid(oid).map_or("relation", names::kind_of);
+            format!("{kind} {}", name(&DataType::Regclass, oid))
+        }
+    }
+}
+
+/// Fails with 0A000 if a cascade would remove a column because one field of its composite type is dropped. PostgreSQL keeps the
+/// other fields.
+pub(super) fn check_fields(
+    context: &ExecContext,
+    catalog: &Catalog,
+    (roots, targets): (&[Object], &[Target]),
+) -> Result<(), SqlError> {
+    let database = context.facts.database.oid;
+    let is_dropped = |name: &str| {
+        catalog
+            .schemas(database)
+            .any(|it| it.name == name && roots.contains(&Object::Schema(it.oid)))
+    };
+    let is_lost = |column: &Target| {
+        matches!(column.object, Object::Column(..))
+            && targets.iter().any(|it| it.object == column.object)
+    };
+    for target in targets.iter().filter(|target| target.because.is_some()) {
+        if let Object::Type(oid) = target.object
+            && let Some(ty) = catalog.type_by_oid(oid).map(|known| &known.descriptor)
+            && matches!(ty.shape, TypeShape::Composite(_))
+            && !is_dropped(&ty.definition.schema)
+            && self::targets(catalog, database, &[target.object]).iter().any(is_lost)
+        {
+            let what = describe(context, catalog, target.object);
+            return Err(SqlError::unsupported(format!(
+                "dropping a field of {what}, which a column uses,"
+            ))
+            .hint("Convert the column to another type first, or drop it."));
+        }
+    }
+    Ok(())
+}
+
+/// Reports the dependent objects among `targets`.
+///
+/// # Errors
+///
+/// 2BP01 if there are any, unless `cascade` is set. Then a notice lists them.
+pub(super) fn report(
+    context: &ExecContext,
+    catalog: &Catalog,
+    targets: &[Target],
+    cascade: bool,
+) -> Result<(), SqlError> {
+    let reported: Vec<&Target> =
+        targets.iter().rev().filter(|t| t.because.is_some() && !t.is_part).collect();
+    let Some(first) = reported.first() else { return Ok(()) };
+    let line = |target: &&&Target| {
+        let object = describe(context, catalog, target.object);
+        match target.because {
+            Some(because) if !cascade => {
+                format!("{object} depends on {}", describe(context, catalog, because))
+            }
+            _ => format!("drop cascades to {object}"),
+        }
+    };
+    let mut lines: Vec<String> = reported.iter().take(REPORTED_MAX).map(|t| line(&t)).collect();
+    if lines.len() < reported.len() {
+        let left = reported.len() - lines.len();
+        let objects = if left == 1 { "object" } else { "objects" };
+        lines.push(format!("and {left} other {objects} (see server log for list)"));
+    }
+    let detail = lines.join("\n");
+    if cascade {
+        let notice = match reported.len() {
+            1 => SqlError::new(sqlstate::SUCCESS, line(&first)),
+            count => {
+                let message = format!("drop cascades to {count} other objects");
+                SqlError::new(sqlstate::SUCCESS, message).detail(detail)
+            }
+        };
+        context.notice(NoticeSeverity::Notice, notice);
+        return Ok(());
+    }
+    let mut named = targets.iter().filter(|target| target.because.is_none());
+    let message = match (named.next(), named.next()) {
+        (Some(one), None) => {
+            let object = describe(context, catalog, one.object);
+            format!("cannot drop {object} because other objects depend on it")
+        }
+        _ => "cannot drop desired object(s) because other objects depend on them".to_owned(),
+    };
+    Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .detail(detail)
+        .hint("Use DROP ... CASCADE to drop the dependent objects too."))
+}

@@ -1,0 +1,153 @@
+//! CREATE DOMAIN and CREATE TYPE for composite types.
+
+use super::check::{CheckDraft, has_constraint};
+use super::{default, enumeration, names};
+use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{ColumnConstraintKind, ColumnDefinition, Name, ObjectName, TypeName};
+use shardforge_planner::bind::{resolve_type, rules_in};
+use shardforge_planner::catalog::objects::{
+    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::types::DataType;
+use shardforge_value::types::enums::EnumType;
+use shardforge_value::types::record::check_nesting;
+
+/// Maximum number of fields of a composite type, including the fields of its fields.
+const FIELDS_MAX: usize = 256;
+
+pub(super) async fn create(
+    name: &ObjectName,
+    definition: &ColumnDefinition,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let facts = PlanFacts::of(context).await?;
+    let (base, rules) = (storable(&definition.ty, &facts)?, rules_in(&definition.ty, &facts));
+    names::hold_type(context, rules.domain.or(base.user_oid())).await?;
+    let mut table = DomainDefinition::table_for(&name.name().text, &base);
+    let (mut not_null, mut default) = (false, default_of(rules, &facts.catalog));
+    for constraint in &definition.constraints {
+        match &constraint.kind {
+            ColumnConstraintKind::Null => {}
+            ColumnConstraintKind::NotNull => not_null = true,
+            ColumnConstraintKind::Default(expr) => {
+                default = default::of_column(expr, &table.columns[0], context).await?
+            }
+            ColumnConstraintKind::Check(clause) => {
+                let chosen = || {
+                    names::choose_unless((&table.name, "", "check"), |name| {
+                        has_constraint(&table, name)
+                    })
+                };
+                let name = constraint.name.as_ref().map_or_else(chosen, |name| name.text.clone());
+                table.checks.push(CheckDraft::new(Some(name), clause, 0).describe(
+                    context.new_number().await?,
+                    &table,
+                    context,
+                )?);
+            }
+            _ => {
+                let message = "this constraint is not possible for domains";
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(constraint.position));
+            }
+        }
+    }
+    insert(
+        name,
+        TypeShape::Domain(DomainDefinition {
+            base,
+            rules,
+            not_null,
+            default,
+            checks: table.checks,
+        }),
+        context,
+    )
+    .await
+}
+
+/// Returns the default of a domain.
+pub(super) fn default_of(rules: TypeRules, catalog: &Catalog) -> Option<StoredSql> {
+    match &catalog.type_by_oid(rules.domain?)?.descriptor.shape {
+        TypeShape::Domain(domain) => domain.default.clone(),
+        _ => None,
+    }
+}
+
+fn storable(name: &TypeName, facts: &PlanFacts) -> Result<DataType, SqlError> {
+    let ty = resolve_type(name, facts)?;
+    if ty.is_transient() {
+        return Err(
+            SqlError::unsupported(format!("a type that contains type {ty}")).at(name.position)
+        );
+    }
+    Ok(ty)
+}
+
+fn count_fields(ty: &DataType) -> usize {
+    match ty {
+        DataType::Row(row) => 1 + row.types().map(count_fields).sum::<usize>(),
+        DataType::Array(element) => count_fields(element),
+        _ => 1,
+    }
+}
+
+pub(super) async fn create_composite(
+    name: &ObjectName,
+    definitions: &[(Name, TypeName)],
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (facts, mut fields, mut count) = (PlanFacts::of(context).await?, Vec::new(), 0);
+    for (field, ty) in definitions {
+        if fields.iter().any(|(other, _)| *other == field.text) {
+            let message = format!("column \"{field}\" specified more than once");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+        }
+        if rules_in(ty, &facts) != TypeRules::default() {
+            return Err(SqlError::unsupported("a field with a domain or a precision of seconds")
+                .at(ty.position));
+        }
+        let ty = storable(ty, &facts)?;
+        check_nesting(&ty)?;
+        names::hold_type(context, ty.user_oid()).await?;
+        count += count_fields(&ty);
+        if FIELDS_MAX < count {
+            let message = format!("composite types can have at most {FIELDS_MAX} fields");
+            return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+        }
+        fields.push((field.text.clone(), ty));
+    }
+    insert(name, TypeShape::Composite(fields), context).await
+}
+
+async fn insert(
+    name: &ObjectName,
+    shape: TypeShape,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let (schema, name) =
+        (names::schema_for_new(context, &catalog, name)?, name.name().text.clone());
+    enumeration::check_free(context, &catalog, &schema, &name)?;
+    names::hold_schema(context, &schema).await?;
+    let definition = EnumType {
+        oid: context.new_number().await?,
+        array_oid: context.new_number().await?,
+        schema,
+        name,
+        labels: Vec::new(),
+    };
+    enumeration::insert(
+        context,
+        &TypeDescriptor {
+            database: context.facts.database.oid,
+            owner: context.facts.user.oid,
+            definition,
+            shape,
+        },
+    )
+    .await
+}

@@ -1,0 +1,542 @@
+//! DROP of tables, views, sequences, types, schemas, indexes, databases and roles.
+//!
+//! The rows of a dropped table remain in the store. No descriptor refers to them, and the table's id is never used
+//! again.
+
+use std::rc::Rc;
+
+use super::change::TableChange;
+use super::depend::{self, Object, Target};
+use super::lock::{BINDS_MAX, LOOKUP_ROWS};
+use super::{alter, comment, database, extension, foreign_key, lock, names, schema};
+use crate::context::execution::ExecContext;
+use crate::pg_catalog;
+use crate::protocol::NoticeSeverity;
+use crate::store::rows::{self, Locked};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{Drop, Name, ObjectKind, ObjectName};
+use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use shardforge_planner::catalog::objects::{
+    SchemaDescriptor, TypeDescriptor, TypeShape, ViewDescriptor,
+};
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use shardforge_planner::catalog::system_table::SystemTable;
+
+pub(super) async fn drop(dropped: &Drop, context: &ExecContext) -> Result<(), SqlError> {
+    match dropped.kind {
+        ObjectKind::Database | ObjectKind::Role | ObjectKind::Extension | ObjectKind::Index => {
+            for name in &dropped.names {
+                match dropped.kind {
+                    ObjectKind::Database => {
+                        database::drop(name, (dropped.if_exists, dropped.cascade), context).await?;
+                    }
+                    ObjectKind::Role => {
+                        database::drop_role(name, dropped.if_exists, context).await?;
+                    }
+                    ObjectKind::Extension => {
+                        extension::drop(name, dropped.if_exists, context).await?;
+                    }
+                    _ => drop_index(context, name, dropped.if_exists).await?, // `Index`
+                }
+            }
+            Ok(())
+        }
+        ObjectKind::Table
+        | ObjectKind::Sequence
+        | ObjectKind::View
+        | ObjectKind::Type
+        | ObjectKind::Domain
+        | ObjectKind::MaterializedView
+        | ObjectKind::Schema => {
+            drop_objects(&|catalog| locate(dropped, context, catalog), dropped.cascade, context)
+                .await
+        }
+    }
+}
+
+/// Drops objects together with those that depend on them.
+pub(super) async fn drop_objects(
+    locate: &dyn Fn(&Catalog) -> Result<Located, SqlError>,
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let database = context.facts.database.oid;
+    for _ in 0..BINDS_MAX {
+        let catalog = context.open.catalog().await?;
+        let (roots, missing) = locate(&catalog)?;
+        let targets = depend::targets(&catalog, database, &roots);
+        if !cascade {
+            depend::report(context, &catalog, &targets, false)?;
+        }
+        // A table gets the lock of its OID after the wait for its users.
+        let oids = targets.iter().filter_map(|target| target.object.oid());
+        let (tables, others): (Vec<_>, _) =
+            oids.partition(|oid| catalog.table_by_oid(*oid).is_some());
+        exclude_references(context, &others).await?;
+        let locked = lock_targets(context, &catalog, &targets).await?;
+        exclude_references(context, &tables).await?;
+        // Other transactions may have changed the catalog while this one waited for the locks.
+        lock::see_dependents(context).await?;
+        let now = context.open.catalog().await?;
+        let is_current = Rc::ptr_eq(&catalog, &now) || {
+            let (again, _) = locate(&now)?;
+            again == roots && depend::targets(&now, database, &again) == targets
+        };
+        let (true, Some(locked)) = (is_current, locked) else { continue };
+        for notice in missing {
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, notice));
+        }
+        if cascade {
+            depend::check_fields(context, &now, (&roots, &targets))?;
+            depend::report(context, &now, &targets, true)?;
+        }
+        comment::remove(context, &now, &targets).await?;
+        for held in &locked {
+            remove(context, held).await?;
+        }
+        if !locked.is_empty() {
+            context.open.catalog_changed();
+        }
+        return Ok(());
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+/// Waits for the new definitions that name these objects, and keeps further ones waiting.
+pub(super) async fn exclude_references(
+    context: &ExecContext,
+    oids: &[u32],
+) -> Result<(), SqlError> {
+    for oid in oids {
+        context.tick(LOOKUP_ROWS).await;
+        context.open.txn.lock_object(*oid, LockMode::Exclusive, context.facts.wait).await?;
+    }
+    Ok(())
+}
+
+/// Drops a view and all that depends on it, if it still exists.
+pub(super) async fn cascade_to_view(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let locate = |catalog: &Catalog| {
+        let found = catalog.relation_by_oid(oid).map(|_| Object::Relation(oid));
+        Ok((found.into_iter().collect(), Vec::new()))
+    };
+    Box::pin(drop_objects(&locate, true, context)).await
+}
+
+/// Removes temporary objects and all that depend on them, without a message. No other session uses them.
+pub(super) async fn remove_temporary(
+    context: &ExecContext,
+    roots: &[Object],
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let targets = depend::targets(&catalog, context.facts.database.oid, roots);
+    for held in lock_targets(context, &catalog, &targets).await?.iter().flatten() {
+        remove(context, held).await?;
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the objects that a statement names, and a notice for each one that does not exist.
+fn locate(dropped: &Drop, context: &ExecContext, catalog: &Catalog) -> Result<Located, SqlError> {
+    let (mut roots, mut missing) = (Vec::new(), Vec::new());
+    for name in &dropped.names {
+        let found = match find(dropped.kind, name, context, catalog) {
+            Err(error) if error.state == sqlstate::INVALID_SCHEMA_NAME && dropped.if_exists => {
+                missing.push(format!("{}, skipping", error.message));
+                continue;
+            }
+            other => other?,
+        };
+        match found {
+            Some(object) if !roots.contains(&object) => roots.push(object),
+            Some(_) => {}
+            None if dropped.if_exists => {
+                missing.push(format!("{}, skipping", no_such(dropped.kind, name).message));
+            }
+            None => return Err(no_such(dropped.kind, name)),
+        }
+    }
+    Ok((roots, missing))
+}
+
+fn no_such(kind: ObjectKind, name: &ObjectName) -> SqlError {
+    let state = match kind {
+        ObjectKind::Index | ObjectKind::Type | ObjectKind::Domain => sqlstate::UNDEFINED_OBJECT,
+        ObjectKind::Schema => sqlstate::INVALID_SCHEMA_NAME,
+        _ => sqlstate::UNDEFINED_TABLE, // other relations
+    };
+    let shown = if kind == ObjectKind::Type { name.to_string() } else { name.name().to_string() };
+    SqlError::new(state, format!("{} \"{shown}\" does not exist", word(kind)))
+}
+
+fn find(
+    kind: ObjectKind,
+    name: &ObjectName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Option<Object>, SqlError> {
+    let database = context.facts.database.oid;
+    match kind {
+        ObjectKind::Schema => {
+            let found = catalog.schema(database, &name.name().text);
+            if let Some(schema) = &found {
+                schema::check_removable(schema)?;
+            }
+            Ok(found.map(|schema| Object::Schema(schema.oid)))
+        }
+        ObjectKind::Domain | ObjectKind::Type => {
+            let found = names::find_type(context, catalog, name)?;
+            if kind == ObjectKind::Domain
+                && found.as_ref().is_some_and(|ty| !matches!(ty.shape, TypeShape::Domain(_)))
+            {
+                let message = format!("\"{name}\" is not a domain");
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+            }
+            Ok(found.map(|known| Object::Type(known.definition.oid)))
+        }
+        _ => match (kind, names::find(context, catalog, name)?) {
+            (_, found @ Some(relation)) if names::kind_of(relation) == word(kind) => {
+                if let Some(Relation::Sequence(sequence)) = found {
+                    check_identity(catalog, sequence)?;
+                }
+                Ok(found.map(|relation| Object::Relation(relation.oid())))
+            }
+            (_, Some(other)) => Err(wrong_kind(kind, other)),
+            (_, None) => {
+                let schema = name.schema().map_or(PG_CATALOG, |schema| &schema.text);
+                match pg_catalog::view(schema, &name.name().text) {
+                    Some(view) if view.schema == PG_CATALOG => {
+                        let message =
+                            format!("permission denied: \"{}\" is a system catalog", view.name);
+                        Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
+                    }
+                    _ => Ok(None),
+                }
+            }
+        },
+    }
+}
+
+/// Fails with 2BP01 if an identity column needs the sequence.
+fn check_identity(catalog: &Catalog, sequence: &SequenceDescriptor) -> Result<(), SqlError> {
+    let Some((owner, id)) = sequence.owned_by else { return Ok(()) };
+    let table = catalog.table_by_oid(owner);
+    let column = table.and_then(|table| table.column_by_id(id));
+    let (Some(table), Some(column)) = (table, column.filter(|column| column.generated.is_some()))
+    else {
+        return Ok(());
+    };
+    let (name, column, table) = (&sequence.name, &column.name, &table.name);
+    let message =
+        format!("cannot drop sequence {name} because column {column} of table {table} requires it");
+    Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .hint(format!("You can drop column {column} of table {table} instead.")))
+}
+
+pub(super) fn word(kind: ObjectKind) -> &'static str {
+    match kind {
+        ObjectKind::Table => "table",
+        ObjectKind::Index => "index",
+        ObjectKind::Sequence => "sequence",
+        ObjectKind::Database => "database",
+        ObjectKind::Role => "role",
+        ObjectKind::Schema => "schema",
+        ObjectKind::MaterializedView => "materialized view",
+        ObjectKind::Domain | ObjectKind::Type => "type",
+        ObjectKind::View => "view",
+        ObjectKind::Extension => "extension",
+    }
+}
+
+fn wrong_kind(kind: ObjectKind, relation: &Relation) -> SqlError {
+    let word = word(kind);
+    let article = if word == "index" { "an" } else { "a" };
+    let message = format!("\"{}\" is not {article} {word}", relation.name());
+    let (article, verb) = match relation {
+        Relation::Table(table) if table.materialized.is_some() => {
+            ("a materialized view", "DROP MATERIALIZED VIEW")
+        }
+        Relation::Table(_) => ("a table", "DROP TABLE"),
+        Relation::Index(..) => ("an index", "DROP INDEX"),
+        Relation::Sequence(_) => ("a sequence", "DROP SEQUENCE"),
+        Relation::View(_) => ("a view", "DROP VIEW"),
+    };
+    SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+        .hint(format!("Use {verb} to remove {article}."))
+}
+
+/// A locked object that is removed.
+enum Held {
+    /// The OIDs of a table and of its partition.
+    Partition((u32, u32)),
+    Table(Locked<TableDescriptor>),
+    View(Locked<ViewDescriptor>),
+    Sequence(Locked<SequenceDescriptor>),
+    Type(Locked<TypeDescriptor>),
+    Schema(Rc<SchemaDescriptor>),
+    /// Tables that lose the default of a column.
+    /// Or another part of a table, with the descriptor that its ordinal refers to.
+    Part(Rc<TableDescriptor>, Object),
+    Routine(Locked<RoutineDescriptor>),
+    /// A foreign key: its table, and its own number.
+    ForeignKey(u32, u32),
+}
+
+/// Locks all objects. Returns `None` if one does not exist any more.
+async fn lock_targets(
+    context: &ExecContext,
+    catalog: &Catalog,
+    targets: &[Target],
+) -> Result<Option<Vec<Held>>, SqlError> {
+    let is_target = |oid| targets.iter().any(|target| target.object == Object::Relation(oid));
+    let mut held = Vec::with_capacity(targets.len());
+    for target in targets {
+        let locked = match target.object {
+            Object::ArrayOf(_) => continue,
+            Object::Column(table, _) | Object::Default(table, _) | Object::ForeignKey(table, _)
+                if is_target(table) =>
+            {
+                continue;
+            }
+            Object::Column(table, _) | Object::Default(table, _) | Object::Part(table, _) => {
+                lock::table(context, table)
+                    .await?
+                    .map(|table| Held::Part(table.value, target.object))
+            }
+            Object::Routine(oid) => {
+                lock::bind(context, |catalog: &Catalog| Ok(catalog.routine(oid).cloned()))
+                    .await?
+                    .map(Held::Routine)
+            }
+            Object::ForeignKey(table, key) => {
+                let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
+                lock::bind(context, find).await?.map(|_| Held::ForeignKey(table, key))
+            }
+            Object::Schema(oid) => {
+                let schema = catalog.schemas(context.facts.database.oid).find(|s| s.oid == oid);
+                match schema {
+                    Some(schema) => schema::lock(context, &schema.name).await?.map(Held::Schema),
+                    None => None,
+                }
+            }
+            Object::Type(oid) => {
+                let find = |catalog: &Catalog| {
+                    Ok(catalog.type_by_oid(oid).map(|known| Rc::clone(&known.descriptor)))
+                };
+                lock::bind(context, find).await?.map(Held::Type)
+            }
+            Object::Relation(oid) => match catalog.relation_by_oid(oid) {
+                Some(Relation::Table(table)) if table.partition.is_some() => {
+                    match table.partition.filter(|(parent, _)| !is_target(*parent)) {
+                        Some(oids) => {
+                            lock::table(context, oids.0).await?.map(|_| Held::Partition(oids))
+                        }
+                        None => continue,
+                    }
+                }
+                Some(Relation::Table(_)) => {
+                    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
+                    lock::bind(context, find).await?.map(Held::Table)
+                }
+                Some(Relation::View(_)) => {
+                    let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
+                    lock::bind(context, find).await?.map(Held::View)
+                }
+                Some(Relation::Sequence(_)) => {
+                    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).cloned());
+                    lock::bind(context, find).await?.map(Held::Sequence)
+                }
+                Some(Relation::Index(..)) | None => None,
+            },
+        };
+        let Some(locked) = locked else { return Ok(None) };
+        held.push(locked);
+    }
+    Ok(Some(held))
+}
+
+async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
+    let txn = &context.open.txn;
+    match held {
+        Held::Partition(oids) => {
+            super::partition::empty(*oids, context).await?;
+            super::partition::remove(*oids, context).await
+        }
+        Held::Table(table) => remove_table(context, table).await,
+        Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
+        Held::View(view) => remove_locked_view(context, view).await,
+        Held::Type(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Schema(schema) => schema::remove(context, schema).await,
+        Held::ForeignKey(table, key) => foreign_key::remove(context, *table, *key).await,
+        Held::Routine(locked) => Ok(rows::delete(txn, locked).await?),
+        Held::Part(table, part) => Box::pin(remove_part(context, table, *part)).await,
+    }
+}
+
+/// Removes a locked table from the catalog.
+pub(super) async fn remove_table(
+    context: &ExecContext,
+    locked: &Locked<TableDescriptor>,
+) -> Result<(), SqlError> {
+    let table = &locked.value;
+    super::table_as::remove_lineage(table.oid, context).await?;
+    lock::fence(context, locked).await?;
+    rows::delete(&context.open.txn, locked).await?;
+    names::release(context, table.database, &table.schema, &table.name).await?;
+    for part in table.partitions() {
+        names::release(context, table.database, &part.schema, &part.name).await?;
+    }
+    for index in &table.indexes {
+        names::release(context, table.database, &table.schema, &index.name).await?;
+    }
+    Ok(())
+}
+
+/// Removes a view from the catalog, if it still exists.
+pub(super) async fn remove_view(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).map(Rc::clone));
+    match lock::bind(context, find).await? {
+        Some(locked) => remove_locked_view(context, &locked).await,
+        None => Ok(()),
+    }
+}
+
+async fn remove_locked_view(
+    context: &ExecContext,
+    locked: &Locked<ViewDescriptor>,
+) -> Result<(), SqlError> {
+    rows::delete(&context.open.txn, locked).await?;
+    let view = &locked.value;
+    names::release(context, view.database, &view.schema, &view.name).await
+}
+
+/// Removes a sequence from the catalog, if it still exists.
+pub(super) async fn remove_sequence(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).map(Rc::clone));
+    match lock::bind(context, find).await? {
+        Some(locked) => remove_locked_sequence(context, &locked).await,
+        None => Ok(()),
+    }
+}
+
+async fn remove_locked_sequence(
+    context: &ExecContext,
+    locked: &Locked<SequenceDescriptor>,
+) -> Result<(), SqlError> {
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let sequence = &locked.value;
+    rows::delete(txn, locked).await?;
+    let value = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+    rows::remove(txn, SystemTable::SequenceValues, value, wait).await?;
+    names::release(context, sequence.database, &sequence.schema, &sequence.name).await?;
+    context.open.forget_sequence_at_end(sequence.oid);
+    Ok(())
+}
+
+async fn drop_index(
+    context: &ExecContext,
+    name: &ObjectName,
+    if_exists: bool,
+) -> Result<(), SqlError> {
+    let skip = |message: String| {
+        let notice = SqlError::new(sqlstate::SUCCESS, format!("{message}, skipping"));
+        context.notice(NoticeSeverity::Notice, notice);
+        Ok(())
+    };
+    match remove_index(context, name).await {
+        Ok(true) => Ok(()),
+        Ok(false) if if_exists => skip(format!("index \"{}\" does not exist", name.name())),
+        Ok(false) => Err(no_such(ObjectKind::Index, name)),
+        Err(error) if error.state == sqlstate::INVALID_SCHEMA_NAME && if_exists => {
+            skip(error.into_fields().message)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Drops an index. Returns `false` if it does not exist.
+async fn remove_index(context: &ExecContext, name: &ObjectName) -> Result<bool, SqlError> {
+    let find = |catalog: &Catalog| match names::find(context, catalog, name)? {
+        Some(Relation::Index(table, at)) => {
+            check_index(table, *at)?;
+            let index = &table.indexes[*at];
+            let references = catalog.references_to(table.oid).iter();
+            let needing: Vec<_> = references
+                .filter(|(other, at)| other.foreign_keys[*at].index == index.oid)
+                .cloned()
+                .collect();
+            if !needing.is_empty() {
+                let what = format!("index {}", index.name);
+                let keys = needing.iter().map(|key| (foreign_key::shown(key), what.clone()));
+                return Err(foreign_key::depended_on(&what, keys));
+            }
+            Ok(Some(Rc::clone(table)))
+        }
+        Some(other) => Err(wrong_kind(ObjectKind::Index, other)),
+        None => Ok(None),
+    };
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(false) };
+    let mut new = (*locked.value).clone();
+    let at = new.indexes.iter().position(|index| index.name == name.name().text);
+    let Some(at) = at else { return Ok(false) };
+    lock::fence(context, &locked).await?;
+    let index = new.indexes.remove(at);
+    names::release(context, new.database, &new.schema, &index.name).await?;
+    new.version += 1;
+    alter::replace(context, &locked, &new).await?;
+    Ok(true)
+}
+
+/// Fails with 2BP01 if a constraint needs the index.
+fn check_index(table: &TableDescriptor, at: usize) -> Result<(), SqlError> {
+    let index = &table.indexes[at];
+    if !index.constraint {
+        return Ok(());
+    }
+    let (name, owner) = (&index.name, &table.name);
+    let message =
+        format!("cannot drop index {name} because constraint {name} on table {owner} requires it");
+    Err(SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .hint(format!("You can drop constraint {name} on table {owner} instead.")))
+}
+
+/// The named objects that exist, and the notices about the others.
+type Located = (Vec<Object>, Vec<String>);
+
+async fn remove_part(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    part: Object,
+) -> Result<(), SqlError> {
+    context.open.catalog_changed();
+    let Some(locked) = lock::table(context, table.oid).await? else { return Ok(()) };
+    let mut change = TableChange::new(context, locked);
+    let name = |at: u16| Name::new(&table.columns[usize::from(at)].name, true, 0);
+    match part {
+        Object::Column(..) if table.materialized.is_some() => {
+            return Err(SqlError::unsupported("DROP … CASCADE of a type of a materialized view")
+                .hint("Drop the view first."));
+        }
+        Object::Column(_, at) => {
+            super::alter_table::drop_column(&mut change, &name(at), true, true).await?
+        }
+        Object::Default(_, at) => {
+            if let Some(at) = change.new.ordinal(&name(at).text) {
+                change.new.columns[at].default = None;
+            }
+        }
+        Object::Part(_, oid) => {
+            change.new.checks.retain(|own| own.oid != oid);
+            change.new.triggers.retain(|own| own.oid != oid);
+            if let Some(at) = change.new.indexes.iter().position(|own| own.oid == oid) {
+                change.remove_index(at).await?;
+            }
+        }
+        _ => {} // no part of a table
+    }
+    change.finish().await
+}

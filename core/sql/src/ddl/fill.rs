@@ -1,0 +1,285 @@
+//! Reads the rows of a table for a schema change: checks them, and fills a rewritten table or new indexes.
+//!
+//! Rows are read in batches and written as a bulk load, so the memory used does not depend on the table's size.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::context::execution::ExecContext;
+use crate::execute::constraints;
+use crate::execute::exclusion::check_entries;
+use crate::execute::run::evaluated;
+use crate::execute::write::TableWriter;
+use crate::execute::write::encode::BatchEncoder;
+use crate::store::table_access::TableAccess;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::IndexId;
+use shardforge_base::key::Span;
+use shardforge_base::limit;
+use shardforge_base::routing::Route;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::block::StoredBlock;
+use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::{Expr, eval};
+
+/// What to do with the rows of a table.
+#[derive(Debug, Default)]
+pub(super) struct Filling {
+    /// The value of each new column over a row with the old ones. `None` if all columns keep their values.
+    pub(super) values: Option<Vec<Expr>>,
+    /// Ordinals of columns in which no row may have NULL.
+    pub(super) not_null: Vec<usize>,
+    /// Positions of the CHECK constraints that all rows must satisfy.
+    pub(super) checks: Vec<usize>,
+    /// Positions of the new indexes. A rewritten table gets all indexes.
+    pub(super) indexes: Vec<usize>,
+}
+
+impl Filling {
+    /// Whether the rows of a table that is not rewritten have to be read.
+    pub(super) fn reads_rows(&self) -> bool {
+        !(self.not_null.is_empty() && self.checks.is_empty() && self.indexes.is_empty())
+    }
+}
+
+/// Reads all rows with the old descriptor. Writes them to the storage of the new descriptor if that has another id,
+/// otherwise the entries of new indexes.
+pub(super) async fn table(
+    context: &ExecContext,
+    old: &Rc<TableDescriptor>,
+    new: &TableDescriptor,
+    filling: &Filling,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let owners = (old.owner != context.facts.user.oid)
+        .then(|| Box::new(context.as_owner(&catalog, old.owner)));
+    let context = owners.as_deref().unwrap_or(context);
+    let rewrites = old.id != new.id;
+    let source = TableAccess::new(Rc::clone(old));
+    let target = Rc::new(TableAccess::new(Rc::new(new.clone())));
+    let mut writer = match rewrites {
+        true => TableWriter::new(context, Rc::clone(&target)),
+        false => TableWriter::for_new_index(context, Rc::clone(&target)),
+    };
+    // A condition may read any column.
+    let wanted = match filling.checks.is_empty() {
+        true => [target.key_columns(), filling.not_null.clone()].concat(),
+        false => (0..new.columns.len()).collect(),
+    };
+    let wanted: Vec<usize> =
+        wanted.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+    let mut is_plain =
+        filling.values.is_none() && filling.checks.is_empty() && BatchEncoder::supports(new);
+    let mut rows = Rows::new(&source);
+    while let Some(batch) = rows.next(context).await? {
+        let is_first = std::mem::take(&mut is_plain);
+        for found in batch {
+            let row = match &filling.values {
+                // The stored form is valid for both descriptors.
+                None => target.decode_some(&found.row, &wanted)?,
+                Some(values) => {
+                    let old_row = source.decode(&found.row)?;
+                    converted(context, &target, values, &old_row).await?
+                }
+            };
+            verify(context, &target, filling, &row).await?;
+            let written = match (rewrites, &filling.values) {
+                (true, None) => writer.insert_again(&row, &found.row).await,
+                (true, Some(_)) => writer.insert_unchecked(&row).await,
+                (false, _)
+                    if shardforge_base::bug!(
+                        context.services.config.faults,
+                        26,
+                        Some(context.open.txn.start()) < found.version,
+                        false
+                    ) =>
+                {
+                    Ok(())
+                }
+                (false, _) => fill_entries(&mut writer, filling, &row, &found).await,
+            };
+            written.map_err(|error| could_not_create(error, new))?;
+        }
+        if is_first {
+            Box::pin(fill_by_workers(context, &mut rows, (new, filling, &wanted), &mut writer))
+                .await
+                .map_err(|error| could_not_create(error, new))?;
+        }
+    }
+    writer.finish().await.map_err(|error| could_not_create(error, new))?;
+    context.references.borrow_mut().entries.clear();
+    for (at, index) in new.indexes.iter().enumerate() {
+        if index.options.is_checked_later() && (rewrites || filling.indexes.contains(&at)) {
+            check_entries(&target, index, &[], None, context)
+                .await
+                .map_err(|error| could_not_create(error, new))?;
+        }
+    }
+    Ok(())
+}
+
+async fn converted(
+    context: &ExecContext,
+    target: &TableAccess,
+    values: &[Expr],
+    old: &[Datum],
+) -> Result<Row, SqlError> {
+    let convert = |context: &shardforge_value::expr::EvalContext<'_>| {
+        values.iter().map(|value| eval(value, old, context)).collect::<Result<Row, _>>()
+    };
+    let mut row = evaluated(context, convert).await?;
+    constraints::compute(target, context, &mut row).await?;
+    Ok(row)
+}
+
+async fn fill_entries(
+    writer: &mut TableWriter<'_>,
+    filling: &Filling,
+    row: &[Datum],
+    found: &Found,
+) -> Result<(), SqlError> {
+    for at in &filling.indexes {
+        writer.fill_entry(*at, row, &found.key).await?;
+    }
+    Ok(())
+}
+
+/// Fails if an existing row violates a new constraint.
+async fn verify(
+    context: &ExecContext,
+    target: &TableAccess,
+    filling: &Filling,
+    row: &[Datum],
+) -> Result<(), SqlError> {
+    let table = &target.descriptor;
+    if let Some(column) = filling.not_null.iter().find(|at| row[**at].is_null()) {
+        let column = &table.columns[*column].name;
+        let message =
+            format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+        return Err(
+            SqlError::new(sqlstate::NOT_NULL_VIOLATION, message).column(&table.name, column)
+        );
+    }
+    for at in &filling.checks {
+        if !constraints::passes(target, context, *at, row).await? {
+            let name = &table.checks[*at].name;
+            let message = format!(
+                "check constraint \"{name}\" of relation \"{}\" is violated by some row",
+                table.name
+            );
+            return Err(
+                SqlError::new(sqlstate::CHECK_VIOLATION, message).constraint(&table.name, name)
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Changes the message for a duplicate key to PostgreSQL's message for a failed index build.
+fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> SqlError {
+    if error.state == sqlstate::UNIQUE_VIOLATION {
+        let name = error.constraint.clone().unwrap_or_else(|| table.name.clone());
+        error.message = format!("could not create unique index \"{name}\"");
+        let detail = error.detail.take().map(|d| d.replace(" already exists.", " is duplicated."));
+        error.detail = detail;
+    }
+    error
+}
+
+/// Reads a table in batches.
+pub(crate) struct Rows<'a> {
+    index: IndexId,
+    access: &'a TableAccess,
+    left: Option<shardforge_base::key::Span>,
+}
+
+impl<'a> Rows<'a> {
+    pub(crate) fn new(access: &'a TableAccess) -> Self {
+        Self::of_index(access, IndexId(0))
+    }
+
+    pub(crate) fn of_index(access: &'a TableAccess, index: IndexId) -> Self {
+        Self { access, index, left: Some(access.span(index)) }
+    }
+
+    /// Returns the next rows, or `None` at the end.
+    pub(crate) async fn next(
+        &mut self,
+        context: &ExecContext,
+    ) -> Result<Option<Vec<Found>>, SqlError> {
+        let Some(span) = self.left.take() else {
+            return Ok(None);
+        };
+        let request = ScanRequest {
+            place: self.access.place(self.index),
+            route: Route::All,
+            span,
+            reverse: false,
+            rows_max: limit::SCAN_ROWS_MAX,
+            lock: LockMode::None,
+            wait: context.facts.wait,
+        };
+        let batch = context.open.txn.scan(request).await?;
+        self.left = batch.resume;
+        context.tick(batch.rows.len()).await;
+        Ok(Some(batch.rows))
+    }
+}
+
+/// Writes the remaining rows or their entries, which workers read and encode. Stops before a block with an invalid
+/// row.
+async fn fill_by_workers(
+    context: &ExecContext,
+    rows: &mut Rows<'_>,
+    (new, filling, wanted): (&TableDescriptor, &Filling, &[usize]),
+    writer: &mut TableWriter<'_>,
+) -> Result<(), SqlError> {
+    let (txn, place) = (&context.open.txn, rows.access.rows());
+    let rewrites = place.table != new.id;
+    let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
+        return Ok(());
+    };
+    txn.write_times(place, &span, CommandNumber::NEWEST).await?;
+    let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
+    let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
+    let encode = Arc::new(move |block: StoredBlock| {
+        let mut encoder = BatchEncoder::new(&table, indexes.iter().copied());
+        for pair in block.keyed_rows() {
+            let (key, stored) = pair.ok()?;
+            let row = encoder
+                .access
+                .decode_some(stored, &wanted)
+                .ok()
+                .filter(|row| !not_null.iter().any(|at| row[*at].is_null()))?;
+            if rewrites {
+                encoder.add_row(&row, Some(stored), (0, 0))
+            } else {
+                encoder.add_entries(&row, &key.to_vec().into())
+            }?;
+        }
+        Some(encoder.finish())
+    });
+    let mut jobs = VecDeque::new();
+    loop {
+        while jobs.len() < 3 && !span.is_empty() {
+            let (block, encode) = (
+                txn.read_block(place, span.clone(), limit::SCAN_ROWS_MAX, CommandNumber::NEWEST)
+                    .await?,
+                Arc::clone(&encode),
+            );
+            jobs.push_back((
+                std::mem::replace(&mut span.start, block.end.clone()),
+                context.services.compute(move || Ok(encode(block))),
+            ));
+        }
+        let Some((start, job)) = jobs.pop_front() else { return Ok(()) };
+        let Some(encoded) = job.await? else {
+            rows.left = Some(Span { start, ..span });
+            return Ok(());
+        };
+        writer.put_encoded(encoded).await?;
+    }
+}

@@ -1,0 +1,384 @@
+//! Foreign keys in CREATE TABLE and ALTER TABLE.
+//!
+//! Transactions that change the referenced table must respect a new foreign key. So its descriptor gets a new version,
+//! and its shards refuse writers with the old one.
+//!
+//! # Source
+//!
+//! PostgreSQL 15: `ATAddForeignKeyConstraint`, including its error messages.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::fill::Rows;
+use super::{alter, lock, names, permit};
+use crate::context::execution::ExecContext;
+use crate::context::references::{encoded, values_of};
+use crate::context::temporary::is_temporary;
+use crate::execute::foreign_key::{ForeignLink, find_missing};
+use crate::store::rows::Locked;
+use crate::store::table_access::TableAccess;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::TableUse;
+use shardforge_parser::ast::{Name, ReferenceAction, References};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::foreign_key::{ForeignKeyDescriptor, ReferentialAction};
+use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::{CastContext, DataType, can_cast};
+
+/// A foreign key that is not part of a descriptor yet.
+pub(super) struct ReferenceDraft {
+    pub(super) name: Option<Name>,
+    pub(super) columns: Vec<Name>,
+    pub(super) clause: References,
+}
+
+/// Adds a foreign key to the descriptor of a table. Locks the referenced table against writers and gives it a new
+/// version.
+pub(super) async fn add(
+    context: &ExecContext,
+    table: &mut TableDescriptor,
+    ReferenceDraft { name, columns, clause }: &ReferenceDraft,
+) -> Result<(), SqlError> {
+    let is_own = clause.table.name().text == table.name
+        && clause.table.schema().is_none_or(|schema| schema.text == table.schema);
+    let locked = match is_own {
+        true => None,
+        false => {
+            let find = |catalog: &Catalog| {
+                let parent = names::table(context, catalog, &clause.table)?;
+                check_persistence(table, &parent)?;
+                // The lock would stop the writers of the table.
+                context.authorize(
+                    catalog,
+                    Operation::AnyColumn(privilege::REFERENCES),
+                    parent.oid,
+                )?;
+                Ok(Some(parent))
+            };
+            lock::bind_against(context, TableUse::Write, find).await?
+        }
+    };
+    let catalog = context.open.catalog().await?;
+    let oid = context.new_number().await?;
+    let parent = locked.as_ref().map_or(&*table, |locked| &*locked.value);
+    let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
+    let key = describe(table, parent, (oid, name), columns, clause)?;
+    permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
+    if let Some(locked) = locked.filter(|locked| !context.open.is_new(locked.value.id)) {
+        raise_version(context, &locked).await?;
+    }
+    table.foreign_keys.push(key);
+    Ok(())
+}
+
+/// Gives a new table a copy of a foreign key. The rows that it gets must satisfy the original.
+pub(super) async fn copy(
+    context: &ExecContext,
+    table: &mut TableDescriptor,
+    key: &ForeignKeyDescriptor,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(key.table).cloned());
+    let locked = lock::bind_against(context, TableUse::Write, find).await?;
+    if let Some(locked) = locked.filter(|locked| !context.open.is_new(locked.value.id)) {
+        raise_version(context, &locked).await?;
+    }
+    table
+        .foreign_keys
+        .push(ForeignKeyDescriptor { oid: context.new_number().await?, ..key.clone() });
+    Ok(())
+}
+
+/// Fails with 42P16 unless both tables are permanent, or belong to the same session.
+fn check_persistence(table: &TableDescriptor, parent: &TableDescriptor) -> Result<(), SqlError> {
+    let message = match (is_temporary(&table.schema), is_temporary(&parent.schema)) {
+        (false, true) => "constraints on permanent tables may reference only permanent tables",
+        (true, false) => "constraints on temporary tables may reference only temporary tables",
+        (true, true) if table.schema != parent.schema => {
+            "constraints on temporary tables must involve temporary tables of this session"
+        }
+        (false, false) | (true, true) => return Ok(()),
+    };
+    Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
+}
+
+/// Makes the shards of a table refuse writers with plans of earlier statements.
+async fn raise_version(
+    context: &ExecContext,
+    locked: &Locked<TableDescriptor>,
+) -> Result<(), SqlError> {
+    lock::fence(context, locked).await?;
+    let new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+    alter::replace(context, locked, &new).await
+}
+
+/// Returns the name of a new foreign key.
+fn chosen_name(
+    catalog: &Catalog,
+    table: &TableDescriptor,
+    name: Option<&Name>,
+    columns: &[Name],
+) -> Result<String, SqlError> {
+    if let Some(name) = name {
+        super::check::check_unused(table, &name.text)?;
+        return Ok(name.text.clone());
+    }
+    let joined: Vec<&str> = columns.iter().map(|column| column.text.as_str()).collect();
+    let joined = joined.join("_");
+    let others = catalog.tables(table.database).filter(|other| other.schema == table.schema);
+    let taken = others.flat_map(|other| other.constraint_names()).chain(table.constraint_names());
+    let taken: Vec<String> = taken.map(str::to_owned).collect();
+    let parts = (table.name.as_str(), joined.as_str(), "fkey");
+    Ok(names::choose(catalog, table.database, &table.schema, parts, &taken))
+}
+
+/// Returns the descriptor of a foreign key.
+fn describe(
+    table: &TableDescriptor,
+    parent: &TableDescriptor,
+    (oid, name): (u32, String),
+    columns: &[Name],
+    clause: &References,
+) -> Result<ForeignKeyDescriptor, SqlError> {
+    let referring = columns_of(table, columns)?;
+    let (index, referenced) = referenced(parent, &clause.columns)?;
+    if referring.len() != referenced.len() {
+        let message = "number of referencing and referenced columns for foreign key disagree";
+        return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
+    }
+    for (from, to) in referring.iter().zip(&referenced) {
+        check_types(&name, from, to)?;
+    }
+    let mut set_columns = Vec::with_capacity(clause.set_columns.len());
+    for column in columns_of(table, &clause.set_columns)? {
+        if !referring.iter().any(|known| known.id == column.id) {
+            let message = format!(
+                "column \"{}\" referenced in ON DELETE SET action must be part of foreign key",
+                column.name
+            );
+            return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message));
+        }
+        set_columns.push(column.id);
+    }
+    Ok(ForeignKeyDescriptor {
+        oid,
+        name,
+        columns: referring.iter().map(|column| column.id).collect(),
+        table: parent.oid,
+        referenced: referenced.iter().map(|column| column.id).collect(),
+        index: index.oid,
+        match_full: clause.match_full,
+        on_delete: action(clause.on_delete),
+        on_update: action(clause.on_update),
+        set_columns,
+        deferrable: clause.deferrable,
+        deferred: clause.deferred,
+        valid: !clause.not_valid,
+    })
+}
+
+fn action(action: ReferenceAction) -> ReferentialAction {
+    match action {
+        ReferenceAction::NoAction => ReferentialAction::NoAction,
+        ReferenceAction::Restrict => ReferentialAction::Restrict,
+        ReferenceAction::Cascade => ReferentialAction::Cascade,
+        ReferenceAction::SetNull => ReferentialAction::SetNull,
+        ReferenceAction::SetDefault => ReferentialAction::SetDefault,
+    }
+}
+
+fn columns_of<'a>(
+    table: &'a TableDescriptor,
+    names: &[Name],
+) -> Result<Vec<&'a ColumnDescriptor>, SqlError> {
+    let column = |name: &Name| {
+        let found = table.columns.iter().find(|column| column.name == name.text);
+        found.ok_or_else(|| {
+            let message =
+                format!("column \"{name}\" referenced in foreign key constraint does not exist");
+            SqlError::new(sqlstate::UNDEFINED_COLUMN, message)
+        })
+    };
+    names.iter().map(column).collect()
+}
+
+/// Returns the referenced index and its columns in the order of the foreign key.
+fn referenced<'a>(
+    parent: &'a TableDescriptor,
+    names: &[Name],
+) -> Result<(&'a IndexDescriptor, Vec<&'a ColumnDescriptor>), SqlError> {
+    let key_of = |index: &'a IndexDescriptor| {
+        index.columns.iter().map(|key| &parent.columns[usize::from(key.column)])
+    };
+    if names.is_empty() {
+        let Some(primary) = parent.primary() else {
+            let message =
+                format!("there is no primary key for referenced table \"{}\"", parent.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        };
+        return Ok((primary, key_of(primary).collect()));
+    }
+    let columns = columns_of(parent, names)?;
+    let is_repeated =
+        |(at, column): (usize, &&ColumnDescriptor)| columns[..at].iter().any(|c| c.id == column.id);
+    if columns.iter().enumerate().any(is_repeated) {
+        let message = "foreign key referenced-columns list must not contain duplicates";
+        return Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message));
+    }
+    let fits = |index: &&'a IndexDescriptor| {
+        index.unique
+            && index.options.is_plain()
+            && index.columns.len() == columns.len()
+            && key_of(index).all(|key| columns.iter().any(|column| column.id == key.id))
+    };
+    match parent.indexes.iter().find(fits) {
+        Some(index) => Ok((index, columns)),
+        None => {
+            let message = format!(
+                "there is no unique constraint matching given keys for referenced table \"{}\"",
+                parent.name
+            );
+            Err(SqlError::new(sqlstate::INVALID_FOREIGN_KEY, message))
+        }
+    }
+}
+
+/// Fails unless values of the two columns can be compared as keys.
+fn check_types(name: &str, from: &ColumnDescriptor, to: &ColumnDescriptor) -> Result<(), SqlError> {
+    let is_integer = |ty: &DataType| matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8);
+    let is_text = |ty: &DataType| matches!(ty, DataType::Text | DataType::Varchar(_));
+    let are_alike = from.ty.without_modifier() == to.ty.without_modifier()
+        || is_integer(&from.ty) && is_integer(&to.ty)
+        || is_text(&from.ty) && is_text(&to.ty);
+    if are_alike {
+        return Ok(());
+    }
+    let (one, other) = (from.ty.base_name(), to.ty.base_name());
+    if can_cast(&from.ty, &to.ty, CastContext::Implicit) {
+        let what = format!("a foreign key from type {one} to type {other}");
+        return Err(SqlError::unsupported(what));
+    }
+    let message = format!("foreign key constraint \"{name}\" cannot be implemented");
+    Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(format!(
+        "Key columns \"{}\" and \"{}\" are of incompatible types: {one} and {other}.",
+        from.name, to.name
+    )))
+}
+
+/// Checks that all rows of a locked table satisfy one of its foreign keys. `table` contains the key and is not stored
+/// yet.
+pub(super) async fn validate(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    key: &ForeignKeyDescriptor,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let parent = match catalog.relation_by_oid(key.table) {
+        Some(Relation::Table(parent)) if parent.oid != table.oid => Rc::clone(parent),
+        _ => Rc::clone(table), // refers to itself
+    };
+    let link = ForeignLink::new(table, key, &parent)?;
+    let access = TableAccess::new(Rc::clone(table));
+    let mut rows = Rows::new(&access);
+    while let Some(batch) = rows.next(context).await? {
+        let mut values: BTreeMap<Vec<u8>, Vec<Datum>> = BTreeMap::new();
+        for found in batch {
+            let row = values_of(table, key, &access.decode(&found.row)?);
+            if !row.iter().all(Datum::is_null) {
+                values.insert(encoded(&row), row);
+            }
+        }
+        let values: Vec<_> = values.into_values().collect();
+        if let Some(missing) = find_missing(&link, &values, false, context).await? {
+            return Err(link.missing(missing, context));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the error for an object on which foreign keys depend. `what` is the object, and `index` the index that they
+/// need.
+/// Each pair has a dependent object, and the part on which it depends.
+pub(super) fn depended_on(
+    what: &str,
+    dependents: impl IntoIterator<Item = (String, String)>,
+) -> SqlError {
+    let lines = dependents.into_iter().map(|(own, part)| format!("{own} depends on {part}"));
+    let lines: Vec<String> = lines.collect();
+    let message = format!("cannot drop {what} because other objects depend on it");
+    SqlError::new(sqlstate::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .detail(lines.join("\n"))
+        .hint("Use DROP ... CASCADE to drop the dependent objects too.")
+}
+
+/// Returns the description of a foreign key in messages.
+pub(super) fn shown((table, at): &Reference) -> String {
+    format!("constraint {} on table {}", table.foreign_keys[*at].name, table.name)
+}
+
+/// Fails if the values of a foreign key of `table` could not be compared with the referenced ones of `parent`.
+pub(super) fn check_columns(
+    table: &TableDescriptor,
+    parent: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+) -> Result<(), SqlError> {
+    for (from, to) in key.columns.iter().zip(&key.referenced) {
+        if let (Some(from), Some(to)) = (table.column_by_id(*from), parent.column_by_id(*to)) {
+            check_types(&key.name, from, to)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes a foreign key, because the referenced table, column or key is dropped.
+pub(super) async fn remove(context: &ExecContext, table: u32, key: u32) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    lock::fence(context, &locked).await?;
+    let mut new = (*locked.value).clone();
+    new.version += 1;
+    new.foreign_keys.retain(|known| known.oid != key);
+    alter::replace(context, &locked, &new).await
+}
+
+/// Adds a foreign key to a table that exists.
+pub(super) async fn add_to(
+    context: &ExecContext,
+    locked: &Locked<TableDescriptor>,
+    reference: &ReferenceDraft,
+) -> Result<(), SqlError> {
+    lock::fence(context, locked).await?;
+    let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+    add(context, &mut new, reference).await?;
+    let new = Rc::new(new);
+    if let Some(key) = new.foreign_keys.last().filter(|key| key.valid) {
+        validate(context, &new, key).await?;
+    }
+    alter::replace(context, locked, &new).await
+}
+
+/// Checks the rows of a table with a `NOT VALID` foreign key. Returns `false` if the table has no such foreign key.
+pub(super) async fn validate_constraint(
+    context: &ExecContext,
+    locked: &Locked<TableDescriptor>,
+    name: &Name,
+) -> Result<bool, SqlError> {
+    let Some(at) = position(&locked.value, name) else { return Ok(false) };
+    if locked.value.foreign_keys[at].valid {
+        return Ok(true);
+    }
+    lock::fence(context, locked).await?;
+    let mut new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
+    new.foreign_keys[at].valid = true;
+    let new = Rc::new(new);
+    validate(context, &new, &new.foreign_keys[at]).await?;
+    alter::replace(context, locked, &new).await?;
+    Ok(true)
+}
+
+fn position(table: &TableDescriptor, name: &Name) -> Option<usize> {
+    table.foreign_keys.iter().position(|key| key.name == name.text)
+}

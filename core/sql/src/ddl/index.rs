@@ -1,0 +1,197 @@
+//! The keys and options of a new index.
+
+use super::definition::{resolve, resolve_again};
+use crate::context::execution::ExecContext;
+use crate::pg_catalog::ACCESS_METHODS;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
+use shardforge_planner::bind::StoredKind;
+use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::range;
+use std::rc::Rc;
+
+/// Returns the keys and options of CREATE INDEX.
+pub(super) fn describe(
+    create: &CreateIndex,
+    table: &Rc<TableDescriptor>,
+    context: &ExecContext,
+) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
+    let (mut columns, mut options) = (Vec::new(), key_options(table, &create.key)?);
+    options.method =
+        create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
+    if let Some(method) = &options.method {
+        if !ACCESS_METHODS.iter().any(|(_, name)| name == method) {
+            let message = format!("access method \"{method}\" does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+        if create.unique {
+            let message = format!("access method \"{method}\" does not support unique indexes");
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+        }
+    }
+    check_count(create.columns.len())?;
+    for key in &create.columns {
+        let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
+        // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
+        if options.has_entries() && (create.unique || ty != DataType::Jsonb) || ty.is_transient() {
+            check_type(&ty)?;
+        }
+        let column = match bound {
+            shardforge_value::expr::Expr::Column(at) => at as u16,
+            _ => {
+                check_expression(&key.value, (&bound, false), table)?;
+                options.uses.extend(stored.columns());
+                options.expressions.push((stored, ty));
+                FIRST_EXPRESSION + options.expressions.len() as u16 - 1
+            }
+        };
+        if let Some(class) = key.class.as_ref().filter(|class| !class.text.ends_with("_ops")) {
+            let message = format!("operator class \"{class}\" does not exist");
+            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+        }
+        options.classes.push(key.class.as_ref().map(|name| name.text.clone()));
+        columns.push(IndexColumn {
+            column,
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        });
+    }
+    if let Some(source) = &create.predicate {
+        let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
+        check_expression(source, (&bound, true), table)?;
+        options.uses.extend(stored.columns());
+        options.predicate = Some(stored);
+    }
+    Ok((columns, options))
+}
+
+/// Fails if an index cannot contain an expression or predicate.
+fn check_expression(
+    source: &SourceExpr,
+    (bound, is_predicate): (&shardforge_value::expr::Expr, bool),
+    table: &TableDescriptor,
+) -> Result<(), SqlError> {
+    check_immutable(bound, is_predicate)?;
+    if source
+        .expr
+        .column_references()
+        .iter()
+        .filter_map(|names| names.last())
+        .any(|name| table.ordinal(&name.text).is_none())
+    {
+        return Err(SqlError::unsupported("a whole row or a system column in an index"));
+    }
+    Ok(())
+}
+
+fn check_immutable(
+    bound: &shardforge_value::expr::Expr,
+    is_predicate: bool,
+) -> Result<(), SqlError> {
+    if bound.is_indexable() {
+        return Ok(());
+    }
+    let what = if is_predicate { "predicate" } else { "expression" };
+    Err(SqlError::new(
+        sqlstate::INVALID_OBJECT_DEFINITION,
+        format!("functions in index {what} must be marked IMMUTABLE"),
+    ))
+}
+
+/// Checks the indexes of a table after the type of a column has changed, and resolves their expressions again.
+/// `before` is the table without that change.
+pub(super) fn retype(
+    (before, table): (&Rc<TableDescriptor>, &mut TableDescriptor),
+    ordinal: usize,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let shared = Rc::new(table.clone());
+    for index in
+        table.indexes.iter_mut().filter(|index| index.ordinals(&shared).any(|at| at == ordinal))
+    {
+        let again = |stored: &StoredSql, is_predicate| {
+            let kind = StoredKind::of_index(&shared, is_predicate);
+            let (stored, (bound, ty)) = resolve_again(stored, (before, kind), context)?;
+            check_immutable(&bound, is_predicate).map(|()| (stored, ty))
+        };
+        for key in &mut index.options.expressions {
+            *key = again(&key.0, false)?;
+        }
+        if let Some(predicate) = &mut index.options.predicate {
+            *predicate = again(predicate, true)?.0;
+        }
+        if index.options.has_entries() {
+            check_keys(&shared, index)?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn key_options(
+    table: &TableDescriptor,
+    key: &KeyOptions,
+) -> Result<IndexOptions, SqlError> {
+    let include: Vec<_> = super::create_table::key_columns(table, &key.include)?
+        .into_iter()
+        .map(|at| table.columns[usize::from(at)].id)
+        .collect();
+    Ok(IndexOptions {
+        uses: include.clone(),
+        include,
+        nulls_equal: key.nulls_equal,
+        operators: key.operators.clone(),
+        deferred: key.deferred,
+        ..IndexOptions::default()
+    })
+}
+
+/// Returns the word for a key in the generated name of an index.
+pub(super) fn key_name(expr: &Expr) -> &str {
+    match &expr.kind {
+        ExprKind::Column(names) => names.last().map_or("expr", |name| &name.text),
+        ExprKind::Function(call) => &call.name.name().text,
+        ExprKind::Cast { operand, .. } => key_name(operand),
+        _ => "expr",
+    }
+}
+
+pub(super) fn check_count(keys: usize) -> Result<(), SqlError> {
+    const KEYS_MAX: usize = 32;
+    if KEYS_MAX < keys {
+        let message = format!("cannot use more than {KEYS_MAX} columns in an index");
+        return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+    }
+    Ok(())
+}
+
+pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
+    if !matches!(ty, DataType::Json | DataType::Jsonb | DataType::Xid) && !ty.is_transient() {
+        return Ok(());
+    }
+    let message =
+        format!("data type {ty} has no default operator class for access method \"btree\"");
+    Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message).hint("You must specify an operator class for the index or define a default operator class for the data type."))
+}
+
+/// Checks that the types of the keys have an order, and the operators of an exclusion constraint.
+pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
+    for (at, key) in index.columns.iter().enumerate() {
+        let ty = index.key_type(table, key.column);
+        if index.unique || index.constraint || *ty != DataType::Jsonb {
+            check_type(ty)?;
+        }
+        match index.options.operators.get(at).map(String::as_str) {
+            None | Some("=" | "<>") => {}
+            Some("&&" | "-|-") if range::subtype(ty.oid()).is_some() => {}
+            Some(other) => {
+                return Err(SqlError::unsupported(format!(
+                    "operator {other} for type {ty} in an exclusion constraint"
+                )));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! LOCK TABLE.
+//!
+//! The weak modes register the table as used by the transaction, so that stronger ones wait for it. The strong modes
+//! close the table to other transactions, as a schema change does. There are two ways to use a table and one lock
+//! against each, so some modes exclude more than in PostgreSQL (`docs/SQL.md`).
+
+use super::lock::{BINDS_MAX, LOOKUP_ROWS, used_table};
+use super::names;
+use crate::context::execution::ExecContext;
+use shardforge_base::auth::privilege::{self, Rights};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::TableUse;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::LockWait;
+use shardforge_parser::ast::{LockTables, ObjectName, TableLockMode};
+
+/// Locks tables until the end of the transaction.
+pub(super) async fn lock_tables(lock: &LockTables, context: &ExecContext) -> Result<(), SqlError> {
+    for name in &lock.tables {
+        lock_one(name, lock, context).await.map_err(|error| {
+            if !lock.nowait || error.state != sqlstate::LOCK_NOT_AVAILABLE {
+                return error;
+            }
+            let message = format!("could not obtain lock on relation \"{}\"", name.name());
+            SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message)
+        })?;
+    }
+    Ok(())
+}
+
+/// The privileges of which a mode needs one.
+pub(super) fn rights(mode: TableLockMode) -> Rights {
+    let writes = privilege::UPDATE | privilege::DELETE | privilege::TRUNCATE;
+    match mode {
+        TableLockMode::AccessShare => privilege::SELECT,
+        TableLockMode::RowExclusive => privilege::INSERT | writes,
+        _ => writes, // the modes that exclude writers
+    }
+}
+
+async fn lock_one(
+    name: &ObjectName,
+    lock: &LockTables,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let wait = if lock.nowait { LockWait::No } else { context.facts.wait };
+    let against = match lock.mode {
+        TableLockMode::AccessShare | TableLockMode::RowShare => {
+            return used_table(context, name, (TableUse::Read, rights(lock.mode)), wait)
+                .await
+                .map(|_| ());
+        }
+        TableLockMode::RowExclusive => {
+            return used_table(context, name, (TableUse::Write, rights(lock.mode)), wait)
+                .await
+                .map(|_| ());
+        }
+        TableLockMode::ShareUpdateExclusive
+        | TableLockMode::Share
+        | TableLockMode::ShareRowExclusive
+        | TableLockMode::Exclusive => TableUse::Write,
+        TableLockMode::AccessExclusive => TableUse::Read,
+    };
+    let open = &context.open;
+    for _ in 0..BINDS_MAX {
+        context.tick(LOOKUP_ROWS).await;
+        let table = names::table(context, &*open.catalog().await?, name)?;
+        if !open.is_new(table.id) {
+            open.txn.lock_table(table.id, against, wait).await?;
+            open.renew_catalog(&context.services).await?;
+        }
+        // The table may have been dropped and created again during the wait.
+        if names::table(context, &*open.catalog().await?, name)?.id == table.id {
+            return Ok(());
+        }
+    }
+    Err(TxnError::Serialization("other transactions changed the table too often").into())
+}

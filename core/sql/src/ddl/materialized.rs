@@ -1,0 +1,76 @@
+//! Materialized views: tables that only REFRESH can change.
+
+use super::create_table::Draft;
+use super::{alter, lock, names, table_as, view};
+use crate::context::execution::ExecContext;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::TableId;
+use shardforge_base::limit;
+use shardforge_parser::ast::{CreateView, ObjectName, Query};
+use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use shardforge_planner::catalog::objects::{MaterializedView, ViewDescriptor};
+use std::rc::Rc;
+
+/// Creates a materialized view. Returns the number of its rows if it was filled.
+pub(super) async fn create(
+    create: &CreateView,
+    if_not_exists: bool,
+    with_data: bool,
+    context: &Rc<ExecContext>,
+) -> Result<Option<u64>, SqlError> {
+    let catalog = context.open.catalog().await?;
+    let schema = names::schema_for_new(context, &catalog, &create.name)?;
+    let view = view::describe(create, view::query(create, false, context).await?, schema, context)?;
+    if catalog.relation(view.database, &[], Some(&view.schema), &view.name).is_some() {
+        return names::skip_or_fail(context, names::exists_already(&view.name), if_not_exists)
+            .map(|()| None);
+    }
+    names::check_no_type(context, &catalog, &view.schema, &view.name)?;
+    if limit::COLUMNS_MAX < view.columns.len() {
+        let message = format!("tables can have at most {} columns", limit::COLUMNS_MAX);
+        return Err(SqlError::new(sqlstate::TOO_MANY_COLUMNS, message));
+    }
+    let mut draft = Draft::new(context, &catalog, &view.schema, &view.name).await?;
+    draft.table.columns = view
+        .columns
+        .iter()
+        .zip(0..)
+        .map(|(field, id)| ColumnDescriptor::new(id, &field.name, field.ty.clone()))
+        .collect();
+    draft.table.materialized = Some(MaterializedView {
+        view: ViewDescriptor { oid: draft.table.oid, ..view },
+        is_populated: with_data,
+    });
+    let table = Rc::new(draft.table.clone());
+    draft.write().await?;
+    if with_data { fill(&table, context).await.map(Some) } else { Ok(None) }
+}
+
+/// Gives a materialized view new storage, as TRUNCATE does, and fills it.
+pub(super) async fn refresh(
+    name: &ObjectName,
+    with_data: bool,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let locked = lock::named_table(context, name).await?;
+    let mut new = (*locked.value).clone();
+    let Some(own) = &mut new.materialized else {
+        let message = format!("\"{name}\" is not a materialized view");
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    };
+    own.is_populated = with_data;
+    lock::fence(context, &locked).await?;
+    (new.id, new.version) = (TableId(context.new_number().await?), new.version + 1);
+    context.open.made_table(new.id);
+    alter::replace(context, &locked, &new).await?;
+    if with_data {
+        fill(&Rc::new(new), context).await?;
+    }
+    Ok(())
+}
+
+async fn fill(table: &Rc<TableDescriptor>, context: &Rc<ExecContext>) -> Result<u64, SqlError> {
+    let context = &Rc::new(context.as_owner(&*context.open.catalog().await?, table.owner));
+    let query = Query::of_stored(table.oid);
+    table_as::fill(table, &table_as::plan(&query, context).await?, context).await
+}

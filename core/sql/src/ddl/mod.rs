@@ -1,0 +1,56 @@
+//! Statements that change the catalog.
+//!
+//! Each statement locks the objects that it changes and reads their newest descriptors ([`lock`]). It writes the new
+//! descriptors as rows of the system tables. New indexes and rewritten tables are filled with a bulk load.
+
+mod alter;
+mod alter_column;
+mod alter_table;
+mod attachable;
+mod change;
+mod check;
+mod comment;
+mod create_table;
+mod database;
+mod default;
+mod definition;
+mod depend;
+mod dispatch;
+mod domain;
+mod drop;
+mod enumeration;
+mod extension;
+pub(crate) mod fill;
+mod foreign_key;
+mod grant;
+mod hold;
+mod index;
+mod like;
+mod lock;
+mod lock_table;
+mod materialized;
+mod names;
+mod owned;
+mod partition;
+mod permit;
+mod policy;
+mod rename;
+mod role;
+mod routine;
+mod schema;
+mod sequence;
+mod system;
+mod table_as;
+mod temporary;
+mod trigger;
+mod truncate;
+mod view;
+
+pub(crate) use dispatch::{constant, run};
+pub(crate) use lock::{used_oid, used_table};
+pub(crate) use names::table;
+pub(crate) use temporary::{clear_schema, end_transaction};
+
+pub(crate) use table_as::create_from;
+
+pub(crate) use grant::apply_defaults;

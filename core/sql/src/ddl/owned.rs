@@ -1,0 +1,184 @@
+//! REASSIGN OWNED, DROP OWNED, and the check that a dropped role is not used.
+
+use std::rc::Rc;
+
+use super::change::TableChange;
+use super::depend::Object;
+use super::lock::Lockable;
+use super::{grant, lock, names, schema};
+use crate::context::execution::ExecContext;
+use crate::store::rows;
+use shardforge_base::auth::principal::Principal;
+use shardforge_base::auth::privilege::SecuredKind;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Name, ObjectChange};
+use shardforge_planner::catalog::authorize::{Operation, Reach};
+use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
+use shardforge_planner::catalog::security::{Protection, Secured};
+use shardforge_planner::catalog::snapshot::Catalog;
+
+async fn replace<D: Lockable + Clone>(
+    context: &ExecContext,
+    find: impl Fn(&Catalog) -> Option<&Rc<D>>,
+    change: impl FnOnce(&mut D),
+) -> Result<(), SqlError> {
+    let Some(old) = lock::bind(context, |catalog| Ok(find(catalog).cloned())).await? else {
+        return Ok(());
+    };
+    let mut new = D::clone(&old.value);
+    change(&mut new);
+    rows::replace(&context.open.txn, &old, &new).await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Changes the owner of an object of any kind but a schema.
+pub(super) async fn set_owner(oid: u32, owner: u32, context: &ExecContext) -> Result<(), SqlError> {
+    if let Some(locked) = lock::table(context, oid).await? {
+        let mut change = TableChange::new(context, locked);
+        change.new.owner = owner;
+        return change.finish().await;
+    }
+    replace(context, |catalog| catalog.view_by_oid(oid), |new| new.owner = owner).await?;
+    replace(context, |catalog| catalog.sequence_by_oid(oid), |new| new.owner = owner).await?;
+    replace(context, |catalog| catalog.routine(oid), |new| new.owner = owner).await?;
+    replace(
+        context,
+        |catalog| catalog.type_by_oid(oid).map(|own| &own.descriptor),
+        |new| new.owner = owner,
+    )
+    .await?;
+    replace(
+        context,
+        |catalog| catalog.databases().find(|own| own.oid == oid),
+        |new| new.owner = owner,
+    )
+    .await
+}
+
+fn owners(names: &[Name], context: &ExecContext, catalog: &Catalog) -> Result<Vec<u32>, SqlError> {
+    names
+        .iter()
+        .map(|name| match names::role(context, catalog, name)?.oid {
+            ..FIRST_USER_OID => Err(SqlError::new(
+                sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+                format!("the objects of role {name} are required by the database system"),
+            )),
+            oid => Ok(oid),
+        })
+        .collect()
+}
+
+pub(super) async fn reassign(
+    from: &[Name],
+    to: &Name,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
+    let (from, owner) = (owners(from, context, &catalog)?, names::role(context, &catalog, to)?.oid);
+    let others = catalog
+        .databases()
+        .filter(|own| own.oid != here)
+        .filter_map(|own| catalog.secured(here, own.oid));
+    for object in
+        catalog.all_secured(here).chain(others).filter(|object| from.contains(&object.owner))
+    {
+        match object.kind {
+            SecuredKind::Schema => {
+                schema::alter(
+                    &Name::new(&object.name, true, 0),
+                    &ObjectChange::Owner(to.clone()),
+                    context,
+                )
+                .await?
+            }
+            _ => set_owner(object.of.1, owner, context).await?,
+        }
+    }
+    Ok(())
+}
+
+fn mentions(protection: &Protection, role: u32) -> bool {
+    protection.of.1 == role
+        || protection.lists.values().flatten().any(|item| item.grantee == role)
+        || protection.policies.iter().any(|policy| policy.roles.contains(&role))
+}
+
+pub(super) async fn remove(
+    roles: &[Name],
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (catalog, here) = (context.open.catalog().await?, context.facts.database.oid);
+    let roles = owners(roles, context, &catalog)?;
+    for own in catalog.security.protections.values().filter(|own| {
+        [here, own.of.1].contains(&own.of.0) && roles.iter().any(|role| mentions(own, *role))
+    }) {
+        // Without this, a role could remove a restrictive policy that applies to it.
+        let authority = context.authority(&catalog);
+        let is_owner = authority.authorize(Operation::Own, own.of.1).is_ok();
+        // As with REVOKE, a privilege on an object of another role needs its grantor.
+        let may_revoke = |grantor: u32| {
+            is_owner || own.of.2.is_some() || authority.reaches(grantor, Reach::Privileges)
+        };
+        grant::edit(own.of, context, |own| {
+            own.lists.retain(|_, list| {
+                list.retain(|item| !roles.contains(&item.grantee) || !may_revoke(item.grantor));
+                !roles.contains(&own.of.1)
+            });
+            own.policies.retain_mut(|policy| {
+                policy.roles.retain(|role| !is_owner || !roles.contains(role));
+                !policy.roles.is_empty()
+            });
+            grant::remove_unfounded(own);
+            own.lists.retain(|column, list| !list.is_empty() || *column == 0 && own.of.2.is_none());
+            Ok(())
+        })
+        .await?;
+    }
+    let root = |Secured { of: (_, oid, _), kind, .. }| match kind {
+        SecuredKind::Table | SecuredKind::Sequence => Some(Object::Relation(oid)),
+        SecuredKind::Routine => Some(Object::Routine(oid)),
+        SecuredKind::Type => Some(Object::Type(oid)),
+        SecuredKind::Schema => Some(Object::Schema(oid)),
+        SecuredKind::Database => None,
+    };
+    let locate = |catalog: &Catalog| {
+        Ok((
+            catalog
+                .all_secured(here)
+                .filter(|object| roles.contains(&object.owner))
+                .filter_map(root)
+                .collect(),
+            Vec::new(),
+        ))
+    };
+    super::drop::drop_objects(&locate, cascade, context).await
+}
+
+/// Fails with 2BP01 if a role owns an object or has privileges on one.
+pub(super) fn check_unused(catalog: &Catalog, role: &Principal) -> Result<(), SqlError> {
+    let owned = catalog
+        .databases()
+        .flat_map(|own| catalog.all_secured(own.oid))
+        .filter(|object| object.owner == role.oid)
+        .map(|object| format!("owner of {} {}", object.word, object.name));
+    let granted =
+        catalog.security.protections.values().filter(|own| mentions(own, role.oid)).filter_map(
+            |own| match own.of {
+                (_, _, Some(_)) => Some("default privileges".to_owned()),
+                (database, oid, None) => catalog
+                    .secured(database, oid)
+                    .map(|object| format!("privileges for {} {}", object.word, object.name)),
+            },
+        );
+    let uses: Vec<String> = owned.chain(granted).take(100).collect();
+    if uses.is_empty() {
+        return Ok(());
+    }
+    Err(SqlError::new(
+        sqlstate::DEPENDENT_OBJECTS_STILL_EXIST,
+        format!("role \"{}\" cannot be dropped because some objects depend on it", role.name),
+    )
+    .detail(uses.join("\n")))
+}

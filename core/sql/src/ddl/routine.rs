@@ -1,0 +1,303 @@
+//! CREATE, ALTER and DROP of functions and procedures.
+
+use super::depend::Object;
+use super::{default, lock, names, temporary};
+use crate::context::execution::ExecContext;
+use crate::execute::planned::PlanFacts;
+use crate::pg_catalog;
+use crate::pg_catalog::routine_signature;
+use crate::store::rows;
+use crate::store::rows::Locked;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{
+    CreateRoutine, DropOptions, ObjectChange, ParameterDefinition, ParameterMode, RoutineName,
+};
+use shardforge_planner::bind::{is_polymorphic, resolve_reference, rules_of};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::ColumnDescriptor;
+use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::system_table::Described;
+use shardforge_value::types::DataType;
+use std::rc::Rc;
+
+const PARAMETERS_MAX: usize = 100;
+
+pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Result<(), SqlError> {
+    let schema = match temporary::action(&create.name, None) {
+        Some(_) => temporary::schema_for(context, &create.name).await?,
+        None => names::schema_for_new(context, &*context.open.catalog().await?, &create.name)?,
+    };
+    names::hold_schema(context, &schema).await?;
+    let parameters = parameters(&create.parameters, context).await?;
+    let facts = PlanFacts::of(context).await?;
+    let returns = result(create, &parameters, &facts)?;
+    let all = parameters.iter().map(|own| &own.ty).chain([&returns]);
+    if let Some(ty) = all.into_iter().find(|ty| ty.is_transient() && !ty.is_pseudo()) {
+        return Err(SqlError::unsupported(format!("a routine with type {}", ty.name())));
+    }
+    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let domain = match outputs[..] {
+        [only] if !create.options.is_procedure => only.domain,
+        _ => create.returns.as_ref().and_then(|ty| rules_of(ty, &facts).domain),
+    };
+    let types = parameters.iter().map(|own| own.domain.or(own.ty.user_oid()));
+    for used in types.chain([domain.or(returns.user_oid())]) {
+        context.named_objects.borrow_mut().extend(used);
+        // The row type of a table has no descriptor of its own.
+        names::hold_type(context, used.filter(|oid| facts.catalog.type_by_oid(*oid).is_some()))
+            .await?;
+    }
+    let (oid, database, owner) =
+        (context.new_number().await?, context.facts.database.oid, context.facts.user.oid);
+    let new = RoutineDescriptor {
+        oid,
+        database,
+        schema,
+        name: create.name.name().text.clone(),
+        owner,
+        parameters,
+        returns,
+        domain,
+        options: create.options.clone(),
+    };
+    if context.settings().show("check_function_bodies")? == "on" {
+        crate::routine::parsed(&new, context).await?;
+    }
+    let find = |catalog: &Catalog| {
+        Ok(catalog
+            .routines(database)
+            .find(|old| create.or_replace && old.name == new.name && old.key() == new.key())
+            .cloned())
+    };
+    let Some(locked) = lock::bind(context, find).await? else { return insert(&new, context).await };
+    context.authorize(&*context.open.catalog().await?, Operation::Own, locked.value.oid)?;
+    let old = &locked.value;
+    if (old.result(), old.domain, old.options.returns_set, old.kind())
+        != (new.result(), new.domain, new.options.returns_set, new.kind())
+    {
+        let hint = format!("Use DROP FUNCTION {} first.", routine_signature(context, old));
+        let message = "cannot change return type of existing function";
+        return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message).hint(hint));
+    }
+    check_parameters(old, &new)?;
+    rows::replace(
+        &context.open.txn,
+        &locked,
+        &RoutineDescriptor { oid: old.oid, owner: old.owner, ..new },
+    )
+    .await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn insert(new: &RoutineDescriptor, context: &ExecContext) -> Result<(), SqlError> {
+    match rows::insert_described(&context.open.txn, new).await {
+        Err(TxnError::Duplicate { .. }) => {
+            let message =
+                format!("function \"{}\" already exists with same argument types", new.name);
+            return Err(SqlError::new(sqlstate::DUPLICATE_FUNCTION, message));
+        }
+        other => other?,
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+async fn parameters(
+    definitions: &[ParameterDefinition],
+    context: &ExecContext,
+) -> Result<Vec<RoutineParameter>, SqlError> {
+    if PARAMETERS_MAX < definitions.len() {
+        let message = format!("functions cannot have more than {PARAMETERS_MAX} arguments");
+        return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    let (facts, mut all) = (PlanFacts::of(context).await?, Vec::new());
+    for ParameterDefinition { mode, name, ty, default } in definitions {
+        let column =
+            ColumnDescriptor::new(0, name, resolve_reference(ty, &facts)?.without_modifier());
+        if *mode == ParameterMode::Variadic && !matches!(column.ty, DataType::Array(_)) {
+            let message = "VARIADIC parameter must be an array";
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if mode.is_output() && is_polymorphic(&column.ty)
+            || column.ty.element() == Some(DataType::Record)
+        {
+            return Err(SqlError::unsupported(format!("this parameter of type {}", column.ty)));
+        }
+        let default = match default {
+            Some(source) => Some(default::stored(source, &column, context).await?),
+            None => None,
+        };
+        // Such defaults could refer to each other without end.
+        if default
+            .iter()
+            .flat_map(|own| own.uses())
+            .filter_map(|oid| facts.catalog.routine(oid))
+            .any(|other| other.parameters.iter().any(|own| own.default.is_some()))
+        {
+            return Err(SqlError::unsupported("a default that calls a function with defaults"));
+        }
+        all.push(RoutineParameter {
+            mode: *mode,
+            name: column.name,
+            ty: column.ty,
+            default,
+            domain: rules_of(ty, &facts).domain,
+        });
+    }
+    Ok(all)
+}
+
+fn result(
+    create: &CreateRoutine,
+    parameters: &[RoutineParameter],
+    facts: &PlanFacts,
+) -> Result<DataType, SqlError> {
+    let outputs: Vec<_> = parameters.iter().filter(|own| own.mode.is_output()).collect();
+    let implied = match (outputs.as_slice(), create.options.is_procedure) {
+        ([], true) => Some(DataType::Void),
+        ([], false) => None,
+        ([one], false) => Some(one.ty.clone()),
+        _ => Some(DataType::Record),
+    };
+    let given = create.returns.as_ref().map(|ty| resolve_reference(ty, facts)).transpose()?;
+    let message = match (given.map(|ty| ty.without_modifier()), implied) {
+        (None, None) => "function result type must be specified".to_owned(),
+        (Some(given), Some(implied)) if given != implied => {
+            format!("function result type must be {implied} because of OUT parameters")
+        }
+        (Some(DataType::Trigger), _) if !create.options.is_plpgsql => {
+            "SQL functions cannot return type trigger".to_owned()
+        }
+        (Some(DataType::Trigger), _) if !parameters.is_empty() || create.options.returns_set => {
+            "trigger functions cannot have declared arguments".to_owned()
+        }
+        (Some(ty), _) | (_, Some(ty)) => return Ok(ty),
+    };
+    Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message))
+}
+
+/// Finds a routine by its name and parameters.
+pub(super) fn find(
+    name: &RoutineName,
+    context: &ExecContext,
+    catalog: &Catalog,
+) -> Result<Rc<RoutineDescriptor>, SqlError> {
+    let (scope, kind) = (
+        pg_catalog::scope(context, catalog),
+        if name.is_procedure { "procedure" } else { "function" },
+    );
+    let inputs = name.parameters.iter().flatten().filter(|own| own.mode.is_input());
+    let types =
+        inputs.map(|own| resolve_reference(&own.ty, &scope)).collect::<Result<Vec<_>, _>>()?;
+    let mut found = scope.routines(&name.name);
+    found.retain(|routine| {
+        name.parameters.is_none()
+            || routine.signature().map(DataType::oid).eq(types.iter().map(DataType::oid))
+    });
+    let shown = format!(
+        "{}({})",
+        name.name,
+        types.iter().map(DataType::base_name).collect::<Vec<_>>().join(", ")
+    );
+    match found.as_slice() {
+        [one] if one.kind() == kind => Ok(Rc::clone(one)),
+        [_] => Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
+        [] => Err(SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("{kind} {shown} does not exist"),
+        )),
+        _ => Err(SqlError::new(
+            sqlstate::AMBIGUOUS_FUNCTION,
+            format!("{kind} name \"{}\" is not unique", name.name),
+        )
+        .hint(format!("Specify the argument list to select the {kind} unambiguously."))),
+    }
+}
+
+pub(super) async fn alter(
+    name: &RoutineName,
+    change: &ObjectChange,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let Some(locked) =
+        lock::bind(context, |catalog: &Catalog| find(name, context, catalog).map(Some)).await?
+    else {
+        return Ok(());
+    };
+    let (mut new, catalog) = ((*locked.value).clone(), context.open.catalog().await?);
+    match change {
+        ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
+        ObjectChange::Rename(to) => new.name.clone_from(&to.text),
+        ObjectChange::Schema(to) => {
+            names::hold_schema(context, &to.text).await?;
+            new.schema.clone_from(&to.text);
+        }
+        _ => return Err(SqlError::unsupported("this change of a function")), // not parsed
+    }
+    replace(&locked, &new, context).await
+}
+
+/// Replaces a routine by one that may have another name.
+pub(super) async fn replace(
+    old: &Locked<RoutineDescriptor>,
+    new: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    rows::delete(&context.open.txn, old).await?;
+    insert(new, context).await
+}
+
+pub(super) async fn drop(
+    names: &[RoutineName],
+    options: &DropOptions,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let locate = |catalog: &Catalog| {
+        let (mut roots, mut missing) = (Vec::new(), Vec::new());
+        for name in names {
+            match find(name, context, catalog) {
+                Ok(routine)
+                    if options.cascade
+                        && catalog
+                            .types(routine.database)
+                            .any(|ty| ty.descriptor.uses().contains(&routine.oid)) =>
+                {
+                    return Err(SqlError::unsupported(
+                        "DROP … CASCADE of a function that a domain uses",
+                    )
+                    .hint("Drop the domain first."));
+                }
+                Ok(routine) => roots.push(Object::Routine(routine.oid)),
+                Err(error) if options.if_exists && error.message.ends_with("does not exist") => {
+                    missing.push(format!("{}, skipping", error.message))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((roots, missing))
+    };
+    super::drop::drop_objects(&locate, options.cascade, context).await
+}
+
+/// Stored calls rely on the names, domains and defaults of the parameters.
+fn check_parameters(old: &RoutineDescriptor, new: &RoutineDescriptor) -> Result<(), SqlError> {
+    let [old, new] =
+        [old, new].map(|routine| routine.parameters.iter().filter(|own| own.mode.is_input()));
+    for (old, new) in old.zip(new) {
+        if !old.name.is_empty() && old.name != new.name {
+            let message = format!("cannot change name of input parameter \"{}\"", old.name);
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if old.default.is_some() && new.default.is_none() {
+            let message = "cannot remove parameter defaults from existing function";
+            return Err(SqlError::new(sqlstate::INVALID_FUNCTION_DEFINITION, message));
+        }
+        if old.domain != new.domain {
+            return Err(SqlError::unsupported("an overload that differs only by a domain"));
+        }
+    }
+    Ok(())
+}

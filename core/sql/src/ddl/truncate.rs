@@ -1,0 +1,133 @@
+//! TRUNCATE: gives the table a new id, and so new, empty storage.
+
+use std::rc::Rc;
+
+use super::{alter, lock, names};
+use crate::context::execution::ExecContext;
+use crate::protocol::NoticeSeverity;
+use crate::routine::trigger::{fire_queued, fire_statement};
+use crate::store::rows;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::TableId;
+use shardforge_parser::ast::{ObjectName, TriggerKind};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::counters::RowEvent;
+use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+
+pub(super) async fn truncate(
+    tables: &[(ObjectName, bool)],
+    restart_identity: bool,
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let mut all: Vec<u32> = Vec::with_capacity(tables.len());
+    for (name, only) in tables {
+        if let Some(oids) = names::table(context, &*context.open.catalog().await?, name)?.partition
+        {
+            super::partition::empty(oids, context).await?;
+            continue;
+        }
+        let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
+        let Some(locked) = lock::bind(context, find).await? else { continue };
+        locked.value.check_only(*only)?;
+        if locked.value.materialized.is_some() {
+            let message = format!("\"{name}\" is not a table");
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
+        if !all.contains(&locked.value.oid) {
+            all.push(locked.value.oid);
+        }
+    }
+    add_referring(&mut all, cascade, context).await?;
+    fire(&all, TriggerKind::BEFORE, context).await?;
+    for oid in all.iter().copied() {
+        let Some(table) = empty(oid, context).await?.filter(|_| restart_identity) else { continue };
+        let catalog = context.open.catalog().await?;
+        for relation in catalog.relations(table.database) {
+            if let Relation::Sequence(sequence) = relation
+                && sequence.owned_by.is_some_and(|(owner, _)| owner == table.oid)
+            {
+                restart(context, sequence.oid).await?;
+            }
+        }
+        context.open.catalog_changed();
+    }
+    fire(&all, 0, context).await
+}
+
+/// Removes all rows of a table, without triggers. Returns the old descriptor, or `None` if the table was dropped.
+pub(super) async fn empty(
+    oid: u32,
+    context: &ExecContext,
+) -> Result<Option<Rc<TableDescriptor>>, SqlError> {
+    let Some(locked) = lock::table(context, oid).await? else { return Ok(None) };
+    lock::fence(context, &locked).await?;
+    let mut new = (*locked.value).clone();
+    new.id = TableId(context.new_number().await?);
+    new.version += 1;
+    context.open.made_table(new.id);
+    context.open.count_rows(oid, RowEvent::Truncated, context.services.statistics.live_rows(oid));
+    alter::replace(context, &locked, &new).await?;
+    Ok(Some(locked.value))
+}
+
+async fn fire(tables: &[u32], timing: u8, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    for table in tables
+        .iter()
+        .filter_map(|oid| catalog.table_by_oid(*oid))
+        .filter(|table| !table.triggers.is_empty())
+    {
+        fire_statement(table, timing, &[(TriggerKind::TRUNCATE, &[])], context).await?;
+        context.nesting.tables.borrow_mut().pop();
+    }
+    fire_queued(context).await
+}
+
+/// Adds the tables that refer to the others. Fails with 0A000 if there are any and `cascade` is not set.
+async fn add_referring(
+    all: &mut Vec<u32>,
+    cascade: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let mut at = 0;
+    while let Some(oid) = all.get(at).copied() {
+        at += 1;
+        for (other, key) in catalog.references_to(oid) {
+            if all.contains(&other.oid) {
+                continue;
+            }
+            if !cascade {
+                let referenced = catalog.relation_by_oid(other.foreign_keys[*key].table);
+                let name = referenced.map_or("", Relation::name);
+                let message = "cannot truncate a table referenced in a foreign key constraint";
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                    .detail(format!("Table \"{}\" references \"{name}\".", other.name))
+                    .hint(format!(
+                        "Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.",
+                        other.name
+                    )));
+            }
+            context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
+            let message = format!("truncate cascades to table \"{}\"", other.name);
+            context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+            all.push(other.oid);
+        }
+    }
+    Ok(())
+}
+
+/// Restarts a sequence. Other transactions see this after the commit.
+async fn restart(context: &ExecContext, oid: u32) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.sequence_by_oid(oid).map(Rc::clone));
+    let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };
+    context.authorize(&*context.open.catalog().await?, Operation::Own, oid)?;
+    let sets = locked.value.sets.wrapping_add(1);
+    let new = Rc::new(SequenceDescriptor { sets, ..(*locked.value).clone() });
+    rows::replace(&context.open.txn, &locked, &*new).await?;
+    context.open.restart_sequence(new);
+    Ok(())
+}

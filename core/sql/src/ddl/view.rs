@@ -1,0 +1,234 @@
+//! CREATE VIEW and ALTER VIEW.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::lock::BINDS_MAX;
+use super::{lock, names, temporary};
+use crate::context::execution::ExecContext;
+use crate::context::temporary::is_temporary;
+use crate::execute::planned::PlanFacts;
+use crate::protocol::NoticeSeverity;
+use crate::store::rows;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::{AlterObject, CreateView, ObjectChange};
+use shardforge_planner::bind::{self, Definer, ViewQuery};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::objects::{ViewDescriptor, ViewField};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_value::types::DataType;
+
+pub(super) async fn create(create: &CreateView, context: &ExecContext) -> Result<(), SqlError> {
+    let name = &create.name.name().text;
+    let query = query(create, false, context).await?;
+    let catalog = context.open.catalog().await?;
+    let used = query.uses.iter().filter_map(|used| catalog.relation_by_oid(used.oid));
+    let uses_temporary = used.into_iter().any(|relation| is_temporary(relation.schema()));
+    if uses_temporary && !create.temporary {
+        let message = format!("view \"{name}\" will be a temporary view");
+        context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+    }
+    let schema = match create.temporary || uses_temporary {
+        true => temporary::schema_for(context, &create.name).await?,
+        false => names::schema_for_new(context, &catalog, &create.name)?,
+    };
+    let catalog = context.open.catalog().await?;
+
+    let old = catalog.relation(context.facts.database.oid, &[], Some(&schema), name);
+    let old = match old {
+        Some(Relation::View(view)) if create.or_replace => Some(view.oid),
+        Some(other) if create.or_replace => {
+            let message = format!("\"{}\" is not a view", other.name());
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
+        Some(_) => return Err(names::exists_already(name)),
+        None => None,
+    };
+    names::check_no_type(context, &catalog, &schema, name)?;
+    let mut view = describe(create, query, schema, context)?;
+    match old {
+        Some(oid) => {
+            let find = |catalog: &Catalog| {
+                context
+                    .authorize(catalog, Operation::Own, oid)
+                    .map(|()| catalog.view_by_oid(oid).cloned())
+            };
+            let Some(locked) = lock::bind(context, find).await? else {
+                let message = format!("view \"{name}\" does not exist");
+                return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+            };
+            check_columns(&locked.value.columns, &view.columns)?;
+            check_cycle(&*context.open.catalog().await?, &view, oid)?;
+            (view.oid, view.owner) = (oid, locked.value.owner);
+            rows::replace(&context.open.txn, &locked, &view).await?;
+        }
+        None => {
+            view.oid = context.new_number().await?;
+            names::hold_schema(context, &view.schema).await?;
+            names::claim(context, &view.schema, &view.name, view.oid).await?;
+            rows::insert_described(&context.open.txn, &view).await?;
+        }
+    }
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the query in the form that the catalog stores. Its tables and views cannot change until the transaction ends.
+pub(super) async fn query(
+    create: &CreateView,
+    is_policy: bool,
+    context: &ExecContext,
+) -> Result<ViewQuery, SqlError> {
+    // Positions refer to the text of the query, and the client expects those in the whole statement.
+    let moved = |error: SqlError| {
+        error.with(|fields| {
+            fields.position = fields.position.map(|position| position + create.position - 1)
+        })
+    };
+    let mut held = BTreeSet::new();
+    for _ in 0..BINDS_MAX {
+        let facts = PlanFacts::of(context).await?;
+        let query = bind::view_query(&create.query, is_policy, Definer::new(&facts, context))
+            .map_err(moved)?;
+        let mut is_current = true;
+        let of_columns =
+            query.uses.iter().filter(|used| used.column.is_some()).map(|used| used.oid);
+        let read = query.tables.iter().map(|table| table.oid).chain(of_columns);
+        for oid in read.filter(|oid| held.insert(*oid)) {
+            super::hold::relation(context, oid).await?;
+            is_current &= context.open.catalog().await?.version() == facts.catalog.version();
+        }
+        if is_current {
+            context.named_objects.borrow_mut().extend(query.query.uses());
+            return Ok(query);
+        }
+    }
+    Err(TxnError::Serialization("other transactions changed the object too often").into())
+}
+
+fn columns(create: &CreateView, query: &ViewQuery) -> Result<Vec<ViewField>, SqlError> {
+    if query.fields.len() < create.columns.len() {
+        let message = "CREATE VIEW specifies more column names than columns";
+        return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+    }
+    let mut columns: Vec<ViewField> = Vec::with_capacity(query.fields.len());
+    for (at, field) in query.fields.iter().enumerate() {
+        let name = create.columns.get(at).map_or(&field.name, |name| &name.text).clone();
+        if columns.iter().any(|column| column.name == name) {
+            let message = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+        }
+        if field.ty.is_transient() && field.ty != DataType::Unknown {
+            let message = format!("column \"{name}\" has pseudo-type {}", field.ty.name());
+            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        }
+        columns.push(ViewField { name, ty: field.ty.clone() });
+    }
+    Ok(columns)
+}
+
+/// Checks that the new columns of a view begin with the old ones.
+fn check_columns(old: &[ViewField], new: &[ViewField]) -> Result<(), SqlError> {
+    let refused = |message: String| SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message);
+    if new.len() < old.len() {
+        return Err(refused("cannot drop columns from view".to_owned()));
+    }
+    for (old, new) in old.iter().zip(new) {
+        if old.name != new.name {
+            let (old, new) = (&old.name, &new.name);
+            let message = format!("cannot change name of view column \"{old}\" to \"{new}\"");
+            return Err(refused(message).hint(
+                "Use ALTER VIEW ... RENAME COLUMN ... to change name of view column instead.",
+            ));
+        }
+        if old.ty != new.ty {
+            return Err(refused(format!(
+                "cannot change data type of view column \"{}\" from {} to {}",
+                old.name,
+                old.ty.name(),
+                new.ty.name()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails with 42P17 if a view would use itself.
+fn check_cycle(catalog: &Catalog, view: &ViewDescriptor, oid: u32) -> Result<(), SqlError> {
+    let mut open: Vec<u32> = view.tables.iter().map(|table| table.oid).collect();
+    let mut seen = Vec::new();
+    while let Some(next) = open.pop() {
+        if next == oid {
+            let message =
+                format!("infinite recursion detected in rules for relation \"{}\"", view.name);
+            return Err(SqlError::new(sqlstate::INVALID_OBJECT_DEFINITION, message));
+        }
+        if let (Some(used), false) = (catalog.view_by_oid(next), seen.contains(&next)) {
+            seen.push(next);
+            open.extend(used.tables.iter().map(|table| table.oid));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn alter(alter: &AlterObject, context: &ExecContext) -> Result<(), SqlError> {
+    let name = &alter.name;
+    let find = |catalog: &Catalog| match names::find(context, catalog, name)? {
+        Some(Relation::View(view)) => Ok(Some(Rc::clone(view))),
+        Some(_) => {
+            let message = format!("\"{}\" is not a view", name.name());
+            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+        }
+        None if alter.if_exists => Ok(None),
+        None => {
+            let message = format!("relation \"{name}\" does not exist");
+            Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message).at(name.position()))
+        }
+    };
+    let Some(locked) = lock::bind(context, find).await? else {
+        let message = format!("relation \"{}\" does not exist, skipping", name.name());
+        context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
+        return Ok(());
+    };
+    let catalog = context.open.catalog().await?;
+    let view = &locked.value;
+    let mut new = (**view).clone();
+    match &alter.change {
+        ObjectChange::Owner(role) => new.owner = names::role(context, &catalog, role)?.oid,
+        ObjectChange::Rename(to) => new.name.clone_from(&to.text),
+        ObjectChange::Schema(to) => {
+            names::hold_schema(context, &to.text).await?;
+            new.schema.clone_from(&to.text);
+        }
+        _ => return Err(SqlError::unsupported("this change of a view")), // not parsed
+    }
+    if (&new.schema, &new.name) != (&view.schema, &view.name) {
+        names::claim(context, &new.schema, &new.name, new.oid).await?;
+        names::release(context, view.database, &view.schema, &view.name).await?;
+    }
+    rows::replace(&context.open.txn, &locked, &new).await?;
+    context.open.catalog_changed();
+    Ok(())
+}
+
+/// Returns the descriptor of a new view, without its OID.
+pub(super) fn describe(
+    create: &CreateView,
+    query: ViewQuery,
+    schema: String,
+    context: &ExecContext,
+) -> Result<ViewDescriptor, SqlError> {
+    let facts = &context.facts;
+    Ok(ViewDescriptor {
+        oid: 0,
+        database: facts.database.oid,
+        schema,
+        name: create.name.name().text.clone(),
+        owner: facts.user.oid,
+        columns: columns(create, &query)?,
+        query: query.query,
+        tables: query.tables,
+        uses: query.uses,
+    })
+}

@@ -1,0 +1,170 @@
+//! ANALYZE, and the task that keeps the statistics of a node current.
+//!
+//! Each node analyzes the tables that its own sessions have changed, and reads what other nodes have stored.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::sample::RowSample;
+use crate::context::execution::ExecContext;
+use crate::context::services::Services;
+use crate::ddl;
+use crate::protocol::NoticeSeverity;
+use crate::store::rows;
+use crate::store::statistics::{load_statistics, save_statistics};
+use crate::store::table_access::{TableAccess, corrupted};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::IndexId;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_kv::txn::types::{CommandNumber, LockWait, TxnOptions};
+use shardforge_parser::ast::Vacuum;
+use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::statistics::TableStatistics;
+use shardforge_planner::catalog::system_table::SystemTable;
+use shardforge_value::vector::batch::VECTOR_ROWS;
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The stored statistics are read at every so many checks.
+const CHECKS_PER_LOAD: u64 = 5;
+
+/// Reads all rows of a table on worker threads.
+async fn collect(
+    services: &Services,
+    txn: &Transaction,
+    table: &Rc<TableDescriptor>,
+) -> Result<TableStatistics, SqlError> {
+    let access = TableAccess::new(Rc::clone(table));
+    let (mut span, mut sampling) =
+        (access.span(IndexId(0)), services.compute(|| Ok(RowSample::default())));
+    while !span.is_empty() {
+        let block =
+            txn.read_block(access.rows(), span.clone(), VECTOR_ROWS, CommandNumber::NEWEST).await?;
+        span.start = block.end.clone();
+        let mut sample = sampling.await?;
+        sampling = services.compute(move || {
+            block.rows().map_err(corrupted)?.into_iter().for_each(|row| sample.add(row));
+            Ok(sample)
+        });
+    }
+    let shared = Arc::new((sampling.await?, access.decoder));
+    let mut statistics = shared.0.totals(table.oid);
+    for (ordinal, column) in table.columns.iter().cloned().enumerate() {
+        let shared = Arc::clone(&shared);
+        statistics.columns.extend(
+            services
+                .compute(move || shared.0.column(&shared.1, ordinal, &column).map_err(corrupted))
+                .await?,
+        );
+    }
+    Ok(statistics)
+}
+
+/// Analyzes the named tables, or all tables of the database that the role may analyze.
+pub(crate) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result<(), SqlError> {
+    let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
+    let mut tables = Vec::new();
+    for name in &statement.tables {
+        tables.push(catalog.storage_of(ddl::table(context, &catalog, name)?));
+    }
+    if statement.tables.is_empty() {
+        tables.extend(
+            catalog.tables(database.oid).filter(|table| table.partition.is_none()).cloned(),
+        );
+    }
+    for table in tables {
+        let authority = context.authority(&catalog);
+        if !authority.is_superuser()
+            && ![table.owner, database.owner]
+                .into_iter()
+                .any(|owner| authority.reaches(owner, Reach::Privileges))
+        {
+            context.notice(
+                NoticeSeverity::Warning,
+                SqlError::new(
+                    sqlstate::WARNING,
+                    format!(
+                        "skipping \"{}\" --- only table or database owner can analyze it",
+                        table.name
+                    ),
+                ),
+            );
+            continue;
+        }
+        let Some(table) = ddl::used_oid(context, table.oid).await? else { continue };
+        let statistics = collect(&context.services, &context.open.txn, &table).await?;
+        if context.open.check_writable("ANALYZE").is_ok() {
+            save_statistics(&statistics, &context.open.txn).await?;
+        }
+        // The analysis has seen the changes of this transaction, so its commit must not add them again.
+        let (known, mut changed) =
+            (&context.services.statistics, context.open.changed_rows.borrow_mut());
+        if let Some(at) = changed.iter().position(|(oid, _)| *oid == table.oid) {
+            known.count(table.oid, changed.remove(at).1);
+        }
+        known.put(statistics);
+        known.count_analysis(table.oid, false, context.services.clock.now().wall);
+    }
+    Ok(())
+}
+
+async fn begin(services: &Services, read_only: bool) -> Result<Transaction, SqlError> {
+    let txn = services.source.begin(TxnOptions { read_only, ..TxnOptions::default() });
+    txn.begin_statement().await?;
+    Ok(txn)
+}
+
+async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> {
+    let txn = begin(services, false).await?;
+    let Some(table) = services.catalog.of(&txn).await?.table_by_oid(oid).cloned() else {
+        return Ok(());
+    };
+    let before = services.statistics.analyzed(oid);
+    let statistics = collect(services, &txn, &table).await?;
+    // A statement may have analyzed newer rows meanwhile.
+    if before == services.statistics.analyzed(oid) {
+        save_statistics(&statistics, &txn).await?;
+        services.statistics.put(statistics);
+        services.statistics.count_analysis(oid, true, services.clock.now().wall);
+    }
+    txn.commit().await?;
+    Ok(())
+}
+
+/// Reads new statistics and the values of ALTER SYSTEM, and removes what belongs to dropped tables.
+async fn synchronize(services: &Services) -> Result<(), SqlError> {
+    let txn = begin(services, true).await?;
+    load_statistics(&services.statistics, &txn).await?;
+    let (catalog, at) = (services.catalog.of(&txn).await?, txn.read_timestamp());
+    txn.commit().await?;
+    services.adopt_overrides(&catalog);
+    services.columns.borrow_mut().retain(|(table, _)| catalog.table_of_rows(table).is_some());
+    for key in services.statistics.take_dropped(&catalog) {
+        let txn = begin(services, false).await?;
+        let stored = rows::get(&txn, SystemTable::Statistics, key.clone(), None).await?;
+        // Newer statistics belong to a table that is newer than the catalog.
+        if stored.is_some_and(|found| found.version <= Some(at)) {
+            rows::remove(&txn, SystemTable::Statistics, key, LockWait::No).await?;
+        }
+        txn.commit().await?;
+    }
+    Ok(())
+}
+
+/// Runs as long as the node. A step that fails is repeated at a later check.
+pub(crate) async fn keep_statistics(services: Rc<Services>) {
+    for check in 0.. {
+        if check % CHECKS_PER_LOAD == 0 {
+            let _ = services.contained(pin!(synchronize(&services))).await;
+        }
+        services.clock.sleep(CHECK_EVERY).await;
+        let now = services.clock.now().mono;
+        while services.analytic().analyzes
+            && let Some(oid) = services.statistics.take_due(now)
+        {
+            let _ = services.contained(pin!(analyze_changed(&services, oid))).await;
+        }
+    }
+}

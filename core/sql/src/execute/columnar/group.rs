@@ -1,0 +1,298 @@
+//! GROUP BY and DISTINCT of pipelines.
+//!
+//! A table that is over budget accepts no new keys. Their rows are partitioned, and each part is processed afterwards.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::grouping_sets::RepeatedRows;
+use super::pipeline::{BatchSource, Pipeline, column_exprs};
+use super::sorted_group::{OrderedAggregate, SortedGroupOp};
+use super::spill::{MemoryShare, Partitioner};
+use crate::execute::group::call_of;
+use crate::execute::operators::BoxOperator;
+use crate::execute::run::{Pending, Run};
+use shardforge_base::error::SqlError;
+use shardforge_planner::plan::{Aggregate, SortKey};
+use shardforge_value::datum::Row;
+use shardforge_value::expr::Expr;
+use shardforge_value::vector::batch::{ColumnBatch, VECTOR_ROWS};
+use shardforge_value::vector::fragment::Stage;
+use shardforge_value::vector::group::{BatchAggregate, GroupTable, RefusedRows};
+use shardforge_value::vector::keys::KeyTable;
+
+#[derive(Clone)]
+struct GroupSpec {
+    keys: usize,
+    aggregates: Vec<BatchAggregate>,
+    /// Whether the input consists of partial results.
+    is_partial: bool,
+}
+
+struct GroupResults {
+    table: Arc<GroupTable>,
+    next: usize,
+    _memory: MemoryShare,
+}
+
+impl BatchSource for GroupResults {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+        Box::pin(async move {
+            let (table, start) = (Arc::clone(&self.table), self.next);
+            let end = table.groups().min(start + 4 * VECTOR_ROWS);
+            if start == end {
+                return Ok(None);
+            }
+            self.next = end;
+            run.context
+                .services
+                .compute(move || {
+                    (start..end)
+                        .step_by(VECTOR_ROWS)
+                        .map(|at| table.results(at..end.min(at + VECTOR_ROWS)))
+                        .collect()
+                })
+                .await
+                .map(Some)
+        })
+    }
+}
+
+fn hash_groups(input: Pipeline, spec: GroupSpec, level: u32) -> Pipeline {
+    input.then(async move |mut input: Pipeline, run: &Run| {
+        let (mut table, mut memory, mut others, mut arguments) = (
+            GroupTable::new(spec.keys, &spec.aggregates),
+            MemoryShare::default(),
+            Partitioner::new(spec.keys, level, false),
+            BTreeMap::new(),
+        );
+        let key_count = |at: usize| 1 + spec.aggregates[at].args.len();
+        while let Some(batches) = input.batches(run).await? {
+            let (mut refused, is_partial) = (RefusedRows::default(), spec.is_partial);
+            (table, refused) = run
+                .context
+                .services
+                .compute(move || {
+                    batches
+                        .into_iter()
+                        .try_for_each(|batch| table.add(batch, is_partial, &mut refused))?;
+                    Ok((table, refused))
+                })
+                .await?;
+            if memory.resize(table.size_bytes(), run)? {
+                table.close();
+            }
+            others.add(refused.groups, run).await?;
+            for (at, rows) in refused.arguments {
+                arguments
+                    .entry(at)
+                    .or_insert_with(|| Partitioner::new(key_count(at), 0, false))
+                    .add(vec![rows], run)
+                    .await?;
+            }
+        }
+        table.end_input();
+        memory.resize(table.size_bytes(), run)?;
+        for (at, partitioner) in arguments {
+            let mut rows = distinct_parts(partitioner, key_count(at), 1, run).await?;
+            while let Some(batches) = rows.batches(run).await? {
+                table = run
+                    .context
+                    .services
+                    .compute(move || {
+                        batches
+                            .iter()
+                            .try_for_each(|batch| table.add_distinct(at, batch))
+                            .map(|()| table)
+                    })
+                    .await?;
+                memory.resize(table.size_bytes(), run)?;
+            }
+        }
+        let parts = others
+            .finish(input, run)
+            .await?
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .map(|part| hash_groups(Pipeline::new(part), spec.clone(), level + 1));
+        Ok(Pipeline::concatenated(
+            [Pipeline::new(GroupResults { table: Arc::new(table), next: 0, _memory: memory })]
+                .into_iter()
+                .chain(parts),
+        ))
+    })
+}
+
+/// Returns the first row of each key. The keys are the last columns.
+#[derive(Default)]
+struct FirstRows {
+    input: Pipeline,
+    keys: usize,
+    level: u32,
+    table: KeyTable,
+    memory: MemoryShare,
+    /// The rows that the table has refused. It is `None` once `input` returns their result.
+    others: Option<Partitioner>,
+    /// The width of the rows, if they must keep their order.
+    ordered_width: Option<usize>,
+}
+
+async fn distinct_parts(
+    partitioner: Partitioner,
+    keys: usize,
+    level: u32,
+    run: &Run,
+) -> Result<Pipeline, SqlError> {
+    let parts = partitioner
+        .finish(Pipeline::default(), run)
+        .await?
+        .into_iter()
+        .filter(|part| !part.is_empty());
+    Ok(Pipeline::concatenated(parts.map(|part| {
+        Pipeline::new(FirstRows {
+            input: Pipeline::new(part),
+            keys,
+            level,
+            others: Some(Partitioner::new(keys, level, false)),
+            ..FirstRows::default()
+        })
+    })))
+}
+
+impl BatchSource for FirstRows {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+        Box::pin(async move {
+            let next = self.input.batches(run).await?;
+            let Some(mut others) = self.others.take() else { return Ok(next) };
+            let (mut table, keys) = (std::mem::take(&mut self.table), self.keys);
+            let Some(batches) = next else {
+                self.memory = MemoryShare::default();
+                if !table.is_closed {
+                    return Ok(None);
+                }
+                let rest = distinct_parts(others, keys, self.level + 1, run).await?;
+                self.input = match self.ordered_width {
+                    Some(width) => rest.in_first_order(width),
+                    None => rest,
+                };
+                return Ok(Some(Vec::new()));
+            };
+            let ((first, refused), mut table) = run
+                .context
+                .services
+                .compute(move || {
+                    Ok((batches.iter().map(|batch| table.first_rows(batch, keys)).unzip(), table))
+                })
+                .await?;
+            table.is_closed |= self.memory.resize(table.size_bytes(), run)?;
+            others.add(refused, run).await?;
+            (self.table, self.others) = (table, Some(others));
+            Ok(Some(first))
+        })
+    }
+}
+
+/// Whether [`Pipeline::group`] supports an aggregate.
+pub(in super::super) fn is_batch_aggregate(aggregate: &Aggregate) -> bool {
+    !aggregate.filter.as_ref().is_some_and(Expr::is_volatile)
+}
+
+/// Returns the expressions that aggregates read, and their columns. Each has its sort keys, arguments and filter.
+fn aggregate_columns(aggregates: &[Aggregate]) -> (Vec<Expr>, Vec<BatchAggregate>) {
+    let mut exprs = Vec::new();
+    let describe = |aggregate: &Aggregate| {
+        let start = exprs.len() + aggregate.order_by.len();
+        let args = start..start + aggregate.args.len();
+        let guarded = |arg: &Expr| match &aggregate.filter {
+            Some(filter) if !matches!(arg, Expr::Column(_)) => Expr::Case {
+                operand: None,
+                branches: vec![(filter.clone(), arg.clone())],
+                otherwise: None,
+            },
+            _ => arg.clone(),
+        };
+        let values = aggregate.order_by.iter().map(|key| &key.expr).chain(&aggregate.args);
+        exprs.extend(values.map(guarded).chain(aggregate.filter.clone()));
+        BatchAggregate {
+            call: call_of(aggregate),
+            filter: aggregate.filter.as_ref().map(|_| args.end),
+            args,
+            distinct: aggregate.distinct,
+        }
+    };
+    let columns = aggregates.iter().map(describe).collect();
+    (exprs, columns)
+}
+
+/// Groups rows that have the columns of [`aggregate_columns`], and then `keys` keys.
+fn grouped(input: Pipeline, keys: usize, aggregates: &[Aggregate]) -> Pipeline {
+    let (exprs, columns) = aggregate_columns(aggregates);
+    // A hash table cannot spill the groups that it has, however they grow.
+    let needs_sort = |aggregate: &Aggregate| {
+        !aggregate.order_by.is_empty() || 0 < keys && aggregate.kind.keeps_arguments()
+    };
+    if aggregates.iter().any(needs_sort) {
+        let width = exprs.len() + keys;
+        let key = |expr| SortKey { expr, descending: false, nulls_first: false };
+        let order: Vec<_> = column_exprs(exprs.len()..width).into_iter().map(key).collect();
+        let input = if keys == 0 { input } else { input.sort(width, &order, usize::MAX) };
+        let ordered = |(spec, own): (_, &Aggregate)| OrderedAggregate::new(spec, &own.order_by);
+        let ordered = columns.into_iter().zip(aggregates).map(ordered).collect();
+        return Pipeline::of(Box::new(SortedGroupOp::new(input, keys, ordered)));
+    }
+    let is_partial = columns.iter().all(BatchAggregate::is_divisible);
+    let input = if is_partial { input.stage(Stage::Group(keys, columns.clone())) } else { input };
+    hash_groups(input, GroupSpec { keys, aggregates: columns, is_partial }, 0)
+}
+
+impl Pipeline {
+    /// Returns a row for each group: its keys, and then its aggregates.
+    pub(in super::super) fn group(self, keys: Vec<Expr>, aggregates: &[Aggregate]) -> Self {
+        let count = keys.len();
+        grouped(self.project([aggregate_columns(aggregates).0, keys].concat()), count, aggregates)
+    }
+
+    /// Like [`Self::group`], for each of at least one grouping set. The last column is the number of the set. If there
+    /// are no rows, the result is that of `empty`.
+    pub(in super::super) fn group_sets(
+        self,
+        (keys, sets): (Vec<Expr>, Vec<Vec<usize>>),
+        aggregates: Vec<Aggregate>,
+        empty: BoxOperator,
+    ) -> Self {
+        let count = keys.len();
+        let input = self.project([aggregate_columns(&aggregates).0, keys].concat());
+        Self::default().then(async move |_, run: &Run| {
+            let mut input = input;
+            let Some(first) = input.batches(run).await? else { return Ok(Self::of(empty)) };
+            let rows =
+                RepeatedRows { input, waiting: first.into(), next_set: 0, keys: count, sets };
+            let columns = [0..count, count + 1..count + 1 + aggregates.len(), count..count + 1];
+            Ok(grouped(Self::new(rows), count + 1, &aggregates)
+                .project(columns.map(column_exprs).concat()))
+        })
+    }
+
+    /// Returns the first row of each key that is not among `seen`, in order. Without `on` the key is the whole row.
+    pub(in super::super) fn distinct(
+        self,
+        width: usize,
+        on: Option<Vec<Expr>>,
+        seen: &[Row],
+    ) -> Self {
+        let (keys, on) = (on.as_ref().map_or(width, Vec::len), on.unwrap_or_default());
+        let mut table = KeyTable::default();
+        if !seen.is_empty() {
+            table.first_rows(&ColumnBatch::of_rows(seen), keys);
+        }
+        Self::new(FirstRows {
+            ordered_width: Some(width + on.len()),
+            input: self.with_keys(width, on),
+            keys,
+            table,
+            others: Some(Partitioner::new(keys, 0, true)),
+            ..FirstRows::default()
+        })
+        .project(column_exprs(0..width))
+    }
+}

@@ -1,0 +1,183 @@
+//! Hash joins of pipelines. If the build side is over budget, both sides are partitioned and joined part by part.
+//!
+//! # Source
+//!
+//! Kitsuregawa, Tanaka and Moto-Oka, "Application of Hash to Data Base Machine and Its Architecture" (1983).
+
+use std::sync::Arc;
+
+use super::chunked_join::chunked_join;
+use super::pipeline::{BatchSource, Pipeline};
+use super::portable::is_portable;
+use super::portable::specialize;
+use super::sort::collected;
+use super::spill::{KeptBatch, MemoryShare, Partitioner, Spool};
+use crate::execute::operators::{BoxOperator, selection};
+use crate::execute::run::{Pending, Run};
+use shardforge_planner::plan::{JoinMethod, JoinType};
+use shardforge_value::expr::Expr;
+use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
+use shardforge_value::vector::fragment::Stage;
+use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
+
+/// A part that is still too large after so many divisions consists of few keys.
+const LEVELS_MAX: u32 = 3;
+/// The level of a join whose build side must not be divided.
+pub(super) const IN_MEMORY: u32 = u32::MAX;
+
+/// An input of a join: its rows, their width, and its keys.
+pub(in super::super) type JoinInput = (BoxOperator, usize, Vec<Expr>);
+
+pub(super) fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usize) -> usize) {
+    let mut open: Vec<_> = condition.iter_mut().collect();
+    while let Some(part) = open.pop() {
+        match part {
+            Expr::Column(at) => *at = place(*at),
+            _ => open.extend(part.children_mut()),
+        }
+    }
+}
+
+/// Whether [`batch_join`] supports a condition.
+pub(in super::super) fn is_batch_condition(kind: JoinType, residual: Option<&Expr>) -> bool {
+    kind == JoinType::Inner || residual.is_none_or(is_portable)
+}
+
+/// Joins two inputs on worker threads.
+pub(in super::super) fn batch_join(
+    kind: JoinType,
+    method: JoinMethod,
+    left: JoinInput,
+    right: JoinInput,
+    mut residual: Option<Expr>,
+) -> BoxOperator {
+    let above = residual.take_if(|condition| kind == JoinType::Inner && !is_portable(condition));
+    let joined = Box::new(Pipeline::default().then(async move |_, run: &Run| {
+        let (mut probe, mut build) = (left, right);
+        let (output, remainder) = match kind {
+            JoinType::Inner => (ProbeOutput::Pairs, None),
+            JoinType::Left => (ProbeOutput::PairsOrNulls, None),
+            JoinType::Right => (ProbeOutput::Pairs, Some(false)),
+            JoinType::Full => (ProbeOutput::PairsOrNulls, Some(false)),
+            JoinType::Semi | JoinType::Anti if method == JoinMethod::HashLeft => {
+                renumber_columns(&mut residual, |at| {
+                    at.checked_sub(probe.1).unwrap_or(at + build.1)
+                });
+                std::mem::swap(&mut probe, &mut build);
+                (ProbeOutput::Nothing, Some(kind == JoinType::Semi))
+            }
+            JoinType::Semi | JoinType::Anti => (ProbeOutput::Rows(kind == JoinType::Semi), None),
+        };
+        let spec = JoinSpec {
+            keys: probe.2.len(),
+            widths: (probe.1, build.1),
+            residual,
+            output,
+            remainder,
+        };
+        let [probe, build] =
+            [probe, build].map(|(rows, width, keys)| Pipeline::of(rows).with_keys(width, keys));
+        let keeps_order = run.plan.needs_order && remainder.is_none();
+        Ok(hash_join(probe, build, spec, (0, keeps_order)))
+    }));
+    match above {
+        Some(condition) => selection(joined, condition),
+        None => joined,
+    }
+}
+
+/// The build rows that a join returns at its end.
+struct Remainder {
+    table: Arc<JoinTable>,
+    next: usize,
+}
+
+impl BatchSource for Remainder {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+        Box::pin(async move {
+            run.context.tick(VECTOR_ROWS / 64).await;
+            self.next += VECTOR_ROWS;
+            Ok(self.table.remainder(self.next - VECTOR_ROWS).map(|batch| vec![batch]))
+        })
+    }
+}
+
+/// Joins inputs whose last columns are the keys. `level` is the number of divisions that they have gone through.
+pub(super) fn hash_join(
+    probe: Pipeline,
+    mut build: Pipeline,
+    mut spec: JoinSpec,
+    (level, keeps_order): (u32, bool),
+) -> Pipeline {
+    probe.then(async move |mut probe: Pipeline, run: &Run| {
+        let (mut rows, mut memory) = (BatchBuilder::default(), MemoryShare::default());
+        while let Some(batches) = build.batches(run).await? {
+            rows = collected(rows, batches, run).await?;
+            if memory.resize(rows.size_bytes() + rows.rows() * JoinTable::ROW_OVERHEAD, run)?
+                && level != IN_MEMORY
+            {
+                let rows = rows.finish();
+                let mut first = Pipeline::new(
+                    rows.pieces(VECTOR_ROWS).map(KeptBatch::InMemory).collect::<Spool>(),
+                );
+                first.memory.push(memory);
+                drop(rows);
+                let build = Pipeline::concatenated([first, build]);
+                if spec.keys == 0 || level == LEVELS_MAX {
+                    return chunked_join(probe, build, spec, keeps_order, run).await;
+                }
+                let builds = Partitioner::new(spec.keys, level, false).finish(build, run).await?;
+                let probes =
+                    Partitioner::new(spec.keys, level, keeps_order).finish(probe, run).await?;
+                return Ok(join_parts(probes.into_iter().zip(builds), spec, (level, keeps_order)));
+            }
+        }
+        if rows.rows() == 0
+            && !matches!(spec.output, ProbeOutput::PairsOrNulls | ProbeOutput::Rows(false))
+        {
+            return Ok(Pipeline::default());
+        }
+        if let Some(residual) = &mut spec.residual {
+            specialize(residual, &mut probe.fragment, run).await;
+        }
+        let has_remainder = spec.remainder.is_some();
+        let table =
+            run.context.services.compute(move || Ok(Arc::new(JoinTable::new(spec, rows)))).await?;
+        probe.fragment.stages.push(Stage::Probe(Arc::clone(&table)));
+        if has_remainder {
+            probe = Pipeline::concatenated([probe, Pipeline::new(Remainder { table, next: 0 })]);
+        }
+        probe.memory.push(memory);
+        Ok(probe)
+    })
+}
+
+/// Adapts a join to probe rows that have their number as a new first column, if they have one.
+pub(super) fn numbered_spec(mut spec: JoinSpec, has_numbers: bool) -> JoinSpec {
+    if has_numbers {
+        spec.widths.0 += 1;
+        renumber_columns(&mut spec.residual, |at| at + 1);
+    }
+    spec
+}
+
+fn join_parts(
+    parts: impl Iterator<Item = (Spool, Spool)>,
+    spec: JoinSpec,
+    (level, keeps_order): (u32, bool),
+) -> Pipeline {
+    let (width, spec) = (spec.output_width(), numbered_spec(spec, keeps_order));
+    let joined = Pipeline::concatenated(
+        parts.filter(|(probe, _)| !probe.is_empty() || spec.remainder.is_some()).map(
+            |(probe, build)| {
+                hash_join(
+                    Pipeline::new(probe),
+                    Pipeline::new(build),
+                    spec.clone(),
+                    (level + 1, false),
+                )
+            },
+        ),
+    );
+    if keeps_order { joined.in_first_order(width) } else { joined }
+}

@@ -1,0 +1,82 @@
+//! Decides which expressions a worker can evaluate, and computes in advance what does not depend on the row.
+
+use crate::execute::run::Run;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::{self, Implementation, Volatility};
+use shardforge_value::types::DataType;
+use shardforge_value::vector::fragment::Fragment;
+
+/// Deeper expressions are evaluated row by row.
+const DEPTH_MAX: usize = 48;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+enum Dependence {
+    Statement,
+    Row,
+}
+
+/// Whether values of a type are converted without the catalog.
+fn is_self_contained(ty: &DataType) -> bool {
+    match ty {
+        DataType::Array(element) => is_self_contained(element),
+        _ => !matches!(
+            ty,
+            DataType::Regclass
+                | DataType::Regtype
+                | DataType::Regproc
+                | DataType::Regnamespace
+                | DataType::Regrole
+                | DataType::Row(_)
+                | DataType::Record
+        ),
+    }
+}
+
+/// Returns what the value depends on, or `None` if only the node's thread can compute it for a row.
+fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
+    let own = expr.children().into_iter().try_fold(Dependence::Statement, |most, child| {
+        Some(most.max(dependence(child, depth.checked_sub(1)?)?))
+    })?;
+    let needs_no_session = match expr {
+        Expr::Column(_) => return Some(Dependence::Row),
+        Expr::Subquery(_) | Expr::Local(_) => return None,
+        Expr::Cast { from, to, .. } => is_self_contained(from) && is_self_contained(to),
+        Expr::Call { function, .. } => {
+            let def = functions::by_id(*function)
+                .filter(|def| def.volatility != Volatility::Volatile && !function.is_routine())?;
+            // Stable functions of times need only the time zone and the formats.
+            let is_of_time = [DataType::Timestamp, DataType::Timestamptz, DataType::Interval]
+                .iter()
+                .any(|ty| def.args.contains(&ty.oid()));
+            !matches!(def.implementation, Implementation::Catalog)
+                && (def.volatility == Volatility::Immutable || is_of_time)
+        }
+        _ => true,
+    };
+    (needs_no_session || own == Dependence::Statement).then_some(own)
+}
+
+/// Whether a worker can evaluate the expression.
+pub(in super::super) fn is_portable(expr: &Expr) -> bool {
+    dependence(expr, DEPTH_MAX).is_some()
+}
+
+/// Replaces parameters and other operands that are the same for all rows by their values.
+pub(super) async fn specialize(expr: &mut Expr, fragment: &mut Fragment, run: &Run) {
+    let mut open = vec![expr];
+    while let Some(part) = open.pop() {
+        if matches!(part, Expr::Const(..))
+            || dependence(part, DEPTH_MAX) != Some(Dependence::Statement)
+        {
+            open.extend(part.children_mut());
+            continue;
+        }
+        *part = match run.value(part).await {
+            Ok(value) => Expr::constant(value),
+            Err(error) => {
+                fragment.errors.push(error);
+                Expr::Subquery(fragment.errors.len() - 1)
+            }
+        };
+    }
+}

@@ -1,0 +1,250 @@
+//! Scans a table in column blocks. Cached blocks are used if their spans have not changed. Workers read and decode the
+//! others.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::pipeline::{BatchSource, Pipeline};
+use crate::context::column_cache::{ColumnBlock, TableShape};
+use crate::execute::operators::{BoxOperator, selection};
+use crate::execute::run::{Pending, Run};
+use crate::store::table_access::{TableAccess, corrupted};
+use shardforge_base::bug;
+use shardforge_base::codec::to_versioned;
+use shardforge_base::error::SqlError;
+use shardforge_base::format;
+use shardforge_base::id::IndexId;
+use shardforge_base::key::Span;
+use shardforge_base::routing::IndexRef;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_base::work;
+use shardforge_kv::txn::block::WriteTimes;
+use shardforge_planner::catalog::counters::ScanCounters;
+use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
+use shardforge_planner::plan::TableScan;
+use shardforge_value::codec::RowDecoder;
+use shardforge_value::types::DataType;
+use shardforge_value::vector::batch::{BatchColumn, ColumnBatch};
+use shardforge_value::vector::packed::PackedVector;
+
+/// Cached blocks that one call returns.
+const CACHED_BLOCKS_MAX: usize = 32;
+/// The first block is smaller by this factor, so that the first row comes early.
+const FIRST_BLOCK_DIVISOR: usize = 8;
+
+struct BlockScan {
+    scan: Rc<TableScan>,
+    counters: Rc<ScanCounters>,
+    place: IndexRef,
+    decoder: Arc<RowDecoder>,
+    rest: Span,
+    times: WriteTimes,
+    /// The table and the number of this scan, unless the transaction has changed the catalog.
+    cache: Option<(TableShape, u64)>,
+    /// The block that a worker decodes while the next one is read, and whether it may be cached.
+    decoding: Option<(Pending<'static, ColumnBlock>, bool)>,
+    is_first: bool,
+}
+
+/// Returns the rows of a scan with `ScanMethod::Blocks`.
+pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
+    let own = Rc::clone(scan);
+    let blocks = Box::new(
+        Pipeline::default()
+            .then(async move |_, run: &Run| Ok(Pipeline::new(BlockScan::new(own, run)))),
+    );
+    match &scan.filter {
+        Some(condition) => selection(blocks, condition.clone()),
+        None => blocks,
+    }
+}
+
+impl BlockScan {
+    fn new(scan: Rc<TableScan>, run: &Run) -> Self {
+        let (table, context) = (&scan.table, &run.context);
+        let access = TableAccess::new(Rc::clone(table));
+        // Decoded values of user-defined types contain labels and names, which any change of the catalog may replace.
+        let has_user_types = table.columns.iter().any(|column| {
+            FIRST_USER_OID <= column.ty.element().as_ref().unwrap_or(&column.ty).oid()
+        });
+        let definition =
+            (&table.columns, has_user_types.then(|| context.open.txn.catalog_version()));
+        let shape =
+            (table.id, xxhash_rust::xxh3::xxh3_128(&to_versioned(format::TABLE, &definition)));
+        let cache =
+            (!context.open.has_own_catalog() && !context.open.is_new(table.id)).then(|| {
+                (shape, context.services.columns.borrow_mut().begin_scan(shape, &scan.needed))
+            });
+        let counters = context.services.statistics.scans(table.oid);
+        counters.add(1, 0);
+        Self {
+            counters,
+            place: access.rows(),
+            rest: access.span(IndexId(0)),
+            decoder: Arc::new(access.decoder),
+            times: WriteTimes::default(),
+            cache,
+            decoding: None,
+            is_first: true,
+            scan,
+        }
+    }
+
+    fn batch(&self, block: &ColumnBlock) -> Option<ColumnBatch> {
+        let column = |(is_needed, column): (&bool, &Option<Arc<PackedVector>>)| {
+            if *is_needed {
+                column.clone().map(BatchColumn::from)
+            } else {
+                Some(BatchColumn::default())
+            }
+        };
+        Some(ColumnBatch {
+            len: block.rows,
+            columns: self
+                .scan
+                .needed
+                .iter()
+                .zip(&block.columns)
+                .map(column)
+                .collect::<Option<_>>()?,
+        })
+    }
+
+    /// Whether the committed rows of a span at `at` are those that this transaction reads.
+    fn is_current(&self, span: &Span, at: Timestamp, run: &Run) -> bool {
+        // B82: a cached block is used although it was written after it was read.
+        let at = bug!(run.context.services.config.faults, 82, self.times.at, at);
+        self.times.is_unchanged(&span.start, &span.end, at)
+            && !run.context.open.txn.may_have_written(span)
+    }
+
+    /// Reads the next block and starts to decode it. `next` is the first cached block of the rest.
+    async fn read(
+        &mut self,
+        next: Option<Rc<ColumnBlock>>,
+        run: &Run,
+    ) -> Result<(Pending<'static, ColumnBlock>, bool), SqlError> {
+        let rows = run.context.services.analytic().block_rows
+            / if self.is_first { FIRST_BLOCK_DIVISOR } else { 1 };
+        // A block keeps its span until it has doubled, so that its neighbours stay usable.
+        let (end, rows_max) = match &next {
+            Some(old) if old.span.start == self.rest.start => (&old.span.end, 2 * rows),
+            Some(later) => (&later.span.start, rows),
+            None => (&self.rest.end, rows),
+        };
+        let stored = run
+            .context
+            .open
+            .txn
+            .read_block(
+                self.place,
+                Span { start: self.rest.start.clone(), end: end.clone() },
+                rows_max.max(1),
+                run.command,
+            )
+            .await?;
+        let span = Span {
+            start: std::mem::replace(&mut self.rest.start, stored.end.clone()),
+            end: stored.end.clone(),
+        };
+        // With the earliest timestamp, the block also serves readers that began before this one.
+        let at = self.times.unchanged_since(&span.start, &span.end).unwrap_or(self.times.at);
+        let decoder = Arc::clone(&self.decoder);
+        let mut columns = next
+            .filter(|old| old.span == span && self.is_current(&span, old.at, run))
+            .map_or_else(|| vec![None; decoder.width()], |old| old.columns.clone());
+        // Reading costs far more than decoding. So a block that is read for further columns gets all narrow ones.
+        let services = &run.context.services;
+        let takes_all = columns.iter().any(Option::is_some)
+            && services.columns.borrow().bytes < services.analytic().cache_bytes / 2;
+        let missing: Vec<bool> = (0..columns.len())
+            .map(|at| {
+                columns[at].is_none()
+                    && (self.scan.needed[at]
+                        || takes_all && is_narrow(&self.scan.table.columns[at].ty))
+            })
+            .collect();
+        let is_shared = self.is_current(&span, at, run);
+        let job = run.context.services.compute(move || {
+            let rows = stored.rows().map_err(corrupted)?;
+            work::charge(rows.len() as u64);
+            for (at, vector) in decoder
+                .decode_columns(&rows, &missing)
+                .map_err(corrupted)?
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| missing[*at])
+            {
+                columns[at] = Some(Arc::new(PackedVector::new(vector)));
+            }
+            Ok(ColumnBlock { span, at, rows: rows.len(), columns })
+        });
+        Ok((job, is_shared))
+    }
+
+    async fn finish_decoding(&mut self, run: &Run) -> Result<Option<ColumnBatch>, SqlError> {
+        let Some((job, is_shared)) = self.decoding.take() else { return Ok(None) };
+        let (block, services) = (job.await?, &run.context.services);
+        let batch = self.batch(&block);
+        self.counters.add(0, block.rows);
+        if let Some(cache) = self.cache.filter(|_| is_shared) {
+            services.columns.borrow_mut().insert(cache, block, services.analytic().cache_bytes);
+        }
+        Ok(batch)
+    }
+}
+
+impl BatchSource for BlockScan {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+        Box::pin(async move {
+            if self.rest.is_empty() {
+                return Ok(self.finish_decoding(run).await?.map(|batch| vec![batch]));
+            }
+            let txn = &run.context.open.txn;
+            if self.is_first || self.times.at != txn.timestamp_of(run.command) {
+                self.times = txn.write_times(self.place, &self.rest, run.command).await?;
+            }
+            let (mut batches, mut started) = (Vec::new(), None);
+            while started.is_none() && !self.rest.is_empty() && batches.len() < CACHED_BLOCKS_MAX {
+                run.context.tick(4).await;
+                let next = self.cache.and_then(|(table, _)| {
+                    run.context.services.columns.borrow().block_from(table, &self.rest.start)
+                });
+                match next
+                    .as_ref()
+                    .filter(|block| {
+                        block.span.start == self.rest.start
+                            && self.is_current(&block.span, block.at, run)
+                    })
+                    .and_then(|block| Some((self.batch(block)?, block.span.end.clone())))
+                {
+                    Some((batch, end)) => {
+                        self.counters.add(0, batch.len);
+                        batches.push(batch);
+                        self.rest.start = end;
+                    }
+                    None => started = Some(self.read(next, run).await?),
+                }
+                if self.is_first {
+                    break;
+                }
+            }
+            batches.splice(..0, self.finish_decoding(run).await?);
+            self.decoding = started;
+            if std::mem::take(&mut self.is_first) {
+                batches.extend(self.finish_decoding(run).await?);
+            }
+            Ok(Some(batches))
+        })
+    }
+}
+
+fn is_narrow(ty: &DataType) -> bool {
+    (1..=8).contains(&ty.len())
+        || matches!(
+            ty,
+            DataType::Numeric { precision: Some(_) }
+                | DataType::Char(Some(..=32))
+                | DataType::Varchar(Some(..=32))
+        )
+}

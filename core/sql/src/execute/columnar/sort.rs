@@ -1,0 +1,214 @@
+//! External merge sort. Runs stay in memory as long as the budget allows.
+
+use super::pipeline::{BatchSource, Pipeline, column_exprs};
+use super::spill::{KeptBatch, MemoryShare, Spool, SpoolWriter, piece_bytes};
+use crate::execute::run::{Pending, Run};
+use shardforge_base::error::SqlError;
+use shardforge_planner::plan::SortKey;
+use shardforge_value::expr::Expr;
+use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
+use shardforge_value::vector::fragment::Stage;
+use shardforge_value::vector::sort::{RunMerger, SortColumn, sort_batch};
+
+/// Limits of a run, so that sorting it does not occupy a worker for long.
+const RUN_ROWS: usize = 1 << 18;
+const RUN_BYTES: usize = 16 << 20;
+/// Runs that are merged at a time.
+const FAN_IN: usize = 64;
+
+struct MergedRuns {
+    runs: Vec<Spool>,
+    merger: Option<RunMerger>,
+    /// The runs whose next batch the merger needs.
+    wanted: Vec<usize>,
+}
+
+fn merged_runs(mut runs: Vec<Spool>, keys: &[SortColumn]) -> Pipeline {
+    if runs.len() <= 1 {
+        return Pipeline::new(runs.pop().unwrap_or_default());
+    }
+    Pipeline::new(MergedRuns {
+        wanted: (0..runs.len()).collect(),
+        runs,
+        merger: Some(RunMerger::new(keys.to_vec())),
+    })
+}
+
+impl BatchSource for MergedRuns {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+        Box::pin(async move {
+            let (Some(mut merger), mut batches) = (self.merger.take(), Vec::new()) else {
+                return Ok(None);
+            };
+            for at in std::mem::take(&mut self.wanted) {
+                if let Some(next) = self.runs[at].pop_front() {
+                    batches.push((at, next.load().await?));
+                }
+            }
+            let ((batch, wanted), merger) = run
+                .context
+                .services
+                .compute(move || {
+                    batches.iter().for_each(|(at, batch)| merger.supply(*at, batch));
+                    Ok((merger.merge(), merger))
+                })
+                .await?;
+            self.wanted.extend(wanted);
+            self.merger = (0 < batch.len).then_some(merger);
+            Ok(Some(vec![batch]))
+        })
+    }
+}
+
+/// Appends batches on a worker.
+pub(super) async fn collected(
+    mut rows: BatchBuilder,
+    batches: Vec<ColumnBatch>,
+    run: &Run,
+) -> Result<BatchBuilder, SqlError> {
+    run.context
+        .services
+        .compute(move || {
+            batches.iter().for_each(|batch| rows.append(batch));
+            Ok(rows)
+        })
+        .await
+}
+
+async fn sort_all(
+    mut input: Pipeline,
+    keys: Vec<SortColumn>,
+    wanted: usize,
+    run: &Run,
+) -> Result<Pipeline, SqlError> {
+    let (mut runs, mut rows, mut writer, mut memory, mut held) = (
+        Vec::<Spool>::new(),
+        BatchBuilder::default(),
+        SpoolWriter::default(),
+        MemoryShare::default(),
+        0,
+    );
+    let mut has_more = true;
+    while has_more {
+        match input.batches(run).await? {
+            Some(batches) => rows = collected(rows, batches, run).await?,
+            None => has_more = false,
+        }
+        if wanted.max(VECTOR_ROWS) < rows.rows() / 2 {
+            let keys = keys.clone();
+            let first = run
+                .context
+                .services
+                .compute(move || Ok(sort_batch(&rows.finish(), &keys, wanted)))
+                .await?;
+            rows = collected(BatchBuilder::default(), vec![first], run).await?;
+        }
+        let bytes = rows.size_bytes() + 4 * rows.rows();
+        let is_over = memory.resize(held + bytes, run)?;
+        if has_more && !is_over && bytes < RUN_BYTES && rows.rows() < RUN_ROWS {
+            continue;
+        }
+        let (all, keys, count) =
+            (std::mem::take(&mut rows).finish(), keys.clone(), piece_bytes(run));
+        let pieces: Vec<_> = run
+            .context
+            .services
+            .compute(move || {
+                Ok(sort_batch(&all, &keys, wanted)
+                    .pieces(VECTOR_ROWS.min(all.len * count / bytes.max(1)))
+                    .collect())
+            })
+            .await?;
+        runs.push(pieces.into_iter().map(KeptBatch::InMemory).collect());
+        held += bytes;
+        if is_over {
+            for spool in runs
+                .iter_mut()
+                .rev()
+                .take_while(|spool| !matches!(spool.front(), Some(KeptBatch::Stored(..))))
+            {
+                *spool = stored_run(Pipeline::new(std::mem::take(spool)), &mut writer, run).await?;
+            }
+            held = 0;
+            memory = MemoryShare::default();
+        }
+    }
+    let runs = fewer_runs(runs, &keys, run).await?;
+    let mut sorted = merged_runs(runs, &keys);
+    sorted.memory.push(memory);
+    Ok(sorted)
+}
+
+/// Writes all rows of a pipeline to a file.
+pub(super) async fn stored_run(
+    mut input: Pipeline,
+    writer: &mut SpoolWriter,
+    run: &Run,
+) -> Result<Spool, SqlError> {
+    let mut spool = Spool::new();
+    while let Some(batches) = input.batches(run).await? {
+        for batch in batches {
+            writer.write(&batch, &mut spool, run).await?;
+        }
+    }
+    Ok(spool)
+}
+
+impl Pipeline {
+    /// Sorts rows of `width` columns. At least the first `count` rows of the result are right.
+    pub(in super::super) fn sort(self, width: usize, keys: &[SortKey], count: usize) -> Self {
+        let mut computed = Vec::new();
+        let column = |SortKey { expr, descending, nulls_first }| SortColumn {
+            column: match expr {
+                Expr::Column(at) => at,
+                other => {
+                    computed.push(other);
+                    width + computed.len() - 1
+                }
+            },
+            descending,
+            nulls_first,
+        };
+        let keys: Vec<_> = keys.iter().cloned().map(column).collect();
+        let mut input = self.with_keys(width, computed);
+        if count < VECTOR_ROWS / 2 {
+            input = input.stage(Stage::Top(keys.clone(), count));
+        }
+        input
+            .then(async move |input, run: &Run| sort_all(input, keys, count, run).await)
+            .project(column_exprs(0..width))
+    }
+
+    /// Sorts by the numbers of a partitioner, and removes them. `width` columns remain.
+    pub(super) fn in_first_order(self, width: usize) -> Self {
+        self.sort(
+            1 + width,
+            &[SortKey { expr: Expr::Column(0), descending: false, nulls_first: false }],
+            usize::MAX,
+        )
+        .project(column_exprs(1..1 + width))
+    }
+}
+
+/// Merges neighbouring runs until one further merge is enough.
+async fn fewer_runs(
+    mut runs: Vec<Spool>,
+    keys: &[SortColumn],
+    run: &Run,
+) -> Result<Vec<Spool>, SqlError> {
+    while FAN_IN < runs.len() {
+        let (mut shorter, mut writer) =
+            (std::mem::take(&mut runs).into_iter(), SpoolWriter::default());
+        while 0 < shorter.len() {
+            runs.push(
+                stored_run(
+                    merged_runs(shorter.by_ref().take(FAN_IN).collect(), keys),
+                    &mut writer,
+                    run,
+                )
+                .await?,
+            );
+        }
+    }
+    Ok(runs)
+}

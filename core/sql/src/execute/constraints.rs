@@ -1,0 +1,253 @@
+//! Computed columns and constraints of the rows that a statement writes.
+
+use super::planned::PlanFacts;
+use super::run::{RowMemory, evaluated};
+use crate::context::detail::shortened;
+use crate::context::execution::ExecContext;
+use crate::store::table_access::{IndexEntry, RowRules, TableAccess};
+use shardforge_base::auth::privilege::Rights;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::key::Key;
+use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::bind::{StoredKind, bind_index, bind_stored, restricted};
+use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::index::FIRST_EXPRESSION;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::{Expr, eval, eval_filter};
+use shardforge_value::functions::FunctionId;
+
+/// Returns the bound expressions of a table's computed columns and CHECK constraints. They are bound once.
+pub(crate) fn rules<'a>(
+    access: &'a TableAccess,
+    context: &ExecContext,
+) -> Result<&'a RowRules, SqlError> {
+    if let Some(rules) = access.rules.get() {
+        return Ok(rules);
+    }
+    let table = &access.descriptor;
+    let mut rules = RowRules::default();
+    for (at, column) in table.columns.iter().enumerate() {
+        let value = restricted(Expr::Column(at), &column.ty, column.rules);
+        if value != Expr::Column(at) && !column.is_computed() {
+            rules.restricted.push((at, value));
+        }
+    }
+    if !table.checks.is_empty() || table.columns.iter().any(|column| column.is_computed()) {
+        let facts = PlanFacts::held(context)?;
+        for (at, column) in table.columns.iter().enumerate() {
+            if let (true, Some(text)) = (column.is_computed(), &column.default) {
+                let (bound, _) = bind_stored(text, StoredKind::Computed(table, at), &facts)?;
+                rules.computed.push((at, restricted(bound, &column.ty, column.rules)));
+            }
+        }
+        for check in &table.checks {
+            rules.checks.push(bind_stored(&check.expr, StoredKind::Check(table), &facts)?.0);
+        }
+    }
+    Ok(access.rules.get_or_init(|| rules))
+}
+
+/// Returns the ordinals of the columns that count as set for triggers: the assigned ones, and those computed from them. A
+/// BEFORE trigger may change any column, so all computed ones count then.
+pub(crate) fn updated_columns(
+    access: &TableAccess,
+    context: &ExecContext,
+    assigned: impl Iterator<Item = usize>,
+) -> Result<Vec<usize>, SqlError> {
+    let mut updated: Vec<usize> = assigned.collect();
+    let before_row = TriggerKind::BEFORE | TriggerKind::ROW | TriggerKind::UPDATE;
+    let has_before =
+        access.descriptor.triggers.iter().any(|own| own.kind.0 & before_row == before_row);
+    for (at, expr) in &rules(access, context)?.computed {
+        if has_before || expr.columns().iter().any(|column| updated.contains(column)) {
+            updated.push(*at);
+        }
+    }
+    Ok(updated)
+}
+
+/// Whether a CHECK constraint of a table calls a routine that may read tables.
+pub(super) fn checks_read_tables(access: &TableAccess, context: &ExecContext) -> bool {
+    // An error is reported when the first row is checked.
+    !access.descriptor.checks.is_empty()
+        && rules(access, context).is_ok_and(|rules| rules.checks.iter().any(may_read_tables))
+}
+
+/// Whether an expression calls a STABLE or VOLATILE routine.
+pub(super) fn may_read_tables(expr: &Expr) -> bool {
+    let mut found = false;
+    expr.walk(&mut |part| {
+        found |= matches!(part, Expr::Call { function, .. } if FunctionId::ROUTINES[1..].contains(function));
+    });
+    found
+}
+
+/// Sets the computed columns of a row.
+pub(crate) async fn compute(
+    access: &TableAccess,
+    context: &ExecContext,
+    row: &mut [Datum],
+) -> Result<(), SqlError> {
+    let rules = rules(access, context)?;
+    let mut memory = RowMemory::default();
+    for (at, expr) in rules.restricted.iter().chain(&rules.computed) {
+        let value = evaluated(context, |context| eval(expr, row, context)).await?;
+        memory.add(std::slice::from_ref(&value))?;
+        row[*at] = value;
+    }
+    Ok(())
+}
+
+/// Fails with 23502 if a NOT NULL column is NULL, and with 23514 if a CHECK constraint is violated.
+pub(super) async fn check(
+    access: &TableAccess,
+    context: &ExecContext,
+    command: Rights,
+    row: &[Datum],
+) -> Result<(), SqlError> {
+    let table = &access.descriptor;
+    let with_row = |error: SqlError| {
+        error.with(|fields| fields.detail = context.failing_row(table, command, row))
+    };
+    let mut columns = table.columns.iter().zip(row);
+    if let Some((column, _)) = columns.find(|(column, value)| !column.nullable && value.is_null()) {
+        let message = format!(
+            "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
+            column.name, table.name
+        );
+        return Err(with_row(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message))
+            .column(&table.name, &column.name));
+    }
+    if let Some(at) = table.partition_key() {
+        check_partition(table, context, (at, command), row)?;
+    }
+    if table.checks.is_empty() {
+        return Ok(());
+    }
+    for at in 0..table.checks.len() {
+        if !passes(access, context, at, row).await? {
+            let name = &table.checks[at].name;
+            let message = format!(
+                "new row for relation \"{}\" violates check constraint \"{name}\"",
+                table.name
+            );
+            return Err(with_row(SqlError::new(sqlstate::CHECK_VIOLATION, message))
+                .constraint(&table.name, name));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a row satisfies the CHECK constraint at this position. NULL counts as true.
+pub(crate) async fn passes(
+    access: &TableAccess,
+    context: &ExecContext,
+    at: usize,
+    row: &[Datum],
+) -> Result<bool, SqlError> {
+    let condition = &rules(access, context)?.checks[at];
+    let value = evaluated(context, |context| eval(condition, row, context)).await?;
+    Ok(value != Datum::Bool(false))
+}
+
+/// Returns the values of the keys of an index for a row, or `None` if the row has no entry.
+pub(super) async fn keys(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    row: &[Datum],
+) -> Result<Option<Row>, SqlError> {
+    if index.options.is_plain() {
+        return Ok(Some(
+            index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect(),
+        ));
+    }
+    if !index.options.has_entries() {
+        return Ok(None);
+    }
+    let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
+    evaluated(context, |context| {
+        if let Some(predicate) = &bound.predicate
+            && !eval_filter(predicate, row, context)?
+        {
+            return Ok(None);
+        }
+        let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => eval(&bound.expressions[usize::from(at)], row, context),
+            None => Ok(row[usize::from(key.column)].clone()),
+        };
+        index.columns.iter().map(value).collect::<Result<_, SqlError>>().map(Some)
+    })
+    .await
+}
+
+/// Returns the entry of an index for a row with its key, if it has one.
+pub(super) async fn entry(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    (row, key): (&[Datum], &Key),
+) -> Result<Option<IndexEntry>, SqlError> {
+    if index.options.is_plain() {
+        return access.index_entry(index, row, key).map(Some);
+    }
+    let values = Box::pin(keys(access, context, index, row)).await?;
+    values.map(|values| access.entry_of(index, values.iter(), key)).transpose()
+}
+
+/// Checks that a row belongs to a partition, and to the one that the statement names. `at` is the ordinal of the key.
+fn check_partition(
+    table: &TableDescriptor,
+    context: &ExecContext,
+    (at, command): (usize, Rights),
+    row: &[Datum],
+) -> Result<(), SqlError> {
+    let (key, name) = (&table.columns[at], &table.name);
+    let (message, detail) = match (table.partition, table.partition_for(row)) {
+        (None, Some(_)) => return Ok(()),
+        (Some((_, named)), Some(found)) if named == found => return Ok(()),
+        (Some(_), _) => (
+            format!("new row for relation \"{name}\" violates partition constraint"),
+            context.failing_row(table, command, row),
+        ),
+        (None, None) => (
+            format!("no partition of relation \"{name}\" found for row"),
+            context.may_show(table, &[at]).then(|| {
+                let value = shortened(&row[at], &key.ty);
+                format!("Partition key of the failing row contains ({}) = ({value}).", key.name)
+            }),
+        ),
+    };
+    Err(SqlError::new(sqlstate::CHECK_VIOLATION, message).with(|fields| fields.detail = detail))
+}
+
+/// Fails with 42501 if the policies of the running plan do not permit a new or an old row.
+pub(super) async fn check_policies(
+    access: &TableAccess,
+    context: &ExecContext,
+    (command, is_new): (Rights, bool),
+    row: &[Datum],
+) -> Result<(), SqlError> {
+    let Some(needs) =
+        context.nesting.access.borrow().as_ref().filter(|needs| needs.has_policies).cloned()
+    else {
+        return Ok(());
+    };
+    let table = &access.descriptor;
+    for check in needs
+        .checks
+        .iter()
+        .filter(|check| (check.table, check.command, check.is_new) == (table.oid, command, is_new))
+    {
+        if !Box::pin(evaluated(context, |context| eval_filter(&check.condition, row, context)))
+            .await?
+        {
+            let which = if is_new { "" } else { " (USING expression)" };
+            return Err(context.denied(format!(
+                "new row violates row-level security policy{which} for table \"{}\"",
+                table.name
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,329 @@
+//! COPY FROM STDIN: parses records and inserts them as rows.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::binary::{self, RowReader, TextColumns};
+use super::format::{self, Fields, Splitter};
+use super::parallel::{ParallelRecords, field_value};
+use crate::context::command::RunningCommand;
+use crate::context::execution::ExecContext;
+use crate::context::wire::moment_micros;
+use crate::execute::foreign_key;
+use crate::execute::planned::PlanFacts;
+use crate::execute::planned::{self, DefaultValues};
+use crate::execute::write::TableWriter;
+use crate::routine::trigger;
+use crate::store::table_access::TableAccess;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{CopyFormat, CopyOptions, Name, TriggerKind};
+use shardforge_planner::catalog::counters::RowEvent;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::plan::Field;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::bounds::InputSize;
+use shardforge_value::types::datetime::Moment;
+
+/// A running COPY FROM.
+pub(crate) struct CopyIn<'a> {
+    context: &'a Rc<ExecContext>,
+    table: Rc<TableDescriptor>,
+    /// Ordinals of the columns, in the order of the fields.
+    columns: Vec<usize>,
+    defaults: DefaultValues,
+    options: CopyOptions,
+    splitter: Splitter,
+    /// Reads the rows if the format is binary.
+    binary: Option<RowReader>,
+    writer: TableWriter<'a>,
+    skip_header: bool,
+    rows: u64,
+    /// Set if workers can convert the records.
+    parallel: Option<ParallelRecords>,
+    _command: RunningCommand,
+}
+
+impl<'a> CopyIn<'a> {
+    pub(crate) async fn new(
+        context: &'a Rc<ExecContext>,
+        table: Rc<TableDescriptor>,
+        names: &[Name],
+        options: &CopyOptions,
+    ) -> Result<Self, SqlError> {
+        context.open.check_writable("COPY FROM")?;
+        let columns = columns(&table, names)?;
+        let facts = PlanFacts::of(context).await?;
+        let absent = (0..table.columns.len()).filter(|at| !columns.contains(at));
+        let defaults = planned::default_values(&table, absent, &facts, context)?;
+        let access = Rc::new(TableAccess::new(Rc::clone(&table)));
+        if table.materialized.is_some() {
+            let message = format!("cannot copy to materialized view \"{}\"", table.name);
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+        }
+        if defaults.may_read_tables() {
+            context.open.end_bulk_load(table.id);
+        }
+        let command = RunningCommand::begin(context);
+        trigger::fire_statement(
+            &table,
+            TriggerKind::BEFORE,
+            &[(TriggerKind::INSERT, &[])],
+            context,
+        )
+        .await?;
+        let writer = TableWriter::for_insert(context, access).for_many_rows();
+        let (splitter, skip_header) = (Splitter::new(options.clone()), options.header);
+        let binary = (options.format == CopyFormat::Binary).then(RowReader::default);
+        let options = options.clone();
+        let parallel = (writer.accepts_encoded() && defaults.is_empty())
+            .then(|| ParallelRecords::new(&table, &columns, &options, context));
+        Ok(Self {
+            context,
+            table,
+            columns,
+            defaults,
+            options,
+            splitter,
+            binary,
+            writer,
+            skip_header,
+            rows: 0,
+            parallel,
+            _command: command,
+        })
+    }
+
+    /// Returns the number of columns in a record.
+    pub(crate) fn width(&self) -> usize {
+        self.columns.len()
+    }
+
+    /// Returns the columns of a record.
+    pub(crate) fn fields(&self) -> Vec<Field> {
+        let columns = self.columns.iter().map(|at| &self.table.columns[*at]);
+        let field = |name: &str, ty| Field { name: name.to_owned(), ty, table_oid: 0, column: 0 };
+        columns.map(|column| field(&column.name, column.ty.clone())).collect()
+    }
+
+    /// Uses the formats of a load: a binary header may mark columns in text form, and no line ends CSV.
+    pub(crate) fn use_load_formats(&mut self) {
+        self.splitter.has_end_marker = false;
+        if let Some(reader) = &mut self.binary {
+            reader.allows_text = true;
+        }
+    }
+
+    /// Inserts the records that this piece of the stream completes.
+    pub(crate) async fn piece(&mut self, bytes: &[u8]) -> Result<(), SqlError> {
+        match &mut self.binary {
+            Some(reader) => reader.push(bytes)?,
+            None => self.splitter.push(bytes)?,
+        }
+        self.records(false).await
+    }
+
+    /// Inserts the rest of the stream. Returns the total number of rows.
+    pub(crate) async fn finish(mut self) -> Result<u64, SqlError> {
+        self.records(true).await?;
+        let line = self.line();
+        let finished = self.writer.finish().await;
+        finished.map_err(|error| in_line(error, &self.table.name, line, None))?;
+        trigger::fire_statement(&self.table, 0, &[(TriggerKind::INSERT, &[])], self.context)
+            .await?;
+        match foreign_key::settle(self.context).await {
+            Ok(()) => Ok(self.rows),
+            Err(error) => Err(Box::pin(self.context.first_error(error)).await),
+        }
+    }
+
+    async fn records(&mut self, at_end: bool) -> Result<(), SqlError> {
+        while let Some(record) = self.next_record(at_end)? {
+            if std::mem::take(&mut self.skip_header) {
+                continue;
+            }
+            let line = self.line();
+            match &mut self.parallel {
+                Some(parallel)
+                    if self.context.services.analytic().large_rows as u64 <= self.rows =>
+                {
+                    if parallel.push(line, &record) {
+                        Box::pin(self.write_converted(false)).await?;
+                    }
+                }
+                _ => Box::pin(self.insert_record(line, &record)).await?,
+            }
+        }
+        if at_end {
+            Box::pin(self.write_converted(true)).await?;
+        }
+        Ok(())
+    }
+
+    fn next_record(&mut self, at_end: bool) -> Result<Option<Bytes>, SqlError> {
+        let Some(reader) = &mut self.binary else { return Ok(self.splitter.next(at_end)) };
+        let next = reader.next(self.columns.len(), at_end);
+        next.map_err(|error| in_line(error, &self.table.name, reader.line() + 1, None))
+    }
+
+    /// Returns the number of the last record.
+    fn line(&self) -> u64 {
+        self.binary.as_ref().map_or_else(|| self.splitter.line(), RowReader::line)
+    }
+
+    fn moment(&self) -> Moment<'a> {
+        let context: &'a Rc<ExecContext> = self.context;
+        let facts = &context.facts;
+        Moment { now: moment_micros(context.open.began), zone: &facts.zone, style: facts.style }
+    }
+
+    /// Starts a job for the collected records, and writes the results of earlier jobs.
+    async fn write_converted(&mut self, at_end: bool) -> Result<(), SqlError> {
+        let texts = self.binary.as_ref().map(|reader| reader.texts.clone()).unwrap_or_default();
+        while let Some(job) = self
+            .parallel
+            .as_mut()
+            .and_then(|parallel| parallel.next_job(self.context, texts.clone(), at_end))
+        {
+            match job.await? {
+                (records, Some(rows)) => {
+                    self.writer.put_encoded(rows).await?;
+                    let count = records.iter().count();
+                    self.rows += count as u64;
+                    self.context.open.count_rows(self.table.oid, RowEvent::Inserted, count as u64);
+                }
+                (records, None) => {
+                    for (line, record) in records.iter() {
+                        self.insert_record(line, record).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn insert_record(&mut self, line: u64, record: &[u8]) -> Result<(), SqlError> {
+        if let Some(reader) = &self.binary {
+            let mut row = self.binary_row(&reader.texts, line, record)?;
+            self.defaults.fill(&mut row).await?;
+            if self.writer.complete(&mut row).await? {
+                let inserted = self.writer.insert(&row).await;
+                inserted.map_err(|error| in_line(error, &self.table.name, line, None))?;
+                self.rows += 1;
+            }
+            return Ok(());
+        }
+        let shown = || String::from_utf8_lossy(&record[..record.len().min(100)]).into_owned();
+        let fields = format::fields(record, &self.options)
+            .map_err(|error| in_line(error, &self.table.name, line, None))?;
+        let mut row = self.row(fields, line, &shown).await?;
+        if self.writer.complete(&mut row).await? {
+            self.writer
+                .insert(&row)
+                .await
+                .map_err(|error| in_line(error, &self.table.name, line, Some(&shown())))?;
+            self.rows += 1;
+        }
+        Ok(())
+    }
+
+    fn binary_row(
+        &self,
+        texts: &TextColumns,
+        line: u64,
+        record: &[u8],
+    ) -> Result<Vec<Datum>, SqlError> {
+        let (table, moment) = (&self.table, self.moment());
+        let (mut row, mut size) = (vec![Datum::Null; table.columns.len()], InputSize::default());
+        for (number, (field, ordinal)) in binary::fields(record).zip(&self.columns).enumerate() {
+            let Some(bytes) = field else { continue };
+            let column = &table.columns[*ordinal];
+            let value = texts.value((number, &column.ty), bytes, &moment);
+            row[*ordinal] = value.and_then(|value| size.counted(value)).map_err(|error| {
+                let place = format!("COPY {}, line {line}, column {}", table.name, column.name);
+                with_context(error, place)
+            })?;
+        }
+        Ok(row)
+    }
+
+    async fn row(
+        &self,
+        mut fields: Fields<'_>,
+        line: u64,
+        shown: &dyn Fn() -> String,
+    ) -> Result<Vec<Datum>, SqlError> {
+        let bad = |message: String| {
+            let error = SqlError::new(sqlstate::BAD_COPY_FILE_FORMAT, message);
+            in_line(error, &self.table.name, line, Some(&shown()))
+        };
+        // An empty line is one empty field, or a row without columns.
+        let is_empty = |field: &Option<Cow<'_, str>>| field.as_deref().is_none_or(str::is_empty);
+        if self.columns.is_empty() && fields.len() == 1 && is_empty(&fields[0]) {
+            fields.clear();
+        }
+        if self.columns.len() < fields.len() {
+            return Err(bad("extra data after last expected column".to_owned()));
+        }
+        if fields.len() < self.columns.len() {
+            let column = &self.table.columns[self.columns[fields.len()]].name;
+            return Err(bad(format!("missing data for column \"{column}\"")));
+        }
+        let moment = self.moment();
+        let (mut row, mut size) =
+            (vec![Datum::Null; self.table.columns.len()], InputSize::default());
+        for (field, ordinal) in fields.into_iter().zip(&self.columns) {
+            let Some(text) = field else { continue };
+            let column = &self.table.columns[*ordinal];
+            let value =
+                field_value(&column.ty, &text, &moment).and_then(|value| size.counted(value));
+            row[*ordinal] = value.map_err(|error| {
+                let place = format!("{line}, column {}: \"{text}\"", column.name);
+                with_context(error, format!("COPY {}, line {place}", self.table.name))
+            })?;
+        }
+        self.defaults.fill(&mut row).await?;
+        Ok(row)
+    }
+}
+
+/// Returns the ordinals of the named columns, or of all columns if there are no names.
+pub(crate) fn columns(table: &TableDescriptor, names: &[Name]) -> Result<Vec<usize>, SqlError> {
+    if names.is_empty() {
+        let columns = table.columns.iter().enumerate();
+        return Ok(columns.filter(|(_, column)| !column.is_computed()).map(|(at, _)| at).collect());
+    }
+    let mut columns = Vec::with_capacity(names.len());
+    for name in names {
+        let Some(at) = table.ordinal(&name.text) else {
+            let message =
+                format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
+        };
+        if table.columns[at].is_computed() {
+            let message = format!("column \"{name}\" is a generated column");
+            return Err(SqlError::new(sqlstate::INVALID_COLUMN_REFERENCE, message)
+                .detail("Generated columns cannot be used in COPY."));
+        }
+        if columns.contains(&at) {
+            let message = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(sqlstate::DUPLICATE_COLUMN, message));
+        }
+        columns.push(at);
+    }
+    Ok(columns)
+}
+
+fn in_line(error: SqlError, table: &str, line: u64, shown: Option<&str>) -> SqlError {
+    let context = match shown {
+        Some(shown) => format!("COPY {table}, line {line}: \"{shown}\""),
+        None => format!("COPY {table}, line {line}"),
+    };
+    with_context(error, context)
+}
+
+/// Adds the position in the stream as the error's detail, unless it already has one.
+fn with_context(error: SqlError, context: String) -> SqlError {
+    if error.detail.is_some() { error } else { error.detail(context) }
+}

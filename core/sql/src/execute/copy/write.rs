@@ -1,0 +1,96 @@
+//! COPY TO STDOUT: writes rows as lines.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::binary;
+use super::format::put_field;
+use crate::context::wire::check_row_length;
+use shardforge_base::error::SqlError;
+use shardforge_base::work;
+use shardforge_parser::ast::{CopyFormat, CopyOptions};
+use shardforge_planner::plan::Field;
+use shardforge_value::codec::style::TextStyle;
+use shardforge_value::codec::text::RenderOptions;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::datetime::Zone;
+
+/// Converts rows to lines of text.
+#[derive(Debug)]
+pub(crate) struct CopyOut {
+    fields: Rc<[Field]>,
+    options: CopyOptions,
+    zone: Rc<Zone>,
+    style: TextStyle,
+}
+
+impl CopyOut {
+    pub(crate) fn new(
+        fields: Rc<[Field]>,
+        options: CopyOptions,
+        text: (Rc<Zone>, TextStyle),
+    ) -> Self {
+        let (zone, style) = text;
+        Self { fields, options, zone, style }
+    }
+
+    /// Whether the format is binary.
+    pub(crate) fn is_binary(&self) -> bool {
+        self.options.format == CopyFormat::Binary
+    }
+
+    /// Returns the end of the stream, if the format has one.
+    pub(crate) fn trailer(&self) -> Option<Bytes> {
+        self.is_binary().then(binary::trailer)
+    }
+
+    /// Returns the start of the stream, if the format has one: the names of the columns, if the options request them.
+    pub(crate) fn header(&self) -> Option<Bytes> {
+        if self.is_binary() {
+            return Some(binary::header());
+        }
+        self.options.header.then(|| {
+            let names: Vec<_> = self.fields.iter().map(|field| Some(field.name.clone())).collect();
+            self.line(&names)
+        })
+    }
+
+    /// Returns a row.
+    ///
+    /// # Errors
+    ///
+    /// 54000 if it is too long.
+    pub(crate) fn row(&self, row: &[Datum]) -> Result<Bytes, SqlError> {
+        check_row_length(row.iter().map(Datum::size_bytes).sum())?;
+        let encoded = self.encoded(row);
+        work::charge_bytes(encoded.len());
+        Ok(encoded)
+    }
+
+    fn encoded(&self, row: &[Datum]) -> Bytes {
+        if self.is_binary() {
+            return binary::row(&self.fields, row);
+        }
+        let options = RenderOptions { zone: &self.zone, style: self.style, names: None };
+        let texts: Vec<_> = self
+            .fields
+            .iter()
+            .zip(row)
+            .map(|(field, value)| (!value.is_null()).then(|| value.to_text(&field.ty, &options)))
+            .collect();
+        self.line(&texts)
+    }
+
+    fn line(&self, texts: &[Option<String>]) -> Bytes {
+        let mut out = Vec::with_capacity(32);
+        for (at, text) in texts.iter().enumerate() {
+            if 0 < at {
+                out.push(self.options.delimiter);
+            }
+            put_field(&mut out, text.as_deref(), &self.options, texts.len() == 1);
+        }
+        out.push(b'\n');
+        out.into()
+    }
+}

@@ -1,0 +1,207 @@
+//! Cursor: runs a plan and returns its rows in batches.
+//!
+//! [`Cursor::start`] completes statements that write, and queries that read rows by their whole keys. All other
+//! queries run as their rows are fetched.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use super::columnar::spill::buffered;
+use super::dml;
+use super::foreign_key;
+use super::operators::{BoxOperator, build, collect};
+use super::planned::Planned;
+use super::point;
+use super::run::{Run, bytes_of};
+use crate::context::command::RunningCommand;
+use crate::context::execution::ExecContext;
+use crate::context::wire::{Encoder, Formats};
+use crate::protocol::counted_tag;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_kv::txn::types::CommandNumber;
+use shardforge_planner::plan::{Field, PlanRoot};
+use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
+
+/// The next rows, or the end of the result.
+#[derive(Debug)]
+pub(crate) enum Started {
+    /// Rows. The batch may be empty.
+    Rows(Vec<Row>),
+    /// There are no more rows. Contains the command tag.
+    Finished(String),
+}
+
+/// A running plan.
+pub(crate) struct Cursor {
+    planned: Rc<Planned>,
+    run: Run,
+    operator: Option<BoxOperator>,
+    held: VecDeque<Row>,
+    verb: &'static str,
+    /// The number of rows returned, or written if the statement writes.
+    count: u64,
+    counts_rows: bool,
+    /// The command of a query that runs as its rows are fetched.
+    command: Option<RunningCommand>,
+}
+
+impl Cursor {
+    /// Starts a plan. A statement that writes is completed when this returns.
+    pub(crate) async fn start(
+        planned: &Rc<Planned>,
+        context: &Rc<ExecContext>,
+    ) -> Result<Self, SqlError> {
+        if context.open.has_own_catalog() {
+            Box::pin(context.open.catalog()).await?;
+        }
+        context.authorize_plan(&planned.needs, planned.catalog_version)?;
+        context.nesting.access.replace(Some(Rc::clone(&planned.needs)));
+        let has_command = context.nesting.command.get() != CommandNumber::NEWEST;
+        let command = (!has_command).then(|| RunningCommand::begin(context));
+        context.nesting.goes_row_by_row.set(planned.calls_volatile);
+        context.nesting.held.note_plan(planned.bytes);
+        if context.nesting.held.is_nested() {
+            budget::check_memory(context.memory_bytes())?;
+        }
+        if planned.may_read_target {
+            planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
+        }
+        let run = Run::new(&planned.plan, context);
+        let mut cursor = Self {
+            planned: Rc::clone(planned),
+            run,
+            operator: None,
+            held: VecDeque::new(),
+            verb: "SELECT",
+            count: 0,
+            counts_rows: true,
+            command: None,
+        };
+        if planned.calls_writers {
+            context.allow_nested_writes();
+            context
+                .nesting
+                .tables
+                .borrow_mut()
+                .extend(planned.tables.iter().map(|(table, _)| *table));
+        }
+        let mut changed = match &planned.plan.root {
+            _ if !planned.plan.changes.is_empty() => Box::pin(dml::change_all(&cursor.run)).await,
+            PlanRoot::Query(plan) if !planned.calls_writers => {
+                match point::rows(plan, planned, &cursor.run).await? {
+                    Some(rows) => cursor.held = rows.into(),
+                    None => (cursor.operator, cursor.command) = (Some(build(plan)), command),
+                }
+                return Ok(cursor);
+            }
+            root => dml::change(root, planned.access.as_ref(), &cursor.run).await,
+        };
+        if changed.is_ok() {
+            context.nesting.access.take(); // policies do not apply to the actions of foreign keys
+            changed = foreign_key::settle(context).await.and(changed);
+        }
+        let (verb, changed) = match changed {
+            Ok(changed) => changed,
+            Err(error) => return Err(Box::pin(context.first_error(error)).await),
+        };
+        cursor.verb = verb;
+        cursor.counts_rows = false;
+        cursor.count = changed.count;
+        cursor.held = changed.rows.into();
+        Ok(cursor)
+    }
+
+    /// Reads all remaining rows into memory, before a later statement changes the definitions of their tables.
+    pub(crate) async fn finish_reading(&mut self) -> Result<(), SqlError> {
+        if let Some(operator) = self.operator.take() {
+            self.operator = Some(buffered(operator, &self.run).await?);
+        }
+        self.command = None;
+        Ok(())
+    }
+
+    /// Returns the context in which the plan runs.
+    pub(crate) fn context(&self) -> &Rc<ExecContext> {
+        &self.run.context
+    }
+
+    /// Returns the estimated memory of the operators and of the rows that are not fetched yet.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let (context, rows) = (&self.run.context, self.held.as_slices());
+        context.memory_bytes() + context.reserved_bytes.get() + bytes_of(rows.0) + bytes_of(rows.1)
+    }
+
+    /// Returns the columns of the result.
+    pub(crate) fn fields(&self) -> Option<&[Field]> {
+        self.planned.fields.as_deref()
+    }
+
+    /// Returns the number of rows that the statement has changed or returned so far.
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Lets the command tag count only the rows that are returned from now on, as that of one Execute does.
+    pub(crate) fn restart_count(&mut self) {
+        (self.count, self.counts_rows) = (0, true);
+    }
+
+    /// Returns the encoder that writes the rows for the client.
+    pub(crate) fn encoder<'a>(&'a self, formats: Option<&'a Formats>) -> Encoder<'a> {
+        let context = &*self.run.context;
+        let facts = &context.facts;
+        Encoder::new(formats, (Rc::clone(&facts.zone), facts.style), Some(context))
+    }
+
+    /// Returns the next rows, at most `rows_max`.
+    pub(crate) async fn next(&mut self, rows_max: u64) -> Result<Started, SqlError> {
+        if self.held.is_empty() {
+            let next = match &mut self.operator {
+                Some(operator) => operator.next(&self.run).await?,
+                None => None,
+            };
+            if next.is_none() {
+                self.command = None;
+            }
+            match next {
+                Some(rows) => self.held = rows.into(),
+                None if self.planned.is_call => return Ok(Started::Finished("CALL".to_owned())),
+                None => return Ok(Started::Finished(counted_tag(self.verb, self.count))),
+            }
+        }
+        let wanted = usize::try_from(rows_max).unwrap_or(usize::MAX).min(self.held.len());
+        let rows: Vec<_> = match wanted == self.held.len() {
+            true => std::mem::take(&mut self.held).into(),
+            false => self.held.drain(..wanted).collect(),
+        };
+        if self.counts_rows {
+            self.count += rows.len() as u64;
+        }
+        Ok(Started::Rows(rows))
+    }
+}
+
+/// Returns all rows of a query.
+pub(crate) async fn all_rows(
+    planned: &Rc<Planned>,
+    context: &Rc<ExecContext>,
+) -> Result<Vec<Row>, SqlError> {
+    let mut cursor = Cursor::start(planned, context).await?;
+    let mut all: Vec<Row> = std::mem::take(&mut cursor.held).into();
+    if let Some(operator) = &mut cursor.operator {
+        all.extend(collect(operator, &cursor.run).await?);
+    }
+    Ok(all)
+}
+
+/// Returns the first value of the first row, or NULL if there are no rows.
+pub(crate) async fn one_value(
+    planned: &Rc<Planned>,
+    context: &Rc<ExecContext>,
+) -> Result<Datum, SqlError> {
+    let rows = all_rows(planned, context).await?;
+    let value = rows.into_iter().next().and_then(|row| row.into_iter().next());
+    Ok(value.unwrap_or(Datum::Null))
+}

@@ -1,0 +1,248 @@
+//! INSERT, UPDATE and DELETE.
+//!
+//! UPDATE and DELETE find and lock their rows, then write them. A statement reads as of its command, so it never finds its
+//! own writes.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::conflict;
+use super::find::{RowFinder, WideRow};
+use super::operators::{build, collect};
+use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
+use super::write::TableWriter;
+use crate::routine::trigger;
+use crate::store::table_access::TableAccess;
+use shardforge_base::error::SqlError;
+use shardforge_base::limit;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::plan::{
+    ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan,
+};
+use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
+use shardforge_value::expr::Expr;
+
+/// The result of a statement that writes.
+#[derive(Debug, Default)]
+pub(super) struct Changed {
+    pub(super) count: u64,
+    /// The rows of RETURNING.
+    pub(super) rows: Vec<Row>,
+}
+
+impl Changed {
+    /// Counts a row and computes its RETURNING. `row` contains what the expressions read.
+    pub(super) async fn add(
+        &mut self,
+        returning: Option<&[Expr]>,
+        row: &[Datum],
+        run: &Run,
+    ) -> Result<(), SqlError> {
+        self.count += 1;
+        if let Some(exprs) = returning {
+            let values = run.values(exprs, row).await?;
+            run.context.charge(row_bytes(&values))?;
+            self.rows.push(values);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the access to a table. `known` is the one that the plan keeps.
+pub(super) fn access_of(
+    known: Option<&Rc<TableAccess>>,
+    table: &Rc<shardforge_planner::catalog::descriptor::TableDescriptor>,
+) -> Rc<TableAccess> {
+    match known {
+        Some(access)
+            if access.descriptor.id == table.id
+                && access.descriptor.partition == table.partition =>
+        {
+            Rc::clone(access)
+        }
+        _ => Rc::new(TableAccess::new(Rc::clone(table))),
+    }
+}
+
+pub(super) async fn insert(
+    plan: &InsertPlan,
+    known: Option<&Rc<TableAccess>>,
+    run: &Run,
+) -> Result<Changed, SqlError> {
+    run.context.open.check_writable("INSERT")?;
+    let access = access_of(known, &plan.table);
+    if let Some(conflict) = &plan.conflict {
+        return Box::pin(conflict::insert(plan, conflict, access, run)).await;
+    }
+    let mut writer = TableWriter::for_insert(&run.context, access);
+    let mut changed = Changed::default();
+    let returning = plan.returning.as_deref();
+    if let PhysicalPlan::Values { rows, .. } = &plan.source {
+        for exprs in rows {
+            let mut row = run.values(exprs, &[]).await?;
+            if !writer.complete(&mut row).await? {
+                continue;
+            }
+            writer.insert(&row).await?;
+            changed.add(returning, &row, run).await?;
+        }
+        writer.finish().await?;
+        return Ok(changed);
+    }
+    let (mut source, mut writer) = (build(&plan.source), writer.for_many_rows());
+    while let Some(mut rows) = source.next(run).await? {
+        for row in &mut rows {
+            if writer.complete(row).await? {
+                writer.insert(row).await?;
+                changed.add(returning, row, run).await?;
+            }
+        }
+    }
+    writer.finish().await?;
+    Ok(changed)
+}
+
+pub(super) async fn update(
+    plan: &UpdatePlan,
+    known: Option<&Rc<TableAccess>>,
+    run: &Run,
+) -> Result<Changed, SqlError> {
+    run.context.open.check_writable("UPDATE")?;
+    let access = access_of(known, plan.source.table());
+    let mut finder = RowFinder::new(&plan.source, &access, LockMode::NoKeyExclusive);
+    let mut changed = Changed::default();
+    while let Some(rows) = finder.next(run).await? {
+        if !rows.is_empty() {
+            update_rows(plan, &access, rows, &mut changed, run).await?;
+        }
+    }
+    Ok(changed)
+}
+
+async fn update_rows(
+    plan: &UpdatePlan,
+    access: &Rc<TableAccess>,
+    rows: Vec<WideRow>,
+    changed: &mut Changed,
+    run: &Run,
+) -> Result<(), SqlError> {
+    let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
+    let keys: Vec<usize> = key_columns(access, &plan.assignments);
+    let mut rows = rows.into_iter().peekable();
+    while rows.peek().is_some() {
+        let count =
+            if keys.is_empty() || writer.goes_row_by_row() { 1 } else { limit::KEYS_READ_MAX };
+        let (mut batch, mut with_new_keys, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (old, wide) in rows.by_ref().take(count) {
+            let mut new = old.values.clone();
+            run.assign(&plan.assignments, &wide, &mut new).await?;
+            if !writer
+                .complete_update(&old, &mut new, plan.assignments.iter().map(|(at, _)| *at))
+                .await?
+            {
+                continue;
+            }
+            if keys.iter().any(|at| old.values[*at] != new[*at]) {
+                with_new_keys.push(old.key.clone());
+            }
+            bytes += if 1 < count { row_bytes(&new) } else { 0 };
+            batch.push((old, new, wide));
+            if BATCH_BYTES_MAX < bytes {
+                break;
+            }
+        }
+        if !with_new_keys.is_empty() {
+            let how = (LockMode::Exclusive, run.context.facts.wait);
+            access.lock(&run.context.open.txn, with_new_keys, how, run.command).await?;
+        }
+        for (old, new, mut wide) in batch {
+            writer.update(&old, &new).await?;
+            if let ChangeSource::Join(source) = &plan.source {
+                wide.splice(source.first..source.first + new.len(), new);
+                changed.add(plan.returning.as_deref(), &wide, run).await?;
+            } else {
+                changed.add(plan.returning.as_deref(), &new, run).await?;
+            }
+        }
+    }
+    writer.finish().await
+}
+
+/// Returns the assigned and computed columns that belong to a unique index. A change of their values needs a stronger
+/// lock.
+pub(super) fn key_columns(access: &TableAccess, assignments: &[(usize, Expr)]) -> Vec<usize> {
+    let unique = access.descriptor.indexes.iter().filter(|index| index.unique || index.primary);
+    let columns: Vec<usize> = unique.flat_map(|index| index.ordinals(&access.descriptor)).collect();
+    if !access.descriptor.triggers.is_empty() {
+        return columns; // a trigger can change any column
+    }
+    let computed = access.descriptor.columns.iter().enumerate();
+    let computed = computed.filter(|(_, column)| column.is_computed()).map(|(at, _)| at);
+    let assigned = assignments.iter().map(|(ordinal, _)| *ordinal).chain(computed);
+    assigned.filter(|ordinal| columns.contains(ordinal)).collect()
+}
+
+pub(super) async fn delete(
+    plan: &DeletePlan,
+    known: Option<&Rc<TableAccess>>,
+    run: &Run,
+) -> Result<Changed, SqlError> {
+    run.context.open.check_writable("DELETE")?;
+    let access = access_of(known, plan.source.table());
+    let mut finder = RowFinder::new(&plan.source, &access, LockMode::Exclusive);
+    let mut changed = Changed::default();
+    while let Some(rows) = finder.next(run).await? {
+        if rows.is_empty() {
+            continue;
+        }
+        let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
+        for (old, wide) in rows {
+            if !writer.delete(&old).await? {
+                continue;
+            }
+            changed.add(plan.returning.as_deref(), &wide, run).await?;
+        }
+        writer.finish().await?;
+    }
+    Ok(changed)
+}
+
+/// Runs a statement that changes rows, with its statement triggers. Returns the first words of its command tag.
+pub(super) async fn change(
+    root: &PlanRoot,
+    known: Option<&Rc<TableAccess>>,
+    run: &Run,
+) -> Result<(&'static str, Changed), SqlError> {
+    let table = root.target().filter(|table| !table.triggers.is_empty());
+    if let Some(table) = table {
+        trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
+    }
+    let done = match root {
+        PlanRoot::Insert(plan) => ("INSERT 0", insert(plan, known, run).await?),
+        PlanRoot::Update(plan) => ("UPDATE", update(plan, known, run).await?),
+        PlanRoot::Delete(plan) => ("DELETE", delete(plan, known, run).await?),
+        PlanRoot::Merge(plan) => ("MERGE", Box::pin(super::merge::merge(plan, known, run)).await?),
+        PlanRoot::Query(plan) => {
+            let rows = collect(&mut build(plan), run).await?;
+            ("SELECT", Changed { count: rows.len() as u64, rows })
+        }
+    };
+    if let Some(table) = table {
+        trigger::fire_statement(table, 0, &root.events(), &run.context).await?;
+    }
+    Ok(done)
+}
+
+/// Runs a statement with changes in WITH. All its parts read as of one command. A change runs when its rows are first read.
+/// The others run at the end, the last one first, as in PostgreSQL.
+pub(super) async fn change_all(run: &Run) -> Result<(&'static str, Changed), SqlError> {
+    run.context.nesting.replaced.replace(Some(BTreeSet::new()));
+    let done = change(&run.plan.root, None, run).await?;
+    for (number, _) in run.plan.changes.iter().rev() {
+        run.finish_change(*number).await?;
+    }
+    run.context.nesting.replaced.take();
+    Ok(done)
+}

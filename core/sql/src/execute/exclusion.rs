@@ -1,0 +1,209 @@
+//! Checks exclusion constraints and deferrable unique keys.
+//!
+//! Their indexes accept all entries. A *group* consists of the entries that agree in the first keys with the operator `=`.
+//! Only entries of one group can conflict. A transaction that has added an entry locks the key prefix of the group, and then
+//! reads the group at a new timestamp. So the second one of two such transactions waits for the first, and sees its entry.
+//! The lock is in the shard of the entry, and the commit fails if it was lost.
+
+use super::run::row_bytes;
+use crate::context::execution::ExecContext;
+use crate::context::wire::text_of;
+use crate::store::table_access::TableAccess;
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::types::ScanRequest;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_value::codec::hash16;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::compound::range::RangeValue;
+use std::collections::BTreeSet;
+
+/// Schedules the check of a new index entry, if it needs one.
+pub(super) fn note_entry(
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    key: &Key,
+) -> Result<(), SqlError> {
+    if !index.options.is_checked_later() {
+        return Ok(());
+    }
+    context.references.borrow_mut().entries.entry(index.oid).or_default().insert(key.clone());
+    context.charge(key.0.len() + 2 * size_of::<Key>())
+}
+
+/// The number of keys that define a group.
+fn group_width(index: &IndexDescriptor) -> usize {
+    index
+        .options
+        .operators
+        .iter()
+        .position(|operator| operator != "=")
+        .unwrap_or(index.columns.len())
+}
+
+/// The keys of an entry. `None` if a null prevents all conflicts.
+fn values(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    key: &Key,
+) -> Result<Option<Row>, SqlError> {
+    let values = access.key_values(index, key).map_err(|error| {
+        SqlError::new(sqlstate::DATA_CORRUPTED, format!("index entry: {error}"))
+    })?;
+    Ok((index.options.nulls_equal || !values.iter().any(Datum::is_null)).then_some(values))
+}
+
+/// Checks the entries that the transaction has added. Fails with 23P01 or 23505.
+pub(super) async fn check_new(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    new: &BTreeSet<Key>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (txn, prefix, mut groups) = (&context.open.txn, access.prefix(index.id), BTreeSet::new());
+    // A rewrite of the table has checked the entries with another prefix.
+    for key in new.iter().filter(|key| key.0.starts_with(&prefix)) {
+        context.tick(1).await;
+        groups.extend(
+            values(access, index, key)?.map(|values| values[..group_width(index)].to_vec()),
+        );
+    }
+    for groups in Vec::from_iter(groups).chunks(limit::KEYS_READ_MAX) {
+        // B80: the group is not locked.
+        if bug!(
+            context.services.config.faults,
+            80,
+            false,
+            !context.open.is_new(access.descriptor.id)
+        ) {
+            let locks: Vec<_> = groups
+                .iter()
+                .map(|group| {
+                    (access.index_prefix(index, group).into(), hash16(&group[..group.len().min(1)]))
+                })
+                .collect();
+            txn.lock_removed(access.place(index.id), &locks, context.facts.wait).await?;
+        }
+        let _view = txn.view_newest().await?;
+        for group in groups {
+            check_entries(access, index, group, Some(new), context).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the entries whose keys begin with `prefix`. With `new`, two other entries are not compared.
+pub(crate) async fn check_entries(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    prefix: &[Datum],
+    new: Option<&BTreeSet<Key>>,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (width, mut left) =
+        (group_width(index), Some(Span::prefix(access.index_prefix(index, prefix).into())));
+    // The entries of the current group, and their memory.
+    let (mut added, mut others, mut bytes): (Vec<Row>, Vec<Row>, usize) = Default::default();
+    while let Some(span) = left {
+        let batch = context
+            .open
+            .txn
+            .scan(ScanRequest {
+                place: access.place(index.id),
+                route: access.index_route(index, prefix),
+                span,
+                reverse: false,
+                rows_max: limit::SCAN_ROWS_MAX,
+                lock: LockMode::None,
+                wait: context.facts.wait,
+            })
+            .await?;
+        left = batch.resume;
+        for found in batch.rows {
+            context.tick(1).await;
+            let Some(own) = values(access, index, &found.key)? else { continue };
+            if added.first().or(others.first()).is_some_and(|first| first[..width] != own[..width])
+            {
+                (added, others) = Default::default();
+                context.release(std::mem::take(&mut bytes));
+            }
+            let is_new = new.is_none_or(|new| new.contains(&found.key));
+            for other in added.iter().chain(others.iter().take_while(|_| is_new)) {
+                context.tick(1).await;
+                if conflicts(index, &own, other) {
+                    return Err(violation(
+                        &access.descriptor,
+                        index,
+                        if is_new { [&own, other] } else { [other, &own] },
+                        context,
+                    ));
+                }
+            }
+            bytes += row_bytes(&own);
+            context.charge(row_bytes(&own))?;
+            if is_new { added.push(own) } else { others.push(own) }
+        }
+    }
+    context.release(bytes);
+    Ok(())
+}
+
+/// Whether all operators hold for two entries of a group.
+fn conflicts(index: &IndexDescriptor, one: &Row, other: &Row) -> bool {
+    index.options.operators.iter().zip(one.iter().zip(other)).all(|(operator, pair)| {
+        match (operator.as_str(), pair) {
+            ("&&" | "-|-", (Datum::Compound(a), Datum::Compound(b))) => {
+                let (a, b) = (RangeValue::of(a), RangeValue::of(b));
+                !a.is_empty()
+                    && !b.is_empty()
+                    && if operator == "&&" {
+                        a.low < b.high && b.low < a.high
+                    } else {
+                        a.high == b.low || b.high == a.low
+                    }
+            }
+            (_, (a, b)) => (a == b) == (operator == "="),
+        }
+    })
+}
+
+fn violation(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    entries: [&Row; 2],
+    context: &ExecContext,
+) -> SqlError {
+    let (names, types): (Vec<_>, Vec<_>) = index
+        .columns
+        .iter()
+        .map(|key| (index.key_name(table, key.column), index.key_type(table, key.column)))
+        .unzip();
+    let [new, old] = entries.map(|values| {
+        format!(
+            "({})=({})",
+            names.join(", "),
+            values
+                .iter()
+                .zip(&types)
+                .map(|(value, ty)| text_of(value, ty))
+                .collect::<Vec<_>>()
+                .join(", ")
+        )
+    });
+    let (name, is_shown) = (&index.name, context.may_show_key(table, index));
+    let error = if index.is_key() {
+        let message = format!("duplicate key value violates unique constraint \"{name}\"");
+        let detail = is_shown.then(|| format!("Key {new} already exists."));
+        SqlError::new(sqlstate::UNIQUE_VIOLATION, message).with(|fields| fields.detail = detail)
+    } else {
+        let message = format!("conflicting key value violates exclusion constraint \"{name}\"");
+        SqlError::new(sqlstate::EXCLUSION_VIOLATION, message).detail(match is_shown {
+            true => format!("Key {new} conflicts with existing key {old}."),
+            false => "Key conflicts with existing key.".to_owned(),
+        })
+    };
+    error.constraint(&table.name, name)
+}

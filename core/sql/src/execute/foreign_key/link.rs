@@ -1,0 +1,320 @@
+//! A foreign key with both of its tables.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::context::execution::ExecContext;
+use crate::context::references::{ForeignKeyId, encoded};
+use crate::context::wire::text_of;
+use crate::execute::find::{LOOKS_MAX, changed_too_often};
+use crate::execute::run::{Run, row_bytes};
+use crate::execute::scan::Scanner;
+use crate::execute::scan_keys::key_value;
+use crate::execute::write::OldRow;
+use crate::store::table_access::TableAccess;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::routing::IndexRef;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::keys::RoutedKey;
+use shardforge_kv::txn::types::{CommandNumber, Isolation};
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::plan::{Access, ScanMethod, TableScan};
+use shardforge_value::datum::{Datum, Row};
+
+fn full_scan(table: &Rc<TableDescriptor>) -> TableScan {
+    TableScan {
+        table: Rc::clone(table),
+        access: Access::Full,
+        filter: None,
+        needed: vec![true; table.columns.len()],
+        reverse: false,
+        limit: None,
+        offset: None,
+        lock: None,
+        method: ScanMethod::Rows,
+        estimate: Rc::default(),
+        row_ids: false,
+        reader: OnceCell::new(),
+    }
+}
+
+/// A foreign key with both of its tables.
+pub(crate) struct ForeignLink {
+    pub(super) key: ForeignKeyDescriptor,
+    /// The referring table.
+    pub(super) child: Rc<TableAccess>,
+    /// The referenced table.
+    pub(super) parent: Rc<TableAccess>,
+    /// Ordinals of the referring columns.
+    pub(super) child_columns: Vec<usize>,
+    /// Ordinals of the referenced columns.
+    pub(super) parent_columns: Vec<usize>,
+    /// The position of the referenced index.
+    index: usize,
+}
+
+fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
+    ids.iter().map(|id| table.columns.iter().position(|column| column.id == *id)).collect()
+}
+
+impl ForeignLink {
+    /// Joins a foreign key with its tables.
+    pub(crate) fn new(
+        child: &Rc<TableDescriptor>,
+        key: &ForeignKeyDescriptor,
+        parent: &Rc<TableDescriptor>,
+    ) -> Result<Self, SqlError> {
+        let broken = || {
+            let message = format!("foreign key \"{}\" refers to a key that is missing", key.name);
+            SqlError::new(sqlstate::DATA_CORRUPTED, message)
+        };
+        let index = parent.indexes.iter().position(|index| index.oid == key.index);
+        Ok(Self {
+            key: key.clone(),
+            child_columns: ordinals(child, &key.columns).ok_or_else(broken)?,
+            parent_columns: ordinals(parent, &key.referenced).ok_or_else(broken)?,
+            child: Rc::new(TableAccess::new(Rc::clone(child))),
+            parent: Rc::new(TableAccess::new(Rc::clone(parent))),
+            index: index.ok_or_else(broken)?,
+        })
+    }
+
+    /// Returns a foreign key of the catalog, or `None` if it does not exist any more.
+    pub(super) fn find(catalog: &Catalog, id: ForeignKeyId) -> Result<Option<Self>, SqlError> {
+        let Some(Relation::Table(child)) = catalog.relation_by_oid(id.0) else { return Ok(None) };
+        let Some(key) = child.foreign_keys.iter().find(|key| key.oid == id.1) else {
+            return Ok(None);
+        };
+        match catalog.relation_by_oid(key.table) {
+            Some(Relation::Table(parent)) => Self::new(child, key, parent).map(Some),
+            _ => Ok(None), // dropped in this transaction
+        }
+    }
+
+    pub(super) fn id(&self) -> ForeignKeyId {
+        (self.child.descriptor.oid, self.key.oid)
+    }
+
+    fn parent_index(&self) -> &IndexDescriptor {
+        &self.parent.descriptor.indexes[self.index]
+    }
+
+    /// Returns the place of the referenced keys.
+    pub(super) fn place(&self) -> IndexRef {
+        self.parent.place(self.parent_index().id)
+    }
+
+    /// Returns the referenced key for values of the foreign key. Returns `None` if the referenced columns cannot contain
+    /// them.
+    pub(super) fn parent_key(&self, values: &[Datum]) -> Result<Option<RoutedKey>, SqlError> {
+        let parent = &self.parent.descriptor;
+        let mut key = Vec::with_capacity(values.len());
+        for column in &self.parent_index().columns {
+            let ordinal = usize::from(column.column);
+            let at = self.parent_columns.iter().position(|column| *column == ordinal);
+            let value = at.and_then(|at| values.get(at));
+            match value.and_then(|value| key_value(value, &parent.columns[ordinal].ty)) {
+                Some(value) => key.push(value),
+                None => return Ok(None),
+            }
+        }
+        Ok(self.parent.unique_key(self.parent_index(), &key))
+    }
+
+    /// Returns the values of the referenced columns in a row.
+    pub(super) fn parent_values(&self, row: &[Datum]) -> Row {
+        self.parent_columns.iter().map(|at| row[*at].clone()).collect()
+    }
+
+    /// Returns the values of the referring columns in a row.
+    pub(super) fn child_values(&self, row: &[Datum]) -> Row {
+        self.child_columns.iter().map(|at| row[*at].clone()).collect()
+    }
+
+    /// Converts values of referenced columns to those of the referring ones. Returns `None` if no row can contain them.
+    fn as_child(&self, values: &[Datum]) -> Option<Row> {
+        let columns = &self.child.descriptor.columns;
+        let pairs = values.iter().zip(&self.child_columns);
+        pairs.map(|(value, at)| key_value(value, &columns[*at].ty)).collect()
+    }
+
+    /// Finds and locks the newest rows that refer to removed keys, each with the position of its key. `keys` are values
+    /// of the referenced columns. With a lock that permits no change, it stops at the first row.
+    pub(super) async fn lock_referring(
+        &self,
+        keys: &[Row],
+        lock: LockMode,
+        context: &Rc<ExecContext>,
+    ) -> Result<Vec<(usize, OldRow)>, SqlError> {
+        let (txn, memory_bytes) = (&context.open.txn, context.memory_bytes());
+        // An action must not change a row that the snapshot lacks. SERIALIZABLE commits at a later timestamp instead.
+        let snapshot = (context.open.isolation == Isolation::RepeatableRead
+            && lock != LockMode::KeyShared)
+            .then(|| txn.read_timestamp());
+        for _ in 0..LOOKS_MAX {
+            // The view ends before triggers fire, because their reads must be validated.
+            let _view = txn.view_newest().await?;
+            let values = keys.iter().enumerate();
+            let values = values.filter_map(|(at, key)| Some((at, self.as_child(key)?))).collect();
+            let mut rows = self.rows_with(values, lock == LockMode::KeyShared, context).await?;
+            if rows.is_empty() || self.lock_found(&mut rows, lock, context).await? {
+                let newest = rows.iter().filter_map(|(_, row)| row.version).max();
+                return match snapshot.zip(newest) {
+                    Some((snapshot, newest)) if snapshot < newest => {
+                        Err(TxnError::Serialization("a referring row is newer than the snapshot")
+                            .into())
+                    }
+                    _ => Ok(rows),
+                };
+            }
+            context.release_to(memory_bytes);
+        }
+        Err(changed_too_often())
+    }
+
+    /// Locks referring rows and replaces them by their newest versions. Returns `false` if one has lost its reference
+    /// or is missing. A missing row may still exist under another primary key.
+    async fn lock_found(
+        &self,
+        rows: &mut [(usize, OldRow)],
+        lock: LockMode,
+        context: &ExecContext,
+    ) -> Result<bool, SqlError> {
+        let keys = rows.iter().map(|(_, row)| row.key.clone()).collect();
+        let how = (lock, context.facts.wait);
+        let newest = self.child.lock(&context.open.txn, keys, how, CommandNumber::NEWEST).await?;
+        for ((_, old), now) in rows.iter_mut().zip(newest) {
+            let Some(now) = now else { return Ok(false) };
+            if now.has_version(old.version) {
+                continue;
+            }
+            let values = self.child.decode(&now.row)?;
+            if self.child_values(&values) != self.child_values(&old.values) {
+                return Ok(false);
+            }
+            *old = OldRow { key: now.key, version: now.version, values };
+        }
+        Ok(true)
+    }
+
+    /// Fails with 23503 if a row refers to one of the removed keys. Waits for a transaction that is deleting that row.
+    pub(super) async fn check_unreferenced(
+        &self,
+        keys: &[Row],
+        context: &Rc<ExecContext>,
+    ) -> Result<(), SqlError> {
+        match self.lock_referring(keys, LockMode::KeyShared, context).await?.first() {
+            Some((at, _)) => Err(self.still_referenced(&keys[*at], context)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the referring rows with these values, each with the number of its values.
+    pub(super) async fn rows_with(
+        &self,
+        values: Vec<(usize, Row)>,
+        only_one: bool,
+        context: &Rc<ExecContext>,
+    ) -> Result<Vec<(usize, OldRow)>, SqlError> {
+        if values.is_empty() {
+            return Ok(Vec::new());
+        }
+        let wanted: BTreeMap<Vec<u8>, usize> =
+            values.iter().map(|(at, key)| (encoded(key), *at)).collect();
+        let values: Vec<Row> = values.into_iter().map(|(_, key)| key).collect();
+        let run = Run::bare(context);
+        let mut scanner = self.scanner(&values, &run).await?.whole_rows();
+        let mut found = Vec::new();
+        while let Some(rows) = scanner.next(&run).await? {
+            for row in rows {
+                let Some(at) = wanted.get(&encoded(&self.child_values(&row.values))) else {
+                    continue;
+                };
+                context.charge(row_bytes(&row.values))?;
+                found.push((*at, row));
+                if only_one {
+                    return Ok(found);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns a scan that reads at least the rows with these values. It uses an index that begins with referring columns.
+    async fn scanner(&self, values: &[Row], run: &Run) -> Result<Scanner, SqlError> {
+        let scan = full_scan(&self.child.descriptor);
+        let place =
+            |column: u16| self.child_columns.iter().position(|known| *known == usize::from(column));
+        let indexes = self
+            .child
+            .descriptor
+            .indexes
+            .iter()
+            .enumerate()
+            .filter(|(_, index)| index.options.is_plain());
+        let prefixes = indexes.map(|(at, index)| {
+            let places = index.columns.iter().map_while(|column| place(column.column));
+            (at, places.collect::<Vec<usize>>())
+        });
+        let best = prefixes.max_by_key(|(_, places)| places.len());
+        let Some((index, places)) = best.filter(|(_, places)| !places.is_empty()) else {
+            return Scanner::new(&scan, &self.child, run).await;
+        };
+        let prefix = |key: &Row| places.iter().map(|at| key[*at].clone()).collect();
+        let wanted = values.iter().map(prefix).collect();
+        Scanner::lookup(&scan, &self.child, run, index, wanted)
+    }
+
+    /// Returns the error 23503 for new values without a referenced row.
+    pub(crate) fn missing(&self, values: &[Datum], context: &ExecContext) -> SqlError {
+        let detail = match values.iter().any(Datum::is_null) {
+            true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
+            false => {
+                let key = Self::shown(&self.child, &self.child_columns, values, context);
+                let table = &self.parent.descriptor.name;
+                format!("{key} is not present in table \"{table}\".")
+            }
+        };
+        let (table, name) = (&self.child.descriptor.name, &self.key.name);
+        let message = format!(
+            "insert or update on table \"{table}\" violates foreign key constraint \"{name}\""
+        );
+        SqlError::new(sqlstate::FOREIGN_KEY_VIOLATION, message)
+            .detail(detail)
+            .constraint(table, name)
+    }
+
+    /// Returns the error 23503 for a removed key with referring rows.
+    fn still_referenced(&self, values: &[Datum], context: &ExecContext) -> SqlError {
+        let (child, parent) = (&self.child.descriptor.name, &self.parent.descriptor.name);
+        let name = &self.key.name;
+        let message = format!(
+            "update or delete on table \"{parent}\" violates foreign key constraint \"{name}\" on \
+             table \"{child}\""
+        );
+        let key = Self::shown(&self.parent, &self.parent_columns, values, context);
+        SqlError::new(sqlstate::FOREIGN_KEY_VIOLATION, message)
+            .detail(format!("{key} is still referenced from table \"{child}\"."))
+            .constraint(child, name)
+    }
+
+    /// Returns columns and values in the form `Key (a, b)=(1, 2)`, or only `Key` if the role may not read them.
+    fn shown(
+        table: &TableAccess,
+        ordinals: &[usize],
+        values: &[Datum],
+        context: &ExecContext,
+    ) -> String {
+        if !context.may_show(&table.descriptor, ordinals) {
+            return "Key".to_owned();
+        }
+        let columns = || ordinals.iter().map(|at| &table.descriptor.columns[*at]);
+        let names: Vec<&str> = columns().map(|column| column.name.as_str()).collect();
+        let texts = columns().zip(values).map(|(column, value)| text_of(value, &column.ty));
+        format!("Key ({})=({})", names.join(", "), texts.collect::<Vec<_>>().join(", "))
+    }
+}

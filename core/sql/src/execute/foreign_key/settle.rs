@@ -1,0 +1,155 @@
+//! Performs the actions and checks of foreign keys after the changes of a statement.
+
+use std::rc::Rc;
+
+use super::action;
+use super::check::check_added;
+use super::link::ForeignLink;
+use crate::context::execution::ExecContext;
+use crate::context::references::{ConstraintModes, ForeignKeyId, KeyValues, PendingReferences};
+use crate::execute::exclusion::check_new;
+use crate::routine::trigger;
+use crate::store::table_access::TableAccess;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::LockMode;
+use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_value::datum::Row;
+
+/// Maximum number of actions that follow one statement, counted by table.
+const ACTIONS_MAX: usize = 10_000;
+
+/// Performs the actions and checks for all changes since the last call. Deferred checks wait for
+/// [`settle_deferred`].
+///
+/// # Errors
+///
+/// 23503 if a foreign key is violated, and errors of the changes that an action makes.
+pub(crate) async fn settle(context: &Rc<ExecContext>) -> Result<(), SqlError> {
+    if context.references.borrow().is_empty() && context.nesting.events.borrow().is_empty() {
+        return Ok(());
+    }
+    Box::pin(async {
+        perform_actions(context).await?;
+        let pending = std::mem::take(&mut *context.references.borrow_mut());
+        let modes = context.open.constraint_modes().borrow().clone();
+        check(pending, &modes, context).await?;
+        trigger::fire_queued(context).await
+    })
+    .await
+}
+
+/// Performs the deferred checks of the transaction, except those that `modes` still defer.
+///
+/// # Errors
+///
+/// 23503 if a foreign key is violated.
+pub(crate) async fn settle_deferred(
+    context: &Rc<ExecContext>,
+    modes: &ConstraintModes,
+) -> Result<(), SqlError> {
+    // ROLLBACK TO can undo the changes or release the locks on which a check relies. So it is repeated at the commit.
+    let deferred = context.open.deferred();
+    let pending = if context.open.txn.savepoint_count() == 0 {
+        deferred.take()
+    } else {
+        deferred.borrow().clone()
+    };
+    if pending.is_empty() {
+        return Ok(());
+    }
+    Box::pin(check(pending, modes, context)).await
+}
+
+/// Performs the deferred checks of a table before its rows are converted or moved. They could not find the rows later.
+///
+/// # Errors
+///
+/// 23503 if a foreign key is violated.
+pub(crate) async fn settle_table(table: u32, context: &ExecContext) -> Result<(), SqlError> {
+    let catalog = context.open.catalog().await?;
+    let mut pending = context.open.deferred().borrow().clone();
+    let is_referenced = |id: &ForeignKeyId| {
+        let mut keys = catalog.references_to(table).iter();
+        keys.any(|(child, at)| (child.oid, child.foreign_keys[*at].oid) == *id)
+    };
+    pending.added.retain(|id, _| id.0 == table);
+    pending.removed.retain(|id, _| is_referenced(id));
+    pending.entries.retain(|index, _| {
+        matches!(catalog.relation_by_oid(*index), Some(Relation::Index(own, _)) if own.oid == table)
+    });
+    if pending.is_empty() {
+        return Ok(());
+    }
+    let mut immediate = ConstraintModes::default();
+    immediate.set_all(false);
+    Box::pin(check(pending, &immediate, &Rc::new(context.child(Rc::from([]))))).await
+}
+
+async fn perform_actions(context: &Rc<ExecContext>) -> Result<(), SqlError> {
+    for _ in 0..ACTIONS_MAX {
+        let next = context.references.borrow_mut().take_replaced();
+        let Some((table, rows)) = next else { return Ok(()) };
+        action::perform(table, rows, context).await?;
+    }
+    let message = "stack depth limit exceeded";
+    let detail =
+        format!("The actions of foreign keys have changed more than {ACTIONS_MAX} tables.");
+    Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message).detail(detail))
+}
+
+async fn check(
+    pending: PendingReferences,
+    modes: &ConstraintModes,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let catalog = context.catalog()?;
+    let PendingReferences { added, removed, entries, .. } = pending;
+    for (oid, keys) in entries {
+        let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else { continue };
+        if modes.defers(oid, table.indexes[*at].options.deferred) {
+            context.open.deferred().borrow_mut().entries.entry(oid).or_default().extend(keys);
+        } else {
+            check_new(&TableAccess::new(Rc::clone(table)), &table.indexes[*at], &keys, context)
+                .await?;
+        }
+    }
+    for (id, values) in removed {
+        let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
+        if modes.is_deferred(&link.key) {
+            context.open.deferred().borrow_mut().removed.entry(id).or_default().extend(values);
+        } else {
+            check_removed(&link, values, context).await?;
+        }
+    }
+    for (id, values) in added {
+        let Some(link) = ForeignLink::find(&catalog, id)? else { continue };
+        if modes.is_deferred(&link.key) {
+            context.open.deferred().borrow_mut().added.entry(id).or_default().extend(values);
+        } else {
+            check_added(&link, &values, context).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no row refers to removed keys. A key that exists again may have references.
+async fn check_removed(
+    link: &ForeignLink,
+    values: KeyValues,
+    context: &Rc<ExecContext>,
+) -> Result<(), SqlError> {
+    let (txn, wait) = (&context.open.txn, context.facts.wait);
+    let (mut keys, mut rows): (Vec<_>, Vec<Row>) = Default::default();
+    for row in values.rows {
+        if let Some(key) = link.parent_key(&row)? {
+            keys.push(key);
+            rows.push(row);
+        }
+    }
+    let view = txn.view_newest().await?;
+    let found = txn.get_routed(link.place(), &keys, LockMode::None, wait).await?;
+    drop(view);
+    let gone = rows.into_iter().zip(found).filter(|(_, found)| found.is_none());
+    let gone: Vec<Row> = gone.map(|(row, _)| row).collect();
+    link.check_unreferenced(&gone, context).await
+}

@@ -1,0 +1,110 @@
+//! Nested loop join whose right side runs once for each left row, with values of that row as parameters.
+
+use super::Shape;
+use crate::execute::operators::{BoxOperator, Operator, build};
+use crate::execute::run::{Pending, Run};
+use shardforge_base::error::SqlError;
+use shardforge_planner::plan::{JoinType, PhysicalPlan};
+use shardforge_value::datum::Row;
+use shardforge_value::expr::Expr;
+
+/// A left row, and its right rows that were not read yet.
+struct OpenRow {
+    left: Row,
+    params: Row,
+    right: BoxOperator,
+    has_match: bool,
+    /// Memory that the operators of `right` have charged, in bytes.
+    bytes: usize,
+}
+
+/// An inner, left, semi or anti join. It holds one batch of right rows at a time.
+pub(super) struct LateralOp {
+    shape: Shape,
+    left: BoxOperator,
+    right: PhysicalPlan,
+    on: Option<Expr>,
+    /// The parameters of the right side, and their values.
+    slots: Vec<usize>,
+    values: Vec<Expr>,
+    lefts: std::vec::IntoIter<Row>,
+    open: Option<OpenRow>,
+}
+
+impl LateralOp {
+    pub(super) fn new(
+        shape: Shape,
+        (left, right): (BoxOperator, PhysicalPlan),
+        on: Option<Expr>,
+        lateral: &[(usize, Expr)],
+    ) -> Self {
+        let (slots, values) = lateral.iter().cloned().unzip();
+        Self { shape, left, right, on, slots, values, lefts: Vec::new().into_iter(), open: None }
+    }
+
+    /// Joins a left row with its next batch of right rows. Returns whether further ones can change the result.
+    async fn advance(
+        &self,
+        open: &mut OpenRow,
+        out: &mut Vec<Row>,
+        run: &Run,
+    ) -> Result<bool, SqlError> {
+        for (slot, value) in self.slots.iter().zip(&open.params) {
+            run.set_param(*slot, value.clone());
+        }
+        // Common table expressions keep their rows for the next run.
+        let charged = || run.context.memory_bytes().saturating_sub(run.cte_bytes());
+        let before = charged();
+        let rows = open.right.pull(run).await?;
+        open.bytes = (open.bytes + charged()).saturating_sub(before);
+        let Some(rows) = rows else { return Ok(false) };
+        for right in rows {
+            run.context.tick(1).await;
+            let pair: Row = open.left.iter().cloned().chain(right).collect();
+            if run.passes(self.on.as_ref(), &pair).await? {
+                open.has_match = true;
+                if matches!(self.shape.kind, JoinType::Semi | JoinType::Anti) {
+                    return Ok(false);
+                }
+                out.push(pair);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Operator for LateralOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            if self.open.is_none() && self.lefts.len() == 0 {
+                let Some(lefts) = self.left.pull(run).await? else { return Ok(None) };
+                self.lefts = lefts.into_iter();
+            }
+            let mut out = Vec::new();
+            while out.len() < run.batch_rows() {
+                run.context.tick(1).await;
+                let mut open = match self.open.take() {
+                    Some(open) => open,
+                    None => {
+                        let Some(left) = self.lefts.next() else { break };
+                        let params = run.values(&self.values, &left).await?;
+                        OpenRow {
+                            left,
+                            params,
+                            right: build(&self.right),
+                            has_match: false,
+                            bytes: 0,
+                        }
+                    }
+                };
+                if self.advance(&mut open, &mut out, run).await? {
+                    self.open = Some(open);
+                    continue;
+                }
+                run.context.release(open.bytes);
+                out.extend(self.shape.completed(open.left, open.has_match));
+            }
+            Ok(Some(out))
+        })
+    }
+}

@@ -1,0 +1,239 @@
+//! FOR UPDATE and FOR SHARE: locks only the rows that a query returns.
+//!
+//! The query runs without locks. Each of its rows contains the keys and versions of the table rows that it was made
+//! from. These are then locked. If one of them has changed, the query runs again at a later timestamp. No row is
+//! returned before all rows are locked.
+//!
+//! # Source
+//!
+//! PostgreSQL 15: `ExecLockRows`. It evaluates only the changed row again, not the whole query.
+
+use std::rc::Rc;
+
+use super::one_by_one::build_lazy;
+use super::operators::{BoxOperator, Operator, build, limits};
+use super::run::{Pending, Run, bytes_of};
+use super::write::OldRow;
+use crate::store::table_access::TableAccess;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::key::Key;
+use shardforge_base::limit;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::{CommandNumber, LockWait};
+use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
+use shardforge_planner::plan::{LockedTable, PhysicalPlan, RowLock};
+use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
+use shardforge_value::expr::Expr;
+
+/// Maximum number of runs of a query while other transactions change its rows.
+const RUNS_MAX: usize = 32;
+/// Length of the version in a row id, in bytes.
+const VERSION_BYTES: usize = 8;
+
+/// Returns the id of a row that was read: its version, then its key. The version is zero if the transaction has
+/// written the row itself.
+pub(super) fn row_id(row: &OldRow) -> Datum {
+    let version = row.version.unwrap_or(Timestamp::ZERO);
+    Datum::Bytea([&version.0.to_be_bytes()[..], &row.key.0].concat().into())
+}
+
+/// Splits a row id into version and key. Returns `None` for a row that an outer join has left out.
+pub(super) fn named_row(id: &Datum) -> Option<(Option<Timestamp>, Key)> {
+    let Datum::Bytea(id) = id else { return None };
+    let (version, key) = id.split_at_checked(VERSION_BYTES)?;
+    let version = Timestamp(u64::from_be_bytes(version.try_into().ok()?));
+    Some((Some(version).filter(|version| *version != Timestamp::ZERO), key.to_vec().into()))
+}
+
+/// Returns the lock mode and the wait of a locking clause.
+///
+/// # Errors
+///
+/// 25006 in a read-only transaction.
+pub(super) fn lock_mode(lock: RowLock, run: &Run) -> Result<(LockMode, LockWait), SqlError> {
+    let mode = match lock.strength {
+        LockStrength::KeyShare => LockMode::KeyShared,
+        LockStrength::Share => LockMode::Shared,
+        LockStrength::NoKeyUpdate => LockMode::NoKeyExclusive,
+        LockStrength::Update => LockMode::Exclusive,
+    };
+    if run.context.open.read_only.get() || run.context.open.txn.is_stale() {
+        run.context.open.check_writable(&format!("SELECT {}", lock.strength.clause()))?;
+    }
+    Ok(match lock.wait {
+        WaitClause::Wait => (mode, run.context.facts.wait),
+        WaitClause::NoWait | WaitClause::SkipLocked => (mode, LockWait::No),
+    })
+}
+
+/// A table whose rows are locked.
+struct Table {
+    /// The column with the row ids.
+    column: usize,
+    access: TableAccess,
+    lock: RowLock,
+}
+
+/// A row has changed before it was locked.
+struct Changed;
+
+pub(super) struct LockOp {
+    input: PhysicalPlan,
+    tables: Vec<Table>,
+    limit: Option<Expr>,
+    offset: Option<Expr>,
+    is_done: bool,
+}
+
+impl LockOp {
+    /// Locks the rows of `input`.
+    pub(super) fn new(
+        input: &PhysicalPlan,
+        tables: &[LockedTable],
+        limit: Option<Expr>,
+        offset: Option<Expr>,
+    ) -> Self {
+        let tables = tables.iter().map(|table| Table {
+            column: table.column,
+            access: TableAccess::new(Rc::clone(&table.table)),
+            lock: table.lock,
+        });
+        Self { input: input.clone(), tables: tables.collect(), limit, offset, is_done: false }
+    }
+
+    /// Returns `wanted` locked rows, including those that OFFSET skips.
+    async fn rows(&self, wanted: usize, run: &Run) -> Result<Vec<Row>, SqlError> {
+        for _ in 0..RUNS_MAX {
+            let look = run.begin_look();
+            if let Ok(rows) = self.run_once(wanted, run).await? {
+                return Ok(rows);
+            }
+            run.look_again(look).await?;
+        }
+        Err(TxnError::Serialization("rows kept changing before they were locked").into())
+    }
+
+    async fn run_once(
+        &self,
+        wanted: usize,
+        run: &Run,
+    ) -> Result<Result<Vec<Row>, Changed>, SqlError> {
+        let mut input: BoxOperator =
+            if self.limit.is_some() { build_lazy(&self.input) } else { build(&self.input) };
+        let mut out: Vec<Row> = Vec::new();
+        while out.len() < wanted
+            && let Some(rows) = input.pull(run).await?
+        {
+            run.context.tick(rows.len()).await;
+            let mut rows = rows.into_iter();
+            loop {
+                let count = (wanted - out.len()).min(limit::SCAN_ROWS_MAX);
+                let batch: Vec<Row> = rows.by_ref().take(count).collect();
+                if batch.is_empty() {
+                    break;
+                }
+                run.context.charge(bytes_of(&batch))?;
+                match self.lock(batch, run).await? {
+                    Ok(locked) => out.extend(locked),
+                    Err(changed) => return Ok(Err(changed)),
+                }
+            }
+        }
+        Ok(Ok(out))
+    }
+
+    /// Locks the table rows of a batch. With SKIP LOCKED, rows locked by other transactions are removed from the
+    /// batch.
+    async fn lock(
+        &self,
+        mut rows: Vec<Row>,
+        run: &Run,
+    ) -> Result<Result<Vec<Row>, Changed>, SqlError> {
+        for table in &self.tables {
+            if table.lock.wait != WaitClause::SkipLocked {
+                if table.lock_rows(&rows, run).await?.is_err() {
+                    return Ok(Err(Changed));
+                }
+                continue;
+            }
+            let mut free = Vec::with_capacity(rows.len());
+            for row in rows {
+                match table.lock_rows(std::slice::from_ref(&row), run).await {
+                    Ok(Ok(())) => free.push(row),
+                    Ok(Err(changed)) => return Ok(Err(changed)),
+                    Err(error) if error.state == sqlstate::LOCK_NOT_AVAILABLE => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            rows = free;
+        }
+        for table in &self.tables {
+            rows = table.without_own_changes(rows, run).await?;
+        }
+        Ok(Ok(rows))
+    }
+}
+
+impl Table {
+    /// Removes the locked rows that the transaction has changed since the query began, as PostgreSQL does.
+    async fn without_own_changes(&self, rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, SqlError> {
+        let (txn, how) = (&run.context.open.txn, lock_mode(self.lock, run)?);
+        let mut kept = Vec::with_capacity(rows.len());
+        for row in rows {
+            if let Some((_, key)) = row.get(self.column).and_then(named_row)
+                && txn.may_have_written_since(run.command, &key)
+            {
+                let read = async |command| {
+                    let found = self.access.lock(txn, vec![key.clone()], how, command).await?;
+                    Ok::<_, SqlError>(found.into_iter().flatten().next().map(|found| found.row))
+                };
+                if Box::pin(read(run.command)).await?
+                    != Box::pin(read(CommandNumber::NEWEST)).await?
+                {
+                    continue;
+                }
+            }
+            kept.push(row);
+        }
+        Ok(kept)
+    }
+
+    /// Locks this table's rows of a batch.
+    async fn lock_rows(&self, rows: &[Row], run: &Run) -> Result<Result<(), Changed>, SqlError> {
+        let named = rows.iter().filter_map(|row| row.get(self.column).and_then(named_row));
+        let (versions, keys): (Vec<_>, Vec<_>) = named.unzip();
+        if keys.is_empty() {
+            return Ok(Ok(()));
+        }
+        let how = lock_mode(self.lock, run)?;
+        let newest = self.access.lock(&run.context.open.txn, keys, how, run.command).await?;
+        let is_same = newest
+            .into_iter()
+            .zip(versions)
+            .all(|(found, version)| found.is_some_and(|found| found.has_version(version)));
+        Ok(if is_same { Ok(()) } else { Err(Changed) })
+    }
+}
+
+impl Operator for LockOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            if std::mem::replace(&mut self.is_done, true) {
+                return Ok(None);
+            }
+            for table in &self.tables {
+                lock_mode(table.lock, run)?;
+            }
+            let (skip, give) = limits(self.limit.as_ref(), self.offset.as_ref(), run).await?;
+            if give == 0 {
+                return Ok(None);
+            }
+            let mut rows = self.rows(skip.saturating_add(give), run).await?;
+            rows.drain(..skip.min(rows.len()));
+            Ok(Some(rows))
+        })
+    }
+}

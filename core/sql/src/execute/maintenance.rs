@@ -1,0 +1,215 @@
+//! The functions that interrupt sessions, reset statistics or reload settings, and those behind `shardforge backup`,
+//! `restore` and `check`. Only superusers may call any but the first.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::constraints;
+use crate::context::activity::SessionView;
+use crate::context::execution::ExecContext;
+use crate::context::telemetry::DatabaseCounters;
+use crate::ddl::fill::Rows;
+use crate::store::restore;
+use crate::store::table_access::TableAccess;
+use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::codec::{CodecError, Reader};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::identifier::quote_ident;
+use shardforge_base::key::Key;
+use shardforge_base::map::stable_hash;
+use shardforge_base::routing::IndexRef;
+use shardforge_kv::mvcc::version;
+use shardforge_kv::mvcc::version::VersionValue;
+use shardforge_kv::txn::export::block_rows;
+use shardforge_kv::txn::types::BulkRow;
+use shardforge_planner::catalog::system_table::SystemTable;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+
+/// Calls a function by its name.
+pub(super) async fn call(
+    name: &str,
+    argument: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    if let "pg_cancel_backend" | "pg_terminate_backend" = name {
+        let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
+        return context.interrupt(is_chosen, name == "pg_terminate_backend").await.map(Datum::Bool);
+    }
+    if !context.authority(&*context.catalog()?).is_superuser() {
+        return Err(context.denied(format!("permission denied for function {name}")));
+    }
+    let detail = |text: &str| AuditRecord { detail: text.to_owned(), ..AuditRecord::default() };
+    match (name, &argument) {
+        ("shardforge_export", Datum::Bytea(_)) => context.audit("backup", detail("one block")),
+        ("shardforge_import", _) if !context.open.txn.has_writes() => {
+            context.audit("restore", detail(""))
+        }
+        ("shardforge_check_replicas", _) => context.audit("check", detail("replicas")),
+        _ => {}
+    }
+    context.open.volatile.forbid_repeat();
+    let problems = match (name, argument) {
+        ("shardforge_export", Datum::Bytea(after)) => {
+            let block = context
+                .open
+                .txn
+                .export(&restore::exported_places(&*context.catalog()?), &after)
+                .await?;
+            return Ok(if block.is_empty() { Datum::Null } else { Datum::Bytea(block.0.into()) });
+        }
+        ("shardforge_import", Datum::Bytea(block)) => {
+            return import(&Bytes::copy_from_slice(&block), context).await.map(Datum::Int8);
+        }
+        ("pg_stat_statements_reset", _) => {
+            context.services.telemetry.statements.take();
+            return Ok(Datum::text(""));
+        }
+        ("pg_stat_reset", _) => return reset_counters(context).map(|()| Datum::text("")),
+        ("pg_reload_conf", _) => {
+            let services = &context.services;
+            services.adopt_overrides(&*services.catalog.refresh(&services.source).await?);
+            return Ok(Datum::Bool(true));
+        }
+        ("shardforge_check_table", oid) => {
+            check_table(oid.as_i64().and_then(|oid| oid.try_into().ok()).unwrap_or(0), context)
+                .await?
+        }
+        _ => context.services.config.node_services.check_replicas().await?,
+    };
+    Ok(Datum::array(DataType::Text, problems.iter().map(|problem| Datum::text(problem)).collect()))
+}
+
+/// Sets this node's counters of the current database and of its tables and indexes to zero.
+fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
+    let (services, database) = (&context.services, context.facts.database.oid);
+    for relation in context.catalog()?.relations(database) {
+        services.statistics.reset_counters(relation.oid());
+    }
+    if let Some(counters) = services.telemetry.databases.borrow().get(&database) {
+        let reset = Some(services.clock.now().wall);
+        counters.replace(DatabaseCounters { reset, ..DatabaseCounters::default() });
+    }
+    Ok(())
+}
+
+fn stored_row((key, value): (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
+    let (VersionValue { header, row }, key) = (version::decode_owned(value)?, Key(key.slice(4..)));
+    let mut reader = Reader::new(&key.0);
+    let place = IndexRef {
+        table: TableId(reader.u32()?),
+        index: IndexId(reader.u32()?),
+        version: header.schema,
+    };
+    Ok(BulkRow { place, hash: header.hash, key, row })
+}
+
+/// Restores one block and returns the number of its rows. The empty block is the last one: it upgrades the catalog, which
+/// an earlier program may have written.
+async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
+    let invalid = |error: CodecError| {
+        SqlError::new(
+            sqlstate::INVALID_BINARY_REPRESENTATION,
+            format!("invalid block of a backup: {error}"),
+        )
+    };
+    let (txn, catalog) = (&context.open.txn, context.catalog()?);
+    if context.settings().show("transaction_read_only")? == "on" {
+        let message = "cannot restore a backup in a read-only transaction";
+        return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
+    }
+    if catalog.databases().any(|database| catalog.relations(database.oid).next().is_some()) {
+        let message = "a backup can only be restored into a new cluster";
+        return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .hint("Start a node with an empty data directory, and restore into that one."));
+    }
+    let stored = block_rows(block).map_err(invalid)?;
+    if stored.is_empty() {
+        return Ok(super::upgrade::resolve_all(txn).await.map(|()| 0)?);
+    }
+    let (mut rows, mut count) = (Vec::new(), 0);
+    for row in stored {
+        let row = stored_row(row).map_err(invalid)?;
+        count += 1;
+        if row.place.table == SystemTable::Databases.place().table && !txn.has_writes() {
+            restore::remove_databases(txn, &catalog).await?;
+        }
+        match row.place.is_system() {
+            true if restore::is_object_counter(&row.key) => {
+                restore::reserve_numbers(&context.services.source, row).await?
+            }
+            true => restore::restore_row(txn, row).await?,
+            false => rows.push(row),
+        }
+        context.tick(1).await;
+    }
+    txn.ingest(rows.into_iter(), false).await?;
+    Ok(count)
+}
+
+/// The number of entries and a checksum that does not depend on their order.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Entries {
+    count: u64,
+    sum: u64,
+}
+
+impl Entries {
+    fn add(&mut self, key: &Key, row: &[u8]) {
+        self.count += 1;
+        self.sum =
+            self.sum.wrapping_add(xxhash_rust::xxh3::xxh3_64_with_seed(row, stable_hash(&key.0)));
+    }
+}
+
+/// Decodes all rows of a table, computes their index entries, and compares them with the stored ones.
+async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, SqlError> {
+    let catalog = context.catalog()?;
+    let Some(table) =
+        catalog.table_by_oid(oid).filter(|table| table.database == context.facts.database.oid)
+    else {
+        let message = format!("table with OID {oid} does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+    };
+    let object = format!("table {}.{}", quote_ident(&table.schema), quote_ident(&table.name));
+    context.audit("check", AuditRecord { action: "read", object, ..AuditRecord::default() });
+    let (table, context) =
+        (catalog.storage_of(Rc::clone(table)), &context.as_owner(&catalog, table.owner));
+    let access = TableAccess::new(Rc::clone(&table));
+    let mut indexes: Vec<_> = table
+        .indexes
+        .iter()
+        .filter(|index| index.id != IndexId(0) && !index.primary)
+        .map(|index| (index, Entries::default()))
+        .collect();
+    let mut rows = Rows::new(&access);
+    while let Some(batch) = rows.next(context).await? {
+        for found in batch {
+            let row = access.decode(&found.row)?;
+            for (index, expected) in &mut indexes {
+                if let Some(entry) =
+                    constraints::entry(&access, context, index, (&row, &found.key)).await?
+                {
+                    expected.add(&entry.key, &entry.row);
+                }
+            }
+            context.tick(1 + indexes.len()).await;
+        }
+    }
+    let mut problems = Vec::new();
+    for (index, expected) in indexes {
+        let (mut entries, mut stored) = (Rows::of_index(&access, index.id), Entries::default());
+        while let Some(batch) = entries.next(context).await? {
+            batch.iter().for_each(|found| stored.add(&found.key, &found.row));
+        }
+        if stored != expected {
+            problems.push(format!(
+                "index \"{}\" does not match its table: {} entries for {} rows",
+                index.name, stored.count, expected.count
+            ));
+        }
+    }
+    Ok(problems)
+}

@@ -1,0 +1,45 @@
+//! Executor: runs plans and schema changes in a transaction.
+//!
+//! [`planned`] binds and optimizes a statement, and [`cursor`] runs its plan and returns rows in batches. Only
+//! [`write`] writes rows and their index entries.
+
+pub(crate) mod analyze;
+mod bulk;
+mod columnar;
+mod conflict;
+pub(crate) mod constraints;
+pub mod copy;
+mod coverage;
+mod cte;
+pub(crate) mod cursor;
+mod dml;
+pub(crate) mod exclusion;
+mod expand;
+pub(crate) mod explain;
+pub(crate) mod find;
+pub(crate) mod foreign_key;
+mod frame;
+mod group;
+mod join;
+mod lock;
+mod maintenance;
+mod merge;
+mod merge_sort;
+mod one_by_one;
+mod operators;
+mod paced;
+pub(crate) mod planned;
+pub(crate) mod point;
+mod recursive;
+mod row_table;
+pub(crate) mod run;
+mod sample;
+mod scan;
+mod scan_keys;
+mod set;
+mod sort;
+mod subquery;
+pub(crate) mod upgrade;
+mod window;
+mod window_value;
+pub(crate) mod write;

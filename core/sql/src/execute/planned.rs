@@ -1,0 +1,579 @@
+//! Planned statements: binds and optimizes a statement.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::coverage;
+use super::point::RowQuery;
+use super::run::Run;
+use crate::context::authority::PlanAccess;
+use crate::context::execution::ExecContext;
+use crate::context::services::Services;
+use crate::context::temporary::{PG_TEMP, TemporaryObjects, is_temporary};
+use crate::context::wire::moment_micros;
+use crate::pg_catalog;
+use crate::protocol::FieldDescription;
+use crate::store::table_access::TableAccess;
+use shardforge_base::auth::privilege;
+use shardforge_base::budget;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::TableId;
+use shardforge_kv::replica::request::TableUse;
+use shardforge_parser::NamePrecedence;
+use shardforge_parser::ast::{self, Statement, TriggerKind};
+use shardforge_planner::bind::{self, Names};
+use shardforge_planner::catalog::authorize::{Authority, Operation, Requirement};
+use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics};
+use shardforge_planner::optimize;
+use shardforge_planner::optimize::{DisabledMethods, Planning};
+use shardforge_planner::plan::{
+    Access, ChangeSource, Field, PhysicalPlan, Plan, PlanRoot, RowCheck,
+};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{Expr, cast, eval};
+use shardforge_value::types::DataType;
+
+/// Returns a column that does not belong to a table.
+pub(crate) fn plain(name: &str, ty: DataType) -> Field {
+    Field { name: name.to_owned(), ty, table_oid: 0, column: 0 }
+}
+
+/// The environment in which a statement is planned.
+#[derive(Clone)]
+pub(crate) struct PlanFacts {
+    pub(crate) catalog: Rc<Catalog>,
+    pub(crate) database: Rc<DatabaseDescriptor>,
+    pub(crate) search_path: Rc<[String]>,
+    pub(crate) role: u32,
+    pub(crate) temporary: Rc<TemporaryObjects>,
+    pub(crate) services: Rc<Services>,
+    pub(crate) disabled: DisabledMethods,
+}
+
+impl PlanFacts {
+    /// Returns the catalog of the statement's transaction and the names of its session.
+    pub(crate) async fn of(context: &ExecContext) -> Result<Self, SqlError> {
+        Ok(Self {
+            catalog: context.open.catalog().await?,
+            database: Rc::clone(&context.facts.database),
+            search_path: Rc::clone(&context.facts.search_path),
+            role: context.plan_role(),
+            temporary: Rc::clone(&context.facts.temporary),
+            services: Rc::clone(&context.services),
+            disabled: context.facts.disabled,
+        })
+    }
+
+    /// Returns the schema in a name. `pg_temp` is the schema of the session's temporary objects.
+    fn schema<'a>(&'a self, named: Option<&'a str>) -> Option<&'a str> {
+        let own = || self.search_path.iter().find(|schema| is_temporary(schema));
+        match named {
+            Some(PG_TEMP) => own().map(String::as_str).or(named),
+            _ => named,
+        }
+    }
+
+    /// Returns the type with this OID, which may be that of an array.
+    pub(crate) fn type_of_oid(&self, oid: u32) -> Option<DataType> {
+        self.catalog.data_type(oid, -1)
+    }
+
+    pub(crate) fn lookup(&self) -> CatalogScope<'_> {
+        CatalogScope {
+            catalog: &self.catalog,
+            database: self.database.oid,
+            path: &self.search_path,
+        }
+    }
+
+    /// As [`Self::of`], without waiting.
+    ///
+    /// # Errors
+    ///
+    /// XX000 if the statement has changed the catalog and not read it again.
+    pub(crate) fn held(context: &ExecContext) -> Result<Self, SqlError> {
+        Ok(Self {
+            catalog: context.catalog()?,
+            database: Rc::clone(&context.facts.database),
+            search_path: Rc::clone(&context.facts.search_path),
+            role: context.plan_role(),
+            temporary: Rc::clone(&context.facts.temporary),
+            services: Rc::clone(&context.services),
+            disabled: context.facts.disabled,
+        })
+    }
+
+    /// A view has its newest definition, also in an older snapshot.
+    fn for_binder(&self, relation: &Relation) -> bind::Relation {
+        match self.catalog.view_by_oid(relation.oid()) {
+            Some(view) => bind::Relation::UserView(Rc::clone(view)),
+            None => relation_for_binder(relation),
+        }
+    }
+
+    fn view(schema: &str, name: &str) -> Option<bind::Relation> {
+        pg_catalog::view(schema, name).map(pg_catalog::View::for_binder)
+    }
+
+    fn optimize(&self, bound: bind::BoundStatement, has_policies: bool) -> Plan {
+        // Estimates must not reveal the values of hidden rows.
+        let without_values = |known: Rc<TableStatistics>| {
+            let columns = known
+                .columns
+                .iter()
+                .map(|column| ColumnStatistics {
+                    common: Vec::new(),
+                    bounds: Vec::new(),
+                    ..*column
+                })
+                .collect();
+            Rc::new(TableStatistics { columns, ..*known })
+        };
+        let statistics = &|table: &TableDescriptor| {
+            self.services
+                .statistics
+                .current(table.oid)
+                .map(|known| if has_policies { without_values(known) } else { known })
+        };
+        optimize::optimize(
+            bound,
+            &Planning {
+                statistics,
+                disabled: self.disabled,
+                large_rows: self.services.analytic().large_rows as f64,
+                now: moment_micros(self.services.clock.now().wall),
+            },
+        )
+    }
+}
+
+pub(super) fn relation_for_binder(relation: &Relation) -> bind::Relation {
+    match relation {
+        Relation::Table(table) => bind::Relation::Table(Rc::clone(table)),
+        Relation::View(view) => bind::Relation::UserView(Rc::clone(view)),
+        Relation::Index(table, at) => bind::Relation::Other("an index", table.indexes[*at].oid),
+        Relation::Sequence(sequence) => bind::Relation::Sequence(sequence.oid),
+    }
+}
+
+impl Names for PlanFacts {
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
+        let schema = self.schema(schema);
+        // `pg_catalog` is searched first, unless the statement names a schema.
+        if let Some(view) = Self::view(schema.unwrap_or(PG_CATALOG), name) {
+            return Some(view);
+        }
+        let path = &self.search_path;
+        match self.catalog.relation(self.database.oid, path, schema, name) {
+            Some(found) => Some(self.for_binder(found)),
+            None if schema.is_none() => path.iter().find_map(|schema| Self::view(schema, name)),
+            None => None,
+        }
+    }
+
+    fn relation_by_oid(&self, oid: u32) -> Option<bind::Relation> {
+        let own = self.catalog.relation_by_oid(oid).map(|found| self.for_binder(found));
+        own.or_else(|| pg_catalog::view_by_oid(oid).map(pg_catalog::View::for_binder))
+    }
+
+    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<DataType> {
+        self.catalog.user_type(self.database.oid, &self.search_path, schema, name)
+    }
+
+    fn has_schema(&self, schema: &str) -> bool {
+        self.catalog.has_schema(self.database.oid, schema)
+    }
+
+    fn database(&self) -> &str {
+        &self.database.name
+    }
+
+    fn scope(&self) -> Option<CatalogScope<'_>> {
+        Some(self.lookup())
+    }
+
+    fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
+        let (catalog, database) = (&*self.catalog, self.database.oid);
+        match catalog.schema(database, schema) {
+            Some(found) if schema != self.temporary.schema() => {
+                Authority { catalog, database, role: self.role }
+                    .authorize(Operation::Whole(privilege::USAGE), found.oid)
+            }
+            _ => Ok(()), // the session's own objects
+        }
+    }
+}
+
+impl bind::LiteralReader for ExecContext {
+    fn read(&self, cast: &Expr) -> Result<Option<Datum>, SqlError> {
+        super::run::evaluated_once(self, &[], |context| eval(cast, &[], context)).map(Some)
+    }
+}
+
+/// A planned statement.
+#[derive(Debug)]
+pub(crate) struct Planned {
+    pub(crate) plan: Rc<Plan>,
+    /// The columns of its result; `None` if it returns no rows.
+    pub(crate) fields: Option<Rc<[Field]>>,
+    /// The columns as described to the client, with all values as text. Computed on the first request.
+    pub(crate) described: OnceCell<Rc<[FieldDescription]>>,
+    /// The types of its parameters.
+    pub(crate) parameters: Vec<DataType>,
+    /// The version of the catalog that was used.
+    pub(crate) catalog_version: u64,
+    /// The search path that was used.
+    pub(crate) search_path: Rc<[String]>,
+    /// The table, if the statement writes one or only scans one.
+    pub(crate) access: Option<Rc<TableAccess>>,
+    /// All tables that it uses.
+    pub(crate) tables: Rc<[(TableId, TableUse)]>,
+    /// Whether table uses need not be recorded if the transaction consists only of this statement.
+    pub(crate) is_brief: bool,
+    /// The statement calls routines that may change rows.
+    pub(crate) calls_writers: bool,
+    /// A table has a partial or expression index, so the plan may depend on the values of literals.
+    pub(crate) needs_literals: bool,
+    pub(crate) is_call: bool,
+    /// For each output parameter of CALL, the name that was passed for it. Empty for other arguments.
+    pub(crate) outputs: Vec<Vec<ast::Name>>,
+    /// The statement calls VOLATILE routines.
+    pub(crate) calls_volatile: bool,
+    /// The statement or its routines may read a table that it writes.
+    pub(crate) may_read_target: bool,
+    /// Set if the statement only reads one row by its primary key.
+    pub(crate) row_query: Option<RowQuery>,
+    /// The privileges and policies.
+    pub(crate) needs: Rc<PlanAccess>,
+    /// The estimated memory of the plan and of its syntax tree.
+    pub(crate) bytes: usize,
+    /// The epoch of the statistics and the settings that it was optimized with.
+    pub(crate) tuned_for: (u64, DisabledMethods),
+}
+
+/// Whether the columns of two results have the same types.
+pub(crate) fn same_types(left: &[Field], right: &[Field]) -> bool {
+    left.len() == right.len() && left.iter().zip(right).all(|(left, right)| left.ty == right.ty)
+}
+
+/// Plans a statement.
+///
+/// # Errors
+///
+/// Errors of the statement: unknown names, wrong types and unsupported features.
+pub(crate) fn plan(
+    statement: &Statement,
+    hints: &[Option<DataType>],
+    facts: &PlanFacts,
+) -> Result<Planned, SqlError> {
+    plan_with(statement, hints, facts, &|_| None)
+}
+
+/// Finds the variable of a routine; see [`Names::variable`].
+pub(super) type VariableLookup<'a> =
+    &'a dyn Fn(&[ast::Name]) -> Option<(usize, usize, NamePrecedence)>;
+
+/// Plans a statement of a routine. Its variables are parameters.
+pub(crate) fn plan_with(
+    statement: &Statement,
+    hints: &[Option<DataType>],
+    facts: &PlanFacts,
+    variables: VariableLookup<'_>,
+) -> Result<Planned, SqlError> {
+    budget::bounded(|| bind_and_optimize(statement, hints, facts, variables))
+}
+
+fn bind_and_optimize(
+    statement: &Statement,
+    hints: &[Option<DataType>],
+    facts: &PlanFacts,
+    variables: VariableLookup<'_>,
+) -> Result<Planned, SqlError> {
+    let (tables, calls_writers, volatility, needs_literals, outputs) = Default::default();
+    let names = Recorder {
+        facts,
+        variables,
+        needs: RefCell::default(),
+        tables,
+        calls_writers,
+        volatility,
+        needs_literals,
+        outputs,
+    };
+    let bound = bind::bind(statement, hints, &names)?;
+    let tables = names.tables.take();
+    let mut plan = facts.optimize(bound, names.needs.borrow().has_policies);
+    coverage::complete(&plan, &mut names.needs.borrow_mut())?;
+    let may_read_target = !plan.changes.is_empty()
+        || plan.root.target().is_some_and(|target| {
+            Some('i') < names.volatility.get()
+                || 1 < tables.iter().filter(|id| **id == target.id).count()
+        });
+    let is_call = matches!(statement, Statement::Call(_));
+    let is_simple = plan.changes.is_empty() && !names.calls_writers.get();
+    let has_result = match &plan.root {
+        PlanRoot::Query(_) => {
+            !is_call || plan.fields.iter().any(|field| field.ty != DataType::Void)
+        }
+        PlanRoot::Merge(merge) => merge.returning.is_some(),
+        PlanRoot::Insert(insert) => insert.returning.is_some(),
+        PlanRoot::Update(update) => update.returning.is_some(),
+        PlanRoot::Delete(delete) => delete.returning.is_some(),
+    };
+    let mut tables: BTreeMap<TableId, TableUse> =
+        tables.into_iter().map(|id| (id, TableUse::Read)).collect();
+    for root in plan.changes.iter().map(|(_, root)| root).chain([&plan.root]) {
+        add_written(root, &facts.catalog, &mut tables);
+    }
+    let access = table_of(&plan.root).map(|table| Rc::new(TableAccess::new(Rc::clone(table))));
+    Ok(Planned {
+        fields: has_result.then(|| plan.fields.clone().into()),
+        described: OnceCell::new(),
+        bytes: budget::built_bytes(),
+        needs: Rc::new(names.needs.take()),
+        parameters: plan.parameters.clone(),
+        catalog_version: facts.catalog.version(),
+        search_path: Rc::clone(&facts.search_path),
+        calls_writers: names.calls_writers.get(),
+        needs_literals: names.needs_literals.get()
+            || plan.root.query_mut().is_some_and(|query| query.reads_blocks()),
+        tuned_for: (facts.services.statistics.epoch(), facts.disabled),
+        calls_volatile: names.volatility.get() == Some('v'),
+        may_read_target,
+        outputs: names.outputs.take(),
+        is_call,
+        is_brief: is_simple && is_brief(statement, &plan.root, tables.len()),
+        tables: tables.into_iter().collect(),
+        row_query: access.as_ref().filter(|_| is_simple).and_then(|_| RowQuery::of(&plan)),
+        access,
+        plan: Rc::new(plan),
+    })
+}
+
+/// Records the tables that the binder finds in the catalog.
+struct Recorder<'a> {
+    facts: &'a PlanFacts,
+    tables: RefCell<Vec<TableId>>,
+    variables: VariableLookup<'a>,
+    calls_writers: Cell<bool>,
+    /// That of the most volatile routine: `i`, `s` or `v`.
+    volatility: Cell<Option<char>>,
+    outputs: RefCell<Vec<Vec<ast::Name>>>,
+    needs_literals: Cell<bool>,
+    needs: RefCell<PlanAccess>,
+}
+
+impl Recorder<'_> {
+    fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
+        if let Some(bind::Relation::Table(table)) = &found {
+            self.tables.borrow_mut().push(table.id);
+            if table.indexes.iter().any(|index| {
+                index.options.has_entries()
+                    && index
+                        .options
+                        .stored()
+                        .any(|own| own.text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
+            }) {
+                self.needs_literals.set(true);
+            }
+        }
+        found
+    }
+}
+
+impl Names for Recorder<'_> {
+    fn relation(&self, schema: Option<&str>, name: &str) -> Option<bind::Relation> {
+        self.recorded(self.facts.relation(schema, name))
+    }
+
+    fn relation_by_oid(&self, oid: u32) -> Option<bind::Relation> {
+        self.recorded(self.facts.relation_by_oid(oid))
+    }
+
+    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<DataType> {
+        self.facts.user_type(schema, name)
+    }
+
+    fn has_schema(&self, schema: &str) -> bool {
+        self.facts.has_schema(schema)
+    }
+
+    fn database(&self) -> &str {
+        self.facts.database()
+    }
+
+    fn scope(&self) -> Option<CatalogScope<'_>> {
+        self.facts.scope()
+    }
+
+    fn note_output(&self, argument: &[ast::Name]) {
+        self.outputs.borrow_mut().push(argument.to_vec());
+    }
+
+    fn note_routine(&self, routine: &RoutineDescriptor) {
+        self.calls_writers.set(self.calls_writers.get() || self.facts.lookup().may_write(routine));
+        self.volatility.update(|known| known.max(Some(routine.options.volatility)));
+    }
+
+    fn variable(&self, names: &[ast::Name]) -> Option<(usize, usize, NamePrecedence)> {
+        (self.variables)(names)
+    }
+
+    fn require(&self, requirement: Requirement) {
+        self.needs.borrow_mut().requirements.insert(requirement);
+    }
+
+    fn use_schema(&self, schema: &str) -> Result<(), SqlError> {
+        if let Some(found) = self.facts.catalog.schema(self.facts.database.oid, schema) {
+            let operation = Operation::Whole(privilege::USAGE);
+            self.require(Requirement { role: None, object: found.oid, operation });
+        }
+        Ok(())
+    }
+
+    fn current_role(&self) -> u32 {
+        *self.needs.borrow_mut().role.insert(self.facts.role)
+    }
+
+    fn note_policies(&self, check: Option<RowCheck>) {
+        let mut needs = self.needs.borrow_mut();
+        needs.has_policies = true;
+        needs.checks.extend(check);
+    }
+}
+
+/// Whether a schema change can be detected without recording table uses. This is so if the statement reads at one
+/// timestamp, or writes to one table and reads at most a few rows before. If a schema change comes first, the shards
+/// refuse the commit, and the statement is run again.
+fn is_brief(statement: &Statement, root: &PlanRoot, tables: usize) -> bool {
+    let by_keys = |source: &ChangeSource| {
+        matches!(source, ChangeSource::Scan(source)
+            if matches!(source.scan.access, Access::Points { .. }))
+    };
+    let locks = matches!(statement, Statement::Query(query) if !query.locking.is_empty());
+    match root {
+        _ if root.target().is_some_and(|table| !table.triggers.is_empty()) => false,
+        PlanRoot::Merge(_) => false,
+        PlanRoot::Query(_) => !locks || tables <= 1,
+        PlanRoot::Insert(insert) => {
+            tables <= 1 && matches!(insert.source, PhysicalPlan::Values { .. })
+        }
+        PlanRoot::Update(update) => tables <= 1 && by_keys(&update.source),
+        PlanRoot::Delete(delete) => tables <= 1 && by_keys(&delete.source),
+    }
+}
+
+/// Adds the table that a statement writes, and those that its foreign keys read or write.
+fn add_written(root: &PlanRoot, catalog: &Catalog, tables: &mut BTreeMap<TableId, TableUse>) {
+    let Some(first) = root.target() else { return };
+    let events = root.events();
+    let assigned = events
+        .iter()
+        .filter(|(event, _)| *event == TriggerKind::UPDATE)
+        .flat_map(|(_, values)| *values);
+    // A trigger can change any key.
+    let removes =
+        !first.triggers.is_empty() || events.iter().any(|(event, _)| *event == TriggerKind::DELETE);
+    let mut visited = BTreeSet::new();
+    let is_assigned = |id: &u16| {
+        let columns = assigned.clone().filter_map(|(at, _)| first.columns.get(*at));
+        columns.clone().any(|column| column.id == *id)
+    };
+    let mut written = vec![Rc::clone(first)];
+    while let Some(table) = written.pop() {
+        tables.insert(table.id, TableUse::Write);
+        if !visited.insert(table.id) {
+            continue;
+        }
+        for key in &table.foreign_keys {
+            if let Some(Relation::Table(parent)) = catalog.relation_by_oid(key.table) {
+                tables.entry(parent.id).or_insert(TableUse::Read);
+            }
+        }
+        for (child, at) in catalog.references_to(table.oid) {
+            let key = &child.foreign_keys[*at];
+            if table.oid == first.oid && !removes && !key.referenced.iter().any(is_assigned) {
+                continue; // its keys stay the same
+            }
+            if key.changes_rows() {
+                written.push(Rc::clone(child));
+            } else {
+                tables.entry(child.id).or_insert(TableUse::Read);
+            }
+        }
+    }
+}
+
+fn table_of(root: &PlanRoot) -> Option<&Rc<TableDescriptor>> {
+    match root {
+        PlanRoot::Query(PhysicalPlan::Scan(scan)) => Some(&scan.table),
+        PlanRoot::Query(PhysicalPlan::Project { input, .. }) => match &**input {
+            PhysicalPlan::Scan(scan) => Some(&scan.table),
+            _ => None, // not a single table
+        },
+        _ => root.target(),
+    }
+}
+
+/// Returns the data type for a type name.
+pub(crate) async fn data_type(
+    name: &ast::TypeName,
+    context: &ExecContext,
+) -> Result<DataType, SqlError> {
+    bind::resolve_type(name, &PlanFacts::of(context).await?)
+}
+
+/// Converts a value to a column's type.
+pub(crate) fn assign(
+    value: &Datum,
+    from: &DataType,
+    to: &DataType,
+    context: &Rc<ExecContext>,
+) -> Result<Datum, SqlError> {
+    Run::bare(context).with(|context| cast(value, from, to, false, context))
+}
+
+/// Defaults of the columns that a COPY does not name.
+#[derive(Debug)]
+pub(crate) struct DefaultValues {
+    columns: Vec<(usize, Expr)>,
+    run: Run,
+}
+
+impl DefaultValues {
+    /// Sets these columns of a row.
+    pub(crate) async fn fill(&self, row: &mut [Datum]) -> Result<(), SqlError> {
+        if self.is_empty() { Ok(()) } else { self.run.assign(&self.columns, &[], row).await }
+    }
+
+    /// Whether a default calls a routine that may read tables.
+    pub(crate) fn may_read_tables(&self) -> bool {
+        self.columns.iter().any(|(_, expr)| super::constraints::may_read_tables(expr))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.columns.is_empty()
+    }
+}
+
+/// Binds the defaults of the columns with these ordinals.
+pub(crate) fn default_values(
+    table: &TableDescriptor,
+    ordinals: impl Iterator<Item = usize>,
+    facts: &PlanFacts,
+    context: &Rc<ExecContext>,
+) -> Result<DefaultValues, SqlError> {
+    let mut columns = Vec::new();
+    for ordinal in ordinals {
+        let column = &table.columns[ordinal];
+        if let (false, Some(text)) = (column.is_computed(), &column.default) {
+            columns.push((ordinal, bind::bind_default(text, &column.ty, &column.name, facts)?));
+        }
+    }
+    Ok(DefaultValues { columns, run: Run::bare(context) })
+}

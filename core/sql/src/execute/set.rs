@@ -1,0 +1,193 @@
+//! DISTINCT, INTERSECT and EXCEPT.
+
+use super::columnar::adaptive::{FEW_ROWS_BYTES, measured, postponed};
+use super::columnar::pipeline::{Pipeline, column_exprs};
+use super::operators::{BoxOperator, Operator, collect};
+use super::row_table::RowTable;
+use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
+use shardforge_base::error::SqlError;
+use shardforge_planner::plan::Aggregate;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::Expr;
+
+/// DISTINCT. Returns each row once, in the order of the first occurrences. DISTINCT ON returns the first row of each
+/// key.
+pub(super) struct DistinctOp {
+    input: BoxOperator,
+    on: Option<Vec<Expr>>,
+    seen: RowTable<()>,
+    width: usize,
+    /// The rows and bytes of `seen`. It is `None` once `input` is a pipeline that removes the duplicates.
+    size: Option<(usize, usize)>,
+}
+
+/// Creates the operator for DISTINCT.
+pub(super) fn distinct_rows(
+    mut input: BoxOperator,
+    width: usize,
+    on: Option<Vec<Expr>>,
+) -> BoxOperator {
+    if input.as_pipeline().is_some() {
+        return Box::new(Pipeline::of(input).distinct(width, on, &[]));
+    }
+    Box::new(DistinctOp { input, on, seen: RowTable::default(), width, size: Some((0, 0)) })
+}
+
+impl Operator for DistinctOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            if let Some((_, bytes)) = self.size.take_if(|(rows, bytes)| {
+                run.context.services.analytic().large_rows <= *rows || FEW_ROWS_BYTES <= *bytes
+            }) {
+                let seen: Vec<Row> =
+                    std::mem::take(&mut self.seen).into_entries().map(|(key, ())| key).collect();
+                let input = std::mem::replace(&mut self.input, Box::new(Pipeline::default()));
+                self.input =
+                    Box::new(Pipeline::of(input).distinct(self.width, self.on.take(), &seen));
+                run.context.release(bytes);
+            }
+            let Some(size) = &mut self.size else { return self.input.pull(run).await };
+            let Some(rows) = self.input.pull(run).await? else {
+                return Ok(None);
+            };
+            run.context.tick(rows.len()).await;
+            let mut out = Vec::new();
+            for row in rows {
+                let key = match &self.on {
+                    None => row.clone(),
+                    Some(on) => run.values(on, &row).await?,
+                };
+                run.context.pause_if_spent().await;
+                if self.seen.get(&key).is_none() {
+                    run.context.charge(row_bytes(&key))?;
+                    *size = (size.0 + 1, size.1 + row_bytes(&key));
+                    self.seen.insert_new(key, ());
+                    out.push(row);
+                }
+            }
+            Ok(Some(out))
+        })
+    }
+}
+
+/// INTERSECT and EXCEPT, with or without ALL.
+pub(super) struct SetOperationOp {
+    intersect: bool,
+    all: bool,
+    left: BoxOperator,
+    right: Option<BoxOperator>,
+    /// How often each row occurs on the right side.
+    counts: RowTable<usize>,
+    given: RowTable<()>,
+}
+
+impl SetOperationOp {
+    pub(super) fn new(intersect: bool, all: bool, left: BoxOperator, right: BoxOperator) -> Self {
+        let (counts, given) = (RowTable::default(), RowTable::default());
+        Self { intersect, all, left, right: Some(right), counts, given }
+    }
+
+    fn keeps(&mut self, row: &Row, run: &Run) -> Result<bool, SqlError> {
+        if !self.all {
+            let wanted = self.counts.get(row).is_some() == self.intersect;
+            let gives = wanted && self.given.get(row).is_none();
+            if gives {
+                run.context.charge(row_bytes(row))?;
+                self.given.insert_new(row.clone(), ());
+            }
+            return Ok(gives);
+        }
+        Ok(match self.counts.get_mut(row) {
+            Some(count) if 0 < *count => {
+                *count -= 1;
+                self.intersect
+            }
+            _ => !self.intersect, // there is no further match on the right side
+        })
+    }
+}
+
+impl Operator for SetOperationOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            if let Some(mut right) = self.right.take() {
+                for row in collect(&mut right, run).await? {
+                    run.context.tick(1).await;
+                    match self.counts.get_mut(&row) {
+                        Some(count) => *count += 1,
+                        None => self.counts.insert_new(row, 1),
+                    }
+                }
+            }
+            let Some(rows) = self.left.pull(run).await? else {
+                return Ok(None);
+            };
+            let mut out = Vec::new();
+            for row in rows {
+                run.context.tick(1).await;
+                if self.keeps(&row, run)? {
+                    out.push(row);
+                }
+            }
+            Ok(Some(out))
+        })
+    }
+}
+
+/// Creates the operator for INTERSECT or EXCEPT. Many rows are grouped, with a count for each side.
+pub(super) fn set_operation(
+    (intersect, all): (bool, bool),
+    [left, right]: [BoxOperator; 2],
+    width: usize,
+) -> BoxOperator {
+    postponed(async move |run: &Run| {
+        let (right, left) = (measured(right, run).await?, measured(left, run).await?);
+        if !left.1 && !right.1 {
+            return Ok(
+                Box::new(SetOperationOp::new(intersect, all, left.0, right.0)) as BoxOperator
+            );
+        }
+        let tagged = |input, tags: [bool; 2]| {
+            Pipeline::of(input).project(
+                [column_exprs(0..width), tags.map(|tag| Expr::constant(Datum::Bool(tag))).to_vec()]
+                    .concat(),
+            )
+        };
+        let count = |at| Aggregate { filter: Some(Expr::Column(at)), ..Aggregate::count(None) };
+        let groups =
+            Pipeline::concatenated([tagged(left.0, [true, false]), tagged(right.0, [false, true])])
+                .group(column_exprs(0..width), &[count(width), count(width + 1)]);
+        Ok(Box::new(RepeatOp { groups, intersect, all, rows: Box::new(std::iter::empty()) }))
+    })
+}
+
+/// Returns each group as often as its two counts require.
+struct RepeatOp {
+    groups: Pipeline,
+    intersect: bool,
+    all: bool,
+    rows: Box<dyn Iterator<Item = Row>>,
+}
+
+impl Operator for RepeatOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            let rows: Vec<Row> = self.rows.by_ref().take(BATCH_ROWS).collect();
+            run.context.tick(rows.len()).await;
+            if rows.is_empty() {
+                let Some(groups) = self.groups.next(run).await? else { return Ok(None) };
+                let (intersect, most) = (self.intersect, if self.all { i64::MAX } else { 1 });
+                self.rows = Box::new(groups.into_iter().flat_map(move |mut row| {
+                    let [right, left] = [row.pop(), row.pop()].map(|count| {
+                        count.and_then(|count| count.as_i64()).unwrap_or(0).min(most) as usize
+                    });
+                    std::iter::repeat_n(
+                        row,
+                        if intersect { left.min(right) } else { left.saturating_sub(right) },
+                    )
+                }));
+            }
+            Ok(Some(rows))
+        })
+    }
+}

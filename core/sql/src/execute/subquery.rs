@@ -1,0 +1,208 @@
+//! Subqueries in expressions: appends their values to each row as further columns.
+//!
+//! A subquery that does not depend on the row runs only once. Others run for each row.
+
+use std::rc::Rc;
+
+use super::merge_sort::sorted;
+use super::operators::{BoxOperator, Operator, release, rows_of};
+use super::paced::paced;
+use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+use shardforge_planner::plan::{PhysicalPlan, Subquery, SubqueryKind};
+use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::dimensions::stacked;
+use shardforge_value::types::record::compare;
+
+/// Adds a column for each subquery.
+pub(super) struct ApplyOp {
+    input: BoxOperator,
+    subqueries: Subqueries,
+    /// Input rows that are left after a batch of large results.
+    rest: Option<Vec<Row>>,
+}
+
+impl ApplyOp {
+    pub(super) fn new(input: BoxOperator, subqueries: &Rc<[Subquery<PhysicalPlan>]>) -> Self {
+        let input = paced(input, subqueries.iter().any(|subquery| !subquery.outer.is_empty()));
+        Self { input, subqueries: Subqueries::new(subqueries), rest: None }
+    }
+}
+
+impl Operator for ApplyOp {
+    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            let next = match self.rest.take() {
+                None => self.input.pull(run).await?,
+                rest => rest,
+            };
+            let Some(mut rows) = next else { return Ok(None) };
+            let (mut done, mut bytes) = (0, 0);
+            while done < rows.len() && bytes < BATCH_BYTES_MAX {
+                self.subqueries.append(&mut rows[done], run).await?;
+                bytes += row_bytes(&rows[done]);
+                done += 1;
+            }
+            self.rest = (done < rows.len()).then(|| rows.split_off(done));
+            Ok(Some(rows))
+        })
+    }
+}
+
+/// Subqueries, and the results of those that run only once.
+#[derive(Default)]
+pub(super) struct Subqueries {
+    all: Rc<[Subquery<PhysicalPlan>]>,
+    once: Vec<Option<Vec<Row>>>,
+}
+
+impl Subqueries {
+    pub(super) fn new(subqueries: &Rc<[Subquery<PhysicalPlan>]>) -> Self {
+        Self { all: Rc::clone(subqueries), once: vec![None; subqueries.len()] }
+    }
+
+    /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.
+    pub(super) async fn append(&mut self, row: &mut Row, run: &Run) -> Result<(), SqlError> {
+        let mut memory = RowMemory::default();
+        for at in 0..self.all.len() {
+            let subquery = &self.all[at];
+            if !is_needed(subquery.guard.as_ref(), row, run).await? {
+                row.push(Datum::Null);
+                continue;
+            }
+            let left = match &subquery.kind {
+                SubqueryKind::Compare { left, .. } => {
+                    let values = run.values(std::slice::from_ref(left), row).await?;
+                    values.into_iter().next().unwrap_or(Datum::Null)
+                }
+                _ => Datum::Null, // only a comparison has a left side
+            };
+            let by_fields = matches!(subquery.kind, SubqueryKind::Compare { by_fields: true, .. });
+            let value = if subquery.outer.is_empty() {
+                if self.once[at].is_none() {
+                    let mut rows = depended_on(subquery, run).await?;
+                    if is_membership(&subquery.kind) {
+                        let is_open = |row: &Row| has_null(&row[0], by_fields);
+                        let order = |a: &Row, b: &Row| (is_open(a), a).cmp(&(is_open(b), b));
+                        let pause = async || run.context.pause_if_spent().await;
+                        rows = sorted(rows.into_iter(), order, pause).await;
+                    }
+                    self.once[at] = Some(rows);
+                }
+                let rows = self.once[at].as_deref().unwrap_or_default();
+                value(
+                    &subquery.kind,
+                    &left,
+                    if is_membership(&subquery.kind) {
+                        decisive_rows(&left, rows, by_fields)
+                    } else {
+                        rows
+                    },
+                )?
+            } else {
+                for (slot, expr) in &subquery.outer {
+                    let values = run.values(std::slice::from_ref(expr), row).await?;
+                    run.set_param(*slot, values.into_iter().next().unwrap_or(Datum::Null));
+                }
+                let rows = depended_on(subquery, run).await?;
+                let value = value(&subquery.kind, &left, &rows)?;
+                release(&rows, run);
+                value
+            };
+            memory.add(std::slice::from_ref(&value))?;
+            row.push(value);
+        }
+        Ok(())
+    }
+}
+
+/// Whether a row passes the guard of a subquery. A data exception is left to the expression that has the same
+/// condition, which raises it only if it gets that far.
+async fn is_needed(guard: Option<&Expr>, row: &Row, run: &Run) -> Result<bool, SqlError> {
+    match run.passes(guard, row).await {
+        Err(error) if error.state.as_str().starts_with("22") => Ok(false),
+        other => other,
+    }
+}
+
+/// Returns the rows that determine a subquery's value.
+async fn depended_on(subquery: &Subquery<PhysicalPlan>, run: &Run) -> Result<Vec<Row>, SqlError> {
+    let enough = match &subquery.kind {
+        SubqueryKind::Exists => 1,
+        SubqueryKind::Scalar => 2, // a second row is an error
+        SubqueryKind::Compare { .. } | SubqueryKind::Array(_) => usize::MAX,
+    };
+    rows_of(&subquery.plan, enough, run).await
+}
+
+fn value(kind: &SubqueryKind, left: &Datum, rows: &[Row]) -> Result<Datum, SqlError> {
+    let first = |row: &Row| row.first().cloned().unwrap_or(Datum::Null);
+    match kind {
+        SubqueryKind::Exists => Ok(Datum::Bool(!rows.is_empty())),
+        SubqueryKind::Scalar => match rows {
+            [] => Ok(Datum::Null),
+            [row] => Ok(first(row)),
+            _ => {
+                let message = "more than one row returned by a subquery used as an expression";
+                Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message))
+            }
+        },
+        SubqueryKind::Array(element) => stacked(element, rows.iter().map(first).collect()),
+        SubqueryKind::Compare { op, all, by_fields, .. } => {
+            Ok(compared(*op, *all, *by_fields, left, rows))
+        }
+    }
+}
+
+/// Evaluates `left op ANY (rows)` or `left op ALL (rows)`. The result is NULL if a comparison with NULL could change
+/// it.
+fn compared(op: CompareOp, all: bool, by_fields: bool, left: &Datum, rows: &[Row]) -> Datum {
+    let mut unknown = false;
+    for row in rows {
+        work::charge(work::COMPARISON);
+        let right = row.first().unwrap_or(&Datum::Null);
+        let holds = match (left, right) {
+            (Datum::Record(left), Datum::Record(right)) if by_fields => left.test(op, right),
+            _ => compare(op, left, right), // one value
+        };
+        match holds {
+            None => unknown = true,
+            Some(holds) if holds != all => return Datum::Bool(!all),
+            Some(_) => {}
+        }
+    }
+    if unknown { Datum::Null } else { Datum::Bool(all) }
+}
+
+/// Whether the subquery is that of IN or NOT IN.
+fn is_membership(kind: &SubqueryKind) -> bool {
+    matches!(
+        kind,
+        SubqueryKind::Compare { op: CompareOp::Eq, all: false, .. }
+            | SubqueryKind::Compare { op: CompareOp::Ne, all: true, .. }
+    )
+}
+
+/// Whether a value is NULL, or a row with a NULL field that is compared by its fields.
+fn has_null(value: &Datum, by_fields: bool) -> bool {
+    match value {
+        Datum::Record(record) if by_fields => record.values.iter().any(Datum::is_null),
+        other => other.is_null(),
+    }
+}
+
+/// Returns those of the rows that decide IN: an equal one, or else those whose comparison may be NULL. The rows must be
+/// sorted, with those that contain NULL at the end.
+fn decisive_rows<'a>(left: &Datum, rows: &'a [Row], by_fields: bool) -> &'a [Row] {
+    let (complete, others) =
+        rows.split_at(rows.partition_point(|row| !has_null(&row[0], by_fields)));
+    match (left, complete.binary_search_by(|row| row[0].cmp(left))) {
+        (Datum::Record(_), _) if has_null(left, by_fields) => rows,
+        (_, Ok(at)) => &complete[at..=at],
+        (_, Err(_)) if by_fields => others,
+        (_, Err(_)) => &rows[rows.len().saturating_sub(1)..],
+    }
+}

@@ -1,0 +1,583 @@
+//! Writes the rows of a table and their index entries.
+//!
+//! Rows are buffered in the transaction. If this transaction has created or truncated the table, they are written as
+//! a bulk load instead. Index entries are derived from rows only in this module.
+
+pub(crate) mod encode;
+mod load;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::bulk::BulkBatch;
+use super::constraints;
+use super::exclusion::note_entry;
+use super::foreign_key::check_early;
+use super::run::row_bytes;
+use crate::context::execution::ExecContext;
+use crate::context::references::ReplacedRow;
+use crate::routine::trigger;
+use crate::store::table_access::TableAccess;
+use shardforge_base::auth::privilege;
+use shardforge_base::bug;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::IndexId;
+use shardforge_base::key::Key;
+use shardforge_base::limit;
+use shardforge_base::routing::IndexRef;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_base::work;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
+use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::catalog::counters::RowEvent;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::is_identical;
+
+/// Number of bytes at which the collected writes are passed to the transaction.
+const FLUSH_BYTES: usize = 512 << 10;
+/// Number of writes at which they are passed to the transaction.
+const FLUSH_WRITES: usize = 1_024;
+
+/// A row as it was read.
+#[derive(Clone, Debug)]
+pub(crate) struct OldRow {
+    pub(crate) key: Key,
+    pub(crate) version: Option<Timestamp>,
+    pub(crate) values: Vec<Datum>,
+}
+
+/// Writes the rows of one table for one statement.
+pub(crate) struct TableWriter<'a> {
+    context: &'a ExecContext,
+    access: Rc<TableAccess>,
+    is_bulk: bool,
+    /// Whether the table has foreign keys.
+    refers: bool,
+    /// Positions of the unique indexes in which the statement has locked the keys of new rows.
+    locked: Vec<usize>,
+    tags: Vec<u32>,
+    /// The columns that the current UPDATE sets, if the table has triggers.
+    assigned: Vec<usize>,
+    /// The number of writes that it has added to the unsent ones since it has last sent them.
+    unsent: usize,
+    bulk: BTreeMap<IndexId, BulkBatch>,
+    bytes: usize,
+    /// For a writer of many new rows: how many batches in a row the shards have refused to append, by index.
+    refusals: Option<BTreeMap<IndexId, u32>>,
+}
+
+impl<'a> TableWriter<'a> {
+    /// Creates a writer for new rows.
+    pub(crate) fn new(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        if context.nesting.allows_writes.get() {
+            context.open.end_bulk_load(access.descriptor.id);
+        }
+        let is_bulk = context.open.is_bulk(access.descriptor.id);
+        let mut keys = context.open.bulk_keys().borrow_mut();
+        let indexes = access.descriptor.indexes.len();
+        // Without a primary key, rows have unique generated keys. Their tag is never used.
+        let tags =
+            (0..indexes.max(1)).map(|at| keys.tag(&access, at, context.error_readers())).collect();
+        drop(keys);
+        let (unsent, bulk) = Default::default();
+        let (refers, locked) =
+            (!access.descriptor.foreign_keys.is_empty() && !context.is_replica(), Vec::new());
+        Self {
+            context,
+            access,
+            is_bulk,
+            refers,
+            locked,
+            tags,
+            unsent,
+            bulk,
+            bytes: 0,
+            assigned: Vec::new(),
+            refusals: None,
+        }
+    }
+
+    /// Creates a writer for the rows of INSERT or COPY.
+    pub(crate) fn for_insert(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        if context.open.is_bulk(access.descriptor.id)
+            && constraints::checks_read_tables(&access, context)
+        {
+            context.open.end_bulk_load(access.descriptor.id);
+        }
+        Self::new(context, access)
+    }
+
+    /// Creates a writer for changes of existing rows.
+    pub(crate) fn for_changes(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        trigger::prepare(&access.descriptor, context);
+        context.open.end_bulk_load(access.descriptor.id);
+        Self::new(context, access)
+    }
+
+    /// Creates a writer for the entries of a new index that is not in a committed descriptor yet.
+    pub(crate) fn for_new_index(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
+        let (locked, tags, unsent, bulk) = Default::default();
+        let (is_bulk, refers) = (true, false);
+        Self {
+            context,
+            access,
+            is_bulk,
+            refers,
+            locked,
+            tags,
+            unsent,
+            bulk,
+            bytes: 0,
+            assigned: Vec::new(),
+            refusals: None,
+        }
+    }
+
+    /// Use this if the keys of new rows in these unique indexes are locked and have no row.
+    pub(crate) fn with_locked_keys(mut self, indexes: &[usize]) -> Self {
+        self.locked = indexes.to_vec();
+        self
+    }
+
+    /// Whether routines may read the rows so far while the next one is computed or checked.
+    pub(crate) fn goes_row_by_row(&self) -> bool {
+        self.context.nesting.goes_row_by_row.get()
+            || !self.access.descriptor.triggers.is_empty()
+            || constraints::checks_read_tables(&self.access, self.context)
+    }
+
+    /// Fires the BEFORE triggers of a new row and computes its columns. Returns false if the row must be skipped.
+    pub(crate) async fn complete(&self, row: &mut [Datum]) -> Result<bool, SqlError> {
+        if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
+            return Ok(false);
+        }
+        constraints::compute(&self.access, self.context, row).await.map(|()| true)
+    }
+
+    /// The same for a changed row. `assigned` are the ordinals of the columns that the statement sets.
+    pub(crate) async fn complete_update(
+        &mut self,
+        old: &OldRow,
+        row: &mut [Datum],
+        assigned: impl Iterator<Item = usize>,
+    ) -> Result<bool, SqlError> {
+        if !self.access.descriptor.triggers.is_empty() {
+            self.assigned = constraints::updated_columns(&self.access, self.context, assigned)?;
+            // A BEFORE trigger does not see the computed columns of the new row.
+            let computed = &constraints::rules(&self.access, self.context)?.computed;
+            computed.iter().for_each(|(at, _)| row[*at] = Datum::Null);
+        }
+        if !self.is_first_change(old)
+            || !self
+                .fire(TriggerKind::BEFORE | TriggerKind::UPDATE, Some(&old.values), Some(row))
+                .await?
+            || self.fires_as_move(old, row) && !Box::pin(self.begin_move(old, row)).await?
+        {
+            return Ok(false);
+        }
+        constraints::compute(&self.access, self.context, row).await.map(|()| true)
+    }
+
+    /// Whether the table has triggers, and a change takes the row to another partition. Triggers see that as a deletion and an insertion.
+    fn fires_as_move(&self, old: &OldRow, new: &[Datum]) -> bool {
+        let table = &self.access.descriptor;
+        !table.triggers.is_empty() && table.partition_for(&old.values) != table.partition_for(new)
+    }
+
+    /// Fires the BEFORE triggers of a move. Returns false if they have kept the row where it is, or have only let it leave.
+    async fn begin_move(&mut self, old: &OldRow, row: &mut [Datum]) -> Result<bool, SqlError> {
+        if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
+            return Ok(false);
+        }
+        let arrives = self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await?;
+        if !arrives {
+            self.remove(old).await?;
+        }
+        Ok(arrives)
+    }
+
+    async fn fire(
+        &self,
+        kind: u8,
+        old: Option<&[Datum]>,
+        new: Option<&mut [Datum]>,
+    ) -> Result<bool, SqlError> {
+        if self.access.descriptor.triggers.is_empty() {
+            return Ok(true);
+        }
+        trigger::fire(
+            &self.access.descriptor,
+            (kind | TriggerKind::ROW, &self.assigned),
+            old,
+            new,
+            self.context,
+        )
+        .await
+    }
+
+    async fn fire_after(
+        &self,
+        event: u8,
+        old: Option<&[Datum]>,
+        new: &[Datum],
+    ) -> Result<(), SqlError> {
+        if !self.access.descriptor.triggers.is_empty() {
+            self.fire(event, old, Some(&mut new.to_vec())).await?;
+        }
+        Ok(())
+    }
+
+    /// Of the parts of a statement with changes in WITH, only the first one changes a row.
+    fn is_first_change(&self, old: &OldRow) -> bool {
+        let mut replaced = self.context.nesting.replaced.borrow_mut();
+        replaced.as_mut().is_none_or(|replaced| replaced.insert(old.key.clone()))
+    }
+
+    /// Fails if a routine of the statement has changed a row since the statement began.
+    async fn check_unchanged(&self, old: &OldRow, verb: &str) -> Result<(), SqlError> {
+        let context = self.context;
+        let (txn, nesting) = (&context.open.txn, &context.nesting);
+        if !nesting.has_nested_writes.get()
+            || !txn.may_have_written_since(nesting.command.get(), &old.key)
+        {
+            return Ok(());
+        }
+        let how = (LockMode::NoKeyExclusive, context.facts.wait);
+        let now =
+            Box::pin(self.access.lock(txn, vec![old.key.clone()], how, CommandNumber::NEWEST))
+                .await?
+                .pop()
+                .flatten();
+        if now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref() != Some(&old.values) {
+            // The first lock may have been lost with its leader.
+            if !txn.has_written_locked(&old.key) {
+                return Err(TxnError::Serialization("a row changed after its lock was lost").into());
+            }
+            let message = format!(
+                "tuple to be {verb} was already modified by an operation triggered by the current command"
+            );
+            return Err(SqlError::new(sqlstate::TRIGGERED_DATA_CHANGE, message).hint("Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows."));
+        }
+        Ok(())
+    }
+
+    /// Checks the constraints that a new row must satisfy by itself.
+    pub(crate) async fn check(&self, row: &[Datum]) -> Result<(), SqlError> {
+        constraints::check_policies(&self.access, self.context, (privilege::INSERT, true), row)
+            .await?;
+        constraints::check(&self.access, self.context, privilege::INSERT, row).await
+    }
+
+    /// Writes the entry of an existing row for a new index. `at` is the position of the index in `indexes`.
+    pub(crate) async fn fill_entry(
+        &mut self,
+        at: usize,
+        row: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        let index = &access.descriptor.indexes[at];
+        let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
+        else {
+            return Ok(());
+        };
+        self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
+        self.flush_if_full().await
+    }
+
+    /// Inserts a row.
+    pub(crate) async fn insert(&mut self, row: &[Datum]) -> Result<(), SqlError> {
+        self.check(row).await?;
+        if self.refers {
+            self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
+        }
+        self.insert_unchecked(row).await?;
+
+        self.fire_after(TriggerKind::INSERT, None, row).await
+    }
+
+    /// Inserts a row that may violate constraints, because they are not valid for all rows.
+    pub(crate) async fn insert_unchecked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
+        let (key, hash) = self.new_key(row)?;
+        let bytes = self.access.encode(hash, row)?;
+        self.context.open.count_rows(self.access.descriptor.oid, RowEvent::Inserted, 1);
+        self.put_new(row, (key, hash), bytes).await
+    }
+
+    /// Inserts a row of another table with the same columns. `old` is its encoding. `row` needs values only for the
+    /// columns of keys ([`TableAccess::key_columns`]).
+    pub(crate) async fn insert_again(&mut self, row: &[Datum], old: &[u8]) -> Result<(), SqlError> {
+        let (key, hash) = self.new_key(row)?;
+        let bytes = self.access.restamp(hash, old)?;
+        self.put_new(row, (key, hash), bytes).await
+    }
+
+    fn new_key(&self, row: &[Datum]) -> Result<(Key, u16), SqlError> {
+        self.access.row_key(row, || self.context.services.next_rowid())
+    }
+
+    async fn put_new(
+        &mut self,
+        row: &[Datum],
+        (key, hash): (Key, u16),
+        bytes: Bytes,
+    ) -> Result<(), SqlError> {
+        // The row comes first, so that a row with two duplicate keys is reported with its primary key.
+        if self.is_bulk {
+            self.bulk_put(0, IndexId(0), key.clone(), hash, bytes)?;
+        } else {
+            let tag = self.tags[0];
+            // A generated row id is always new, so the key needs no check.
+            let kind = match self.access.descriptor.hidden_rowid {
+                true => WriteKind::Put(bytes),
+                false => self.new_entry(0, bytes),
+            };
+            self.push(self.access.rows(), hash, key.clone(), kind, None, tag);
+        }
+        self.add_entries(row, &key).await?;
+        self.flush_if_full().await
+    }
+
+    /// Replaces a row.
+    pub(crate) async fn update(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
+        constraints::check_policies(&self.access, self.context, (privilege::UPDATE, true), new)
+            .await?;
+        constraints::check(&self.access, self.context, privilege::UPDATE, new).await?;
+        self.check_unchanged(old, "updated").await?;
+        self.note_replaced(old, Some(new))?;
+        let context = self.context;
+        let hidden = self.access.descriptor.hidden_rowid;
+        let (key, hash) = if hidden {
+            (old.key.clone(), self.access.hash_of(new, &old.key)?)
+        } else {
+            self.access.row_key(new, || context.services.next_rowid())?
+        };
+        let bytes = self.access.encode(hash, new)?;
+        if key == old.key {
+            let tag = self.tags[0];
+            let put = WriteKind::Put(bytes);
+            self.push(self.access.rows(), hash, key.clone(), put, old.version, tag);
+        } else {
+            let old_hash = self.access.hash_of(&old.values, &old.key)?;
+            let (place, tag) = (self.access.rows(), self.tags[0]);
+            self.push(place, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
+            self.push(place, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
+        }
+        self.move_entries(old, new, &key).await?;
+        self.flush_if_full().await?;
+        if self.fires_as_move(old, new) {
+            self.fire(TriggerKind::DELETE, Some(&old.values), None).await?;
+            return self.fire_after(TriggerKind::INSERT, None, new).await;
+        }
+        self.fire_after(TriggerKind::UPDATE, Some(&old.values), new).await
+    }
+
+    /// Deletes a row.
+    /// Returns false if the row was skipped.
+    pub(crate) async fn delete(&mut self, old: &OldRow) -> Result<bool, SqlError> {
+        if !self.is_first_change(old)
+            || !self
+                .fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None)
+                .await?
+        {
+            return Ok(false);
+        }
+        self.remove(old).await
+    }
+
+    /// Deletes a row whose BEFORE triggers have fired.
+    async fn remove(&mut self, old: &OldRow) -> Result<bool, SqlError> {
+        self.check_unchanged(old, "deleted").await?;
+        self.note_replaced(old, None)?;
+        let hash = self.access.hash_of(&old.values, &old.key)?;
+        let (place, tag) = (self.access.rows(), self.tags[0]);
+        self.push(place, hash, old.key.clone(), WriteKind::Delete, old.version, tag);
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if !index.primary
+                && let Some(entry) =
+                    constraints::entry(&access, self.context, index, (&old.values, &old.key))
+                        .await?
+            {
+                self.remove_entry(at, entry.key, entry.hash);
+            }
+        }
+        self.flush_if_full().await?;
+        self.fire(TriggerKind::DELETE, Some(&old.values), None).await
+    }
+
+    /// Records a changed row for the foreign keys of its table and for those that refer to it.
+    fn note_replaced(&self, old: &OldRow, new: Option<&[Datum]>) -> Result<(), SqlError> {
+        let table = &self.access.descriptor;
+        let event = if new.is_some() { RowEvent::Updated } else { RowEvent::Deleted };
+        self.context.open.count_rows(table.oid, event, 1);
+        if let Some(new) = new.filter(|_| self.refers) {
+            self.context.references.borrow_mut().add(table, new, Some(&old.values));
+        }
+        let changes_key = |new: &[Datum]| {
+            let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
+            let mut keys = unique.flat_map(|index| index.ordinals(table));
+            keys.any(|at| !is_identical(&old.values[at], &new[at]))
+        };
+        if !self.context.catalog()?.references_to(table.oid).is_empty()
+            && new.is_none_or(changes_key)
+            && !self.context.is_replica()
+        {
+            self.context.charge(2 * row_bytes(&old.values))?;
+            let row = ReplacedRow { old: old.values.clone(), new: new.map(<[Datum]>::to_vec) };
+            self.context.references.borrow_mut().replace(table.oid, row);
+        }
+        Ok(())
+    }
+
+    /// Writes the rest. Must be called at the end.
+    pub(crate) async fn finish(&mut self) -> Result<(), SqlError> {
+        if self.refusals.is_some() && FLUSH_WRITES < self.unsent {
+            Box::pin(self.append()).await?;
+        }
+        self.flush_bulk().await?;
+        self.flush_writes().await
+    }
+
+    async fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if index.primary {
+                continue;
+            }
+            let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
+            else {
+                continue;
+            };
+            note_entry(self.context, index, &entry.key)?;
+            if self.is_bulk {
+                self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
+            } else {
+                let (place, tag) = (access.place(index.id), self.tags[at]);
+                let insert = self.new_entry(at, entry.row);
+                self.push(place, entry.hash, entry.key, insert, None, tag);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the write for a new key of the index at this position.
+    fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
+        let nesting = &self.context.nesting;
+        match self.locked.contains(&at) && !nesting.has_parts() && !nesting.has_nested_writes.get()
+        {
+            true => WriteKind::InsertLocked(row),
+            false
+                if self.access.descriptor.indexes[at].unique
+                    || self.access.descriptor.indexes[at].primary =>
+            {
+                WriteKind::Insert(row)
+            }
+            // The entry contains the key of its row, which is checked.
+            false => WriteKind::Put(row),
+        }
+    }
+
+    async fn move_entries(
+        &mut self,
+        old: &OldRow,
+        new: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if index.primary {
+                continue;
+            }
+            let gone =
+                constraints::entry(&access, self.context, index, (&old.values, &old.key)).await?;
+            let come = constraints::entry(&access, self.context, index, (new, key)).await?;
+            // B79: a row that leaves a partial index keeps its entry.
+            let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
+            if let Some(gone) = gone {
+                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
+                    continue;
+                }
+                self.remove_entry(at, gone.key, gone.hash);
+            }
+            let Some(come) = come else { continue };
+            note_entry(self.context, index, &come.key)?;
+            let (place, tag) = (access.place(index.id), self.tags[at]);
+            let kind =
+                if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
+            self.push(place, come.hash, come.key, kind, None, tag);
+        }
+        Ok(())
+    }
+
+    /// Deletes an index entry. It needs no check, because only a change of its row can change it.
+    fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
+        let index = &self.access.descriptor.indexes[at];
+        let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
+        self.push(self.access.place(index.id), hash, key, kind, None, self.tags[at]);
+    }
+
+    fn push(
+        &mut self,
+        place: IndexRef,
+        hash: u16,
+        key: Key,
+        kind: WriteKind,
+        seen: Option<Timestamp>,
+        tag: u32,
+    ) {
+        let body = match &kind {
+            WriteKind::Insert(row) | WriteKind::InsertLocked(row) | WriteKind::Put(row) => {
+                row.len()
+            }
+            WriteKind::Delete | WriteKind::Move | WriteKind::Free => 0,
+        };
+        self.bytes += key.0.len() + body + 32;
+        self.unsent += 1;
+        self.context.open.unsent.writes.borrow_mut().push(RowWrite {
+            place,
+            hash,
+            key,
+            kind,
+            seen,
+            tag,
+        });
+    }
+
+    /// Passes the collected writes to the transaction if there are enough. Pauses if the statement has used up its
+    /// time slice.
+    async fn flush_if_full(&mut self) -> Result<(), SqlError> {
+        work::charge(work::WRITE);
+        self.context.pause_if_spent().await;
+        if self.refers && !self.context.nesting.has_parts() {
+            check_early(&self.access.descriptor, self.context).await?;
+        }
+        if self.refusals.is_some() {
+            return if self.is_batch_full() { Box::pin(self.append()).await } else { Ok(()) };
+        }
+        let limit = if self.is_bulk { limit::BULK_BATCH_BYTES } else { FLUSH_BYTES };
+        if self.bytes < limit && self.unsent < FLUSH_WRITES {
+            return Ok(());
+        }
+        self.finish().await
+    }
+
+    async fn flush_writes(&mut self) -> Result<(), SqlError> {
+        if 0 < self.unsent {
+            self.context.send_writes().await?;
+            (self.unsent, self.bytes) = (0, 0);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for TableWriter<'_> {
+    fn drop(&mut self) {
+        if 0 < self.unsent {
+            self.context.discard_writes();
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! `pg_stat_activity` and `pg_locks`: the sessions of all nodes and their locks.
+
+use std::collections::BTreeMap;
+
+use super::line::Line;
+use super::rows::Source;
+use crate::context::activity::SessionView;
+use crate::context::wire::moment_micros;
+use shardforge_base::id::TableId;
+use shardforge_base::key::Key;
+use shardforge_base::time::Wall;
+use shardforge_kv::replica::request::{LockMode, TableUse};
+use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::security::READ_ALL_STATS;
+use shardforge_planner::catalog::snapshot::Relation;
+use shardforge_value::datum::{Datum, Row};
+
+fn moment(at: Wall) -> Datum {
+    Datum::Timestamptz(moment_micros(at))
+}
+
+pub(super) async fn activity(source: &Source<'_>) -> Vec<Row> {
+    let line = |session: &SessionView| {
+        let database = source.catalog.database(&session.database).map_or(0, |d| d.oid);
+        let authority = source.context.authority(&source.catalog);
+        let mut line = Line::nulls(source.view)
+            .oid("datid", database)
+            .text("datname", &session.database)
+            .int4("pid", i32::try_from(session.process).unwrap_or(0))
+            .oid("usesysid", session.role)
+            .text("application_name", &session.application);
+        if let Some(role) = source.catalog.present().security.roles.get(&session.role) {
+            line = line.text("usename", &role.name);
+        }
+        if ![session.role, READ_ALL_STATS]
+            .iter()
+            .any(|role| authority.reaches(*role, Reach::Privileges))
+        {
+            return line.text("query", "<insufficient privilege>").done();
+        }
+        line = line
+            .set("backend_start", moment(session.connected))
+            .set("state_change", moment(session.changed))
+            .text("state", &session.state)
+            .text("query", &session.query)
+            .text("backend_type", "client backend");
+        if let Some((host, port)) = session.client.rsplit_once(':') {
+            line = line
+                .text("client_addr", host.trim_matches(['[', ']']))
+                .int4("client_port", port.parse().unwrap_or(-1));
+        }
+        if let Some(start) = session.query_start {
+            line = line.set("query_start", moment(start));
+        }
+        if let Some(open) = &session.open {
+            line = line.set("xact_start", moment(open.began));
+        }
+        if session.awaits_lock {
+            line = line.text("wait_event_type", "Lock");
+        } else if session.state != "active" {
+            line = line.text("wait_event_type", "Client").text("wait_event", "ClientRead");
+        }
+        line.done()
+    };
+    source.context.services.all_sessions().await.iter().map(line).collect()
+}
+
+/// Returns the columns that identify an advisory lock. They are at the end of its key (see `advisory`).
+fn advisory(line: Line, key: &Key) -> Line {
+    let number = |from_end: usize| {
+        let start = key.0.len().checked_sub(from_end)?;
+        Some(u32::from_be_bytes(key.0.get(start..start + 4)?.try_into().ok()?))
+    };
+    let Some(((database, first), second)) = number(13).zip(number(9)).zip(number(5)) else {
+        return line;
+    };
+    let is_pair = key.0.last() == Some(&2);
+    line.text("locktype", "advisory")
+        .oid("database", database)
+        .oid("classid", first)
+        .oid("objid", second)
+        .int2("objsubid", if is_pair { 2 } else { 1 })
+}
+
+pub(super) async fn locks(source: &Source<'_>) -> Vec<Row> {
+    let relations = source.catalog.relations(source.database);
+    let tables: BTreeMap<TableId, u32> = relations
+        .filter_map(|relation| match relation {
+            Relation::Table(table) => Some((table.id, table.oid)),
+            _ => None, // has no locks of its own
+        })
+        .collect();
+    let mut rows = Vec::new();
+    for SessionView { process, open, advisory: held, .. } in
+        source.context.services.all_sessions().await
+    {
+        let number = open.as_ref().map_or(0, |open| open.number);
+        let virtual_id = format!("{process}/{number}");
+        let line = |mode: &str, granted: bool| {
+            Line::nulls(source.view)
+                .text("virtualtransaction", &virtual_id)
+                .int4("pid", i32::try_from(process).unwrap_or(0))
+                .text("mode", mode)
+                .bool("granted", granted)
+                .bool("fastpath", false)
+        };
+        if let Some(open) = open {
+            let own = line("ExclusiveLock", true).text("locktype", "virtualxid");
+            rows.push(own.text("virtualxid", &virtual_id).done());
+            for (table, what, is_closed) in open.tables {
+                let mode = match (what, is_closed) {
+                    (TableUse::Read, false) => "AccessShareLock",
+                    (TableUse::Write, false) => "RowExclusiveLock",
+                    (TableUse::Write, true) => "ExclusiveLock",
+                    (TableUse::Read, true) => "AccessExclusiveLock",
+                };
+                let Some(oid) = tables.get(&table) else { continue };
+                let line = line(mode, true).text("locktype", "relation");
+                rows.push(line.oid("database", source.database).oid("relation", *oid).done());
+            }
+            if let Some(since) = open.waits_since {
+                let line = line("ShareLock", false).text("locktype", "transactionid");
+                rows.push(line.set("waitstart", moment(since)).done());
+            }
+        }
+        for (key, mode, granted) in held {
+            let mode = if mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" };
+            rows.push(advisory(line(mode, granted), &key).done());
+        }
+    }
+    rows
+}

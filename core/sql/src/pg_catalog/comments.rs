@@ -1,0 +1,93 @@
+//! Comments on objects, and extensions.
+
+use super::rows::Source;
+use crate::context::execution::ExecContext;
+use crate::pg_catalog::views;
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::objects::CommentDescriptor;
+use shardforge_value::datum::{Datum, Row};
+
+/// The extensions whose functions exist: names, versions in PostgreSQL 15, and descriptions.
+pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
+    ("btree_gin", "1.3", "GIN indexes on simple types"),
+    ("btree_gist", "1.7", "GiST indexes on simple types"),
+    ("citext", "1.6", "strings that ignore case"),
+    ("hstore", "1.8", "maps of strings"),
+    ("pg_stat_statements", "1.10", "statistics of the statements that a node has run"),
+    ("pg_trgm", "1.6", "similarity of strings by trigrams"),
+    ("pgcrypto", "1.3", "cryptographic functions"),
+    ("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    ("unaccent", "1.1", "removal of accents"),
+    ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
+];
+
+/// Classes of objects that all databases share: databases and roles.
+const SHARED: [u32; 2] = [1262, 1260];
+
+/// Calls `obj_description`, `col_description` or `shobj_description`.
+pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    let number_at = |at: usize| args.get(at).and_then(Datum::as_i64);
+    let object = number_at(0).and_then(|oid| u32::try_from(oid).ok()).unwrap_or(0);
+    let class = args.get(1).and_then(Datum::as_str);
+    let class = class.map(|class| views::view("pg_catalog", class).map_or(0, |view| view.oid));
+    let column = if name == "col_description" { number_at(1).unwrap_or(0) } else { 0 };
+    let is_it = |comment: &&std::rc::Rc<CommentDescriptor>| {
+        let is_part = column == i64::from(comment.part);
+        is_part && class.is_none_or(|class| class == comment.class)
+    };
+    let found = catalog.comments_on(object).find(is_it);
+    Ok(found.map_or(Datum::Null, |comment| Datum::text(&comment.text)))
+}
+
+/// Returns the rows of `pg_description` or `pg_shdescription`.
+pub(super) fn descriptions(source: &Source<'_>) -> Vec<Row> {
+    let wants_shared = source.view.name == "pg_shdescription";
+    let comments = source.catalog.comments();
+    let line = |comment: &std::rc::Rc<CommentDescriptor>| {
+        let line = source
+            .line()
+            .oid("objoid", comment.object)
+            .oid("classoid", comment.class)
+            .text("description", &comment.text);
+        match wants_shared {
+            true => line.done(),
+            false => line.int4("objsubid", comment.part as i32).done(),
+        }
+    };
+    let is_wanted =
+        |comment: &&std::rc::Rc<CommentDescriptor>| SHARED.contains(&comment.class) == wants_shared;
+    comments.filter(is_wanted).map(line).collect()
+}
+
+/// Returns the rows of `pg_extension`.
+pub(super) fn extensions(source: &Source<'_>) -> Vec<Row> {
+    let line = |oid: u32, name: &str, schema: &str| {
+        let version = EXTENSIONS.iter().find(|(known, ..)| *known == name);
+        source
+            .line()
+            .oid("oid", oid)
+            .text("extname", name)
+            .oid("extowner", SUPERUSER_OID)
+            .oid("extnamespace", source.namespace(schema))
+            .text("extversion", version.map_or("", |(_, version, _)| version))
+            .done()
+    };
+    let created = source.catalog.extensions(source.database);
+    let created = created.map(|known| line(known.oid, &known.name, &known.schema));
+    [line(13_542, "plpgsql", "pg_catalog")].into_iter().chain(created).collect()
+}
+
+/// Returns the rows of `pg_available_extensions`.
+pub(super) fn available_extensions(source: &Source<'_>) -> Vec<Row> {
+    let is_created = |name: &str| {
+        name == "plpgsql" || source.catalog.extensions(source.database).any(|e| e.name == name)
+    };
+    let line = |(name, version, comment): &(&str, &str, &str)| {
+        let line = source.line().text("name", name).text("default_version", version);
+        let line = line.text("comment", comment);
+        if is_created(name) { line.text("installed_version", version).done() } else { line.done() }
+    };
+    EXTENSIONS.iter().map(line).collect()
+}

@@ -1,0 +1,85 @@
+//! `pg_stat_user_tables`, `pg_stat_user_indexes` and their functions. They count what this node has run since its start.
+//!
+//! A column without a counter is NULL. The rows of a partition count for its table.
+
+use std::rc::Rc;
+
+use super::line::Line;
+use super::relations::each_index;
+use super::rows::Source;
+use crate::context::execution::ExecContext;
+use crate::context::wire::moment_micros;
+use shardforge_base::error::SqlError;
+use shardforge_base::time::Wall;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_value::datum::{Datum, Row};
+
+pub(super) fn moment(at: Option<Wall>) -> Datum {
+    at.map_or(Datum::Null, |at| Datum::Timestamptz(moment_micros(at)))
+}
+
+fn named(source: &Source<'_>, table: &TableDescriptor) -> Line {
+    let line = Line::nulls(source.view).oid("relid", table.oid);
+    line.text("schemaname", &table.schema).text("relname", &table.name)
+}
+
+fn counted<const N: usize>(line: Line, counts: [(&str, u64); N]) -> Line {
+    counts.into_iter().fold(line, |line, (name, count)| line.int8(name, count.cast_signed()))
+}
+
+pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
+    let known = &source.context.services.statistics;
+    let line = |table: &Rc<TableDescriptor>| {
+        let mut line = named(source, table);
+        if table.partition.is_some() {
+            return line.done();
+        }
+        if !table.indexes.is_empty() {
+            let all = || table.indexes.iter().map(|index| known.scans(index.oid));
+            let (scans, rows) = (all().map(|it| it.scans.get()), all().map(|it| it.rows.get()));
+            line = counted(line, [("idx_scan", scans.sum()), ("idx_tup_fetch", rows.sum())]);
+        }
+        let (full, changes) = (known.scans(table.oid), known.changes(table.oid));
+        let counts = [
+            ("seq_scan", full.scans.get()),
+            ("seq_tup_read", full.rows.get()),
+            ("n_tup_ins", changes.inserted),
+            ("n_tup_upd", changes.updated),
+            ("n_tup_del", changes.deleted),
+            ("n_live_tup", known.live_rows(table.oid)),
+            ("n_mod_since_analyze", changes.since_analysis),
+            ("analyze_count", changes.manual.0),
+            ("autoanalyze_count", changes.automatic.0),
+        ];
+        counted(line, counts)
+            .set("last_analyze", moment(changes.manual.1))
+            .set("last_autoanalyze", moment(changes.automatic.1))
+            .done()
+    };
+    source.catalog.tables(source.database).map(line).collect()
+}
+
+pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+        let line = named(source, table).oid("indexrelid", index.oid);
+        let line = line.text("indexrelname", &index.name);
+        if table.partition.is_some() {
+            return line.done();
+        }
+        let own = source.context.services.statistics.scans(index.oid);
+        let (scans, rows) = (own.scans.get(), own.rows.get());
+        counted(line, [("idx_scan", scans), ("idx_tup_read", rows), ("idx_tup_fetch", rows)]).done()
+    };
+    each_index(source).map(line).collect()
+}
+
+/// Calls `pg_stat_get_numscans` or `pg_stat_get_live_tuples`. The result for an unknown OID is 0, as in PostgreSQL.
+pub(super) fn call(context: &ExecContext, name: &str, oid: u32) -> Result<Datum, SqlError> {
+    let known = &context.services.statistics;
+    let count = match context.catalog()?.relation_by_oid(oid) {
+        None => 0,
+        Some(_) if name == "pg_stat_get_numscans" => known.scans(oid).scans.get(),
+        Some(_) => known.live_rows(oid),
+    };
+    Ok(Datum::Int8(count.cast_signed()))
+}

@@ -1,0 +1,357 @@
+//! Definitions of indexes, constraints, defaults and views as SQL text, for `pg_get_indexdef`, `pg_get_constraintdef`,
+//! `pg_get_expr` and `pg_get_viewdef`.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::fixed::operator_class;
+use super::names::{expression, relation_name, scope, spelling};
+use crate::context::execution::ExecContext;
+use shardforge_parser::ast::{ExprKind, ObjectName};
+use shardforge_parser::parse_expression;
+use shardforge_planner::bind::deparse::identifier;
+use shardforge_planner::bind::{StoredKind, bind_stored, print};
+use shardforge_planner::catalog::descriptor::{
+    CheckDescriptor, ColumnDescriptor, IndexColumn, IndexDescriptor, TableDescriptor,
+};
+use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
+use shardforge_planner::catalog::objects::{ViewDescriptor, ViewTable, ViewUse};
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::types::DataType;
+
+/// Returns the CREATE INDEX statement of an index. With `qualified`, the table's name includes its schema.
+pub(super) fn index(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    index: &IndexDescriptor,
+    qualified: bool,
+    pretty: bool,
+) -> String {
+    let schema = if qualified { format!("{}.", identifier(&table.schema)) } else { String::new() };
+    let (unique, options) = (if index.is_key() { "UNIQUE " } else { "" }, &index.options);
+    let element = |(at, own): (usize, &IndexColumn)| {
+        let class = options
+            .classes
+            .get(at)
+            .and_then(Option::as_deref)
+            .map(|name| format!(" {}", class_name(context, name)));
+        format!(
+            "{}{}{}",
+            key(context, table, index, own, pretty),
+            class.unwrap_or_default(),
+            order(own)
+        )
+    };
+    let keys = index.columns.iter().enumerate().map(element).collect::<Vec<_>>().join(", ");
+    let predicate = options
+        .predicate
+        .as_ref()
+        .map(|text| format!(" WHERE {}", over_table(context, table, text, pretty)))
+        .unwrap_or_default();
+    let (name, on, method) = (
+        identifier(&index.name),
+        identifier(&table.name),
+        options.method.as_deref().unwrap_or("btree"),
+    );
+    format!(
+        "CREATE {unique}INDEX {name} ON {schema}{on} USING {method} ({keys}){}{}{predicate}",
+        included(table, options),
+        nulls(options)
+    )
+}
+
+fn class_name(context: &ExecContext, name: &str) -> String {
+    let qualified =
+        || {
+            let catalog = context.catalog().ok()?;
+            let scope = scope(context, &catalog);
+            Some(scope.qualified(
+                scope.extension_schema(operator_class(&DataType::Text, Some(name)))?,
+                name,
+            ))
+        };
+    qualified().unwrap_or_else(|| identifier(name))
+}
+
+fn included(table: &TableDescriptor, options: &IndexOptions) -> String {
+    let names: Vec<_> = options
+        .include
+        .iter()
+        .filter_map(|id| table.column_by_id(*id))
+        .map(|column| identifier(&column.name))
+        .collect();
+    if names.is_empty() { String::new() } else { format!(" INCLUDE ({})", names.join(", ")) }
+}
+
+fn nulls(options: &IndexOptions) -> &'static str {
+    if options.nulls_equal { " NULLS NOT DISTINCT" } else { "" }
+}
+
+/// Returns the column or expression of a key.
+pub(super) fn key(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    index: &IndexDescriptor,
+    key: &IndexColumn,
+    pretty: bool,
+) -> String {
+    let Some(at) = key.column.checked_sub(FIRST_EXPRESSION) else { return column(table, key) };
+    let text = over_table(context, table, &index.options.expressions[usize::from(at)].0, pretty);
+    if !text.starts_with('(')
+        && parse_expression(&text).is_ok_and(|expr| matches!(expr.kind, ExprKind::Function(_)))
+    {
+        text
+    } else {
+        format!("({text})")
+    }
+}
+
+/// Returns a stored expression over the columns of a table as PostgreSQL shows it.
+pub(super) fn over_table(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    stored: &StoredSql,
+    pretty: bool,
+) -> String {
+    of_kind(context, table, (stored, StoredKind::Key(table)), pretty)
+}
+
+/// Prints the bound form of an expression. Returns its text with the present names if that is not possible.
+fn of_kind(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    (stored, kind): (&StoredSql, StoredKind<'_>),
+    pretty: bool,
+) -> String {
+    let Ok(catalog) = context.catalog() else { return stored.over(table) };
+    let spelling = spelling(context, &catalog);
+    bind_stored(stored, kind, &spelling.scope)
+        .and_then(|(bound, _)| print::printed(&bound, &table.columns, pretty, spelling))
+        .unwrap_or_else(|_| {
+            spelling.shown(stored, &BTreeMap::new(), |name| stored.column_name(name, table))
+        })
+}
+
+/// Returns the WHEN of a trigger.
+pub(super) fn trigger_condition(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    stored: &StoredSql,
+) -> String {
+    let Ok(catalog) = context.catalog() else { return stored.text.clone() };
+    spelling(context, &catalog).shown(stored, &BTreeMap::new(), |name| {
+        Some(format!("{}.{}", name.schema()?, stored.column_name(name, table)?))
+    })
+}
+
+/// Returns the definition of one key column, as `pg_get_indexdef` does if it is called with a column number.
+pub(super) fn column(table: &TableDescriptor, key: &IndexColumn) -> String {
+    identifier(&table.columns[usize::from(key.column)].name)
+}
+
+fn order(key: &IndexColumn) -> &'static str {
+    match (key.descending, key.nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    }
+}
+
+/// Returns the definition of a constraint, such as `PRIMARY KEY (a, b)`.
+pub(super) fn constraint(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    index: &IndexDescriptor,
+    pretty: bool,
+) -> String {
+    let options = &index.options;
+    let timing = match options.deferred {
+        None => "",
+        Some(false) => " DEFERRABLE",
+        Some(true) => " DEFERRABLE INITIALLY DEFERRED",
+    };
+    if !options.operators.is_empty() {
+        let keys: Vec<_> = index
+            .columns
+            .iter()
+            .zip(&options.operators)
+            .map(|(own, operator)| {
+                format!("{} WITH {operator}", key(context, table, index, own, pretty))
+            })
+            .collect();
+        let predicate = options
+            .predicate
+            .as_ref()
+            .map(|text| format!(" WHERE ({})", over_table(context, table, text, pretty)))
+            .unwrap_or_default();
+        return format!(
+            "EXCLUDE USING {} ({}){}{predicate}{timing}",
+            options.method.as_deref().unwrap_or("btree"),
+            keys.join(", "),
+            included(table, options)
+        );
+    }
+    let columns: Vec<_> = index.columns.iter().map(|key| column(table, key)).collect();
+    let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
+    format!(
+        "{kind}{} ({}){}{timing}",
+        nulls(&index.options),
+        columns.join(", "),
+        included(table, &index.options)
+    )
+}
+
+/// Returns the query of a view, as `pg_get_viewdef` does.
+pub(super) fn view(context: &ExecContext, catalog: &Catalog, view: &ViewDescriptor) -> String {
+    // The schema in `schema.table.column` may have another name, and the table may need an alias.
+    let column = |name: &ObjectName| match name.parts.as_slice() {
+        [_, table, column] => {
+            Some(format!("{}.{}", identifier(&table.text), identifier(&column.text)))
+        }
+        _ => None, // has no schema
+    };
+    let tables = tables_of(context, catalog, view);
+    format!(" {};", spelling(context, catalog).shown(&view.query, &tables, column))
+}
+
+/// Returns the condition of a policy on a table.
+pub(super) fn policy_condition(
+    context: &ExecContext,
+    catalog: &Catalog,
+    table: &TableDescriptor,
+    view: &ViewDescriptor,
+) -> String {
+    let mut tables = tables_of(context, catalog, view);
+    tables.values_mut().take(1).for_each(|(_, own)| own.clear());
+    let column = |name: &ObjectName| {
+        let own = view.query.column_name(name, table)?;
+        let is_whole = view.query.resolved.columns.get(&name.position()) == Some(&None);
+        // In a subquery a new name alone could be that of another table's column.
+        let is_clear = view.tables.len() == 1 || own == identifier(&name.name().text);
+        Some(match is_whole || is_clear && name.schema().is_none() {
+            true => own,
+            false => format!("{}.{own}", identifier(&table.name)),
+        })
+    };
+    let query = spelling(context, catalog).shown(&view.query, &tables, column);
+    query.split_once("WHERE ").unwrap_or_default().1.to_owned()
+}
+
+/// Returns the end and the new text of each table of a view, by its position.
+fn tables_of(
+    context: &ExecContext,
+    catalog: &Catalog,
+    view: &ViewDescriptor,
+) -> BTreeMap<u32, (usize, String)> {
+    let shown = |table: &ViewTable| match catalog.relation_by_oid(table.oid) {
+        Some(relation) => aliased(relation_name(context, catalog, relation), relation, table, view),
+        None => super::views::by_oid(table.oid)
+            .map(|view| format!("{}.{} {}", view.schema, view.name, identifier(&table.name)))
+            .unwrap_or_default(), // a system view
+    };
+    let places = view.query.resolved.tables.iter();
+    let places =
+        places.filter_map(|(at, (number, end))| Some((at, view.tables.get(*number)?, end)));
+    places.map(|(position, table, end)| (*position, (*end, shown(table)))).collect()
+}
+
+/// Returns the name of a relation with the alias that gives it and its columns the names that a view uses.
+fn aliased(name: String, relation: &Relation, table: &ViewTable, view: &ViewDescriptor) -> String {
+    let present: Vec<(u16, &str)> = match relation {
+        Relation::Table(own) => own.columns.iter().map(|c| (c.id, c.name.as_str())).collect(),
+        Relation::View(own) => (0..).zip(own.columns.iter().map(|c| c.name.as_str())).collect(),
+        Relation::Index(..) | Relation::Sequence(_) => Vec::new(),
+    };
+    // New columns follow the former ones.
+    let pair = |(id, now): &(u16, &str)| {
+        let at = table.columns.binary_search_by_key(id, |(own, _)| *own).ok()?;
+        Some((identifier(now), identifier(&table.columns[at].1)))
+    };
+    let (pairs, alias): (Vec<_>, _) =
+        (present.iter().map_while(pair).collect(), identifier(&table.name));
+    let is_used = |(id, _): &(u16, String)| {
+        matches!(relation, Relation::View(_))
+            || view.uses.contains(&ViewUse { oid: table.oid, column: Some(*id) })
+    };
+    let former = pairs.iter().map(|(_, former)| former.as_str()).collect::<Vec<_>>().join(", ");
+    if pairs.len() < present.len()
+        && view.query.text.contains('*')
+        && table.columns.iter().all(is_used)
+    {
+        // `*` must not return the new columns.
+        let now: Vec<_> = pairs.iter().map(|(now, _)| now.as_str()).collect();
+        format!("(SELECT {} FROM {name}) {alias}({former})", now.join(", "))
+    } else if present[pairs.len()..].iter().any(|(_, new)| may_capture(&view.query.text, new)) {
+        let hidden = present[pairs.len()..].iter();
+        let hidden =
+            hidden.map(|(id, _)| identifier(&format!("column {} of {}", id + 1, table.name)));
+        let all: Vec<_> = pairs.iter().map(|(_, former)| former.clone()).chain(hidden).collect();
+        format!("{name} {alias}({})", all.join(", "))
+    } else if pairs.iter().any(|(now, former)| now != former) {
+        format!("{name} {alias}({former})")
+    } else if relation.name() == table.name {
+        name
+    } else {
+        format!("{name} {alias}")
+    }
+}
+
+/// Whether a new column could change the meaning of a query: the query contains its name, or a NATURAL JOIN.
+fn may_capture(query: &str, column: &str) -> bool {
+    let (query, column) = (query.to_lowercase(), column.to_lowercase());
+    let is_letter = |c: char| c.is_alphanumeric() || c == '_';
+    !column.chars().all(is_letter)
+        || query.split(|c| !is_letter(c)).any(|word| word == column || word == "natural")
+}
+
+/// Returns the definition of a CHECK constraint.
+pub(super) fn check(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    check: &CheckDescriptor,
+    pretty: bool,
+) -> String {
+    let condition = over_table(context, table, &check.expr, pretty);
+    let inherit = if check.no_inherit { " NO INHERIT" } else { "" };
+    let valid = if check.valid { "" } else { " NOT VALID" };
+    format!("CHECK ({condition}){inherit}{valid}")
+}
+
+/// Returns the default of a column, or the expression of a computed column. Returns `None` if it has none.
+pub(super) fn default(
+    context: &ExecContext,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+    pretty: bool,
+) -> Option<String> {
+    let text = column.default.as_ref()?;
+    if !column.is_computed() {
+        let text = expression(context, text);
+        return Some(if pretty { without_parentheses(&text).to_owned() } else { text });
+    }
+    let shared = Rc::new(table.clone());
+    let kind = StoredKind::Computed(&shared, table.ordinal(&column.name)?);
+    Some(of_kind(context, table, (text, kind), pretty))
+}
+
+/// Removes parentheses around a whole expression.
+fn without_parentheses(text: &str) -> &str {
+    let Some(inner) = text.strip_prefix('(').and_then(|text| text.strip_suffix(')')) else {
+        return text;
+    };
+    let (mut depth, mut quoted) = (0i32, false);
+    for c in inner.chars() {
+        match c {
+            '\'' => quoted = !quoted,
+            '(' if !quoted => depth += 1,
+            ')' if !quoted => depth -= 1,
+            _ => {} // no parenthesis
+        }
+        if depth < 0 {
+            return text; // the first and the last one are not a pair
+        }
+    }
+    inner
+}

@@ -1,0 +1,271 @@
+//! Rows of system catalogs that are the same in every database: operator classes, casts, and the functions that convert
+//! types to text.
+//!
+//! The data are rows of a PostgreSQL 15 server.
+
+use super::rows::Source;
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::functions::{self, Volatility};
+use shardforge_value::types::type_table::CASTS;
+use shardforge_value::types::{CastContext, DataType};
+
+/// The access method `btree`.
+pub(super) const BTREE: u32 = 403;
+const INTERNAL: u32 = 12;
+
+/// The functions for input, output, binary input and binary output of a type, by OID. The first line is that of arrays.
+#[rustfmt::skip]
+const TYPE_FUNCTIONS: &[(u32, [u32; 4])] = &[
+    (0, [750, 751, 2400, 2401]), (16, [1242, 1243, 2436, 2437]), (17, [1244, 31, 2412, 2413]),
+    (18, [1245, 33, 2434, 2435]), (19, [34, 35, 2422, 2423]), (20, [460, 461, 2408, 2409]),
+    (21, [38, 39, 2404, 2405]), (22, [40, 41, 2410, 2411]), (23, [42, 43, 2406, 2407]),
+    (24, [44, 45, 2444, 2445]), (25, [46, 47, 2414, 2415]), (26, [1798, 1799, 2418, 2419]),
+    (28, [50, 51, 2440, 2441]), (30, [54, 55, 2420, 2421]), (114, [321, 322, 323, 324]),
+    (142, [2893, 2894, 2898, 2899]), (650, [1267, 1427, 2498, 2499]), (700, [200, 201, 2424, 2425]),
+    (701, [214, 215, 2426, 2427]), (705, [109, 110, 2416, 2417]), (790, [886, 887, 2492, 2493]),
+    (829, [436, 437, 2494, 2495]), (869, [910, 911, 2496, 2497]), (1042, [1044, 1045, 2430, 2431]),
+    (1043, [1046, 1047, 2432, 2433]), (1082, [1084, 1085, 2468, 2469]), (1083, [1143, 1144, 2470, 2471]),
+    (1114, [1312, 1313, 2474, 2475]), (1184, [1150, 1151, 2476, 2477]), (1186, [1160, 1161, 2478, 2479]),
+    (1266, [1350, 1351, 2472, 2473]), (1560, [1564, 1565, 2456, 2457]), (1562, [1579, 1580, 2458, 2459]),
+    (1700, [1701, 1702, 2460, 2461]), (2205, [2218, 2219, 2452, 2453]), (2206, [2220, 2221, 2454, 2455]),
+    (2249, [2290, 2291, 2402, 2403]), (2276, [2294, 2295, 0, 0]), (2277, [2296, 2297, 2502, 2503]),
+    (2278, [2298, 2299, 3120, 3121]), (2279, [2300, 2301, 0, 0]), (2283, [2312, 2313, 0, 0]),
+    (2776, [2777, 2778, 0, 0]), (2950, [2952, 2953, 2961, 2962]), (3220, [3229, 3230, 3238, 3239]),
+    (3500, [3504, 3505, 0, 0]),
+    (3614, [3610, 3611, 3639, 3638]), (3615, [3612, 3613, 3641, 3640]), (3734, [3736, 3737, 3738, 3739]),
+    (3802, [3806, 3804, 3805, 3803]), (3831, [3832, 3833, 0, 0]), (3904, [3834, 3835, 3836, 3837]),
+    (3906, [3834, 3835, 3836, 3837]), (3908, [3834, 3835, 3836, 3837]), (3910, [3834, 3835, 3836, 3837]),
+    (3912, [3834, 3835, 3836, 3837]), (3926, [3834, 3835, 3836, 3837]), (4072, [4001, 4003, 4002, 4004]),
+    (4089, [4084, 4085, 4087, 4088]), (4096, [4098, 4092, 4094, 4095]), (14001, [46, 47, 2414, 2415]),
+    (14201, [46, 47, 2414, 2415]),
+];
+
+/// Names of these functions by OID.
+#[rustfmt::skip]
+const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
+    (31, "byteaout"), (33, "charout"), (34, "namein"), (35, "nameout"),
+    (38, "int2in"), (39, "int2out"), (40, "int2vectorin"), (41, "int2vectorout"),
+    (42, "int4in"), (43, "int4out"), (44, "regprocin"), (45, "regprocout"),
+    (46, "textin"), (47, "textout"), (50, "xidin"), (51, "xidout"),
+    (54, "oidvectorin"), (55, "oidvectorout"), (109, "unknownin"), (110, "unknownout"),
+    (200, "float4in"), (201, "float4out"), (214, "float8in"), (215, "float8out"),
+    (321, "json_in"), (322, "json_out"), (323, "json_recv"), (324, "json_send"),
+    (436, "macaddr_in"), (437, "macaddr_out"), (460, "int8in"), (461, "int8out"),
+    (750, "array_in"), (751, "array_out"), (886, "cash_in"), (887, "cash_out"),
+    (910, "inet_in"), (911, "inet_out"), (1044, "bpcharin"), (1045, "bpcharout"),
+    (1046, "varcharin"), (1047, "varcharout"), (1084, "date_in"), (1085, "date_out"),
+    (1143, "time_in"), (1144, "time_out"), (1150, "timestamptz_in"), (1151, "timestamptz_out"),
+    (1160, "interval_in"), (1161, "interval_out"), (1242, "boolin"), (1243, "boolout"),
+    (1244, "byteain"), (1245, "charin"), (1267, "cidr_in"), (1312, "timestamp_in"),
+    (1313, "timestamp_out"), (1350, "timetz_in"), (1351, "timetz_out"), (1427, "cidr_out"),
+    (1564, "bit_in"), (1565, "bit_out"), (1579, "varbit_in"), (1580, "varbit_out"),
+    (1701, "numeric_in"), (1702, "numeric_out"), (1798, "oidin"), (1799, "oidout"),
+    (2218, "regclassin"), (2219, "regclassout"), (2220, "regtypein"), (2221, "regtypeout"),
+    (2290, "record_in"), (2291, "record_out"), (2294, "any_in"), (2295, "any_out"),
+    (2296, "anyarray_in"), (2297, "anyarray_out"), (2298, "void_in"), (2299, "void_out"),
+    (2300, "trigger_in"), (2301, "trigger_out"), (2312, "anyelement_in"), (2313, "anyelement_out"),
+    (2400, "array_recv"), (2401, "array_send"), (2402, "record_recv"), (2403, "record_send"),
+    (2404, "int2recv"), (2405, "int2send"), (2406, "int4recv"), (2407, "int4send"),
+    (2408, "int8recv"), (2409, "int8send"), (2410, "int2vectorrecv"), (2411, "int2vectorsend"),
+    (2412, "bytearecv"), (2413, "byteasend"), (2414, "textrecv"), (2415, "textsend"),
+    (2416, "unknownrecv"), (2417, "unknownsend"), (2418, "oidrecv"), (2419, "oidsend"),
+    (2420, "oidvectorrecv"), (2421, "oidvectorsend"), (2422, "namerecv"), (2423, "namesend"),
+    (2424, "float4recv"), (2425, "float4send"), (2426, "float8recv"), (2427, "float8send"),
+    (2430, "bpcharrecv"), (2431, "bpcharsend"), (2432, "varcharrecv"), (2433, "varcharsend"),
+    (2434, "charrecv"), (2435, "charsend"), (2436, "boolrecv"), (2437, "boolsend"),
+    (2440, "xidrecv"), (2441, "xidsend"), (2444, "regprocrecv"), (2445, "regprocsend"),
+    (2452, "regclassrecv"), (2453, "regclasssend"), (2454, "regtyperecv"), (2455, "regtypesend"),
+    (2456, "bit_recv"), (2457, "bit_send"), (2458, "varbit_recv"), (2459, "varbit_send"),
+    (2460, "numeric_recv"), (2461, "numeric_send"), (2468, "date_recv"), (2469, "date_send"),
+    (2470, "time_recv"), (2471, "time_send"), (2472, "timetz_recv"), (2473, "timetz_send"),
+    (2474, "timestamp_recv"), (2475, "timestamp_send"), (2476, "timestamptz_recv"), (2477, "timestamptz_send"),
+    (2478, "interval_recv"), (2479, "interval_send"), (2492, "cash_recv"), (2493, "cash_send"),
+    (2494, "macaddr_recv"), (2495, "macaddr_send"), (2496, "inet_recv"), (2497, "inet_send"),
+    (2498, "cidr_recv"), (2499, "cidr_send"), (2502, "anyarray_recv"), (2503, "anyarray_send"),
+    (2777, "anynonarray_in"), (2778, "anynonarray_out"), (2893, "xml_in"), (2894, "xml_out"),
+    (2898, "xml_recv"), (2899, "xml_send"), (2952, "uuid_in"), (2953, "uuid_out"),
+    (2961, "uuid_recv"), (2962, "uuid_send"), (3120, "void_recv"), (3121, "void_send"),
+    (3229, "pg_lsn_in"), (3230, "pg_lsn_out"), (3238, "pg_lsn_recv"), (3239, "pg_lsn_send"),
+    (3504, "anyenum_in"), (3505, "anyenum_out"), (3610, "tsvectorin"), (3611, "tsvectorout"),
+    (3612, "tsqueryin"), (3613, "tsqueryout"), (3638, "tsvectorsend"), (3639, "tsvectorrecv"),
+    (3640, "tsquerysend"), (3641, "tsqueryrecv"), (3736, "regconfigin"), (3737, "regconfigout"),
+    (3738, "regconfigrecv"), (3739, "regconfigsend"), (3803, "jsonb_send"), (3804, "jsonb_out"),
+    (3805, "jsonb_recv"), (3806, "jsonb_in"), (3832, "anyrange_in"), (3833, "anyrange_out"),
+    (3834, "range_in"), (3835, "range_out"), (3836, "range_recv"), (3837, "range_send"),
+    (4001, "jsonpath_in"), (4002, "jsonpath_recv"), (4003, "jsonpath_out"), (4004, "jsonpath_send"),
+    (4084, "regnamespacein"), (4085, "regnamespaceout"), (4087, "regnamespacerecv"), (4088, "regnamespacesend"),
+    (4092, "regroleout"), (4094, "regrolerecv"), (4095, "regrolesend"), (4098, "regrolein"),
+];
+
+/// Operator classes of `btree`: OID, name, family, type, whether it is the default.
+#[rustfmt::skip]
+const OPERATOR_CLASSES: &[(u32, &str, u32, u32, bool)] = &[
+    (1978, "int4_ops", 1976, 23, true), (1979, "int2_ops", 1976, 21, true),
+    (1981, "oid_ops", 1989, 26, true), (3122, "date_ops", 434, 1082, true),
+    (3123, "float8_ops", 1970, 701, true), (3124, "int8_ops", 1976, 20, true),
+    (3125, "numeric_ops", 1988, 1700, true), (3126, "text_ops", 1994, 25, true),
+    (3127, "timestamptz_ops", 434, 1184, true), (3128, "timestamp_ops", 434, 1114, true),
+    (4217, "text_pattern_ops", 2095, 25, false), (4218, "varchar_pattern_ops", 2095, 25, false),
+    (4219, "bpchar_pattern_ops", 2097, 1042, false), (10000, "array_ops", 397, 2277, true),
+    (10003, "bool_ops", 424, 16, true), (10004, "bpchar_ops", 426, 1042, true),
+    (10006, "bytea_ops", 428, 17, true), (10007, "char_ops", 429, 18, true),
+    (10012, "float4_ops", 1970, 700, true), (10022, "interval_ops", 1982, 1186, true),
+    (10028, "name_ops", 1994, 19, true), (10032, "oidvector_ops", 1991, 30, true),
+    (10034, "record_ops", 2994, 2249, true), (10036, "record_image_ops", 3194, 2249, false),
+    (10038, "time_ops", 1996, 1083, true), (10044, "varchar_ops", 1994, 25, false),
+    (10065, "uuid_ops", 2968, 2950, true), (10069, "enum_ops", 3522, 3500, true),
+    (10088, "jsonb_ops", 4033, 3802, true), (10091, "jsonb_path_ops", 4033, 3802, false),
+    (14450, "gin_trgm_ops", 1994, 25, false), (14451, "gist_trgm_ops", 1994, 25, false),
+];
+
+/// Operator families of `btree`.
+#[rustfmt::skip]
+const OPERATOR_FAMILIES: &[(u32, &str)] = &[
+    (397, "array_ops"), (424, "bool_ops"), (426, "bpchar_ops"), (428, "bytea_ops"),
+    (429, "char_ops"), (434, "datetime_ops"), (1970, "float_ops"), (1976, "integer_ops"),
+    (1982, "interval_ops"), (1988, "numeric_ops"), (1989, "oid_ops"), (1991, "oidvector_ops"),
+    (1994, "text_ops"), (1996, "time_ops"), (2095, "text_pattern_ops"),
+    (2097, "bpchar_pattern_ops"), (2968, "uuid_ops"), (2994, "record_ops"),
+    (3194, "record_image_ops"), (3522, "enum_ops"), (4033, "jsonb_ops"),
+];
+
+/// Returns the functions for input, output, binary input and binary output of a type.
+pub(super) fn type_functions(oid: u32) -> [u32; 4] {
+    let at = TYPE_FUNCTIONS.binary_search_by_key(&oid, |(ty, _)| *ty).unwrap_or(0);
+    TYPE_FUNCTIONS[at].1
+}
+
+/// Returns the name of a function that converts values of a type.
+pub(super) fn type_function_name(oid: u32) -> Option<&'static str> {
+    let at = TYPE_FUNCTION_NAMES.binary_search_by_key(&oid, |(oid, _)| *oid).ok()?;
+    Some(TYPE_FUNCTION_NAMES[at].1)
+}
+
+/// Returns the OID of the function with this name that converts values of a type.
+pub(super) fn type_function(name: &str) -> Option<u32> {
+    TYPE_FUNCTION_NAMES.iter().find(|(_, known)| *known == name).map(|(oid, _)| *oid)
+}
+
+/// Returns the default operator class of a type.
+pub(super) fn operator_class(ty: &DataType, name: Option<&str>) -> u32 {
+    if let Some((oid, ..)) = OPERATOR_CLASSES.iter().find(|(_, own, ..)| Some(*own) == name) {
+        return *oid;
+    }
+    let oid = match ty {
+        DataType::Array(_) => 2277,
+        DataType::Varchar(_) => 25,
+        ty if ty.category() == b'E' => 3500,
+        ty => ty.oid(),
+    };
+    let found = OPERATOR_CLASSES.iter().find(|(.., ty, default)| *default && *ty == oid);
+    // Types that consist of parts sort like records.
+    found.map_or(10_034, |(oid, ..)| *oid)
+}
+
+pub(super) fn operator_classes(source: &Source<'_>) -> Vec<Row> {
+    let line = |(oid, name, family, ty, default): &(u32, &str, u32, u32, bool)| {
+        source
+            .line()
+            .oid("oid", *oid)
+            .oid("opcmethod", BTREE)
+            .text("opcname", name)
+            .oid("opcnamespace", source.namespace("pg_catalog"))
+            .oid("opcowner", SUPERUSER_OID)
+            .oid("opcfamily", *family)
+            .oid("opcintype", *ty)
+            .bool("opcdefault", *default)
+            .done()
+    };
+    OPERATOR_CLASSES.iter().map(line).collect()
+}
+
+pub(super) fn operator_families(source: &Source<'_>) -> Vec<Row> {
+    let line = |(oid, name): &(u32, &str)| {
+        source
+            .line()
+            .oid("oid", *oid)
+            .oid("opfmethod", BTREE)
+            .text("opfname", name)
+            .oid("opfnamespace", source.namespace("pg_catalog"))
+            .oid("opfowner", SUPERUSER_OID)
+            .done()
+    };
+    OPERATOR_FAMILIES.iter().map(line).collect()
+}
+
+pub(super) fn casts(source: &Source<'_>) -> Vec<Row> {
+    let line = |(oid, (from, to, context)): (u32, &(u32, u32, CastContext))| {
+        let context = match context {
+            CastContext::Implicit => "i",
+            CastContext::Assignment => "a",
+            CastContext::Explicit => "e",
+        };
+        source
+            .line()
+            .oid("oid", oid)
+            .oid("castsource", *from)
+            .oid("casttarget", *to)
+            .text("castcontext", context)
+            .text("castmethod", "f")
+            .done()
+    };
+    (10_100..).zip(CASTS).map(line).collect()
+}
+
+pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
+    let line = |oid: u32, name: &str, args: &[u32], returns: u32| {
+        let args = args.iter().map(|oid| Datum::Oid(*oid));
+        source
+            .line()
+            .oid("oid", oid)
+            .text("proname", name)
+            .oid("pronamespace", source.namespace("pg_catalog"))
+            .oid("proowner", SUPERUSER_OID)
+            .oid("prolang", INTERNAL)
+            .set("procost", Datum::Float4(1.0))
+            .text("prokind", "f")
+            .text("proparallel", "s")
+            .int2("pronargs", args.len())
+            .oid("prorettype", returns)
+            .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
+            .text("prosrc", name)
+    };
+    let registered = functions::all().iter().filter(|def| !def.is_internal()).map(|def| {
+        let volatility = match def.volatility {
+            Volatility::Immutable => "i",
+            Volatility::Stable => "s",
+            Volatility::Volatile => "v",
+        };
+        let last = if def.variadic { def.args.last().copied().unwrap_or(0) } else { 0 };
+        line(def.oid, def.name, def.args, def.returns)
+            .oid("provariadic", last)
+            .bool("proisstrict", def.strict)
+            .text("provolatile", volatility)
+            .done()
+    });
+    let of_types = TYPE_FUNCTION_NAMES
+        .iter()
+        .filter(|(oid, _)| functions::by_id(functions::FunctionId(*oid)).is_none())
+        .map(|(oid, name)| {
+            line(*oid, name, &[], 0).bool("proisstrict", true).text("provolatile", "s").done()
+        });
+    registered.chain(of_types).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardforge_value::types::type_table::TYPES;
+
+    #[test]
+    fn every_type_has_conversion_functions_with_names() {
+        for ty in TYPES {
+            for function in type_functions(ty.oid) {
+                assert!(function == 0 || type_function_name(function).is_some(), "{}", ty.typname);
+            }
+        }
+        assert_eq!(type_functions(1007)[0], type_function("array_in").unwrap());
+        assert_eq!(type_functions(23)[1], type_function("int4out").unwrap());
+    }
+}

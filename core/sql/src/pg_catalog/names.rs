@@ -1,0 +1,268 @@
+//! Names of catalog objects: conversion of OIDs to names and back, and visibility in the search path.
+
+use super::{fixed, views};
+use crate::context::execution::ExecContext;
+use crate::context::temporary::{PG_TEMP, is_temporary};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_parser::parse_type_name;
+use shardforge_planner::bind::deparse::{Spelling, identifier, split_name};
+use shardforge_planner::bind::{resolve_type, rules_in, with_precision};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::lookup::{CatalogScope, extension_of};
+use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
+use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::codec::text::RenderOptions;
+use shardforge_value::datum::Datum;
+use shardforge_value::functions;
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::CompoundType;
+use shardforge_value::types::type_table::TYPES;
+
+/// Returns the oid of the object with this name. `function` is the input function of a `reg…` type.
+pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result<Datum, SqlError> {
+    let (found, what, state) = match function {
+        "regtypein" => return reg_type(context, name),
+        "regnamespacein" => {
+            let parts = split_name(name);
+            let [schema] = parts.as_slice() else { return Err(invalid_name()) };
+            if name.contains(' ') && !name.trim().starts_with('"') {
+                return Err(invalid_name());
+            }
+            let found = context.catalog()?.schema(context.facts.database.oid, schema);
+            let found = found.map(|schema| schema.oid);
+            return found.map(Datum::Oid).ok_or_else(|| no_schema(schema));
+        }
+        "regrolein" => {
+            let found = context.catalog()?.principal(name).map(|role| role.oid);
+            (found, "role", sqlstate::UNDEFINED_OBJECT)
+        }
+        _ => {
+            // `regprocin`
+            let plain = name.strip_prefix("pg_catalog.").unwrap_or(name);
+            let found = functions::candidates(plain).first().map(|function| function.oid);
+            let found = found.or_else(|| fixed::type_function(plain));
+            let found = found.or(super::routines::find(context, name)?);
+            (found, "function", sqlstate::UNDEFINED_FUNCTION)
+        }
+    };
+    found.map(Datum::Oid).ok_or_else(|| undefined(what, name, state))
+}
+
+fn invalid_name() -> SqlError {
+    SqlError::new(sqlstate::INVALID_NAME, "invalid name syntax")
+}
+
+fn undefined(what: &str, name: &str, state: SqlState) -> SqlError {
+    SqlError::new(state, format!("{what} \"{name}\" does not exist"))
+}
+
+fn no_schema(name: &str) -> SqlError {
+    undefined("schema", name, sqlstate::INVALID_SCHEMA_NAME)
+}
+
+/// Returns the name of an object as `regclass` and similar types display it.
+pub(crate) fn name_of(context: &ExecContext, ty: &DataType, oid: u32) -> Option<String> {
+    let catalog = context.catalog().ok()?;
+    match ty {
+        DataType::Regclass => match catalog.relation_by_oid(oid) {
+            Some(relation) => Some(relation_name(context, &catalog, relation)),
+            None => views::by_oid(oid).map(|view| view.name.to_owned()),
+        },
+        DataType::Regtype => {
+            if let Some(name) = defined_name(context, &catalog, oid) {
+                return Some(name);
+            }
+            let ty = catalog.data_type(oid, -1)?;
+            Some(type_name(context, &catalog, &ty.without_modifier()))
+        }
+        DataType::Regproc => {
+            if let Some(own) = catalog.routine(oid) {
+                return Some(scope(context, &catalog).qualified(&own.schema, &own.name));
+            }
+            let registered = functions::by_id(functions::FunctionId(oid)).map(|def| def.name);
+            registered.or_else(|| fixed::type_function_name(oid)).map(str::to_owned)
+        }
+        DataType::Regnamespace => {
+            let mut schemas = catalog.schemas(context.facts.database.oid);
+            schemas.find(|schema| schema.oid == oid).map(|schema| identifier(&schema.name))
+        }
+        DataType::Regrole => {
+            catalog.principals().find(|role| role.oid == oid).map(|role| identifier(&role.name))
+        }
+        _ => None, // displayed as a number
+    }
+}
+
+/// Whether the name of a relation without its schema refers to it.
+pub(super) fn is_visible(context: &ExecContext, catalog: &Catalog, relation: &Relation) -> bool {
+    let path = &context.facts.search_path;
+    let found = catalog.relation(relation.database(), path, None, relation.name());
+    views::view(PG_CATALOG, relation.name()).is_none()
+        && found.is_some_and(|found| found.oid() == relation.oid())
+}
+
+/// `pg_type_is_visible`
+pub(super) fn type_is_visible(context: &ExecContext, oid: Option<u32>) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    let Some(known) = oid.and_then(|oid| catalog.type_by_oid(oid)) else {
+        let exists = oid.is_some_and(|oid| catalog.data_type(oid, -1).is_some());
+        return Ok(if exists { Datum::Bool(true) } else { Datum::Null });
+    };
+    let (database, path) = (context.facts.database.oid, &context.facts.search_path);
+    let found = catalog.user_type(database, path, None, &known.descriptor.definition.name);
+    Ok(Datum::Bool(found.as_ref() == Some(&known.ty)))
+}
+
+/// Returns the name of a relation, with its schema if it is not visible.
+pub(super) fn relation_name(
+    context: &ExecContext,
+    catalog: &Catalog,
+    relation: &Relation,
+) -> String {
+    let name = identifier(relation.name());
+    match is_visible(context, catalog, relation) {
+        true => name,
+        false => format!("{}.{name}", identifier(relation.schema())),
+    }
+}
+
+/// Returns the name of a type with its modifier. A user-defined type has its schema if it is not visible.
+pub(super) fn type_name(context: &ExecContext, catalog: &Catalog, ty: &DataType) -> String {
+    match ty {
+        DataType::Array(element) => format!("{}[]", type_name(context, catalog, element)),
+        _ => defined_name(context, catalog, ty.oid()).unwrap_or_else(|| ty.name()),
+    }
+}
+
+/// Returns a default as `pg_get_expr` does.
+pub(super) fn expression(context: &ExecContext, stored: &StoredSql) -> String {
+    let Ok(catalog) = context.catalog() else { return stored.text.clone() };
+    spelling(context, &catalog).value(stored)
+}
+
+/// Returns the names and styles with which a session sees stored definitions.
+pub(crate) fn spelling<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> Spelling<'a> {
+    let facts = &context.facts;
+    let options = RenderOptions { zone: &facts.zone, style: facts.style, names: Some(context) };
+    Spelling { scope: scope(context, catalog), options }
+}
+
+/// `format_type`
+pub(super) fn format_type(context: &ExecContext, args: &[Datum]) -> Result<Datum, SqlError> {
+    let oid = args.first().and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok());
+    let Some(oid) = oid else {
+        return Ok(Datum::Null);
+    };
+    let typmod = args.get(1).and_then(Datum::as_i64).and_then(|n| i32::try_from(n).ok());
+    let catalog = context.catalog()?;
+    if let Some(name) = defined_name(context, &catalog, oid) {
+        return Ok(Datum::text(&name));
+    }
+    Ok(match catalog.data_type(oid, typmod.unwrap_or(-1)) {
+        Some(ty)
+            if Some(0) <= typmod
+                && matches!(ty.element().as_ref().unwrap_or(&ty).category(), b'D' | b'T') =>
+        {
+            Datum::text(&with_precision(&ty, (typmod.unwrap_or(0) & 0xffff).into()))
+        }
+        _ if oid == 0 => Datum::text("-"),
+        None => Datum::text("???"),
+        Some(ty @ (DataType::Enum(_) | DataType::Array(_))) => {
+            Datum::text(&type_name(context, &catalog, &ty))
+        }
+        Some(ty) if typmod.is_some_and(|typmod| 0 <= typmod) => Datum::text(&ty.name()),
+        Some(ty) => Datum::text(&ty.base_name()),
+    })
+}
+
+/// Returns the oid of the relation with this name.
+pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<u32>, SqlError> {
+    let parts = split_name(text);
+    let (schema, name) = match parts.as_slice() {
+        [name] => (None, name),
+        [schema, name] => (Some(schema.as_str()), name),
+        [database, schema, name] if *database == context.facts.database.name => {
+            (Some(schema.as_str()), name)
+        }
+        _ => return Err(invalid_name()),
+    };
+    let catalog = context.catalog()?;
+    let path = &context.facts.search_path;
+    let temporary = path.iter().find(|own| schema == Some(PG_TEMP) && is_temporary(own));
+    let schema = temporary.map(String::as_str).or(schema);
+    let named = schema.filter(|name| *name != context.facts.temporary.schema());
+    if let Some(own) = named.and_then(|name| catalog.schema(context.facts.database.oid, name)) {
+        context.authorize(&catalog, Operation::Whole(privilege::USAGE), own.oid)?;
+    }
+    if let Some(found) = catalog.relation(context.facts.database.oid, path, schema, name) {
+        return Ok(Some(found.oid()));
+    }
+    let schema = schema.unwrap_or(PG_CATALOG);
+    Ok(views::view(schema, name).map(|view| view.oid))
+}
+
+/// `regclassin`
+pub(super) fn regclass(context: &ExecContext, text: &str) -> Result<Datum, SqlError> {
+    if let Some(oid) = resolve_class(context, text)? {
+        return Ok(Datum::Oid(oid));
+    }
+    if let [schema, _] = split_name(text).as_slice()
+        && !context.catalog()?.has_schema(context.facts.database.oid, schema)
+    {
+        return Err(no_schema(schema));
+    }
+    Err(undefined("relation", text, sqlstate::UNDEFINED_TABLE))
+}
+
+fn reg_type(context: &ExecContext, name: &str) -> Result<Datum, SqlError> {
+    match find_type(context, name)? {
+        Some(oid) => Ok(Datum::Oid(oid)),
+        None => Err(undefined("type", name, sqlstate::UNDEFINED_OBJECT)),
+    }
+}
+
+/// Returns the oid of the type with this name.
+pub(super) fn find_type(context: &ExecContext, name: &str) -> Result<Option<u32>, SqlError> {
+    let catalog = context.catalog()?;
+    let (scope, name) = (scope(context, &catalog), parse_type_name(name)?);
+    let oid = rules_in(&name, &scope)
+        .domain
+        .or_else(|| resolve_type(&name, &scope).ok().map(|ty| ty.oid()));
+    let oid = oid.or_else(|| {
+        catalog
+            .user_type(scope.database, scope.path, None, &name.name.name().text)
+            .map(|ty| ty.oid())
+    });
+    let oid = oid.or_else(|| {
+        TYPES.iter().find(|row| row.typname == name.name.name().text).map(|row| row.oid)
+    });
+    Ok(oid.filter(|oid| extension_of(*oid).is_none() || scope.extension_schema(*oid).is_some()))
+}
+
+pub(crate) fn scope<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> CatalogScope<'a> {
+    CatalogScope { catalog, database: context.facts.database.oid, path: &context.facts.search_path }
+}
+
+/// Returns the name of a type that a user or an extension has defined, unless it is an array type.
+fn defined_name(context: &ExecContext, catalog: &Catalog, oid: u32) -> Option<String> {
+    let scope = scope(context, catalog);
+    if let Some(known) =
+        catalog.type_by_oid(oid).filter(|known| known.descriptor.definition.oid == oid)
+    {
+        let own = &known.descriptor.definition;
+        let is_first = catalog.user_type(scope.database, scope.path, None, &own.name).as_ref()
+            == Some(&known.ty);
+        return Some(
+            CatalogScope { path: if is_first { scope.path } else { &[] }, ..scope }
+                .qualified(&own.schema, &own.name),
+        );
+    }
+    if let Some(relation) = catalog.relation_by_oid(oid) {
+        return Some(relation_name(context, catalog, relation));
+    }
+    Some(scope.qualified(
+        scope.extension_schema(oid)?,
+        &DataType::Compound(CompoundType::of(oid)?).name(),
+    ))
+}

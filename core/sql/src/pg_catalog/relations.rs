@@ -1,0 +1,557 @@
+//! System views of tables, indexes and sequences, such as `pg_class`.
+
+use std::rc::Rc;
+
+use super::fixed::{BTREE, operator_class};
+use super::line::Line;
+use super::partitions::bound_text;
+use super::rows::Source;
+use super::statistics::rows_and_pages;
+use super::{ACCESS_METHODS, definition, system};
+use crate::context::temporary::is_temporary;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::descriptor::{
+    ColumnDescriptor, Generated, IndexDescriptor, SequenceDescriptor, TableDescriptor,
+};
+use shardforge_planner::catalog::objects::ViewDescriptor;
+use shardforge_planner::catalog::snapshot::{DATABASE_OWNER, Relation};
+use shardforge_value::datum::Datum;
+use shardforge_value::datum::Row;
+use shardforge_value::types::DataType;
+
+const CLASS: u32 = 1259;
+const HEAP: u32 = 2;
+
+pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
+    let line = |relation: &Relation| {
+        let (rows, pages) = rows_and_pages(source.context, relation);
+        let line = source
+            .line()
+            .oid("oid", relation.oid())
+            .text("relname", relation.name())
+            .oid("relnamespace", source.namespace(relation.schema()))
+            .oid("relfilenode", relation.oid())
+            .text("relpersistence", if is_temporary(relation.schema()) { "t" } else { "p" })
+            .text("relreplident", "d")
+            .set("reltuples", Datum::Float4(rows as f32))
+            .int4("relpages", pages as i32)
+            .bool("relispopulated", true);
+        match relation {
+            Relation::Table(table) => table_class(source, line, table),
+            Relation::Index(table, at) => line
+                .text("relkind", "i")
+                .text("relreplident", "n")
+                .oid("relowner", table.owner)
+                .oid(
+                    "relam",
+                    ACCESS_METHODS
+                        .iter()
+                        .find(|(_, name)| {
+                            Some(*name) == table.indexes[*at].options.method.as_deref()
+                        })
+                        .map_or(BTREE, |(oid, _)| *oid),
+                )
+                .int2("relnatts", table.indexes[*at].columns.len()),
+            Relation::Sequence(sequence) => line
+                .text("relkind", "S")
+                .text("relreplident", "n")
+                .oid("relowner", sequence.owner)
+                .int2("relnatts", 3),
+            Relation::View(view) => line
+                .text("relkind", "v")
+                .oid("reltype", view.oid)
+                .text("relreplident", "n")
+                .oid("relowner", view.owner)
+                .bool("relhasrules", true)
+                .int2("relnatts", view.columns.len()),
+        }
+        .done()
+    };
+    let wanted = |relation: &&Relation| source.wants("oid", relation.oid());
+    let own = source.catalog.relations(source.database).filter(wanted).map(line);
+    own.chain(system::classes(source)).chain(super::types::classes(source)).collect()
+}
+
+/// A column of a table, index or sequence, for `pg_attribute`.
+pub(super) struct Attribute<'a> {
+    pub(super) relation: u32,
+    pub(super) number: usize,
+    pub(super) name: &'a str,
+    pub(super) ty: &'a DataType,
+    pub(super) not_null: bool,
+    pub(super) has_default: bool,
+    pub(super) generated: Option<Generated>,
+}
+
+pub(super) fn attribute(source: &Source<'_>, attribute: &Attribute<'_>) -> Line {
+    let by_value = matches!(attribute.ty.len(), 1 | 2 | 4 | 8);
+    let (align, storage, collation) = super::types::layout(attribute.ty);
+    let (identity, computed) = match attribute.generated {
+        None => ("", ""),
+        Some(Generated::Always) => ("a", ""),
+        Some(Generated::ByDefault) => ("d", ""),
+        Some(Generated::Stored) => ("", "s"),
+    };
+    source
+        .line()
+        .oid("attrelid", attribute.relation)
+        .text("attname", attribute.name)
+        .oid("atttypid", attribute.ty.oid())
+        .int2("attnum", attribute.number)
+        .set("attlen", Datum::Int2(attribute.ty.len()))
+        .int4("atttypmod", attribute.ty.typmod())
+        .int4("attcacheoff", -1)
+        .int4("attstattarget", -1)
+        .bool("attbyval", by_value)
+        .text("attalign", align)
+        .text("attstorage", storage)
+        .bool("attnotnull", attribute.not_null)
+        .bool("atthasdef", attribute.has_default)
+        .text("attidentity", identity)
+        .text("attgenerated", computed)
+        .bool("attislocal", true)
+        .oid("attcollation", collation)
+        .int4("attndims", i32::from(matches!(attribute.ty, DataType::Array(_))))
+}
+
+pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
+    let mut rows: Vec<Row> =
+        system::attributes(source).chain(super::types::attributes(source)).collect();
+    let wanted = |relation: &&Relation| source.wants("attrelid", relation.oid());
+    for relation in source.catalog.relations(source.database).filter(wanted) {
+        let oid = relation.oid();
+        // Name, type, NOT NULL, and whether there is a default.
+        let mut add = |number: usize, name: &str, ty: &DataType, flags: (bool, bool)| {
+            let (not_null, has_default) = flags;
+            let generated = None;
+            let attribute_of =
+                Attribute { relation: oid, number, name, ty, not_null, has_default, generated };
+            rows.push(attribute(source, &attribute_of).done());
+        };
+        match relation {
+            Relation::Table(table) => {
+                for column in &table.columns {
+                    let described = Attribute {
+                        relation: oid,
+                        number: usize::from(column.id) + 1,
+                        name: &column.name,
+                        ty: &column.ty,
+                        not_null: !column.nullable,
+                        has_default: has_stored_default(column),
+                        generated: column.generated,
+                    };
+                    let (ty, modifier) = super::types::declared(&column.ty, column.rules);
+                    rows.push(
+                        attribute(source, &described)
+                            .oid("atttypid", ty)
+                            .int4("atttypmod", modifier)
+                            .done(),
+                    );
+                }
+                rows.extend(
+                    table
+                        .dropped
+                        .iter()
+                        .map(|column| dropped(source, oid, usize::from(column.id) + 1)),
+                );
+            }
+            Relation::Index(table, place) => {
+                for (at, key) in table.indexes[*place].columns.iter().enumerate() {
+                    let ty = table.indexes[*place].key_type(table, key.column);
+                    let column = table.columns.get(usize::from(key.column));
+                    add(at + 1, column.map_or("expr", |column| &column.name), ty, (false, false));
+                }
+            }
+            Relation::View(view) => {
+                for (at, column) in view.columns.iter().enumerate() {
+                    add(at + 1, &column.name, &column.ty, (false, false));
+                }
+            }
+            Relation::Sequence(_) => {
+                add(1, "last_value", &DataType::Int8, (true, false));
+                add(2, "log_cnt", &DataType::Int8, (true, false));
+                add(3, "is_called", &DataType::Bool, (true, false));
+            }
+        }
+    }
+    rows
+}
+
+/// Whether `pg_attrdef` contains the default of a column. The sequence of an identity column is not a default.
+fn has_stored_default(column: &ColumnDescriptor) -> bool {
+    column.default.is_some() && (column.generated.is_none() || column.is_computed())
+}
+
+/// Returns an oid for the default of a column.
+pub(super) fn default_oid(table: &TableDescriptor, column: u16) -> u32 {
+    let column = u32::from(column);
+    0x8000_0000 | (table.oid.wrapping_mul(1_601).wrapping_add(column) & 0x7fff_ffff)
+}
+
+pub(super) fn defaults(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    let wanted = |table: &&Rc<TableDescriptor>| source.wants("adrelid", table.oid);
+    for table in source.catalog.tables(source.database).filter(wanted) {
+        for column in table.columns.iter().filter(|column| has_stored_default(column)) {
+            if let Some(text) = definition::default(source.context, table, column, false) {
+                let line = source
+                    .line()
+                    .oid("oid", default_oid(table, column.id))
+                    .oid("adrelid", table.oid)
+                    .int2("adnum", usize::from(column.id) + 1)
+                    .text("adbin", &text);
+                rows.push(line.done());
+            }
+        }
+    }
+    rows
+}
+
+pub(super) fn each_index<'a>(
+    source: &'a Source<'_>,
+) -> impl Iterator<Item = (&'a Rc<TableDescriptor>, &'a IndexDescriptor)> {
+    source
+        .catalog
+        .tables(source.database)
+        .flat_map(|table| table.indexes.iter().map(move |index| (table, index)))
+}
+
+pub(super) fn vector(element: DataType, items: impl Iterator<Item = Datum>) -> Datum {
+    Datum::array(element, items.collect())
+}
+
+/// Returns `attnum` of the column with this id.
+fn attnum(id: u16) -> Datum {
+    Datum::Int2(i16::try_from(id + 1).unwrap_or(i16::MAX))
+}
+
+/// Returns `attnum` of each key column.
+fn key_numbers<'a>(
+    table: &'a TableDescriptor,
+    index: &'a IndexDescriptor,
+) -> impl Iterator<Item = Datum> {
+    index.columns.iter().map(|key| {
+        table
+            .columns
+            .get(usize::from(key.column))
+            .map_or(Datum::Int2(0), |column| attnum(column.id))
+    })
+}
+
+pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+        let keys =
+            key_numbers(table, index).chain(index.options.include.iter().map(|id| attnum(*id)));
+        let shown = |text| definition::over_table(source.context, table, text, false);
+        let expressions: Vec<_> =
+            index.options.expressions.iter().map(|(text, _)| shown(text)).collect();
+        let options = index
+            .columns
+            .iter()
+            .map(|key| Datum::Int2(i16::from(key.descending) | i16::from(key.nulls_first) << 1));
+        let collations = index
+            .columns
+            .iter()
+            .map(|key| Datum::Oid(super::types::layout(index.key_type(table, key.column)).2));
+        let classes = index.columns.iter().enumerate().map(|(at, key)| {
+            Datum::Oid(operator_class(
+                index.key_type(table, key.column),
+                index.options.classes.get(at).and_then(Option::as_deref),
+            ))
+        });
+        source
+            .line()
+            .oid("indexrelid", index.oid)
+            .oid("indrelid", table.oid)
+            .int2("indnatts", index.columns.len() + index.options.include.len())
+            .int2("indnkeyatts", index.columns.len())
+            .bool("indisunique", index.is_key())
+            .bool("indisexclusion", !index.options.operators.is_empty())
+            .bool("indisprimary", index.primary)
+            .bool("indimmediate", index.options.deferred.is_none())
+            .bool("indisvalid", true)
+            .bool("indisready", true)
+            .bool("indislive", true)
+            .bool("indnullsnotdistinct", index.options.nulls_equal)
+            .set(
+                "indexprs",
+                if expressions.is_empty() {
+                    Datum::Null
+                } else {
+                    Datum::text(&expressions.join(", "))
+                },
+            )
+            .set(
+                "indpred",
+                index
+                    .options
+                    .predicate
+                    .as_ref()
+                    .map_or(Datum::Null, |text| Datum::text(&shown(text))),
+            )
+            .set("indkey", vector(DataType::Int2, keys))
+            .set("indcollation", vector(DataType::Oid, collations))
+            .set("indclass", vector(DataType::Oid, classes))
+            .set("indoption", vector(DataType::Int2, options))
+            .done()
+    };
+    let wanted = |(table, index): &(&Rc<TableDescriptor>, &IndexDescriptor)| {
+        source.wants("indrelid", table.oid) && source.wants("indexrelid", index.oid)
+    };
+    each_index(source).filter(wanted).map(line).collect()
+}
+
+pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+        let keys = key_numbers(table, index);
+        source
+            .line()
+            .oid("oid", index.oid)
+            .text("conname", &index.name)
+            .oid("connamespace", source.namespace(&table.schema))
+            .text(
+                "contype",
+                if index.primary {
+                    "p"
+                } else if index.is_key() {
+                    "u"
+                } else {
+                    "x"
+                },
+            )
+            .bool("condeferrable", index.options.deferred.is_some())
+            .bool("condeferred", index.options.deferred == Some(true))
+            .bool("convalidated", true)
+            .oid("conrelid", table.oid)
+            .oid("conindid", index.oid)
+            .bool("conislocal", true)
+            .bool("connoinherit", true)
+            .set("conkey", vector(DataType::Int2, keys))
+            .done()
+    };
+    let keys = each_index(source).filter(|(_, index)| index.constraint).map(line);
+    keys.chain(checks(source)).collect()
+}
+
+fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    source.catalog.tables(source.database).flat_map(move |table| {
+        table.checks.iter().map(move |check| {
+            source
+                .line()
+                .oid("oid", check.oid)
+                .text("conname", &check.name)
+                .oid("connamespace", source.namespace(&table.schema))
+                .text("contype", "c")
+                .bool("convalidated", check.valid)
+                .oid("conrelid", table.oid)
+                .bool("conislocal", true)
+                .bool("connoinherit", check.no_inherit)
+                .set("conkey", vector(DataType::Int2, check.columns.iter().map(|id| attnum(*id))))
+                .set(
+                    "conbin",
+                    Datum::text(&definition::over_table(source.context, table, &check.expr, false)),
+                )
+                .done()
+        })
+    })
+}
+
+pub(super) fn each_sequence<'a>(
+    source: &'a Source<'_>,
+) -> impl Iterator<Item = &'a SequenceDescriptor> {
+    source.catalog.relations(source.database).filter_map(|relation| match relation {
+        Relation::Sequence(sequence) => Some(&**sequence),
+        Relation::Table(_) | Relation::Index(..) | Relation::View(_) => None,
+    })
+}
+
+/// Returns the last value of a sequence. It is NULL before the first one, and if the role may not use the sequence.
+async fn last_value(source: &Source<'_>, sequence: &SequenceDescriptor) -> Result<Datum, SqlError> {
+    let (services, rights) = (&source.context.services, privilege::SELECT | privilege::USAGE);
+    let authority = source.context.authority(&source.catalog);
+    if authority.authorize(Operation::Whole(rights), sequence.oid).is_err() {
+        return Ok(Datum::Null);
+    }
+    let (last, is_called) =
+        services.numbers.state(&services.source, &source.context.open.txn, sequence).await?;
+    Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
+}
+
+pub(super) async fn sequences(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    let plain = source.view.name == "pg_sequence";
+    let line = |sequence: &SequenceDescriptor, last: Datum| {
+        if plain {
+            source
+                .line()
+                .oid("seqrelid", sequence.oid)
+                .oid("seqtypid", sequence.ty.oid())
+                .int8("seqstart", sequence.start)
+                .int8("seqincrement", sequence.increment)
+                .int8("seqmax", sequence.max)
+                .int8("seqmin", sequence.min)
+                .int8("seqcache", sequence.cache)
+                .bool("seqcycle", sequence.cycle)
+                .done()
+        } else {
+            source
+                .line()
+                .text("schemaname", &sequence.schema)
+                .text("sequencename", &sequence.name)
+                .text("sequenceowner", &owner(source, sequence.owner))
+                .oid("data_type", sequence.ty.oid())
+                .int8("start_value", sequence.start)
+                .int8("min_value", sequence.min)
+                .int8("max_value", sequence.max)
+                .int8("increment_by", sequence.increment)
+                .bool("cycle", sequence.cycle)
+                .int8("cache_size", sequence.cache)
+                .set("last_value", last)
+                .done()
+        }
+    };
+    let mut rows = Vec::new();
+    for sequence in each_sequence(source) {
+        let last = if plain { Datum::Null } else { last_value(source, sequence).await? };
+        rows.push(line(sequence, last));
+    }
+    Ok(rows)
+}
+
+/// Returns the name of a role.
+pub(super) fn owner(source: &Source<'_>, oid: u32) -> String {
+    let found = source.catalog.principals().find(|principal| principal.oid == oid);
+    match found {
+        Some(principal) => principal.name.clone(),
+        None if oid == DATABASE_OWNER => "pg_database_owner".to_owned(),
+        None => format!("unknown (OID={oid})"),
+    }
+}
+
+pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
+    let line = |table: &Rc<TableDescriptor>| {
+        source
+            .line()
+            .text("schemaname", &table.schema)
+            .text("tablename", &table.name)
+            .text("tableowner", &owner(source, table.owner))
+            .bool("hasindexes", !table.indexes.is_empty())
+            .bool("hastriggers", !table.triggers.is_empty())
+            .done()
+    };
+    source
+        .catalog
+        .tables(source.database)
+        .filter(|table| table.materialized.is_none())
+        .map(line)
+        .collect()
+}
+
+pub(super) fn index_texts(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
+        source
+            .line()
+            .text("schemaname", &table.schema)
+            .text("tablename", &table.name)
+            .text("indexname", &index.name)
+            .text("indexdef", &definition::index(source.context, table, index, true, false))
+            .done()
+    };
+    each_index(source).map(line).collect()
+}
+
+pub(super) fn views(source: &Source<'_>) -> Vec<Row> {
+    let line = |view: &Rc<ViewDescriptor>| {
+        source
+            .line()
+            .text("schemaname", &view.schema)
+            .text("viewname", &view.name)
+            .text("viewowner", &owner(source, view.owner))
+            .text("definition", &definition::view(source.context, &source.catalog, view))
+            .done()
+    };
+    source.catalog.views(source.database).map(line).collect()
+}
+
+/// Returns the dependencies of sequences on the columns that own them.
+pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
+    let line = |sequence: &SequenceDescriptor| {
+        let (table, column) = sequence.owned_by?;
+        let owner = source.catalog.tables(source.database).find(|owner| owner.oid == table);
+        let column_is_generated = owner
+            .and_then(|owner| owner.column_by_id(column))
+            .is_some_and(|column| column.generated.is_some());
+        let row = source
+            .line()
+            .oid("classid", CLASS)
+            .oid("objid", sequence.oid)
+            .oid("refclassid", CLASS)
+            .oid("refobjid", table)
+            .int4("refobjsubid", i32::from(column) + 1)
+            .text("deptype", if column_is_generated { "i" } else { "a" })
+            .done();
+        Some(row)
+    };
+    each_sequence(source).filter_map(line).collect()
+}
+
+/// The row of `pg_attribute` for a dropped column. pg_dump requires one for each number.
+fn dropped(source: &Source<'_>, table: u32, number: usize) -> Row {
+    source
+        .line()
+        .oid("attrelid", table)
+        .text("attname", &format!("........pg.dropped.{number}........"))
+        .int2("attnum", number)
+        .bool("attisdropped", true)
+        .bool("attislocal", true)
+        .done()
+}
+
+/// `pg_matviews`
+pub(super) fn materialized_views(source: &Source<'_>) -> Vec<Row> {
+    let line = |table: &Rc<TableDescriptor>| {
+        let own = table.materialized.as_ref()?;
+        Some(
+            source
+                .line()
+                .text("schemaname", &table.schema)
+                .text("matviewname", &table.name)
+                .text("matviewowner", &owner(source, table.owner))
+                .bool("hasindexes", !table.indexes.is_empty())
+                .bool("ispopulated", own.is_populated)
+                .text("definition", &definition::view(source.context, &source.catalog, &own.view))
+                .done(),
+        )
+    };
+    source.catalog.tables(source.database).filter_map(line).collect()
+}
+
+fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line {
+    line.text(
+        "relkind",
+        if table.materialized.is_some() {
+            "m"
+        } else if table.partitioning.is_some() {
+            "p"
+        } else {
+            "r"
+        },
+    )
+    .bool("relispartition", table.partition.is_some())
+    .bool("relhassubclass", !table.partitions().is_empty())
+    .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
+    .bool("relispopulated", table.materialized.as_ref().is_none_or(|view| view.is_populated))
+    .oid("reltype", table.oid)
+    .bool(
+        "relhastriggers",
+        !(table.triggers.is_empty()
+            && table.foreign_keys.is_empty()
+            && source.catalog.references_to(table.oid).is_empty()),
+    )
+    .oid("relowner", table.owner)
+    .oid("relam", if table.partitioning.is_some() { 0 } else { HEAP })
+    .int2("relnatts", usize::from(table.next_column()))
+    .int2("relchecks", table.checks.len())
+    .bool("relhasindex", !table.indexes.is_empty())
+}

@@ -1,0 +1,369 @@
+//! Routines and triggers in the system views, and their definitions as SQL text.
+
+use super::line::Line;
+use super::names::{self, scope};
+use super::rows::Source;
+use crate::context::execution::ExecContext;
+use crate::context::settings::search_path_of;
+use shardforge_base::error::SqlError;
+use shardforge_parser::ast::{Name, ObjectName, ParameterMode};
+use shardforge_planner::bind::deparse::{identifier, quoted, split_name};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::routine::{
+    RoutineDescriptor, RoutineParameter, TriggerDescriptor,
+};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
+use std::rc::Rc;
+
+/// OIDs of the languages.
+pub(super) const SQL: u32 = 14;
+pub(super) const PLPGSQL: u32 = 13_546;
+
+fn type_name(context: &ExecContext, ty: &DataType) -> String {
+    names::name_of(context, &DataType::Regtype, ty.oid()).unwrap_or_else(|| ty.name())
+}
+
+/// Returns the name of a type as it was declared: that of the domain, if there is one.
+fn declared_type(context: &ExecContext, ty: &DataType, domain: Option<u32>) -> String {
+    let name = domain.and_then(|oid| names::name_of(context, &DataType::Regtype, oid));
+    name.unwrap_or_else(|| type_name(context, ty))
+}
+
+/// Returns the name of a routine with the types of its input parameters.
+pub(crate) fn routine_signature(context: &ExecContext, routine: &RoutineDescriptor) -> String {
+    let types: Vec<_> = routine.signature().map(|ty| type_name(context, ty)).collect();
+    format!(
+        "{}({})",
+        names::name_of(context, &DataType::Regproc, routine.oid).unwrap_or_default(),
+        types.join(",")
+    )
+}
+
+/// Finds a routine by its name, which may be followed by types in parentheses.
+pub(super) fn find(context: &ExecContext, text: &str) -> Result<Option<u32>, SqlError> {
+    let (catalog, (name, list)) = (context.catalog()?, text.split_once('(').unwrap_or((text, "")));
+    let types = list
+        .split([',', ')'])
+        .filter(|ty| !ty.trim().is_empty())
+        .map(|ty| names::find_type(context, ty))
+        .collect::<Result<Vec<_>, _>>()?;
+    let name = ObjectName {
+        parts: split_name(name).iter().map(|part| Name::new(part, true, 0)).collect(),
+    };
+    let mut found = scope(context, &catalog).routines(&name).into_iter();
+    Ok(found
+        .find(|own| {
+            list.is_empty() || own.signature().map(|ty| Some(ty.oid())).eq(types.iter().copied())
+        })
+        .map(|own| own.oid))
+}
+
+/// Returns the letter and the keyword of a mode.
+fn mode(mode: ParameterMode) -> (&'static str, &'static str) {
+    match mode {
+        ParameterMode::In => ("i", ""),
+        ParameterMode::Out => ("o", "OUT "),
+        ParameterMode::InOut => ("b", "INOUT "),
+        ParameterMode::Variadic => ("v", "VARIADIC "),
+        ParameterMode::Table => ("t", ""),
+    }
+}
+
+/// The rows of `pg_proc`.
+pub(super) fn routines(source: &Source<'_>) -> Vec<Row> {
+    let line = |own: &Rc<RoutineDescriptor>| {
+        let (options, all) = (&own.options, &own.parameters);
+        let list = |is_needed: bool, ty, item: fn(&RoutineParameter) -> Datum| {
+            if is_needed { Datum::array(ty, all.iter().map(item).collect()) } else { Datum::Null }
+        };
+        let has_modes = all.iter().any(|own| own.mode != ParameterMode::In);
+        let path =
+            options.search_path.as_ref().map(|path| Datum::text(&format!("search_path={path}")));
+        source
+            .line()
+            .oid("oid", own.oid)
+            .text("proname", &own.name)
+            .oid("pronamespace", source.namespace(&own.schema))
+            .oid("proowner", own.owner)
+            .oid("prolang", if options.is_plpgsql { PLPGSQL } else { SQL })
+            .set("procost", Datum::Float4(100.0))
+            .set("prorows", Datum::Float4(if options.returns_set { 1_000.0 } else { 0.0 }))
+            .text("prokind", &own.kind()[..1])
+            .bool("prosecdef", options.security_definer)
+            .bool("proisstrict", options.strict)
+            .bool("proretset", options.returns_set)
+            .text("provolatile", &options.volatility.to_string())
+            .text("proparallel", &options.parallel.to_string())
+            .int2("pronargs", own.signature().count())
+            .int2("pronargdefaults", all.iter().flat_map(|own| &own.default).count())
+            .oid("prorettype", own.domain.unwrap_or(own.returns.oid()))
+            .set(
+                "proargtypes",
+                Datum::array(
+                    DataType::Oid,
+                    own.signature().map(|ty| Datum::Oid(ty.oid())).collect(),
+                ),
+            )
+            .set("proallargtypes", list(has_modes, DataType::Oid, |own| Datum::Oid(own.ty.oid())))
+            .set(
+                "proargmodes",
+                list(has_modes, DataType::InternalChar, |own| Datum::text(mode(own.mode).0)),
+            )
+            .set(
+                "proargnames",
+                list(all.iter().any(|own| !own.name.is_empty()), DataType::Text, |own| {
+                    Datum::text(&own.name)
+                }),
+            )
+            .text("prosrc", &options.body)
+            .set(
+                "proconfig",
+                path.map_or(Datum::Null, |path| Datum::array(DataType::Text, vec![path])),
+            )
+            .done()
+    };
+    source.catalog.routines(source.database).map(line).collect()
+}
+
+/// `information_schema.routines`
+pub(super) fn standard_routines(source: &Source<'_>) -> Vec<Row> {
+    let database = &source.context.facts.database.name;
+    let line = |own: &Rc<RoutineDescriptor>| {
+        Line::nulls(source.view)
+            .text("specific_catalog", database)
+            .text("specific_schema", &own.schema)
+            .text("specific_name", &format!("{}_{}", own.name, own.oid))
+            .text("routine_catalog", database)
+            .text("routine_schema", &own.schema)
+            .text("routine_name", &own.name)
+            .text("routine_type", &own.kind().to_uppercase())
+            .text("data_type", &own.returns.base_name())
+            .text("routine_definition", &own.options.body)
+            .text("external_language", if own.options.is_plpgsql { "PLPGSQL" } else { "SQL" })
+            .done()
+    };
+    source.catalog.routines(source.database).map(line).collect()
+}
+
+fn each_trigger(
+    catalog: &Catalog,
+    database: u32,
+) -> impl Iterator<Item = (&Rc<TableDescriptor>, &TriggerDescriptor)> {
+    catalog.tables(database).flat_map(|table| table.triggers.iter().map(move |own| (table, own)))
+}
+
+/// `pg_trigger`
+pub(super) fn triggers(source: &Source<'_>) -> Vec<Row> {
+    let line = |(table, own): (&Rc<TableDescriptor>, &TriggerDescriptor)| {
+        let arguments: Vec<u8> =
+            own.arguments.iter().flat_map(|text| text.bytes().chain([0])).collect();
+        source
+            .line()
+            .oid("oid", own.oid)
+            .oid("tgrelid", table.oid)
+            .text("tgname", &own.name)
+            .oid("tgfoid", own.function)
+            .int2("tgtype", own.kind.0.into())
+            .text("tgenabled", if own.enabled { "O" } else { "D" })
+            .int2("tgnargs", own.arguments.len())
+            .set("tgattr", super::references::numbers(&own.columns))
+            .set("tgargs", Datum::Bytea(arguments.into()))
+            .done()
+    };
+    each_trigger(&source.catalog, source.database).map(line).collect()
+}
+
+/// `information_schema.triggers`
+pub(super) fn standard_triggers(source: &Source<'_>) -> Vec<Row> {
+    let (database, mut rows) = (&source.context.facts.database.name, Vec::new());
+    for (table, own) in each_trigger(&source.catalog, source.database) {
+        for event in own.kind.events().filter(|event| *event != "TRUNCATE") {
+            rows.push(
+                source
+                    .line()
+                    .text("trigger_catalog", database)
+                    .text("trigger_schema", &table.schema)
+                    .text("trigger_name", &own.name)
+                    .text("event_manipulation", event)
+                    .text("event_object_catalog", database)
+                    .text("event_object_schema", &table.schema)
+                    .text("event_object_table", &table.name)
+                    .text("action_statement", &action(source.context, own))
+                    .text("action_orientation", own.kind.level())
+                    .text("action_timing", own.kind.timing())
+                    .done(),
+            );
+        }
+    }
+    rows
+}
+
+fn action(context: &ExecContext, trigger: &TriggerDescriptor) -> String {
+    let arguments: Vec<_> =
+        trigger.arguments.iter().map(|text| format!("'{}'", text.replace('\'', "''"))).collect();
+    format!(
+        "EXECUTE FUNCTION {}({})",
+        names::name_of(context, &DataType::Regproc, trigger.function).unwrap_or_default(),
+        arguments.join(", ")
+    )
+}
+
+fn trigger_definition(
+    context: &ExecContext,
+    scope: CatalogScope<'_>,
+    table: &TableDescriptor,
+    own: &TriggerDescriptor,
+) -> String {
+    let columns: Vec<_> = own
+        .columns
+        .iter()
+        .filter_map(|id| table.column_by_id(*id))
+        .map(|column| identifier(&column.name))
+        .collect();
+    let event = |event: &str| {
+        if event == "UPDATE" && !columns.is_empty() {
+            format!("UPDATE OF {}", columns.join(", "))
+        } else {
+            event.to_owned()
+        }
+    };
+    let events = own.kind.events().map(event).collect::<Vec<_>>().join(" OR ");
+    let condition = own
+        .condition
+        .as_ref()
+        .map(|text| {
+            format!(" WHEN ({})", super::definition::trigger_condition(context, table, text))
+        })
+        .unwrap_or_default();
+    let (name, on) = (identifier(&own.name), scope.qualified(&table.schema, &table.name));
+    format!(
+        "CREATE TRIGGER {name} {} {events} ON {on} FOR EACH {}{condition} {}",
+        own.kind.timing(),
+        own.kind.level(),
+        action(context, own)
+    )
+}
+
+/// Lists the parameters, or the columns of RETURNS TABLE.
+fn listed(
+    context: &ExecContext,
+    routine: &RoutineDescriptor,
+    of_table: bool,
+    with_defaults: bool,
+) -> String {
+    let item = |own: &RoutineParameter| {
+        let mode = if routine.options.is_procedure && own.mode == ParameterMode::In {
+            "IN "
+        } else {
+            mode(own.mode).1
+        };
+        let name = if own.name.is_empty() { String::new() } else { identifier(&own.name) + " " };
+        let default = own
+            .default
+            .as_ref()
+            .filter(|_| with_defaults)
+            .map(|text| format!(" DEFAULT {}", names::expression(context, text)));
+        let ty = declared_type(context, &own.ty, own.domain);
+        format!("{mode}{name}{ty}{}", default.unwrap_or_default())
+    };
+    routine
+        .parameters
+        .iter()
+        .filter(|own| (own.mode == ParameterMode::Table) == of_table)
+        .map(item)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn result(context: &ExecContext, routine: &RoutineDescriptor) -> Option<String> {
+    let columns = listed(context, routine, true, false);
+    if !columns.is_empty() {
+        return Some(format!("TABLE({columns})"));
+    }
+    (!routine.options.is_procedure).then(|| {
+        format!(
+            "{}{}",
+            if routine.options.returns_set { "SETOF " } else { "" },
+            declared_type(context, &routine.returns, routine.domain)
+        )
+    })
+}
+
+fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String {
+    let options = &own.options;
+    let name = format!(
+        "{} {}.{}",
+        own.kind().to_uppercase(),
+        identifier(&own.schema),
+        identifier(&own.name)
+    );
+    let mut lines =
+        vec![format!("CREATE OR REPLACE {name}({})", listed(context, own, false, true))];
+    lines.extend(result(context, own).map(|result| format!(" RETURNS {result}")));
+    lines.push(format!(" LANGUAGE {}", if options.is_plpgsql { "plpgsql" } else { "sql" }));
+    let flags = [
+        (options.volatility == 'i', " IMMUTABLE"),
+        (options.volatility == 's', " STABLE"),
+        (options.parallel == 's', " PARALLEL SAFE"),
+        (options.parallel == 'r', " PARALLEL RESTRICTED"),
+        (options.strict, " STRICT"),
+        (options.security_definer, " SECURITY DEFINER"),
+    ];
+    lines.push(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, words)| *words).collect());
+    if let Some(path) = &options.search_path {
+        let schemas = Vec::from_iter(search_path_of(path, "$user").iter().map(|it| quoted(it)));
+        let schemas = if schemas.is_empty() { quoted("") } else { schemas.join(", ") };
+        lines.push(format!(" SET search_path TO {schemas}"));
+    }
+    lines.retain(|line| !line.is_empty());
+    let mut quote = format!("${}", own.kind());
+    while options.body.contains(&quote) {
+        quote.push_str(&"x".repeat(quote.len()));
+    }
+    format!("{}\nAS {quote}${}{quote}$\n", lines.join("\n"), options.body)
+}
+
+/// Implements `pg_get_triggerdef` and the functions whose names begin with `pg_get_function`.
+pub(super) fn definition(
+    context: &ExecContext,
+    function: &str,
+    args: &[Datum],
+) -> Result<Datum, SqlError> {
+    let (catalog, oid) =
+        (context.catalog()?, args.first().and_then(Datum::as_i64).unwrap_or(0) as u32);
+    let scope = scope(context, &catalog);
+    let text = match (function, catalog.routine(oid)) {
+        ("pg_get_triggerdef", _) => {
+            let scope = if args.get(1) == Some(&Datum::Bool(true)) {
+                scope
+            } else {
+                CatalogScope { path: &[], ..scope }
+            };
+            each_trigger(&catalog, scope.database)
+                .find(|(_, own)| own.oid == oid)
+                .map(|(table, own)| trigger_definition(context, scope, table, own))
+        }
+        (_, None) => None,
+        ("pg_get_functiondef", Some(own)) => Some(routine_definition(context, own)),
+        ("pg_get_function_result", Some(own)) => result(context, own),
+        (_, Some(own)) => {
+            Some(listed(context, own, false, function == "pg_get_function_arguments"))
+        }
+    };
+    Ok(text.as_deref().map_or(Datum::Null, Datum::text))
+}
+
+/// `pg_get_function_arg_default`. The first parameter has the number 1.
+pub(super) fn argument_default(
+    context: &ExecContext,
+    catalog: &Catalog,
+    oid: u32,
+    number: i64,
+) -> Option<Datum> {
+    let parameter =
+        catalog.routine(oid)?.parameters.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
+    Some(Datum::text(&names::expression(context, parameter.default.as_ref()?)))
+}

@@ -1,0 +1,149 @@
+//! Dispatch from a system view to the function that computes its rows.
+
+use std::rc::Rc;
+
+use super::line::Line;
+use super::statistics::column_statistics;
+use super::views::{View, view};
+use super::{
+    activity, cluster, comments, counters, fixed, information, references, relations, security,
+    session, types,
+};
+use crate::context::execution::ExecContext;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::Row;
+
+/// The data from which a view's rows are computed.
+pub(super) struct Source<'a> {
+    pub(super) view: &'static View,
+    pub(super) context: &'a ExecContext,
+    pub(super) catalog: Rc<Catalog>,
+    pub(super) database: u32,
+    /// Oids that columns must have: (column, oid). Other rows may be omitted.
+    wanted: &'a [(&'static str, u32)],
+}
+
+impl Source<'_> {
+    pub(super) fn line(&self) -> Line {
+        Line::new(self.view)
+    }
+
+    /// Returns the oid of a schema, or 0 if it does not exist.
+    pub(super) fn namespace(&self, schema: &str) -> u32 {
+        self.catalog.schema(self.database, schema).map_or(0, |schema| schema.oid)
+    }
+
+    /// Whether the query needs rows with this oid in a column.
+    pub(super) fn wants(&self, column: &str, oid: u32) -> bool {
+        self.wanted.iter().all(|(name, wanted)| *name != column || *wanted == oid)
+    }
+}
+
+/// Returns the rows of a view. `wanted` are oids that columns must have: (column, oid). The result may contain other rows,
+/// too.
+pub(crate) async fn rows(
+    schema: &str,
+    name: &str,
+    wanted: &[(&'static str, u32)],
+    context: &ExecContext,
+) -> Result<Vec<Row>, SqlError> {
+    let Some(view) = view(schema, name) else {
+        let message = format!("relation \"{schema}.{name}\" does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+    };
+    let database = context.facts.database.oid;
+    let source = Source { view, context, catalog: context.catalog()?, database, wanted };
+    let rows = computed(&source).await?;
+    Ok(security::complete(&source, rows))
+}
+
+async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
+    Ok(match (source.view.schema, source.view.name) {
+        (_, "shardforge_lineage" | "view_table_usage" | "view_column_usage") => {
+            super::lineage::rows(source).await
+        }
+        ("information_schema", _) => information::rows(source),
+        (_, "pg_class") => relations::classes(source),
+        (_, "pg_attribute") => relations::attributes(source),
+        (_, "pg_attrdef") => relations::defaults(source),
+        (_, "pg_index") => relations::indexes(source),
+        (_, "pg_constraint") => [
+            relations::constraints(source),
+            references::constraints(source),
+            types::constraints(source),
+        ]
+        .concat(),
+        (_, "pg_sequence" | "pg_sequences") => relations::sequences(source).await?,
+        (_, "pg_tables") => relations::tables(source),
+        (_, "pg_stat_user_tables" | "pg_stat_all_tables") => counters::tables(source),
+        (_, "pg_indexes") => relations::index_texts(source),
+        (_, "pg_depend") => {
+            [relations::dependencies(source), super::depend::dependencies(source)].concat()
+        }
+        (_, "pg_namespace") => cluster::namespaces(source),
+        (_, "pg_database") => cluster::databases(source),
+        (_, "pg_roles" | "pg_authid" | "pg_user" | "pg_shadow") => security::roles(source),
+        (_, "pg_auth_members" | "pg_default_acl" | "pg_policy" | "pg_policies") => {
+            security::rows(source)
+        }
+        (_, "pg_type") => types::types(source),
+        (_, "pg_description" | "pg_shdescription") => comments::descriptions(source),
+        (_, "pg_extension") => comments::extensions(source),
+        (_, "pg_available_extensions") => comments::available_extensions(source),
+        (_, "pg_enum") => types::labels(source),
+        (_, "pg_views") => relations::views(source),
+        (_, "pg_am") => cluster::access_methods(source),
+        (_, "pg_settings") => cluster::settings(source),
+        (_, "pg_stat_activity") => activity::activity(source).await,
+        (_, "pg_stat_statements") => super::telemetry::statements(source).await,
+        (_, "pg_stat_database") => super::telemetry::databases(source),
+        (_, "pg_locks") => activity::locks(source).await,
+        (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
+        (_, "pg_language") => cluster::languages(source),
+        (_, "pg_cast") => fixed::casts(source),
+        (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
+        (_, "pg_rewrite") => super::depend::rules(source),
+        (_, "pg_stat_user_indexes" | "pg_stat_all_indexes") => counters::indexes(source),
+        (_, "pg_inherits") => super::partitions::inherits(source),
+        (_, "pg_partitioned_table") => super::partitions::partitioned(source),
+        (_, "pg_trigger") => super::routines::triggers(source),
+        (_, "pg_range") => types::ranges(source),
+        (_, "pg_matviews") => relations::materialized_views(source),
+        (_, "pg_db_role_setting") => cluster::default_settings(source),
+        (_, "pg_stats") => column_statistics(source).await?,
+        (_, "pg_cursors") => session::cursors(source),
+        (_, "pg_prepared_statements") => session::prepared_statements(source),
+        (_, "pg_prepared_xacts") => session::prepared_transactions(source).await?,
+        (_, "pg_timezone_names") => session::time_zones(source),
+        _ => of_fixed_table(source),
+    })
+}
+
+/// Returns the rows of a table of `pg_catalog` whose objects no statement creates.
+pub(super) fn fixed_rows(name: &str, context: &ExecContext) -> Result<Vec<Row>, SqlError> {
+    let Some(view) = view("pg_catalog", name) else { return Ok(Vec::new()) };
+    let database = context.facts.database.oid;
+    Ok(of_fixed_table(&Source {
+        view,
+        context,
+        catalog: context.catalog()?,
+        database,
+        wanted: &[],
+    }))
+}
+
+fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
+    match source.view.name {
+        "pg_tablespace" => cluster::tablespaces(source),
+        "pg_collation" => cluster::collations(source),
+        // There is no such process, so it has done nothing since the start. Exporters fail on NULL here.
+        "pg_stat_archiver" | "pg_stat_bgwriter" => {
+            let started = counters::moment(Some(source.context.services.started));
+            vec![source.line().set("stats_reset", started).done()]
+        }
+        "pg_opclass" => fixed::operator_classes(source),
+        "pg_opfamily" => fixed::operator_families(source),
+        _ => Vec::new(), // views of features that are not supported
+    }
+}

@@ -1,0 +1,280 @@
+//! System views of types: `pg_type` and `pg_enum`.
+
+use super::fixed::type_functions;
+use super::line::Line;
+use super::relations::{Attribute, attribute};
+use super::rows::Source;
+use crate::context::execution::ExecContext;
+use shardforge_base::auth::principal::SUPERUSER_OID;
+use shardforge_parser::{TextPart, respelled};
+use shardforge_planner::catalog::descriptor::CheckDescriptor;
+use shardforge_planner::catalog::lookup::extension_of;
+use shardforge_planner::catalog::objects::{
+    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+};
+use shardforge_planner::catalog::snapshot::{Catalog, UserType};
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::types::DataType;
+use shardforge_value::types::compound::range::RANGES;
+use shardforge_value::types::record::RowType;
+use shardforge_value::types::type_table::{TYPES, oid};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Returns the alignment, storage and collation that PostgreSQL has for a type.
+pub(super) fn layout(ty: &DataType) -> (&'static str, &'static str, u32) {
+    let align = match ty.len() {
+        1 => "c",
+        2 => "s",
+        8 => "d",
+        _ => "i",
+    };
+    let storage = match ty {
+        DataType::Numeric { .. } => "m",
+        ty if ty.len() < 0 => "x",
+        _ => "p",
+    };
+    (align, storage, if ty.element().as_ref().unwrap_or(ty).category() == b'S' { 100 } else { 0 })
+}
+
+/// Returns the OID and the modifier of a type with its domain or precision.
+pub(super) fn declared(ty: &DataType, rules: TypeRules) -> (u32, i32) {
+    rules
+        .domain
+        .map_or((ty.oid(), rules.precision.map_or(ty.typmod(), i32::from)), |domain| (domain, -1))
+}
+
+/// Begins the row of a type whose values are those of `ty`.
+fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
+    // Enums and composite types show the functions of `anyenum` and `record`.
+    let [input, output, receive, send] = type_functions(match ty {
+        DataType::Enum(_) => oid::ANYENUM,
+        DataType::Row(_) => oid::RECORD,
+        _ => ty.oid(),
+    });
+    let (align, storage, collation) = layout(ty);
+    let kind = match ty.category() {
+        _ if matches!(ty, DataType::Row(_)) => "c",
+        b'P' | b'X' => "p",
+        b'E' => "e",
+        b'R' => "r",
+        _ => "b",
+    };
+    let element = if *ty == DataType::Name {
+        oid::INTERNAL_CHAR
+    } else {
+        ty.element().map_or(0, |element| element.oid())
+    };
+    let array =
+        Some(DataType::array_of(ty.clone()).oid()).filter(|_| kind != "c" || !ty.is_pseudo());
+    source
+        .line()
+        .oid("oid", ty.oid())
+        .text("typname", &ty.typname())
+        .oid("typnamespace", source.namespace(schema))
+        .oid("typowner", owner)
+        .set("typlen", Datum::Int2(ty.len()))
+        .bool("typbyval", matches!(ty.len(), 1 | 2 | 4 | 8))
+        .text("typtype", kind)
+        .text("typcategory", &if kind == "c" { 'C' } else { char::from(ty.category()) }.to_string())
+        .bool("typispreferred", ty.is_preferred())
+        .bool("typisdefined", true)
+        .text("typdelim", ",")
+        .oid("typrelid", if kind == "c" { ty.oid() } else { 0 })
+        .oid("typelem", element)
+        .oid("typarray", array.unwrap_or(0))
+        .oid("typinput", input)
+        .oid("typoutput", output)
+        .oid("typreceive", receive)
+        .oid("typsend", send)
+        .text("typalign", align)
+        .text("typstorage", storage)
+        .int4("typtypmod", -1)
+        .oid("typcollation", collation)
+}
+
+pub(super) fn types(source: &Source<'_>) -> Vec<Row> {
+    let (scope, mut rows) = (super::scope(source.context, &source.catalog), Vec::new());
+    for oid in
+        TYPES.iter().flat_map(|ty| [ty.oid, ty.array_oid]).filter(|oid| source.wants("oid", *oid))
+    {
+        let schema = if extension_of(oid).is_some() {
+            scope.extension_schema(oid)
+        } else {
+            Some("pg_catalog")
+        };
+        rows.extend(
+            DataType::from_oid(oid, -1)
+                .zip(schema)
+                .map(|(ty, schema)| line(source, &ty, schema, SUPERUSER_OID).done()),
+        );
+    }
+    for relation in source
+        .catalog
+        .relations(source.database)
+        .filter(|relation| source.wants("oid", relation.oid()))
+    {
+        rows.extend(
+            source
+                .catalog
+                .row_type(relation.oid())
+                .map(|ty| line(source, &ty, relation.schema(), relation.owner()).done()),
+        );
+    }
+    source.catalog.types(source.database).for_each(|known| rows.extend(user_type(source, known)));
+    rows
+}
+
+/// Returns the rows of a user-defined type and of the type of its arrays.
+fn user_type(source: &Source<'_>, known: &UserType) -> [Row; 2] {
+    let TypeDescriptor { definition, owner, shape, .. } = &*known.descriptor;
+    let mut own = line(source, &known.ty, &definition.schema, *owner);
+    if let TypeShape::Domain(domain) = shape {
+        let (base, modifier) = declared(&domain.base, domain.rules);
+        let default = domain.default.as_ref().map_or(Datum::Null, |text| {
+            Datum::text(&super::names::expression(source.context, text))
+        });
+        own = own
+            .oid("oid", definition.oid)
+            .text("typname", &definition.name)
+            .text("typtype", "d")
+            .oid("typrelid", 0)
+            .oid("typelem", 0)
+            .oid("typarray", definition.array_oid)
+            .oid("typbasetype", base)
+            .int4("typtypmod", modifier)
+            .bool("typnotnull", domain.not_null)
+            .set("typdefault", default.clone())
+            .set("typdefaultbin", default);
+    }
+    let array = line(source, &DataType::array_of(known.ty.clone()), &definition.schema, *owner);
+    [
+        own.done(),
+        array
+            .oid("oid", definition.array_oid)
+            .text("typname", &format!("_{}", definition.name))
+            .oid("typelem", definition.oid)
+            .done(),
+    ]
+}
+
+fn composites<'a>(source: &'a Source<'_>) -> impl Iterator<Item = (&'a RowType, u32)> {
+    source.catalog.types(source.database).filter_map(|known| {
+        match (&known.descriptor.shape, &known.ty) {
+            (TypeShape::Composite(_), DataType::Row(ty)) => Some((&**ty, known.descriptor.owner)),
+            _ => None,
+        }
+    })
+}
+
+/// The rows of `pg_class` for composite types.
+pub(super) fn classes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    composites(source).map(|(ty, owner)| {
+        source
+            .line()
+            .oid("oid", ty.oid)
+            .text("relname", &ty.name)
+            .oid("relnamespace", source.namespace(&ty.schema))
+            .oid("reltype", ty.oid)
+            .oid("relowner", owner)
+            .text("relkind", "c")
+            .text("relpersistence", "p")
+            .text("relreplident", "n")
+            .int2("relnatts", ty.fields.len())
+            .done()
+    })
+}
+
+/// The rows of `pg_attribute` for composite types.
+pub(super) fn attributes(source: &Source<'_>) -> impl Iterator<Item = Row> {
+    composites(source).flat_map(move |(row, _)| {
+        row.fields.iter().zip(1..).map(move |((name, ty), number)| {
+            attribute(
+                source,
+                &Attribute {
+                    relation: row.oid,
+                    number,
+                    name,
+                    ty,
+                    not_null: false,
+                    has_default: false,
+                    generated: None,
+                },
+            )
+            .done()
+        })
+    })
+}
+
+fn domain_checks(
+    catalog: &Catalog,
+    database: u32,
+) -> impl Iterator<Item = (&UserType, &CheckDescriptor)> {
+    catalog.types(database).flat_map(|known| {
+        let checks = if let TypeShape::Domain(domain) = &known.descriptor.shape {
+            &domain.checks[..]
+        } else {
+            &[]
+        };
+        checks.iter().map(move |check| (known, check))
+    })
+}
+
+/// The rows of `pg_constraint` for domains.
+pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
+    let line = |(known, check): (&UserType, &CheckDescriptor)| {
+        let own = &known.descriptor.definition;
+        source
+            .line()
+            .oid("oid", check.oid)
+            .text("conname", &check.name)
+            .oid("connamespace", source.namespace(&own.schema))
+            .text("contype", "c")
+            .bool("convalidated", true)
+            .oid("contypid", own.oid)
+            .bool("conislocal", true)
+            .done()
+    };
+    domain_checks(&source.catalog, source.database).map(line).collect()
+}
+
+/// Returns the definition of a domain's constraint.
+pub(super) fn check_definition(
+    context: &ExecContext,
+    catalog: &Catalog,
+    oid: u32,
+    pretty: bool,
+) -> Option<String> {
+    let (known, check) =
+        domain_checks(catalog, context.facts.database.oid).find(|(_, check)| check.oid == oid)?;
+    let table = Rc::new(DomainDefinition::table_for("", &known.ty));
+    let text = super::definition::check(context, &table, check, pretty);
+    Some(respelled(&text, &BTreeMap::new(), |part| {
+        matches!(part, TextPart::Name(name) if name.to_string() == "value")
+            .then(|| "VALUE".to_owned())
+    }))
+}
+
+/// `pg_range`
+pub(super) fn ranges(source: &Source<'_>) -> Vec<Row> {
+    RANGES
+        .map(|(range, bound)| source.line().oid("rngtypid", range).oid("rngsubtype", bound).done())
+        .into()
+}
+
+pub(super) fn labels(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for known in source.catalog.types(source.database) {
+        let definition = &known.descriptor.definition;
+        for (at, label) in definition.labels.iter().enumerate() {
+            let line = source
+                .line()
+                .oid("oid", label.oid)
+                .oid("enumtypid", definition.oid)
+                .set("enumsortorder", Datum::Float4((at + 1) as f32))
+                .text("enumlabel", &label.text);
+            rows.push(line.done());
+        }
+    }
+    rows
+}

@@ -1,0 +1,277 @@
+//! Entry points: calls of routines, DO blocks, and the checks of domains.
+
+use super::frame::{CallFrame, CompiledCode};
+use crate::context::execution::ExecContext;
+use crate::execute::run::{StackChecked, evaluated, evaluated_once};
+use shardforge_base::auth::privilege;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{Query, Statement};
+use shardforge_parser::plpgsql::program::RoutineCode;
+use shardforge_parser::plpgsql::{parse_plpgsql, parse_sql, sql_code};
+use shardforge_planner::bind::{Names, StoredKind, bind_stored, restricted};
+use shardforge_planner::catalog::authorize::Operation;
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::objects::{
+    DomainDefinition, TypeDescriptor, TypeRules, TypeShape,
+};
+use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{Expr, cast, eval};
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::Record;
+use std::rc::Rc;
+
+/// Returns the parameters in the order of their numbers. In SQL only the inputs have numbers.
+fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParameter> {
+    routine.parameters.iter().filter(|own| routine.options.is_plpgsql || own.mode.is_input())
+}
+
+/// Parses the code of a routine.
+pub(crate) async fn parsed(
+    routine: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<RoutineCode, SqlError> {
+    let names: Vec<String> = match routine.returns {
+        DataType::Trigger => super::trigger::VARIABLES.map(str::to_owned).into(),
+        _ => variables(routine).map(|own| own.name.clone()).collect(),
+    };
+    let parse = if routine.options.is_plpgsql { parse_plpgsql } else { parse_sql };
+    let name = routine.name.clone();
+    let parse =
+        move |text: &str| parse(text, &name, &names.iter().map(String::as_str).collect::<Vec<_>>());
+    context.services.parsed(&routine.options.body, parse).await.map_err(SqlError::without_position)
+}
+
+pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>, SqlError> {
+    catalog.routine(oid).ok_or_else(|| {
+        SqlError::new(
+            sqlstate::UNDEFINED_FUNCTION,
+            format!("function with OID {oid} does not exist"),
+        )
+    })
+}
+
+/// Calls the routine with an OID, or checks a value of the domain or a row of the table with this OID.
+pub(crate) async fn call(
+    oid: u32,
+    mut args: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    if catalog.routine(oid).is_none()
+        && let Some(known) = catalog.type_by_oid(oid)
+    {
+        return Box::pin(restrict(&known.descriptor, args.pop().unwrap_or(Datum::Null), context))
+            .await;
+    }
+    if let Some(table) = catalog.table_by_oid(oid) {
+        let rules: Vec<_> = table.columns.iter().map(|column| column.rules).collect();
+        return Box::pin(restrict_fields(args.pop().unwrap_or(Datum::Null), &rules, context)).await;
+    }
+    if catalog.routine(oid).is_none() && catalog.present().security.condition(oid).is_some() {
+        return Box::pin(policy_holds(oid, args, context)).await.map(Datum::Bool);
+    }
+    let routine = find(&catalog, oid)?;
+    context.authorize(&catalog, Operation::Whole(privilege::EXECUTE), oid)?;
+    if routine.returns == DataType::Trigger {
+        let message = "trigger functions can only be called as triggers";
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    if routine.options.strict && args.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
+    }
+    let element = args
+        .get(routine.signature().count())
+        .and_then(|last| last.natural_type().element())
+        .unwrap_or(DataType::Text);
+    let actual = |ty: &DataType| match ty {
+        DataType::AnyElement => element.clone(),
+        DataType::AnyArray => DataType::array_of(element.clone()),
+        ty => ty.clone(),
+    };
+    let mut args = args.into_iter();
+    let values = variables(routine)
+        .map(|own| {
+            (
+                own.mode.is_input().then(|| args.next()).flatten().unwrap_or(Datum::Null),
+                actual(&own.ty),
+            )
+        })
+        .collect();
+    let compiled =
+        CompiledCode::cached(&catalog, (oid, 0), async || parsed(routine, context).await).await?;
+    let mut frame = CallFrame::new(compiled, values, actual(&routine.result()), context)?
+        .with_options(routine, &catalog);
+    for (slot, own) in frame.slots.iter_mut().zip(variables(routine)) {
+        slot.rules.domain = own.domain;
+    }
+    frame.outputs = variables(routine)
+        .enumerate()
+        .filter(|(_, own)| own.mode.is_output())
+        .map(|(at, _)| at)
+        .collect();
+    let has_domain = |own: &RoutineParameter| own.mode.is_output() && own.domain.is_some();
+    if routine.domain.is_some() || routine.parameters.iter().any(has_domain) {
+        frame.restricted = Some(Rc::clone(routine));
+    }
+    frame.run(context).await
+}
+
+/// Applies the domains of a routine's result, or of its output parameters, to its value or to each row of its set.
+pub(super) async fn restrict_result(
+    result: Datum,
+    routine: &RoutineDescriptor,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let outputs = routine.parameters.iter().filter(|own| own.mode.is_output());
+    let rules = |domain| TypeRules { precision: None, domain };
+    let (fields, ty): (Vec<_>, _) =
+        (outputs.map(|own| rules(own.domain)).collect(), routine.result());
+    let restrict = async |value| match routine.domain {
+        Some(_) => restrict_value(value, &ty, rules(routine.domain), context).await,
+        None => restrict_fields(value, &fields, context).await,
+    };
+    match result {
+        Datum::Array(set) if routine.options.returns_set => {
+            let mut rows = Vec::with_capacity(set.items.len());
+            for row in &set.items {
+                rows.push(Box::pin(restrict(row.clone())).await?);
+            }
+            Ok(Datum::array(set.element.clone(), rows))
+        }
+        value => Box::pin(restrict(value)).await,
+    }
+}
+
+/// Runs the query of a policy's condition for a row.
+/// After the row follows the role whose privileges the subqueries have.
+async fn policy_holds(
+    oid: u32,
+    mut row: Vec<Datum>,
+    context: &ExecContext,
+) -> Result<bool, SqlError> {
+    let role = row.pop().and_then(|role| role.as_i64()?.try_into().ok());
+    let code = async || {
+        let query = Statement::Query(Box::new(Query::of_stored(oid)));
+        Ok(sql_code([query], "", &vec![""; row.len()]))
+    };
+    let compiled = CompiledCode::cached(&*context.catalog()?, (oid, 0), code).await?;
+    let values = row.into_iter().map(|value| (value, DataType::Text)).collect();
+    let mut frame = CallFrame::new(compiled, values, DataType::Bool, context)?;
+    frame.context.nesting.plan_role = role;
+    Ok(frame.run(context).await? == Datum::Bool(true))
+}
+
+/// Runs a DO block.
+pub(crate) async fn anonymous(code: &str, context: &ExecContext) -> Result<(), SqlError> {
+    let code = context.services.parsed(code, |code| parse_plpgsql(code, "", &[])).await;
+    let code = code.map_err(SqlError::without_position)?;
+    context.open.catalog().await?;
+    context.allow_nested_writes();
+    CallFrame::new(CompiledCode::new(code), Vec::new(), DataType::Void, context)?
+        .run(context)
+        .await
+        .map(drop)
+}
+
+/// Evaluates the stored condition of a domain or trigger for a row. The catalog keeps its bound form under `key`.
+pub(super) async fn condition(
+    key: (u32, u32),
+    bind: impl FnOnce(&dyn Names) -> Result<(Expr, DataType), SqlError>,
+    row: &[Datum],
+    caller: &ExecContext,
+) -> Result<Option<bool>, SqlError> {
+    let catalog = caller.catalog()?;
+    let known = catalog.compiled.borrow().get(&key).and_then(|own| Rc::clone(own).downcast().ok());
+    let bound: Rc<Expr> = match known {
+        Some(bound) => bound,
+        None => {
+            let database = caller.facts.database.oid;
+            let bound = Rc::new(bind(&CatalogScope { catalog: &catalog, database, path: &[] })?.0);
+            catalog.compiled.borrow_mut().insert(key, bound.clone());
+            bound
+        }
+    };
+    let (context, writes) = (caller.child(Rc::from([])), caller.open.txn.write_count());
+    context.nesting.allows_writes.set(true);
+    let value =
+        StackChecked(Box::pin(evaluated(&context, |context| eval(&bound, row, context)))).await;
+    if writes != caller.open.txn.write_count() {
+        caller.nesting.has_nested_writes.set(true);
+    }
+    caller.absorb(&context)?;
+    Ok(value?.as_bool())
+}
+
+/// Applies a precision or a domain to a value.
+pub(crate) async fn restrict_value(
+    value: Datum,
+    ty: &DataType,
+    rules: TypeRules,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    if rules == TypeRules::default() {
+        return Ok(value);
+    }
+    let value = restricted(Expr::Const(value, ty.clone()), ty, rules);
+    let child = context.child(Rc::from([]));
+    let value = evaluated(&child, |context| eval(&value, &[], context)).await;
+    context.absorb(&child).and(value)
+}
+
+/// Applies precisions and domains to the fields of a row.
+async fn restrict_fields(
+    row: Datum,
+    rules: &[TypeRules],
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let Datum::Record(record) = &row else { return Ok(row) };
+    let mut values = Vec::with_capacity(rules.len());
+    for (at, (value, ty)) in record.values.iter().zip(record.ty.types()).enumerate() {
+        values.push(
+            restrict_value(value.clone(), ty, rules.get(at).copied().unwrap_or_default(), context)
+                .await?,
+        );
+    }
+    Ok(Record::datum(&record.ty, values))
+}
+
+async fn restrict(
+    ty: &TypeDescriptor,
+    value: Datum,
+    context: &ExecContext,
+) -> Result<Datum, SqlError> {
+    let TypeShape::Domain(domain) = &ty.shape else { return Ok(value) };
+    // Parameters and results have the base type without its modifier.
+    let value = match domain.base.typmod() {
+        -1 => value,
+        _ => evaluated_once(context, &[], |context| {
+            cast(&value, &domain.base.without_modifier(), &domain.base, false, context)
+        })?,
+    };
+    let value = restrict_value(value, &domain.base, domain.rules, context).await?;
+    if domain.not_null && value.is_null() {
+        let message = format!("domain {} does not allow null values", ty.definition.shown());
+        return Err(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message));
+    }
+    for check in &domain.checks {
+        let bind = |names: &dyn Names| {
+            let table = Rc::new(DomainDefinition::table_for("", &domain.base));
+            bind_stored(&check.expr, StoredKind::Check(&table), names)
+        };
+        let row = std::slice::from_ref(&value);
+        if condition((check.oid, 0), bind, row, context).await? == Some(false) {
+            let error = SqlError::new(
+                sqlstate::CHECK_VIOLATION,
+                format!(
+                    "value for domain {} violates check constraint \"{}\"",
+                    ty.definition.shown(),
+                    check.name
+                ),
+            );
+            return Err(error.with(|fields| fields.constraint = Some(check.name.clone())));
+        }
+    }
+    Ok(value)
+}

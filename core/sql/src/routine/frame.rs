@@ -1,0 +1,384 @@
+//! The state of one call of a routine.
+
+use super::call::{restrict_result, restrict_value};
+use super::step::CodeFlow;
+use crate::context::execution::ExecContext;
+use crate::context::settings::search_path_of;
+use crate::execute::planned::Planned;
+use crate::execute::run::{evaluated, evaluated_once};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::txn::types::CommandNumber;
+use shardforge_parser::plpgsql::program::{AssignTarget, RoutineCode, SiteId};
+use shardforge_planner::bind::restricted;
+use shardforge_planner::catalog::objects::TypeRules;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::datum::{Array, Datum, Row};
+use shardforge_value::expr::{EvalContext, Expr, cast, eval};
+use shardforge_value::types::record::{Record, RowType, check_nesting};
+use shardforge_value::types::{CastContext, DataType, can_cast};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use std::rc::{Rc, Weak};
+
+/// The plan of an embedded statement, with the catalog and the types of the variables that it depends on.
+pub(super) struct SitePlan {
+    pub(super) planned: Rc<Planned>,
+    pub(super) catalog: Weak<Catalog>,
+    pub(super) used: Vec<usize>,
+}
+
+/// The code of a routine with the plans of its statements.
+pub(super) struct CompiledCode {
+    pub(super) code: RoutineCode,
+    pub(super) plans: RefCell<BTreeMap<SiteId, SitePlan>>,
+}
+
+/// A value with its type.
+pub(super) type TypedValue = (Datum, DataType);
+
+#[derive(Clone)]
+pub(super) struct VariableSlot {
+    pub(super) value: Datum,
+    pub(super) ty: DataType,
+    /// The variable is a `record`, which takes the type of each new value.
+    is_open: bool,
+    /// The domain and the precision of the declared type.
+    pub(super) rules: TypeRules,
+}
+
+impl VariableSlot {
+    pub(super) fn new((value, ty): TypedValue) -> Self {
+        match &value {
+            Datum::Record(record) if ty == DataType::Record => Self {
+                ty: DataType::Row(Arc::clone(&record.ty)),
+                value,
+                is_open: true,
+                rules: TypeRules::default(),
+            },
+            _ => Self { is_open: ty == DataType::Record, value, ty, rules: TypeRules::default() },
+        }
+    }
+}
+
+/// The result of a statement.
+#[derive(Default)]
+pub(super) struct ResultRows {
+    /// `None` if the statement returns no rows.
+    pub(super) ty: Option<Arc<RowType>>,
+    pub(super) rows: VecDeque<Row>,
+    /// `None` if the statement does not count rows.
+    pub(super) count: Option<u64>,
+}
+
+pub(super) struct CallFrame {
+    pub(super) context: ExecContext,
+    pub(super) compiled: Rc<CompiledCode>,
+    pub(super) slots: Vec<VariableSlot>,
+    /// The number of parameters, which is also the number of FOUND.
+    pub(super) parameters: usize,
+    /// The variables that form the result.
+    pub(super) outputs: Vec<usize>,
+    /// The type of the result, or of its rows.
+    pub(super) returns: DataType,
+    pub(super) is_trigger: bool,
+    /// The routine, if its result or an output parameter has a domain.
+    pub(super) restricted: Option<Rc<RoutineDescriptor>>,
+    /// The rows so far, if the routine returns a set.
+    pub(super) set: Option<Vec<Datum>>,
+    pub(super) row_count: u64,
+    /// The error that the innermost running handler has caught.
+    pub(super) caught: Option<SqlError>,
+    pub(super) cursors: BTreeMap<usize, ResultRows>,
+}
+
+impl CompiledCode {
+    pub(super) fn new(code: RoutineCode) -> Rc<Self> {
+        Rc::new(Self { code, plans: RefCell::default() })
+    }
+
+    /// Returns the code that the catalog keeps under a key. It is parsed at the first use.
+    pub(super) async fn cached(
+        catalog: &Catalog,
+        key: (u32, u32),
+        parse: impl AsyncFnOnce() -> Result<RoutineCode, SqlError>,
+    ) -> Result<Rc<Self>, SqlError> {
+        if let Some(known) =
+            catalog.compiled.borrow().get(&key).and_then(|known| Rc::clone(known).downcast().ok())
+        {
+            return Ok(known);
+        }
+        let compiled = Self::new(Box::pin(parse()).await?);
+        catalog.compiled.borrow_mut().insert(key, compiled.clone());
+        Ok(compiled)
+    }
+}
+
+impl CallFrame {
+    pub(super) fn new(
+        compiled: Rc<CompiledCode>,
+        arguments: Vec<TypedValue>,
+        returns: DataType,
+        caller: &ExecContext,
+    ) -> Result<Self, SqlError> {
+        let mut context = caller.child(Rc::from([]));
+        context.nesting.plan_role = None;
+        context.nesting.allows_writes.set(true);
+        context.charge(arguments.iter().map(|(value, _)| value.size_bytes()).sum())?;
+        let parameters = arguments.len();
+        let mut slots: Vec<_> = arguments
+            .into_iter()
+            .chain([(Datum::Bool(false), DataType::Bool)])
+            .map(VariableSlot::new)
+            .collect();
+        slots.resize(
+            compiled.code.variables.len().max(slots.len()),
+            VariableSlot::new((Datum::Null, DataType::Record)),
+        );
+        let (outputs, set, row_count, caught, cursors) = Default::default();
+        Ok(Self {
+            context,
+            compiled,
+            slots,
+            parameters,
+            outputs,
+            returns,
+            is_trigger: false,
+            restricted: None,
+            set,
+            row_count,
+            caught,
+            cursors,
+        })
+    }
+
+    /// Applies the options of a routine.
+    pub(super) fn with_options(mut self, routine: &RoutineDescriptor, catalog: &Catalog) -> Self {
+        let options = &routine.options;
+        if options.security_definer {
+            self.context.become_owner(catalog, routine.owner);
+        }
+        self.context.nesting.is_read_only |= options.volatility != 'v';
+        if options.volatility == 'v' {
+            self.context.nesting.command.set(CommandNumber::NEWEST);
+        }
+        self.set = options.returns_set.then(Vec::new);
+        if let Some(path) = &options.search_path {
+            self.context.facts.search_path = search_path_of(path, &self.context.facts.user.name);
+        }
+        self
+    }
+
+    /// Runs the code and returns its result. A set is returned as an array.
+    pub(super) async fn run(mut self, caller: &ExecContext) -> Result<Datum, SqlError> {
+        if self.context.nesting.command.get() == CommandNumber::NEWEST {
+            // Its statements find the rows that the caller has written so far.
+            Box::pin(caller.send_writes()).await?;
+        }
+        let (compiled, writes) = (Rc::clone(&self.compiled), caller.open.txn.write_count());
+        let flow = self.steps(&compiled.code.steps).await;
+        let result = match (flow.and_then(|flow| self.outcome(flow)), &self.restricted) {
+            // The checks run with the role and the settings of the routine.
+            (Ok(value), Some(own)) => Box::pin(restrict_result(value, own, &self.context)).await,
+            (result, _) => result,
+        };
+        if writes != caller.open.txn.write_count() {
+            caller.nesting.has_nested_writes.set(true);
+        }
+        caller.absorb(&self.context)?;
+        result.map_err(SqlError::without_position)
+    }
+
+    fn outcome(&mut self, flow: CodeFlow) -> Result<Datum, SqlError> {
+        match (flow, self.set.take()) {
+            (_, Some(rows)) => Ok(Datum::array(self.returns.clone(), rows)),
+            _ if self.returns == DataType::Void => Ok(Datum::text("")),
+            (CodeFlow::Return(Some(value)), _) => Ok(value),
+            _ => self.output(),
+        }
+    }
+
+    /// Returns the values of the output parameters.
+    pub(super) fn output(&self) -> Result<Datum, SqlError> {
+        let mut values: Row = self.outputs.iter().map(|at| self.slots[*at].value.clone()).collect();
+        match (&self.returns, self.outputs.first()) {
+            (_, None) => Err(SqlError::new(
+                sqlstate::NO_RETURN_STATEMENT,
+                "control reached end of function without RETURN",
+            )),
+            (DataType::Row(ty), Some(at)) if self.slots[*at].ty != self.returns => {
+                Ok(Record::datum(ty, values))
+            }
+            _ => Ok(values.swap_remove(0)),
+        }
+    }
+
+    pub(super) fn set_found(&mut self, found: bool) {
+        self.slots[self.parameters].value = Datum::Bool(found);
+    }
+
+    /// Runs a conversion with the time zone and the styles that the routine's statements have left.
+    pub(super) fn with_formats<T>(
+        &self,
+        convert: impl FnOnce(&EvalContext<'_>) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        match self.context.has_changed_settings() {
+            true => evaluated_once(&self.context.child(Rc::from([])), &[], convert),
+            false => evaluated_once(&self.context, &[], convert),
+        }
+    }
+
+    /// Converts a value with an assignment cast, or else through its text.
+    pub(super) fn convert(
+        &self,
+        (value, from): TypedValue,
+        to: &DataType,
+    ) -> Result<Datum, SqlError> {
+        if from == *to || value.is_null() {
+            return Ok(value);
+        }
+        self.with_formats(|context| {
+            if can_cast(&from, to, CastContext::Assignment)
+                || matches!((&value, to), (Datum::Record(_), DataType::Row(_)))
+            {
+                return cast(&value, &from, to, false, context);
+            }
+            cast(
+                &Datum::text(&value.to_text(&from, &context.render_options())),
+                &DataType::Unknown,
+                to,
+                false,
+                context,
+            )
+        })
+    }
+
+    /// Replaces a variable, and accounts for its memory.
+    pub(super) async fn store(
+        &mut self,
+        variable: usize,
+        mut slot: VariableSlot,
+    ) -> Result<(), SqlError> {
+        if slot.rules != TypeRules::default() {
+            let value = restricted(Expr::Const(slot.value, slot.ty.clone()), &slot.ty, slot.rules);
+            slot.value = evaluated(&self.context, |context| eval(&value, &[], context)).await?;
+        }
+        let own = &self.compiled.code.variables[variable];
+        if own.not_null && slot.value.is_null() {
+            let message = format!(
+                "null value cannot be assigned to variable \"{}\" declared NOT NULL",
+                own.name
+            );
+            return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        check_nesting(&slot.ty)?;
+        self.context.charge(slot.value.size_bytes())?;
+        self.context.release(std::mem::replace(&mut self.slots[variable], slot).value.size_bytes());
+        Ok(())
+    }
+
+    pub(super) async fn assign(
+        &mut self,
+        target: &AssignTarget,
+        value: TypedValue,
+    ) -> Result<(), SqlError> {
+        let index = match target.index {
+            Some(site) => Some(self.value_as(site, &DataType::Int4).await?),
+            None => None,
+        };
+        let mut slot = self.slots[target.variable].clone();
+        match (&target.field, &slot.ty) {
+            (None, _) if slot.is_open => {
+                slot = VariableSlot { is_open: true, ..VariableSlot::new(value) }
+            }
+            (None, ty) => slot.value = self.replaced(&slot.value, ty, index, value)?,
+            (Some(field), ty) => {
+                let found = if let DataType::Row(ty) = ty {
+                    ty.fields.iter().position(|(name, _)| name == field).map(|at| (ty, at))
+                } else {
+                    None
+                };
+                let Some((ty, at)) = found else {
+                    let message = format!(
+                        "record \"{}\" has no field \"{field}\"",
+                        self.compiled.code.variables[target.variable].name
+                    );
+                    return Err(SqlError::new(sqlstate::UNDEFINED_COLUMN, message));
+                };
+                let mut values = match &slot.value {
+                    Datum::Record(record) => record.values.clone(),
+                    _ => vec![Datum::Null; ty.fields.len()],
+                };
+                let field = self.replaced(&values[at], &ty.fields[at].1, index, value)?;
+                let table = self.context.catalog()?.table_by_oid(ty.oid).cloned();
+                let rules = table.and_then(|table| Some(table.columns.get(at)?.rules));
+                let rules = rules.unwrap_or_default();
+                values[at] =
+                    Box::pin(restrict_value(field, &ty.fields[at].1, rules, &self.context)).await?;
+                slot.value = Record::datum(ty, values);
+            }
+        }
+        self.store(target.variable, slot).await
+    }
+
+    /// Returns a new value, or an array with a new element.
+    fn replaced(
+        &self,
+        old: &Datum,
+        ty: &DataType,
+        index: Option<Datum>,
+        new: TypedValue,
+    ) -> Result<Datum, SqlError> {
+        let Some(index) = index else { return self.convert(new, ty) };
+        let Some(element) = ty.element() else {
+            return Err(SqlError::unsupported("an assignment to this subscript"));
+        };
+        let new = self.convert(new, &element)?;
+        match old {
+            Datum::Array(array) => array.with_element(&[index], new),
+            _ => Array { element, items: Vec::new(), lengths: Box::default() }
+                .with_element(&[index], new),
+        }
+    }
+
+    /// Assigns a row to one composite variable or to a list of targets. Missing values are null.
+    pub(super) async fn assign_row(
+        &mut self,
+        targets: &[AssignTarget],
+        ty: &Arc<RowType>,
+        row: Option<Row>,
+    ) -> Result<(), SqlError> {
+        let row = row.unwrap_or_else(|| vec![Datum::Null; ty.fields.len()]);
+        let mut values = row
+            .iter()
+            .cloned()
+            .zip(ty.types().cloned())
+            .chain(std::iter::repeat((Datum::Null, DataType::Text)));
+        if let [target @ AssignTarget { variable, field: None, .. }] = targets {
+            match self.slots[*variable].clone() {
+                VariableSlot { is_open: true, .. } => {
+                    return self
+                        .assign(target, (Record::datum(ty, row.clone()), DataType::Record))
+                        .await;
+                }
+                VariableSlot { ty: DataType::Row(own), .. } => {
+                    let fields = own
+                        .types()
+                        .zip(&mut values)
+                        .map(|(ty, value)| self.convert(value, ty))
+                        .collect::<Result<_, _>>()?;
+                    return self
+                        .assign(target, (Record::datum(&own, fields), DataType::Row(own)))
+                        .await;
+                }
+                _ => {} // a single value
+            }
+        }
+        for (target, value) in targets.iter().zip(values) {
+            self.assign(target, value).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,14 @@
+//! Runs functions, procedures, triggers, DO blocks and the checks of domains.
+//!
+//! Each embedded statement is planned when it first runs, with the variables as its parameters. The parsed code and the
+//! plans are kept with the catalog snapshot. `docs/decisions/0220-routines.md` describes the design.
+
+mod call;
+mod frame;
+mod query;
+mod raise;
+mod step;
+pub(crate) mod trigger;
+
+pub(crate) use call::restrict_value;
+pub(crate) use call::{anonymous, call, parsed};

@@ -1,0 +1,332 @@
+//! Runs the statements and expressions within a routine.
+
+use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
+use crate::ddl;
+use crate::execute::cursor::{Cursor, Started};
+use crate::execute::find::changed_too_often;
+use crate::execute::planned;
+use crate::execute::planned::{PlanFacts, Planned};
+use crate::execute::run::{Pending, bytes_of};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
+
+use crate::context::execution::ExecContext;
+use shardforge_kv::txn::types::Isolation;
+use shardforge_parser::ast::{Name, Query, Runner, Setting, SettingScope, Statement};
+use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Maximum number of attempts of a statement whose tables or rows others keep changing.
+const ATTEMPTS_MAX: usize = 100;
+
+impl CallFrame {
+    pub(super) async fn value(&self, site: SiteId) -> Result<TypedValue, SqlError> {
+        let mut result = self.site(site, 2).await?;
+        let Some([(_, ty)]) = result.ty.as_ref().map(|ty| ty.fields.as_slice()) else {
+            let message = "query must return one column";
+            return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+        };
+        if 1 < result.rows.len() {
+            let message = "query returned more than one row";
+            return Err(SqlError::new(sqlstate::CARDINALITY_VIOLATION, message));
+        }
+        Ok((
+            result.rows.pop_front().and_then(|mut row| row.pop()).unwrap_or(Datum::Null),
+            ty.clone(),
+        ))
+    }
+
+    pub(super) async fn value_as(&self, site: SiteId, ty: &DataType) -> Result<Datum, SqlError> {
+        self.convert(self.value(site).await?, ty)
+    }
+
+    /// Evaluates the expression of RETURN or RETURN NEXT. Fails with 42804 for a record whose fields have other types than
+    /// those of the result.
+    pub(super) async fn value_to_return(&self, site: SiteId) -> Result<Datum, SqlError> {
+        let value = self.value(site).await?;
+        if let (Datum::Record(record), DataType::Row(wanted)) = (&value.0, &self.returns)
+            && value.1 != self.returns
+        {
+            let differs = |(own, wanted): (&DataType, &DataType)| own.oid() != wanted.oid();
+            if let Some(at) = record.ty.types().zip(wanted.types()).position(differs) {
+                let (own, wanted) = (&record.ty.fields[at].1, &wanted.fields[at].1);
+                let message = match self.is_trigger {
+                    true => {
+                        "returned row structure does not match the structure of the triggering table"
+                    }
+                    false => "returned record type does not match expected record type",
+                };
+                return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).detail(format!(
+                    "Returned type {own} does not match expected type {wanted} in column {}.",
+                    at + 1
+                )));
+            }
+        }
+        self.convert(value, &self.returns)
+    }
+
+    /// Evaluates a condition. It is true if there is none.
+    pub(super) async fn holds(&self, site: Option<SiteId>) -> Result<bool, SqlError> {
+        let Some(site) = site else { return Ok(true) };
+        Ok(self.value_as(site, &DataType::Bool).await? == Datum::Bool(true))
+    }
+
+    /// Evaluates an expression to its text, or to `None` if it is null.
+    pub(super) async fn text(&self, site: SiteId) -> Result<Option<String>, SqlError> {
+        let (value, ty) = self.value(site).await?;
+        self.with_formats(|context| {
+            Ok((!value.is_null()).then(|| value.to_text(&ty, &context.render_options())))
+        })
+    }
+
+    /// Runs a statement, and keeps at most `keep` of its rows.
+    pub(super) async fn query(
+        &self,
+        query: &CodeQuery,
+        keep: usize,
+    ) -> Result<ResultRows, SqlError> {
+        let (text, using) = match query {
+            CodeQuery::Static(site) => return self.site(*site, keep).await,
+            CodeQuery::Dynamic(text, using) => (text, using),
+        };
+        let Some(text) = self.text(*text).await? else {
+            let message = "query string argument of EXECUTE is null";
+            return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, message));
+        };
+        let (mut values, mut types, mut result) = (Vec::new(), Vec::new(), ResultRows::default());
+        let mut bytes = text.len();
+        for site in using {
+            let (value, ty) = self.context.holding(bytes, self.value(*site)).await?;
+            bytes += value.size_bytes();
+            values.push(value);
+            types.push(Some(ty));
+        }
+        for parsed in self.context.services.parsed(&text, shardforge_parser::parse).await? {
+            let plan = |facts: &PlanFacts| {
+                planned::plan(&planned_part(&parsed.statement), &types, facts).map(Rc::new)
+            };
+            let run = self.statement(&parsed.statement, values.as_slice().into(), &plan, keep);
+            result = self.context.holding(bytes, Box::pin(run)).await?;
+        }
+        Ok(result)
+    }
+
+    pub(super) async fn site(&self, site: SiteId, keep: usize) -> Result<ResultRows, SqlError> {
+        let values = self.slots.iter().map(|slot| slot.value.clone()).collect();
+        self.statement(
+            &self.compiled.code.sites[site].statement,
+            values,
+            &|facts| self.plan(site, facts),
+            keep,
+        )
+        .await
+    }
+
+    fn plan(&self, site: SiteId, facts: &PlanFacts) -> Result<Rc<Planned>, SqlError> {
+        let CompiledCode { code, plans } = &*self.compiled;
+        if let Some(SitePlan { planned, catalog, used }) = plans.borrow().get(&site)
+            && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
+            && planned.search_path == facts.search_path
+            && planned.tuned_for == (facts.services.statistics.epoch(), facts.disabled)
+            && planned.needs.is_for(facts.role)
+            && used.iter().all(|at| planned.parameters[*at] == self.slots[*at].ty)
+        {
+            return Ok(Rc::clone(planned));
+        }
+        let (CodeSite { statement, scope }, used) =
+            (&code.sites[site], RefCell::new(Vec::from_iter(0..self.parameters)));
+        let variables = |names: &[Name]| {
+            let (at, parts) = code.variable(*scope, names)?;
+            used.borrow_mut().push(at);
+            Some((at, parts, code.precedence))
+        };
+        let types: Vec<_> = self.slots.iter().map(|slot| Some(slot.ty.clone())).collect();
+        let planned =
+            Rc::new(planned::plan_with(&planned_part(statement), &types, facts, &variables)?);
+        plans.borrow_mut().insert(
+            site,
+            SitePlan {
+                planned: Rc::clone(&planned),
+                catalog: Rc::downgrade(&facts.catalog),
+                used: used.take(),
+            },
+        );
+        Ok(planned)
+    }
+
+    fn statement<'a>(
+        &'a self,
+        statement: &'a Statement,
+        values: Rc<[Datum]>,
+        plan: &'a dyn Fn(&PlanFacts) -> Result<Rc<Planned>, SqlError>,
+        keep: usize,
+    ) -> Pending<'a, ResultRows> {
+        Box::pin(async move {
+            let open = &self.context.open;
+            // At READ COMMITTED each statement sees what was committed before it began.
+            let mut is_stale =
+                open.isolation == Isolation::ReadCommitted && !self.context.nesting.is_read_only;
+            for _ in 0..ATTEMPTS_MAX {
+                self.context.tick(4 + values.len() / 8).await;
+                open.renew_authority(&self.context.services).await?;
+                let (context, writes) =
+                    (Rc::new(self.context.child(Rc::clone(&values))), open.txn.write_count());
+                if statement.properties().runner != Runner::Plan
+                    && !matches!(statement, Statement::CreateTableAs(_))
+                {
+                    let result = Box::pin(utility(statement, &context)).await;
+                    self.context.absorb(&context)?;
+                    return result.map(|()| ResultRows::default());
+                }
+                let planned = plan(&PlanFacts::of(&context).await?)?;
+                if !planned.tables.is_empty() && std::mem::take(&mut is_stale) {
+                    Box::pin(open.begin_statement(&context.services)).await?;
+                    continue;
+                }
+                if !planned.tables.is_empty() {
+                    context.authorize_plan(&planned.needs, planned.catalog_version)?;
+                }
+                if let Some(table) = open.use_tables(&planned.tables, false) {
+                    let (tables, wait) = (&planned.tables, context.facts.wait);
+                    Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;
+                    continue;
+                }
+                if let Statement::CreateTableAs(create) = statement {
+                    check_writable(statement, &context)?;
+                    open.volatile.forbid_repeat();
+                    let work = async {
+                        let count = ddl::create_from(create, &planned, &context).await?;
+                        ddl::apply_defaults(&context).await.map(|()| count)
+                    };
+                    let count = Box::pin(context.audited("CREATE TABLE AS", work)).await?;
+                    return self
+                        .context
+                        .absorb(&context)
+                        .map(|()| ResultRows { count, ..ResultRows::default() });
+                }
+                if planned.plan.root.target().is_some() || !planned.plan.changes.is_empty() {
+                    check_writable(statement, &context)?;
+                    // A bulk load would need a round of consensus for each statement.
+                    planned.tables.iter().for_each(|(table, _)| open.end_bulk_load(*table));
+                }
+                let result = rows(&planned, &context, keep).await;
+                self.context.absorb(&context)?;
+                match result {
+                    Err(error)
+                        if error.state == sqlstate::STATEMENT_RETRY
+                            && writes == open.txn.write_count() =>
+                    {
+                        is_stale = true
+                    }
+                    result => return result,
+                }
+            }
+            Err(changed_too_often())
+        })
+    }
+}
+
+fn check_writable(statement: &Statement, context: &ExecContext) -> Result<(), SqlError> {
+    if context.nesting.is_read_only {
+        let message =
+            format!("{} is not allowed in a non-volatile function", statement.properties().tag);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
+    Ok(())
+}
+
+async fn rows(
+    planned: &Rc<Planned>,
+    context: &Rc<ExecContext>,
+    keep: usize,
+) -> Result<ResultRows, SqlError> {
+    if context.parameters.len() < planned.parameters.len() {
+        let message = format!("there is no parameter ${}", planned.parameters.len());
+        return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
+    }
+    let (mut cursor, mut rows) = (Cursor::start(planned, context).await?, VecDeque::new());
+    while (keep == 0 || rows.len() < keep)
+        && let Started::Rows(mut batch) = cursor.next(u64::MAX).await?
+    {
+        batch.truncate(keep - rows.len());
+        context.charge(bytes_of(&batch))?;
+        rows.extend(batch);
+    }
+    let ty = cursor.fields().map(|fields| {
+        Arc::new(RowType::new(
+            fields.iter().map(|field| (field.name.clone(), field.ty.clone())).collect(),
+        ))
+    });
+    Ok(ResultRows { ty, rows, count: Some(cursor.count()) })
+}
+
+async fn utility(statement: &Statement, context: &Rc<ExecContext>) -> Result<(), SqlError> {
+    let properties = statement.properties();
+    match statement {
+        Statement::Reset(Some(name)) => context.change_setting(Setting {
+            name: name.clone(),
+            value: None,
+            scope: SettingScope::Session,
+        }),
+        Statement::Set(setting) => context.change_setting(setting.clone()),
+        Statement::Notify { channel, payload } => {
+            context.open.notifications().borrow_mut().notify(&channel.text, payload)
+        }
+        _ if !properties.in_block => Err(SqlError::new(
+            sqlstate::ACTIVE_SQL_TRANSACTION,
+            format!("{} cannot be executed from a function", properties.tag),
+        )),
+        _ if properties.runner == Runner::Schema => {
+            check_writable(statement, context)?;
+            context.open.volatile.forbid_repeat();
+            ddl::run(statement, context).await?;
+            context.open.catalog().await.map(drop)
+        }
+        _ => Err(SqlError::unsupported(format!("{} in a routine", properties.tag))),
+    }
+}
+
+/// The statement itself, or the query of CREATE TABLE AS.
+fn planned_part(statement: &Statement) -> Cow<'_, Statement> {
+    match statement {
+        Statement::CreateTableAs(create) => {
+            Cow::Owned(Statement::Query(Box::new(Query::clone(&create.query))))
+        }
+        other => Cow::Borrowed(other),
+    }
+}
+
+impl CallFrame {
+    /// Runs CALL, and assigns the output parameters to the variables that were passed.
+    pub(super) async fn call_procedure(&mut self, site: SiteId) -> Result<(), SqlError> {
+        let (compiled, result) = (Rc::clone(&self.compiled), self.site(site, 1).await?);
+        let (Some(ty), Some(row)) = (&result.ty, result.rows.front()) else { return Ok(()) };
+        let planned = self.plan(site, &PlanFacts::held(&self.context)?)?;
+        for ((names, (name, ty)), value) in planned.outputs.iter().zip(&ty.fields).zip(row) {
+            let Some((variable, parts)) =
+                compiled.code.variable(compiled.code.sites[site].scope, names)
+            else {
+                let message = format!(
+                    "procedure parameter \"{name}\" is an output parameter but corresponding argument is not writable"
+                );
+                return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+            };
+            self.assign(
+                &AssignTarget {
+                    variable,
+                    field: names.get(parts).map(|name| name.text.clone()),
+                    index: None,
+                },
+                (value.clone(), ty.clone()),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}

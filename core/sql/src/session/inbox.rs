@@ -1,0 +1,240 @@
+//! Inbox of a session: a message queue, and signals that are processed before the queued messages.
+//!
+//! # Invariants
+//!
+//! * Only the session's task removes messages, and only its handle adds them.
+//! * A cancel request is ignored if no statement is running, as in PostgreSQL.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+use crate::context::services::SessionSignal;
+use crate::protocol::ClientRequest;
+use shardforge_base::limit;
+use shardforge_base::trace::TraceParent;
+
+/// Maximum number of queued messages. A client that exceeds it is disconnected.
+const MESSAGES_MAX: usize = 1 << 20;
+/// Maximum size of the queue in bytes: several messages of the largest size.
+const BYTES_MAX: usize = 16 * limit::CLIENT_MESSAGE_BYTES_MAX;
+/// Above this size the server should stop reading from the client.
+const BYTES_WANTED: usize = 1 << 20;
+
+/// Why a running statement must stop.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Signal {
+    /// The client has requested it.
+    Cancelled,
+    /// The client has disconnected.
+    Disconnected,
+    /// The node is shutting down.
+    Stopped,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    queue: RefCell<VecDeque<ClientRequest>>,
+    bytes: Cell<usize>,
+    overflown: Cell<bool>,
+    running: Cell<bool>,
+    cancelled: Cell<bool>,
+    disconnected: Cell<bool>,
+    stopped: Cell<bool>,
+    /// Another session has ended this one. Further messages are dropped.
+    terminated: Cell<bool>,
+    /// The span of the running call of the API.
+    pub(super) trace_parent: Cell<Option<TraceParent>>,
+    waker: RefCell<Option<Waker>>,
+}
+
+/// The node's handle to a session.
+#[derive(Clone, Debug)]
+pub struct SessionHandle(pub(super) Rc<Inbox>);
+
+impl SessionHandle {
+    /// Adds a message from the client. Use `Instance::cancel` for cancel requests.
+    pub fn request(&self, request: ClientRequest) {
+        self.0.push(request);
+    }
+
+    /// Reports that the client has disconnected. The running statement is aborted.
+    pub fn disconnected(&self) {
+        self.0.disconnected.set(true);
+        self.0.wake();
+    }
+
+    /// Reports that the node is shutting down. The session finishes the running statement and ends when it is idle.
+    pub fn stop(&self) {
+        self.0.stopped.set(true);
+        self.0.wake();
+    }
+
+    /// Whether the server should continue to read from this client.
+    pub fn wants_input(&self) -> bool {
+        self.0.bytes.get() < BYTES_WANTED
+    }
+
+    /// Sets the span that the next statements continue.
+    pub fn trace(&self, parent: Option<TraceParent>) {
+        self.0.trace_parent.set(parent);
+    }
+
+    pub fn cancel(&self) {
+        if self.0.running.get() {
+            self.0.cancelled.set(true);
+            self.0.wake();
+        }
+    }
+}
+
+impl Inbox {
+    fn push(&self, request: ClientRequest) {
+        if self.terminated.get() {
+            return;
+        }
+        let mut queue = self.queue.borrow_mut();
+        if MESSAGES_MAX <= queue.len() || BYTES_MAX <= self.bytes.get() {
+            self.overflown.set(true);
+        } else {
+            self.bytes.set(self.bytes.get() + size_bytes(&request));
+            queue.push_back(request);
+        }
+        drop(queue);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = self.waker.borrow_mut().take() {
+            waker.wake();
+        }
+    }
+
+    /// Removes and returns the next message, if there is one.
+    pub(super) fn try_next(&self) -> Option<ClientRequest> {
+        let request = self.queue.borrow_mut().pop_front()?;
+        self.bytes.set(self.bytes.get().saturating_sub(size_bytes(&request)));
+        Some(request)
+    }
+
+    /// Puts a message back at the front of the queue.
+    pub(super) fn put_back(&self, request: ClientRequest) {
+        self.bytes.set(self.bytes.get() + size_bytes(&request));
+        self.queue.borrow_mut().push_front(request);
+    }
+
+    /// Whether the next message is Sync.
+    pub(super) fn is_sync_next(&self) -> bool {
+        matches!(self.queue.borrow().front(), Some(ClientRequest::Sync))
+    }
+
+    /// Calls `at` with the queued messages.
+    pub(super) fn look<T>(&self, at: impl FnOnce(&VecDeque<ClientRequest>) -> T) -> T {
+        at(&self.queue.borrow())
+    }
+
+    /// Whether the client has exceeded the size of the queue.
+    pub(super) fn is_overflown(&self) -> bool {
+        self.overflown.get()
+    }
+
+    /// Whether another session has ended this one.
+    pub(super) fn is_terminated(&self) -> bool {
+        self.terminated.get()
+    }
+
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.disconnected.get()
+    }
+
+    /// Waits for the next message. Returns a signal instead if the client has disconnected, or if the node is
+    /// shutting down and the queue is empty.
+    pub(super) async fn next(&self) -> Result<ClientRequest, Signal> {
+        poll_fn(|context| {
+            if self.disconnected.get() {
+                return Poll::Ready(Err(Signal::Disconnected));
+            }
+            if let Some(request) = self.try_next() {
+                return Poll::Ready(Ok(request));
+            }
+            if self.stopped.get() {
+                return Poll::Ready(Err(Signal::Stopped));
+            }
+            self.watch(context.waker());
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Registers the task to wake when a message or a signal arrives.
+    pub(super) fn watch(&self, waker: &Waker) {
+        let mut held = self.waker.borrow_mut();
+        if held.as_ref().is_none_or(|held| !held.will_wake(waker)) {
+            *held = Some(waker.clone());
+        }
+    }
+
+    /// Marks the start of a statement and drops earlier cancel requests.
+    pub(super) fn begin_running(&self) {
+        self.running.set(true);
+        self.cancelled.set(false);
+    }
+
+    /// Marks the end of a statement.
+    pub(super) fn end_running(&self) {
+        self.running.set(false);
+    }
+
+    /// Returns the reason why the running statement must stop, if there is one.
+    pub(super) fn signal(&self) -> Option<Signal> {
+        if self.disconnected.get() {
+            Some(Signal::Disconnected)
+        } else if self.cancelled.replace(false) {
+            Some(Signal::Cancelled)
+        } else {
+            None
+        }
+    }
+}
+
+fn size_bytes(request: &ClientRequest) -> usize {
+    let held = match request {
+        ClientRequest::Query(text)
+        | ClientRequest::DescribeStatement(text)
+        | ClientRequest::DescribePortal(text)
+        | ClientRequest::Execute { portal: text, .. }
+        | ClientRequest::CloseStatement(text)
+        | ClientRequest::ClosePortal(text)
+        | ClientRequest::CopyFail(text) => text.len(),
+        ClientRequest::Parse { name, sql, parameter_types } => {
+            name.len() + sql.len() + parameter_types.len() * 4
+        }
+        ClientRequest::Bind {
+            portal,
+            statement,
+            parameter_formats,
+            parameters,
+            result_formats,
+        } => {
+            let values = parameters.iter().map(|value| 32 + value.as_ref().map_or(0, |v| v.len()));
+            let formats = 2 * (parameter_formats.len() + result_formats.len());
+            portal.len() + statement.len() + formats + values.sum::<usize>()
+        }
+        ClientRequest::CopyData(bytes) => bytes.len(),
+        _ => 0, // all others are small
+    };
+    64 + held
+}
+
+impl SessionSignal for SessionHandle {
+    fn interrupt(&self, terminate: bool) {
+        self.cancel();
+        if terminate {
+            while self.0.try_next().is_some() {}
+            self.0.terminated.set(true);
+            self.stop();
+        }
+    }
+}

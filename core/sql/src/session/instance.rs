@@ -1,0 +1,229 @@
+//! The SQL server of a node: its sessions, its plan cache and the shared services.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::rc::Rc;
+
+use super::cache::PlanCache;
+use super::inbox::{Inbox, SessionHandle};
+use super::login::{Identified, Logins};
+use super::ports::ReplySink;
+use super::session::Session;
+use crate::context::activity::Activity;
+use crate::context::activity::{InterruptOrder, InterruptionProof, SessionView};
+use crate::context::services::{ClientInfo, InstanceConfig, Services};
+use crate::execute::analyze::keep_statistics;
+use crate::protocol::ClientRequest;
+use shardforge_base::auth::origin::ClientOrigin;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::id::NodeId;
+use shardforge_base::limit;
+use shardforge_kv::step::StepHandle;
+use shardforge_kv::step::channel::watch;
+use shardforge_kv::txn::source::TxnSource;
+
+/// Bits of a process number for the machine and for the session's counter. Clients expect a positive `int4`.
+pub const MACHINE_BITS: u32 = 11;
+const COUNTER_BITS: u32 = 20;
+
+/// Whether a process number belongs to a node.
+pub fn is_process_of(process: u32, node: NodeId) -> bool {
+    process >> COUNTER_BITS == node.machine_number() % (1 << MACHINE_BITS)
+}
+
+/// The SQL server of a node.
+pub struct Instance {
+    pub services: Rc<Services>,
+    pub(super) plans: RefCell<PlanCache>,
+    pub(super) logins: Logins,
+    refusal: watch::Sender<Option<SqlError>>,
+    connected: RefCell<BTreeMap<u32, Connected>>,
+    next_process: Cell<u32>,
+}
+
+/// How a client reaches its session.
+pub enum Entrance {
+    /// By PostgreSQL's protocol. The client has yet to log in.
+    Connection(ClientOrigin),
+    /// By a call of the API.
+    Call(Identified),
+}
+
+/// A connected session that can be cancelled.
+struct Connected {
+    secret: u32,
+    handle: SessionHandle,
+}
+
+impl std::fmt::Debug for Instance {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "Instance({}, {} sessions)",
+            self.services.config.node,
+            self.connected.borrow().len()
+        )
+    }
+}
+
+impl Instance {
+    /// Creates an instance. It refuses clients until [`Instance::accept`] is called.
+    pub fn new(config: InstanceConfig, source: Rc<TxnSource>, clock: StepHandle) -> Rc<Self> {
+        let starting =
+            SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "the database system is starting up");
+        Rc::new(Self {
+            services: Rc::new(Services::new(config, source, clock)),
+            plans: RefCell::default(),
+            logins: Logins::new(),
+            refusal: watch::channel(Some(starting)).0,
+            connected: RefCell::default(),
+            next_process: Cell::new(1),
+        })
+    }
+
+    /// Accepts clients from now on.
+    pub fn accept(&self) {
+        self.refusal.send_if_modified(|refusal| refusal.take().is_some());
+    }
+
+    /// Refuses new clients with this error from now on: 57P03 without a majority, 57P01 during shutdown.
+    pub fn refuse(&self, why: SqlError) {
+        self.refusal.send_if_modified(|refusal| refusal.replace(why).is_none());
+    }
+
+    /// Ends every session as soon as it is idle.
+    pub fn stop_sessions(&self) {
+        for connected in self.connected.borrow().values() {
+            connected.handle.stop();
+        }
+    }
+
+    /// Returns the number of sessions that have completed their start-up.
+    pub fn session_count(&self) -> usize {
+        self.connected.borrow().len()
+    }
+
+    /// Creates the session of a new client. Returns its handle and its task.
+    pub fn connect(
+        self: &Rc<Self>,
+        entrance: Entrance,
+        sink: Rc<dyn ReplySink>,
+    ) -> (SessionHandle, impl Future<Output = ()> + 'static) {
+        let handle = SessionHandle(Rc::new(Inbox::default()));
+        let session = Session::new(Rc::clone(self), handle.clone(), sink);
+        (handle, session.run(Box::new(entrance)))
+    }
+
+    /// Interrupts a session of this node. Does nothing if the proof is wrong.
+    pub fn interrupt(&self, InterruptOrder { process, proof }: InterruptOrder) {
+        let (connected, clients) = (self.connected.borrow(), self.services.clients.borrow());
+        let Some((connected, client)) = connected.get(&process).zip(clients.get(&process)) else {
+            return;
+        };
+        match proof {
+            InterruptionProof::Secret(secret) if connected.secret == secret => {
+                connected.handle.cancel()
+            }
+            InterruptionProof::Permitted(began, terminate)
+                if client.activity.connected == began =>
+            {
+                client.signal.interrupt(terminate)
+            }
+            InterruptionProof::Secret(_) | InterruptionProof::Permitted(..) => {}
+        }
+    }
+
+    /// Returns the sessions of this node, as far as they fit into a message.
+    pub fn sessions(&self) -> Vec<SessionView> {
+        let (mut sessions, mut left) =
+            (self.services.own_sessions(), limit::PEER_FRAME_BYTES_MAX / 2);
+        sessions
+            .retain(|session| left.checked_sub(session.bytes()).map(|rest| left = rest).is_some());
+        sessions
+    }
+
+    /// Passes a client's message to its session. A cancel request goes to the session that it names, on any node.
+    pub fn request(&self, handle: &SessionHandle, request: ClientRequest) {
+        match request {
+            ClientRequest::Cancel { process, secret } => {
+                let interruption =
+                    InterruptOrder { process, proof: InterruptionProof::Secret(secret) };
+                self.interrupt(interruption);
+                self.services.config.node_services.interrupt_elsewhere(interruption);
+                handle.disconnected();
+            }
+            other => handle.request(other),
+        }
+    }
+
+    /// Returns the error for new clients, as soon as there is one.
+    pub(super) async fn refusal(&self) -> SqlError {
+        let mut refusal = self.refusal.subscribe();
+        loop {
+            if let Some(error) = refusal.borrow_and_update().clone() {
+                return error;
+            }
+            // The sender is a part of this instance, so it is not dropped.
+            let _ = refusal.changed().await;
+        }
+    }
+
+    pub(super) fn register(
+        &self,
+        handle: &SessionHandle,
+        role: u32,
+        database: &str,
+        activity: Rc<Activity>,
+    ) -> Result<(u32, u32), SqlError> {
+        let mut connected = self.connected.borrow_mut();
+        if limit::SESSIONS_MAX <= connected.len() {
+            let message = "sorry, too many clients already";
+            return Err(SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message));
+        }
+        let process = self.next_process(&connected);
+        let secret = (self.services.random() >> 32) as u32;
+        connected.insert(process, Connected { secret, handle: handle.clone() });
+        let client = ClientInfo {
+            role,
+            database: database.to_owned(),
+            application: String::new(),
+            activity,
+            signal: Rc::new(handle.clone()),
+        };
+        self.services.clients.borrow_mut().insert(process, client);
+        Ok((process, secret))
+    }
+
+    /// Returns a process number that no session of this node has. Its upper bits are the machine number, so that
+    /// sessions of different nodes have different numbers. Clients compare them with the numbers in notifications.
+    /// Machines whose numbers differ by a multiple of 2,048 share their process numbers.
+    fn next_process(&self, connected: &BTreeMap<u32, Connected>) -> u32 {
+        let machine = self.services.config.node.machine_number() % (1 << MACHINE_BITS);
+        loop {
+            // From 1, because 0 is no process.
+            let count = self.next_process.get() % (1 << COUNTER_BITS);
+            self.next_process.set(count + 1);
+            let process = machine << COUNTER_BITS | count;
+            if count != 0 && !connected.contains_key(&process) {
+                return process;
+            }
+        }
+    }
+
+    pub(super) fn deregister(&self, process: u32) {
+        self.connected.borrow_mut().remove(&process);
+        self.services.clients.borrow_mut().remove(&process);
+    }
+
+    pub(super) fn set_application(&self, process: u32, application: &str) {
+        if let Some(client) = self.services.clients.borrow_mut().get_mut(&process) {
+            client.application = application.to_owned();
+        }
+    }
+
+    /// Returns the task that keeps the statistics of tables current. It never ends.
+    pub fn background_task(&self) -> impl Future<Output = ()> + use<> {
+        keep_statistics(Rc::clone(&self.services))
+    }
+}

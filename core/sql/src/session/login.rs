@@ -1,0 +1,329 @@
+//! The rules of a login for all protocols: TLS, certificates, passwords, tokens, the limit of failures, and audit records.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use sha2::{Digest, Sha256};
+
+use super::instance::Instance;
+use super::majority::no_majority;
+use crate::context::wire::moment_micros;
+use shardforge_base::auth::audit::AuditRecord;
+use shardforge_base::auth::origin::{ClientOrigin, FailedLogins};
+use shardforge_base::auth::principal::{Principal, SUPERUSER_OID};
+use shardforge_base::auth::scram::{self, ClientKey, Verifier};
+use shardforge_base::auth::token::{BearerToken, Credential};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::time::Mono;
+use shardforge_kv::step::Mutex;
+use shardforge_planner::catalog::snapshot::Catalog;
+
+/// A caller's password is derived, and its login recorded, once in this time.
+const RECENT_FOR: Duration = Duration::from_mins(1);
+const RECENT_MAX: usize = 10_000;
+/// The server derives the key of a plain password, and a role may choose its own verifier.
+const PLAIN_ITERATIONS_MAX: u32 = 100_000;
+/// The calls that wait for a derivation. Far more would take the places of calls with a token.
+const WAITING_MAX: usize = 4_096;
+
+/// What a node keeps about logins.
+pub(super) struct Logins {
+    failed: RefCell<FailedLogins>,
+    /// Failed tokens have their own count. It only limits their audit records, because a token cannot be guessed.
+    failed_tokens: RefCell<FailedLogins>,
+    /// The successful logins of calls, by [`LoginAttempt::digest`].
+    recent: RefCell<BTreeMap<[u8; 32], Option<ClientKey>>>,
+    recent_since: Cell<Mono>,
+    /// Passwords use one worker at a time.
+    deriving: Mutex<()>,
+    /// Each call that waits for `deriving` holds a clone.
+    waiting: Rc<()>,
+}
+
+impl Logins {
+    pub(super) fn new() -> Self {
+        let (failed, failed_tokens, recent, recent_since, waiting) = Default::default();
+        Self { failed, failed_tokens, recent, recent_since, deriving: Mutex::new(()), waiting }
+    }
+}
+
+/// The catalog with which a login is checked.
+#[derive(Clone)]
+pub struct LoginCatalog {
+    pub catalog: Rc<Catalog>,
+    /// Whether the node reaches no majority. A password may have been changed since.
+    pub(super) is_stale: bool,
+}
+
+/// A caller whose credential is valid.
+#[derive(Clone)]
+pub struct Identified {
+    pub principal: Rc<Principal>,
+    pub state: LoginCatalog,
+    /// Its `host:port`.
+    pub address: String,
+    /// Whether the caller is the node itself.
+    pub(super) is_node: bool,
+    /// Set after a password.
+    key: Option<ClientKey>,
+}
+
+impl Identified {
+    /// Returns a bearer token for the role.
+    pub fn token(&self, now_s: u64) -> String {
+        BearerToken::issue(
+            &self.principal.name,
+            self.principal.verifier.as_ref().zip(self.key),
+            now_s,
+        )
+    }
+}
+
+/// One login.
+pub(super) struct LoginAttempt<'a> {
+    pub(super) instance: &'a Instance,
+    pub(super) catalog: &'a Catalog,
+    pub(super) origin: &'a ClientOrigin,
+    pub(super) user: &'a str,
+}
+
+impl LoginAttempt<'_> {
+    /// Returns the verifier that the client must match, or `None` if it needs no password.
+    pub(super) fn challenge(&self) -> Result<Option<Verifier>, SqlError> {
+        let (config, origin) = (&self.instance.services.config, self.origin);
+        if !config.tls_rule.admits(origin) {
+            return Err(self.fail(sqlstate::INVALID_AUTHORIZATION, "TLS is required"));
+        } else if origin.identity.is_some() && origin.certified_user() != Some(self.user) {
+            return Err(
+                self.fail(sqlstate::INVALID_AUTHORIZATION, "certificate authentication failed")
+            );
+        } else if config.insecure || origin.identity.is_some() {
+            return Ok(None);
+        }
+        let now = moment_micros(self.instance.services.clock.now().wall);
+        let is_usable = |role: &&Rc<Principal>| {
+            role.login && role.options.valid_until.is_none_or(|end| now < end)
+        };
+        let verifier = self
+            .catalog
+            .principal(self.user)
+            .filter(is_usable)
+            .and_then(|role| role.verifier.clone());
+        Ok(Some(verifier.unwrap_or_else(|| scram::mock(config.cluster_secret, self.user))))
+    }
+
+    /// Takes the result of a password. After too many failures, the error does not depend on it.
+    pub(super) fn judge(&self, is_right: bool) -> Result<(), SqlError> {
+        self.check_failures()?;
+        match is_right && self.principal().is_ok() {
+            true => Ok(()),
+            false => Err(self.fail(sqlstate::INVALID_PASSWORD, "password authentication failed")),
+        }
+    }
+
+    /// Returns the role, if it may log in.
+    pub(super) fn principal(&self) -> Result<Rc<Principal>, SqlError> {
+        let what = match self.catalog.principal(self.user) {
+            Some(role) if role.login => return Ok(Rc::clone(role)),
+            Some(_) => "is not permitted to log in",
+            None => "does not exist",
+        };
+        Err(SqlError::new(
+            sqlstate::INVALID_AUTHORIZATION,
+            format!("role \"{}\" {what}", self.user),
+        ))
+    }
+
+    /// Writes the audit record of a success. Its detail begins with `prefix`.
+    pub(super) fn record(&self, prefix: &str) {
+        let detail = [prefix, if self.origin.has_tls { "TLS" } else { "no TLS" }].concat();
+        let record = AuditRecord::new("login", self.user, &self.origin.address, &detail);
+        self.instance.services.config.node_services.audit(record);
+    }
+
+    fn check_failures(&self) -> Result<(), SqlError> {
+        let now = self.instance.services.clock.now().mono;
+        if self.instance.logins.failed.borrow_mut().are_too_many(now, self.user, self.origin.host())
+        {
+            return Err(
+                self.fail(sqlstate::INVALID_AUTHORIZATION, "too many failed logins in this minute")
+            );
+        }
+        Ok(())
+    }
+
+    fn fail(&self, state: SqlState, reason: &str) -> SqlError {
+        self.fail_in(&self.instance.logins.failed, state, reason)
+    }
+
+    fn fail_in(&self, counts: &RefCell<FailedLogins>, state: SqlState, reason: &str) -> SqlError {
+        let (services, user) = (&self.instance.services, self.user);
+        let is_recorded =
+            counts.borrow_mut().count(services.clock.now().mono, user, self.origin.host());
+        let record = || AuditRecord::new("login failed", user, &self.origin.address, reason);
+        services.config.node_services.login_failed(is_recorded.then(record));
+        SqlError::new(state, format!("{reason} for user \"{user}\""))
+    }
+
+    /// Returns a hash of the host, the role, its verifier and a password.
+    fn digest(&self, verifier: Option<&Verifier>, password: Option<&str>) -> [u8; 32] {
+        // Spellings with the same key must not each cost a derivation.
+        let prepared = password.map(|text| stringprep::saslprep(text).unwrap_or(text.into()));
+        let password = prepared.as_deref();
+        let stored = verifier.map_or(&[][..], |verifier| &verifier.stored_key);
+        let parts = [self.origin.host().as_bytes(), self.user.as_bytes(), stored];
+        let mut hash = Sha256::new_with_prefix(self.instance.services.config.secret);
+        for part in parts.into_iter().chain(password.map(str::as_bytes)) {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+        hash.finalize().into()
+    }
+
+    /// Returns the key of a right password.
+    async fn check_password(
+        &self,
+        verifier: Verifier,
+        password: &str,
+        digest: [u8; 32],
+    ) -> Result<Option<ClientKey>, SqlError> {
+        let Instance { logins, services, .. } = self.instance;
+        let recent =
+            || self.check_failures().map(|()| logins.recent.borrow().get(&digest).copied());
+        if let Some(key) = recent()? {
+            return Ok(key);
+        }
+        if WAITING_MAX < Rc::strong_count(&logins.waiting) {
+            let message = "too many passwords are waiting to be checked";
+            let error = SqlError::new(sqlstate::TOO_MANY_CONNECTIONS, message);
+            return Err(error.hint("Try again, or use a token."));
+        }
+        let _place = Rc::clone(&logins.waiting);
+        let _turn = logins.deriving.lock().await;
+        if let Some(key) = recent()? {
+            return Ok(key);
+        }
+        let (password, is_usable) = (
+            password.to_owned(),
+            verifier.iterations <= PLAIN_ITERATIONS_MAX && !password.contains('\0'),
+        );
+        let key = services
+            .compute(move || Ok(is_usable.then(|| verifier.key_of(&password)).flatten()))
+            .await?;
+        self.judge(key.is_some()).map(|()| key)
+    }
+
+    /// Checks the credential of a call. Returns the key if that is a password.
+    async fn check(
+        &self,
+        credential: &Credential,
+        token: Option<&BearerToken>,
+    ) -> Result<Option<ClientKey>, SqlError> {
+        let (logins, now) = (&self.instance.logins, self.instance.services.clock.now());
+        if RECENT_FOR <= now.mono.since(logins.recent_since.get())
+            || RECENT_MAX <= logins.recent.borrow().len()
+        {
+            logins.recent.take();
+            logins.recent_since.set(now.mono);
+        }
+        let password = match credential {
+            Credential::Password(_, password) => Some(password.as_str()),
+            Credential::Token(_) | Credential::None => None,
+        };
+        let verifier = self.challenge()?;
+        let digest = self.digest(verifier.as_ref(), password);
+        let is_valid = |verifier: &_| {
+            token.is_some_and(|it| it.is_valid(verifier, now.wall.unix_ms() / 1_000))
+        };
+        let key = match (verifier, password) {
+            (None, _) => None,
+            (Some(verifier), Some(password)) => {
+                self.check_password(verifier, password, digest).await?
+            }
+            (Some(verifier), None) if is_valid(&verifier) => None,
+            (Some(_), None) if *credential == Credential::None => {
+                return Err(SqlError::new(
+                    sqlstate::INVALID_AUTHORIZATION,
+                    "the call has no credentials",
+                )
+                .hint("Send the header Authorization, with Basic or Bearer."));
+            }
+            (Some(_), None) => {
+                return Err(self.fail_in(
+                    &logins.failed_tokens,
+                    sqlstate::INVALID_AUTHORIZATION,
+                    "invalid or expired token",
+                ));
+            }
+        };
+        self.principal()?;
+        if logins.recent.borrow_mut().insert(digest, key).is_none() {
+            self.record("API, ");
+        }
+        Ok(key)
+    }
+}
+
+impl Instance {
+    /// Returns the current catalog, or a recent one without a majority. Fails if the node refuses clients now, or begins to do
+    /// so during the wait.
+    pub(super) async fn login_catalog(&self) -> Result<LoginCatalog, SqlError> {
+        let newest = self.services.catalog.refresh(&self.services.source);
+        let refusal = match select(pin!(self.refusal()), pin!(newest)).await {
+            Either::Left((refusal, _)) => refusal,
+            Either::Right((Ok(catalog), _)) => {
+                return Ok(LoginCatalog { catalog, is_stale: false });
+            }
+            Either::Right((Err(error), _)) => error.into(),
+        };
+        let stale = if refusal == no_majority() { self.stale_catalog().await } else { None };
+        stale.map(|catalog| LoginCatalog { catalog, is_stale: true }).ok_or(refusal)
+    }
+
+    /// Checks the credential of a call. Without one the role is that of the certificate, or else `postgres`.
+    pub async fn identify(
+        &self,
+        origin: &ClientOrigin,
+        credential: &Credential,
+    ) -> Result<Identified, SqlError> {
+        let state = self.login_catalog().await?;
+        let token = match credential {
+            Credential::Token(text) => BearerToken::parse(text),
+            Credential::Password(..) | Credential::None => None,
+        };
+        let user = match credential {
+            Credential::Password(user, _) => user,
+            Credential::Token(_) => token.as_ref().map_or("", |token| &token.user),
+            Credential::None => origin.certified_user().unwrap_or("postgres"),
+        };
+        let attempt = LoginAttempt { instance: self, catalog: &state.catalog, origin, user };
+        // An error of a stale catalog may be wrong, so the client tries elsewhere.
+        let checked = attempt.check(credential, token.as_ref()).await;
+        let key = checked.map_err(|error| if state.is_stale { no_majority() } else { error })?;
+        Ok(Identified {
+            principal: attempt.principal()?,
+            address: origin.address.clone(),
+            is_node: false,
+            state,
+            key,
+        })
+    }
+
+    /// Returns the node itself as a caller, with the cached catalog. Fails with 57P03 if it has none.
+    pub fn identify_node(&self) -> Result<Identified, SqlError> {
+        let missing = || SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "the catalog is not loaded");
+        let catalog = self.services.catalog.newest().ok_or_else(missing)?;
+        let superuser = catalog.principals().find(|role| role.oid == SUPERUSER_OID).cloned();
+        Ok(Identified {
+            principal: superuser.ok_or_else(missing)?,
+            address: String::new(),
+            is_node: true,
+            state: LoginCatalog { catalog, is_stale: false },
+            key: None,
+        })
+    }
+}

@@ -1,0 +1,190 @@
+//! BEGIN, SET TRANSACTION, SET CONSTRAINTS, and the parameters that belong to a transaction.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `variable.c` and `trigger.c`, including their error messages.
+
+use std::rc::Rc;
+
+use super::session::Session;
+use super::transaction::Block;
+use crate::context::modes::{level_name, level_of};
+use crate::context::references::ConstraintModes;
+use crate::context::settings::{Scope, Settings, SettingsView};
+use crate::context::transaction::OpenTransaction;
+use crate::execute::foreign_key;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_parser::ast::{ObjectName, TransactionModes};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
+use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+
+impl Session {
+    pub(super) fn begin(&mut self, requested: &TransactionModes) -> Result<(), SqlError> {
+        if self.transactions.block == Block::Explicit {
+            let message = "there is already a transaction in progress";
+            self.warn(sqlstate::ACTIVE_SQL_TRANSACTION, message);
+        } else {
+            self.transactions.enter(Block::Explicit, Some(self.default_modes()));
+        }
+        self.change_modes(requested)
+    }
+
+    pub(super) fn set_transaction(
+        &mut self,
+        requested: &TransactionModes,
+    ) -> Result<String, SqlError> {
+        if self.transactions.block == Block::Explicit {
+            self.change_modes(requested)?;
+        } else {
+            let message = "SET TRANSACTION can only be used in transaction blocks";
+            self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
+        }
+        Ok("SET".to_owned())
+    }
+
+    /// Changes the modes of the open transaction block.
+    fn change_modes(&mut self, requested: &TransactionModes) -> Result<(), SqlError> {
+        let old = self.transactions.modes().unwrap_or_else(|| self.default_modes());
+        let new = old.with(requested);
+        let has_begun = self.transactions.open.as_ref().is_some_and(|open| open.has_begun());
+        let is_nested = !self.transactions.savepoints.is_empty();
+        let becomes_writable = old.read_only && !new.read_only;
+        let message = if new.level != old.level && has_begun {
+            "SET TRANSACTION ISOLATION LEVEL must be called before any query"
+        } else if new.level != old.level && is_nested {
+            "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction"
+        } else if becomes_writable && is_nested {
+            "cannot set transaction read-write mode inside a read-only transaction"
+        } else if becomes_writable && has_begun {
+            "transaction read-write mode must be set before any query"
+        } else if requested.deferrable.is_some() && is_nested {
+            "SET TRANSACTION [NOT] DEFERRABLE cannot be called within a subtransaction"
+        } else if requested.deferrable.is_some() && has_begun {
+            "SET TRANSACTION [NOT] DEFERRABLE must be called before any query"
+        } else {
+            self.transactions.enter(Block::Explicit, Some(new));
+            return Ok(());
+        };
+        Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
+    }
+
+    pub(super) fn set_session_transaction(
+        &mut self,
+        requested: &TransactionModes,
+    ) -> Result<String, SqlError> {
+        let in_block = self.in_block();
+        let word = |value: bool| if value { "on" } else { "off" };
+        let values = [
+            ("default_transaction_isolation", requested.isolation.map(level_name)),
+            ("default_transaction_read_only", requested.read_only.map(word)),
+            ("default_transaction_deferrable", requested.deferrable.map(word)),
+        ];
+        for (name, value) in values {
+            if let Some(value) = value {
+                self.settings.set(name, value, Scope::Session, in_block)?;
+            }
+        }
+        Ok("SET".to_owned())
+    }
+
+    /// Sets one of the parameters that belong to the transaction, such as `transaction_isolation`. Returns `false` for
+    /// other parameters.
+    pub(super) fn set_mode(&mut self, name: &str, value: &str) -> Result<bool, SqlError> {
+        let mut modes = TransactionModes::default();
+        let canonical = || Settings::canonical(name, value);
+        match name {
+            "transaction_isolation" => modes.isolation = Some(level_of(&canonical()?)),
+            "transaction_read_only" => modes.read_only = Some(canonical()? == "on"),
+            "transaction_deferrable" => modes.deferrable = Some(canonical()? == "on"),
+            _ => return Ok(false), // all others belong to the session
+        }
+        self.set_transaction(&modes).map(|_| true)
+    }
+
+    /// Returns the values of all parameters, for SHOW and expressions.
+    pub(super) fn settings_view(&self) -> SettingsView {
+        self.settings.view(self.transactions.modes().unwrap_or_else(|| self.default_modes()))
+    }
+
+    /// SET CONSTRAINTS. Only foreign keys can be deferred. The others are always checked at once.
+    pub(super) async fn set_constraints(
+        &mut self,
+        names: &[ObjectName],
+        deferred: bool,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<String, SqlError> {
+        if self.transactions.block.is_absent() {
+            let message = "SET CONSTRAINTS can only be used in transaction blocks";
+            self.warn(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message);
+        }
+        let (catalog, path) = (open.catalog().await?, self.search_path());
+        for name in names {
+            let schema = name.schema().map(|schema| schema.text.as_str());
+            let text = &name.name().text;
+            if let Some(key) = foreign_key(&catalog, self.database.oid, (&path, schema), text) {
+                if !key.deferrable {
+                    return Err(not_deferrable(text));
+                }
+                open.constraint_modes().borrow_mut().set(key.oid, deferred);
+                continue;
+            }
+            let found = catalog.relation(self.database.oid, &path, schema, text);
+            if !found.and_then(Relation::index).is_some_and(|index| index.constraint) {
+                let message = format!("constraint \"{text}\" does not exist");
+                return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+            }
+            if let Some(index) =
+                found.and_then(Relation::index).filter(|index| index.options.deferred.is_some())
+            {
+                open.constraint_modes().borrow_mut().set(index.oid, deferred);
+            } else if deferred {
+                return Err(not_deferrable(text));
+            }
+        }
+        if names.is_empty() {
+            open.constraint_modes().borrow_mut().set_all(deferred);
+        }
+        if !deferred {
+            let context = self.context(open, &Rc::from([]));
+            let modes = open.constraint_modes().borrow().clone();
+            foreign_key::settle_deferred(&context, &modes).await?;
+        }
+        Ok("SET CONSTRAINTS".to_owned())
+    }
+
+    /// Performs the checks of deferred constraints before a commit.
+    pub(super) async fn check_deferred(&mut self) -> Result<(), SqlError> {
+        let is_pending = |open: &Rc<OpenTransaction>| !open.deferred().borrow().is_empty();
+        let Some(open) = self.transactions.open.clone().filter(is_pending) else { return Ok(()) };
+        let context = self.context(&open, &Rc::from([]));
+        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let work = async {
+            open.catalog().await?;
+            let mut modes = ConstraintModes::default();
+            modes.set_all(false);
+            foreign_key::settle_deferred(&context, &modes).await
+        };
+        Self::guarded(&inbox, expiry, work).await
+    }
+}
+
+/// Returns the foreign key with this name in a schema, or in one of the search path.
+fn foreign_key<'a>(
+    catalog: &'a Catalog,
+    database: u32,
+    (path, schema): (&[String], Option<&str>),
+    name: &str,
+) -> Option<&'a ForeignKeyDescriptor> {
+    let is_searched = |table: &TableDescriptor| match schema {
+        Some(schema) => table.schema == schema,
+        None => path.contains(&table.schema),
+    };
+    let tables = catalog.tables(database).filter(|table| is_searched(table));
+    tables.flat_map(|table| &table.foreign_keys).find(|key| key.name == name)
+}
+
+fn not_deferrable(name: &str) -> SqlError {
+    let message = format!("constraint \"{name}\" is not deferrable");
+    SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+}

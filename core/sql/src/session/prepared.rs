@@ -1,0 +1,98 @@
+//! Prepared statements and portals.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+
+use super::declared::Declared;
+use super::run::describe;
+use crate::context::objects::{KeptMemory, PreparedLine};
+use crate::context::telemetry::StatementCounters;
+use crate::context::wire::Formats;
+use crate::execute::cursor::Cursor;
+use crate::execute::planned::Planned;
+use crate::protocol::FieldDescription;
+use shardforge_parser::ast::Statement;
+use shardforge_planner::catalog::objects::TypeRules;
+use shardforge_planner::plan::Field;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+
+/// How a prepared statement is executed.
+#[derive(Clone, Debug)]
+pub(super) enum Work {
+    /// The text is empty.
+    Empty,
+    /// With a plan. It is kept while the catalog stays the same.
+    Planned(RefCell<Option<Rc<Planned>>>),
+    /// Directly, without a plan.
+    Utility,
+}
+
+/// A prepared statement.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    /// Its text.
+    pub(super) text: Rc<str>,
+    /// The syntax tree; `None` if the text is empty.
+    pub(super) statement: Option<Rc<Statement>>,
+    /// How it is executed.
+    pub(super) work: Work,
+    /// The types of its parameters.
+    pub(super) parameters: Vec<DataType>,
+    /// The domains and precisions of the parameters that PREPARE has declared.
+    pub(super) rules: Vec<TypeRules>,
+    /// The columns of its result, if it has one.
+    pub(super) fields: Option<Rc<[Field]>>,
+    /// Its row of `pg_stat_statements`, for the role that has run it last.
+    pub(super) counters: RefCell<Weak<StatementCounters>>,
+    /// Its line in `pg_prepared_statements`, if it has a name.
+    pub(super) line: Option<Rc<PreparedLine>>,
+    /// Its share of the session's memory, if it has a name.
+    pub(super) memory: RefCell<Option<KeptMemory>>,
+}
+
+impl Prepared {
+    /// Returns the columns as described to the client.
+    pub(super) fn described(&self, formats: &Formats) -> Option<Rc<[FieldDescription]>> {
+        let fields = self.fields.as_ref()?;
+        if *formats == Formats::All(0)
+            && let Work::Planned(slot) = &self.work
+            && let Some(plan) = slot.borrow().as_ref()
+            && plan.fields.as_ref().is_some_and(|known| Rc::ptr_eq(known, fields))
+        {
+            return Some(Rc::clone(plan.described.get_or_init(|| describe(fields, formats))));
+        }
+        Some(describe(fields, formats))
+    }
+
+    /// Whether its plan should be made for each set of literals.
+    pub(super) fn needs_literals(&self) -> bool {
+        matches!(&self.work, Work::Planned(plan) if plan.borrow().as_ref().is_some_and(|plan| plan.needs_literals))
+    }
+}
+
+/// A statement with values for its parameters.
+pub(super) struct Portal {
+    pub(super) prepared: Rc<Prepared>,
+    pub(super) parameters: Rc<[Datum]>,
+    pub(super) formats: Formats,
+    pub(super) state: PortalState,
+    /// The number of savepoints when it was created.
+    pub(super) depth: usize,
+    /// The rows that it has sent before it was suspended.
+    pub(super) sent_rows: u64,
+    /// Its share of the session's memory, if it has a name.
+    pub(super) memory: Option<KeptMemory>,
+}
+
+/// The progress of a portal.
+pub(super) enum PortalState {
+    /// Not started.
+    Fresh,
+    /// There may be further rows.
+    Running(Box<Cursor>),
+    /// An SQL cursor.
+    Declared(Box<Declared>),
+    /// Completed.
+    Done,
+}

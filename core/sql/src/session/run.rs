@@ -1,0 +1,437 @@
+//! Runs one statement, including its transaction. Both query protocols use this module.
+//!
+//! An autocommit statement that fails because of a conflict with another transaction is repeated, as long as nothing
+//! was sent to the client.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
+use std::rc::Rc;
+
+use super::prepared::{Prepared, Work};
+use super::session::Session;
+use super::transaction::Block;
+use crate::context::execution::{ExecContext, SessionFacts};
+use crate::context::transaction::OpenTransaction;
+use crate::context::wire::Formats;
+use crate::execute::cursor::{Cursor, Started};
+use crate::execute::planned::Planned;
+use crate::protocol::{ClientReply, FieldDescription};
+use shardforge_base::border::Critical;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::{limit, work};
+use shardforge_kv::txn::types::Isolation;
+use shardforge_parser::ast::{Repeats, Runner, Statement};
+use shardforge_planner::plan::Field;
+use shardforge_value::datum::Datum;
+
+/// How often a statement at READ COMMITTED is repeated within its transaction.
+const STATEMENT_REPLAYS_MAX: usize = 100;
+
+/// A statement to run.
+#[derive(Clone)]
+pub(super) struct Request {
+    pub(super) prepared: Rc<Prepared>,
+    pub(super) parameters: Rc<[Datum]>,
+    /// Formats of the result's columns. `None` in the simple protocol, which sends text and describes the columns
+    /// first.
+    pub(super) formats: Option<Formats>,
+    /// Whether the statement is the only one of its transaction, provided that no block is open.
+    pub(super) autocommit: bool,
+}
+
+/// The last reply to a statement.
+#[derive(Debug)]
+pub(super) enum Completion {
+    /// CommandComplete with this tag.
+    Tag(String),
+    /// The text was empty.
+    Empty,
+    /// The row limit was reached. The portal may have more rows.
+    Suspended,
+}
+
+impl Session {
+    /// Runs a statement. Repeats it after a conflict with another transaction, if nothing was sent to the client.
+    pub(super) async fn run_undoable(&mut self, request: &Request) -> Result<Completion, SqlError> {
+        let Some(open) = self.undoable(request) else {
+            return self.run_repeated(request, None).await;
+        };
+        let savepoint = self.transactions.savepoints.len();
+        open.txn.set_savepoint();
+        let result = self.run_repeated(request, Some((&*open, savepoint))).await;
+        if result.is_err() {
+            // After a failure the transaction refuses all further statements.
+            let _ = open.txn.undo_writes(savepoint).await;
+        }
+        open.txn.release_savepoint(savepoint);
+        result
+    }
+
+    /// Returns the open transaction if the statement needs a savepoint to be repeated within it. This is so for an
+    /// INSERT or a change in WITH at READ COMMITTED, which may have buffered a part of its rows. Rows of new tables are not buffered, so
+    /// they cannot be undone.
+    fn undoable(&mut self, request: &Request) -> Option<Rc<OpenTransaction>> {
+        let statement = request.prepared.statement.as_ref()?;
+        let modes = self.transactions.modes()?;
+        let has_parts = || matches!(&**statement, Statement::Query(query) if query.changes_rows());
+        if self.transactions.block != Block::Explicit
+            || modes.isolation() != Isolation::ReadCommitted
+            || statement.properties().repeats != Repeats::Transaction && !has_parts()
+        {
+            return None;
+        }
+        let open = self.transactions.open(&self.services, modes, false);
+        (!open.has_new_tables()).then_some(open)
+    }
+
+    /// Runs a statement and repeats it. `savepoint` is the savepoint before it, if it needs one.
+    async fn run_repeated(
+        &mut self,
+        request: &Request,
+        savepoint: Option<(&OpenTransaction, usize)>,
+    ) -> Result<Completion, SqlError> {
+        // Read the state before the statement runs. A failed COMMIT has ended its block. If it were repeated, it
+        // would find nothing to commit and report success.
+        let alone = request.autocommit && self.transactions.block == Block::Idle;
+        if (alone || self.transactions.block == Block::Explicit)
+            && let Some(done) = self.run_at_once(request)
+        {
+            return done;
+        }
+        let statement = request.prepared.statement.as_ref();
+        let repeats = statement.map_or(Repeats::Never, |statement| statement.properties().repeats);
+        let (mut replays, mut refusals) = (0, 0);
+        let advisory_calls = self.advisory.calls();
+        self.transactions.replays = 0;
+        loop {
+            let mark = self.replies.mark();
+            self.has_notices = false;
+            let notifications = self.mark_notifications();
+            let writes = self.write_count();
+            let result = self.run_statement(request).await;
+            if let Some(open) = &self.transactions.open {
+                open.txn.end_read_ahead();
+            }
+            let error = match result {
+                Ok(completion) => return Ok(completion),
+                Err(error) => error,
+            };
+            // A repeated statement would change the session's advisory locks once more.
+            let has_effects = self.advisory.calls() != advisory_calls;
+            // The notices before an error that is no conflict are sent.
+            let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
+            if repeats == Repeats::Never || has_effects || is_final || !self.replies.rewind(mark) {
+                return Err(error);
+            }
+            replays += 1;
+            if error.state == sqlstate::STATEMENT_RETRY
+                && ((repeats == Repeats::Statement && writes == self.write_count())
+                    || savepoint.is_some())
+                && replays <= STATEMENT_REPLAYS_MAX
+            {
+                if let Some((open, savepoint)) = savepoint {
+                    open.txn.undo_writes(savepoint).await?;
+                }
+                self.rewind_notifications(notifications);
+                continue; // repeat it in the same transaction, which keeps its locks
+            }
+            let lost = error.state == sqlstate::STATEMENT_RETRY
+                || matches!(
+                    error.state,
+                    sqlstate::SERIALIZATION_FAILURE | sqlstate::DEADLOCK_DETECTED
+                );
+            let again = match error.state {
+                sqlstate::SCHEMA_RETRY if alone => {
+                    refusals += 1;
+                    self.await_schema(request, refusals).await?
+                }
+                _ => alone && lost && replays <= limit::REPLAYS_MAX + refusals, // other errors and conflicts
+            };
+            if !again {
+                return Err(error);
+            }
+            let services = Rc::clone(&self.services);
+            self.transactions.abort(&services, Block::Idle).await;
+            if services.source.lacks_majority() && !Box::pin(self.await_majority()).await? {
+                return Err(error);
+            }
+            self.transactions.replays = self.transactions.replays.saturating_add(1);
+            self.observed.retries = self.observed.retries.saturating_add(1);
+        }
+    }
+
+    fn write_count(&self) -> u64 {
+        self.transactions.open.as_ref().map_or(0, |open| open.txn.write_count())
+    }
+
+    async fn run_statement(&mut self, request: &Request) -> Result<Completion, SqlError> {
+        let Some(statement) = request.prepared.statement.clone() else {
+            return Ok(Completion::Empty);
+        };
+        self.check_runnable(&statement)?;
+        if matches!(statement.properties().runner, Runner::Block | Runner::Session) {
+            return self.run_control(&statement, request.formats.as_ref()).await;
+        }
+        self.settle_portals(&statement).await?;
+        if self.services.source.is_oracle_remote() {
+            let open =
+                self.transactions.open(&self.services, self.default_modes(), request.autocommit);
+            Box::pin(self.read_ahead(request, &open)).await?;
+        }
+        let open = self.open_transaction(request.autocommit).await?;
+        let completion = match &request.prepared.work {
+            Work::Planned(_) => {
+                let planned = self.current_plan(&request.prepared, &open).await?;
+                self.run_planned(request, &planned, &open).await?
+            }
+            Work::Empty | Work::Utility => {
+                let inbox = Rc::clone(&self.inbox);
+                let expiry = self.statement_expiry();
+                let work = self.run_utility(request, &statement, &open);
+                Self::guarded(&inbox, expiry, work).await?
+            }
+        };
+        self.statement_done().await?;
+        Ok(completion)
+    }
+
+    /// Fails with 25P02 in a failed transaction block, unless the statement ends the block or returns to a savepoint.
+    /// Also fails if the statement needs a majority that this node does not reach.
+    pub(super) fn check_runnable(&self, statement: &Statement) -> Result<(), SqlError> {
+        let ends = matches!(
+            statement,
+            Statement::Commit { .. }
+                | Statement::Rollback { .. }
+                | Statement::RollbackTo(_)
+                | Statement::PrepareTransaction(_)
+        );
+        if self.transactions.block != Block::Failed || ends {
+            return self.check_majority(statement);
+        }
+        let message =
+            "current transaction is aborted, commands ignored until end of transaction block";
+        Err(SqlError::new(sqlstate::IN_FAILED_SQL_TRANSACTION, message))
+    }
+
+    /// Returns the transaction for a statement. Begins one if none is open.
+    pub(super) async fn open_transaction(
+        &mut self,
+        autocommit: bool,
+    ) -> Result<Rc<OpenTransaction>, SqlError> {
+        let default = self.default_modes();
+        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let services = Rc::clone(&self.services);
+        let work = pin!(self.transactions.for_statement(&services, default, autocommit));
+        Self::guarded(&inbox, expiry, work).await
+    }
+
+    /// Commits the transaction at the end of a statement, unless a transaction block is open.
+    pub(super) async fn statement_done(&mut self) -> Result<(), SqlError> {
+        if self.transactions.block == Block::Idle {
+            self.commit_block().await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the open transaction. Rolls it back if that fails.
+    pub(super) async fn commit_once(&mut self) -> Result<(), SqlError> {
+        let services = Rc::clone(&self.services);
+        if self.temporary.in_use() {
+            Box::pin(self.end_temporary_rows()).await?;
+        }
+        // Resume normal priority first. The commit holds latches for which other transactions wait.
+        services.clock.resume_foreground();
+        let mut checked = self.check_deferred().await;
+        if services.source.lacks_majority() && checked.is_ok() && self.has_implicit_writes() {
+            checked = Box::pin(self.await_majority()).await.map(drop);
+        }
+        if let Err(error) = checked {
+            self.transactions.abort(&services, Block::Idle).await;
+            return Err(error);
+        }
+        let txn = self.transactions.open.as_ref().map(|open| &open.txn);
+        let began = txn.filter(|txn| txn.has_writes()).map(|_| services.clock.now().mono);
+        if let Some(txn) = txn.filter(|txn| began.is_some() && txn.is_unlocked()) {
+            let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+            txn.interrupt_commit_by(async move {
+                let Err(error) = Self::guarded::<Infallible>(&inbox, expiry, pending()).await;
+                error
+            });
+        }
+        let result = match self.pending_notifications() {
+            None => self.transactions.commit(&services).await,
+            Some(pending) => Box::pin(Critical::new(self.commit_and_notify(pending))).await,
+        };
+        if let Some(began) = began {
+            self.observe_commit(began);
+        }
+        result
+    }
+
+    /// Whether the open transaction has written and ends without a COMMIT statement.
+    fn has_implicit_writes(&self) -> bool {
+        self.transactions.block != Block::Explicit
+            && self.transactions.open.as_ref().is_some_and(|open| open.txn.has_writes())
+    }
+
+    /// Creates the context in which a statement is executed.
+    pub(super) fn context(
+        &self,
+        open: &Rc<OpenTransaction>,
+        parameters: &Rc<[Datum]>,
+    ) -> Rc<ExecContext> {
+        let wait = self.lock_wait();
+        Rc::new(ExecContext::new(
+            Rc::clone(&self.services),
+            Rc::clone(open),
+            Rc::clone(parameters),
+            SessionFacts {
+                user: Rc::clone(self.role()),
+                database: Rc::clone(&self.database),
+                search_path: self.search_path(),
+                info: self.info(),
+                sequences: Rc::clone(&self.sequences),
+                temporary: Rc::clone(&self.temporary),
+                advisory: Rc::clone(&self.advisory),
+                listener: Rc::clone(&self.listener),
+                objects: Rc::clone(&self.objects),
+                zone: Rc::clone(&self.settings.hot().zone),
+                style: self.settings.hot().style,
+                disabled: self.settings.hot().disabled,
+                work_bytes: self.settings.hot().work_bytes,
+                settings: self.settings_view(),
+                wait,
+            },
+        ))
+    }
+
+    async fn run_planned(
+        &mut self,
+        request: &Request,
+        planned: &Rc<Planned>,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Completion, SqlError> {
+        if request.parameters.len() < planned.parameters.len() {
+            let message = format!("there is no parameter ${}", request.parameters.len() + 1);
+            return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message));
+        }
+        let context = self.context(open, &request.parameters);
+        if request.formats.is_none()
+            && let Some(fields) = &planned.fields
+        {
+            let described = planned.described.get_or_init(|| describe(fields, &Formats::All(0)));
+            self.replies.push(ClientReply::RowDescription(Rc::clone(described)));
+        }
+        let mut cursor = self.start(planned, &context).await?;
+        let completion = self.send_rows(&mut cursor, request.formats.as_ref(), 0).await?;
+        self.conclude(&context)?;
+        Ok(completion)
+    }
+
+    /// Starts a plan. Stops if the statement is cancelled or its timeout expires.
+    pub(super) async fn start(
+        &mut self,
+        planned: &Rc<Planned>,
+        context: &Rc<ExecContext>,
+    ) -> Result<Cursor, SqlError> {
+        let (inbox, expiry) = (Rc::clone(&self.inbox), self.statement_expiry());
+        let started = Self::guarded(&inbox, expiry, pin!(Cursor::start(planned, context))).await;
+        self.send_notices(context);
+        started
+    }
+
+    /// Sends at most `rows_max` rows of a cursor, or all rows if it is zero.
+    pub(super) async fn send_rows(
+        &mut self,
+        cursor: &mut Cursor,
+        formats: Option<&Formats>,
+        rows_max: u64,
+    ) -> Result<Completion, SqlError> {
+        let inbox = Rc::clone(&self.inbox);
+        let mut left = if rows_max == 0 { u64::MAX } else { rows_max };
+        while 0 < left {
+            let expiry = self.statement_expiry();
+            let next = Self::guarded(&inbox, expiry, pin!(cursor.next(left))).await;
+            self.send_notices(cursor.context());
+            match next? {
+                Started::Rows(rows) => {
+                    left -= u64::try_from(rows.len()).unwrap_or(left).min(left);
+                    self.send_batch(cursor, &rows, formats).await?;
+                    self.flow_guarded().await?;
+                }
+                Started::Finished(tag) => return Ok(Completion::Tag(tag)),
+            }
+        }
+        Ok(Completion::Suspended)
+    }
+
+    /// Sends the replies if there are many. Waits for a slow client, and pauses if encoding them has taken long.
+    pub(super) async fn flow_guarded(&mut self) -> Result<(), SqlError> {
+        if !self.replies.is_burst() {
+            return Ok(());
+        }
+        let inbox = Rc::clone(&self.inbox);
+        let expiry = self.statement_expiry();
+        let (replies, services) = (&mut self.replies, &self.services);
+        let work = async {
+            replies.flow().await;
+            services.pause_if_spent().await;
+            Ok(())
+        };
+        Self::guarded(&inbox, expiry, work).await
+    }
+
+    async fn send_batch(
+        &mut self,
+        cursor: &Cursor,
+        rows: &[Vec<Datum>],
+        formats: Option<&Formats>,
+    ) -> Result<(), SqlError> {
+        let Some(fields) = cursor.fields() else {
+            return Ok(());
+        };
+        let encoder = cursor.encoder(formats);
+        for (number, row) in rows.iter().enumerate() {
+            self.replies.row(fields.len(), |out| encoder.encode(fields, row, out))?;
+            if number == 0 {
+                self.replies.make_room(rows.len() - 1);
+            }
+            if work::is_slice_spent() {
+                self.flow_guarded().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the notices of a statement, and adopts the settings that it has changed.
+    pub(super) fn conclude(&mut self, context: &ExecContext) -> Result<(), SqlError> {
+        self.send_notices(context);
+        for change in context.take_setting_changes() {
+            // The transaction of a single statement can still fail, too.
+            self.apply_setting(&change, true)?;
+        }
+        Ok(())
+    }
+
+    fn send_notices(&mut self, context: &ExecContext) {
+        for (severity, notice) in context.take_notices() {
+            self.tell(severity, notice);
+            self.has_notices = true;
+        }
+    }
+}
+
+/// Returns the column descriptions for the client.
+pub(super) fn describe(fields: &[Field], formats: &Formats) -> Rc<[FieldDescription]> {
+    let described = fields.iter().enumerate().map(|(at, field)| FieldDescription {
+        name: field.name.clone(),
+        table_oid: field.table_oid,
+        column: field.column,
+        type_oid: field.ty.oid(),
+        type_len: field.ty.len(),
+        type_modifier: field.ty.typmod(),
+        format: formats.of(at),
+    });
+    described.collect()
+}

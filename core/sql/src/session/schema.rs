@@ -1,0 +1,121 @@
+//! Statements that run during a schema change of another session.
+//!
+//! A statement in a transaction block registers the tables that it uses. If a schema change of such a table is in
+//! progress, the statement waits for its end. A short autocommit statement does not register its tables. If a schema
+//! change comes first, the shards refuse its commit, and the statement is repeated.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::prepared::{Prepared, Work};
+use super::run::Request;
+use super::session::Session;
+use crate::context::transaction::OpenTransaction;
+use crate::execute::planned::Planned;
+use shardforge_base::error::SqlError;
+use shardforge_base::id::TableId;
+use shardforge_kv::replica::request::TableUse;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_parser::ast::Statement;
+
+/// Pause before a refused statement is repeated.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How often a refused statement is repeated, which takes about ten seconds. If the node of a schema change fails,
+/// the old descriptor is published again after about two seconds.
+const REFUSALS_MAX: usize = 500;
+/// How often a statement is planned while other sessions change its tables.
+const PLANS_MAX: usize = 64;
+
+impl Session {
+    /// Returns the statement's plan for the catalog of its transaction. Registers the tables that it uses, so that
+    /// schema changes wait for the end of the transaction. Short autocommit statements are not registered.
+    pub(super) async fn current_plan(
+        &self,
+        prepared: &Prepared,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Rc<Planned>, SqlError> {
+        for _ in 0..PLANS_MAX {
+            let planned = self.plan_in(prepared, open).await?;
+            match self.use_tables(&planned, open)? {
+                None => return Ok(planned),
+                Some(table) => self.await_tables(table, &planned, open).await?,
+            }
+        }
+        Err(changed_too_often())
+    }
+
+    /// As [`Self::current_plan`], for a statement that is not prepared.
+    pub(super) async fn plan_once(
+        &self,
+        statement: &Statement,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Rc<Planned>, SqlError> {
+        for _ in 0..PLANS_MAX {
+            let planned = self.plan(statement, &[], open.catalog().await?)?;
+            match self.use_tables(&planned, open)? {
+                None => return Ok(planned),
+                Some(table) => self.await_tables(table, &planned, open).await?,
+            }
+        }
+        Err(changed_too_often())
+    }
+
+    /// As [`OpenTransaction::use_tables`]. Authorizes the plan first, because others wait for the users of a table.
+    fn use_tables(
+        &self,
+        planned: &Planned,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<Option<TableId>, SqlError> {
+        if !planned.tables.is_empty() && !planned.needs.is_authorized(self.role().oid) {
+            self.context(open, &Rc::from([]))
+                .authorize_plan(&planned.needs, planned.catalog_version)?;
+        }
+        Ok(open.use_tables(&planned.tables, planned.is_brief))
+    }
+
+    /// Waits for the end of the schema changes of a plan's tables, and reads the new catalog.
+    async fn await_tables(
+        &self,
+        first: TableId,
+        planned: &Planned,
+        open: &Rc<OpenTransaction>,
+    ) -> Result<(), SqlError> {
+        let work = open.await_tables(first, &planned.tables, self.lock_wait(), &self.services);
+        Self::guarded(&self.inbox, self.statement_expiry(), work).await
+    }
+
+    /// Decides whether to repeat a statement that the shards have refused for the `refusals`th time. The repeated
+    /// statement waits for the end of the schema change. From the second refusal on, this function also pauses.
+    ///
+    /// # Errors
+    ///
+    /// If the statement is cancelled while it waits.
+    pub(super) async fn await_schema(
+        &mut self,
+        request: &Request,
+        refusals: usize,
+    ) -> Result<bool, SqlError> {
+        if REFUSALS_MAX < refusals {
+            return Ok(false);
+        }
+        if let Work::Planned(plan) = &request.prepared.work
+            && let Some(plan) = plan.borrow().as_ref()
+        {
+            let written = plan.tables.iter().filter(|(_, what)| *what == TableUse::Write);
+            self.transactions.refused = written.map(|(table, _)| *table).collect();
+        }
+        if refusals <= 1 {
+            return Ok(true);
+        }
+        let clock = self.services.clock.clone();
+        let pause = async {
+            clock.sleep_until(clock.now().mono + PAUSE).await;
+            Ok(true)
+        };
+        Self::guarded(&self.inbox, self.statement_expiry(), pause).await
+    }
+}
+
+fn changed_too_often() -> SqlError {
+    TxnError::Serialization("other transactions changed the tables too often").into()
+}

@@ -1,0 +1,54 @@
+//! Bootstrap of the catalog: writes the first databases and the superuser, or upgrades an older catalog.
+
+use super::rows;
+use super::upgrade;
+use crate::protocol::ScramVerifier;
+use shardforge_base::auth::principal::{Principal, SUPERUSER_OID};
+use shardforge_base::auth::scram::Verifier;
+use shardforge_base::format;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::source::TxnSource;
+use shardforge_kv::txn::types::TxnOptions;
+use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
+use shardforge_planner::catalog::system_table::SystemTable;
+use std::rc::Rc;
+
+/// The first databases with their numbers. `postgres` has PostgreSQL's number 5.
+const DATABASES: [(u32, &str); 2] = [(5, "postgres"), (16, "shardforge")];
+/// Name of the counter from which objects get their numbers.
+pub(super) const OBJECT_COUNTER: &[u8] = b"oid";
+
+/// Writes the databases `postgres` and `shardforge` and the superuser. If there is a catalog already, upgrades its
+/// keys.
+///
+/// # Errors
+///
+/// Those of the transaction.
+pub async fn bootstrap(
+    source: &Rc<TxnSource>,
+    superuser: Option<ScramVerifier>,
+) -> Result<(), TxnError> {
+    let txn = source.begin(TxnOptions::default());
+    txn.begin_statement().await?;
+    if let Some(version) = upgrade::version(&txn).await? {
+        txn.rollback().await?;
+        return upgrade::upgrade(source, version).await;
+    }
+    txn.changes_catalog();
+    upgrade::insert_version(&txn, format::CATALOG.version).await?;
+    for (oid, name) in DATABASES {
+        let database = DatabaseDescriptor { oid, name: name.to_owned(), owner: SUPERUSER_OID };
+        rows::insert_described(&txn, &database).await?;
+    }
+    let verifier = superuser.map(|given| Verifier {
+        salt: given.salt,
+        iterations: given.iterations,
+        stored_key: given.stored_key,
+        server_key: given.server_key,
+    });
+    rows::insert_described(&txn, &Principal::superuser(verifier)).await?;
+    let first = u64::from(FIRST_USER_OID).to_be_bytes();
+    let table = SystemTable::Counters;
+    rows::insert(&txn, table, table.key(OBJECT_COUNTER), first.to_vec().into()).await?;
+    txn.commit().await.map(|_| ())
+}

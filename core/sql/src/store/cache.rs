@@ -1,0 +1,88 @@
+//! The newest catalog snapshot that this node has read, shared by its sessions.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use crate::store::load::load_catalog;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::source::TxnSource;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_kv::txn::types::{Isolation, TxnOptions};
+use shardforge_planner::catalog::snapshot::Catalog;
+
+/// Holds the newest snapshot that was read.
+#[derive(Debug, Default)]
+pub struct CatalogCache {
+    newest: RefCell<Option<Rc<Catalog>>>,
+    /// The highest version that was cached.
+    version: Cell<u64>,
+    /// The last snapshot of a stale transaction. It may be older than the newest one for a long time.
+    stale: RefCell<Option<Rc<Catalog>>>,
+}
+
+impl CatalogCache {
+    /// Returns the cached snapshot if it has exactly this version.
+    pub fn at(&self, version: u64) -> Option<Rc<Catalog>> {
+        let newest = self.newest.borrow();
+        newest.as_ref().filter(|catalog| catalog.version() == version).map(Rc::clone)
+    }
+
+    /// Returns the cached snapshot, whatever its version is.
+    pub fn newest(&self) -> Option<Rc<Catalog>> {
+        self.newest.borrow().clone()
+    }
+
+    /// Returns the snapshot at the transaction's timestamp. Reads the catalog through the transaction if the
+    /// cached snapshot has another version. The transaction must not have changed the catalog.
+    ///
+    /// # Errors
+    ///
+    /// Those of the reads.
+    pub async fn of(&self, txn: &Transaction) -> Result<Rc<Catalog>, TxnError> {
+        let version = txn.catalog_version();
+        if let Some(catalog) = self.at(version) {
+            return Ok(catalog);
+        }
+        if let Some(catalog) =
+            self.stale.borrow().as_ref().filter(|catalog| catalog.version() == version)
+        {
+            return Ok(Rc::clone(catalog));
+        }
+        let catalog = Rc::new(load_catalog(txn, version, self.newest().as_deref()).await?);
+        if txn.is_stale() {
+            self.stale.replace(Some(Rc::clone(&catalog)));
+        }
+        self.offer(&catalog);
+        Ok(catalog)
+    }
+
+    /// Returns the current snapshot. Starts a transaction to find its version.
+    ///
+    /// # Errors
+    ///
+    /// Those of the reads.
+    pub async fn refresh(&self, source: &Rc<TxnSource>) -> Result<Rc<Catalog>, TxnError> {
+        let isolation = Isolation::Serializable;
+        let options = TxnOptions { isolation, read_only: true, autocommit: true, replays: 0 };
+        let txn = source.begin(options);
+        txn.begin_statement().await?;
+        let catalog = self.of(&txn).await?;
+        txn.commit().await?;
+        Ok(catalog)
+    }
+
+    /// Drops the cached snapshot. An older one does not take its place.
+    pub fn clear(&self) {
+        self.newest.take();
+        self.stale.take();
+    }
+
+    /// Caches a snapshot if it is newer than the cached one.
+    fn offer(&self, catalog: &Rc<Catalog>) {
+        let mut newest = self.newest.borrow_mut();
+        if self.version.get() + u64::from(newest.is_some()) <= catalog.version() {
+            self.version.set(catalog.version());
+            *newest = Some(Rc::clone(catalog));
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads a snapshot of the catalog.
+//!
+//! The leader of the system shard returns the keys that have changed. If it cannot, all rows are read and compared.
+
+use super::rows;
+use shardforge_base::key::{Key, Span};
+use shardforge_base::work;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::system_table::TABLES;
+use shardforge_planner::catalog::update::{CatalogRows, RowChanges, RowId};
+
+/// Reads the catalog through a transaction, at its timestamp. The result shares all unchanged objects with
+/// `other`, which may be any snapshot.
+///
+/// # Errors
+///
+/// Those of the reads; [`TxnError::Corrupted`] if a row cannot be decoded.
+pub(crate) async fn load_catalog(
+    txn: &Transaction,
+    version: u64,
+    other: Option<&Catalog>,
+) -> Result<Catalog, TxnError> {
+    let other = other.cloned().unwrap_or_default();
+    let (changes, uncommitted) = changes(other.source(), txn).await?;
+    other.changed(version, txn.read_timestamp(), changes, uncommitted).map_err(rows::corrupted)
+}
+
+/// Returns the rows that a transaction reads differently, and all that it has written.
+async fn changes(
+    source: &CatalogRows,
+    txn: &Transaction,
+) -> Result<(RowChanges, Vec<RowId>), TxnError> {
+    let mut own = RowChanges::new();
+    for (at, table) in TABLES.iter().enumerate() {
+        own.extend(txn.own_writes(&table.span()).into_iter().map(|(key, row)| ((at, key), row)));
+    }
+    let spans: Vec<(usize, Span)> = match txn.catalog_writes_since(source.at).await? {
+        Some(keys) => {
+            let table_of = |key: &Key| TABLES.iter().position(|it| it.span().contains(&key.0));
+            let committed = keys.into_iter().filter_map(|key| Some((table_of(&key)?, key)));
+            let ids = committed.chain(source.uncommitted.iter().cloned());
+            let ids = ids.filter(|id| !own.contains_key(id));
+            ids.map(|(at, key)| (at, Span::point(key))).collect()
+        }
+        None => TABLES.iter().map(|table| table.span()).enumerate().collect(),
+    };
+    let uncommitted = own.keys().cloned().collect();
+    let mut changes = own;
+    for (at, span) in spans {
+        let (start, end) = ((at, span.start.clone()), (at, span.end.clone()));
+        let old = source.rows.after(|id| *id < start).take_while(|(id, _)| *id < end);
+        changes.extend(old.map(|(id, _)| (id.clone(), None)));
+        let new = rows::rows_in(txn, TABLES[at], span).await?;
+        changes.extend(new.into_iter().map(|found| ((at, found.key), Some(found.row))));
+    }
+    work::charge(work::ROW * changes.len() as u64);
+    changes.retain(|id, row| source.rows.get(id) != row.as_ref());
+    Ok((changes, uncommitted))
+}

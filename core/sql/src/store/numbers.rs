@@ -1,0 +1,398 @@
+//! Allocates numbers that are never used twice: objects' numbers and sequences' values.
+//!
+//! A node reserves a block of numbers in a separate transaction and then uses them one by one. Nothing is
+//! rolled back: an aborted statement, a dropped session or a crash leaves a gap, as in PostgreSQL.
+//!
+//! `setval` changes the sequence's descriptor, and with it the catalog's version. So every node sees with its
+//! next statement that its block is out of date.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::bootstrap::OBJECT_COUNTER;
+use super::rows;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::error::from_failure;
+use shardforge_kv::txn::source::TxnSource;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_kv::txn::types::{LockWait, TxnOptions};
+use shardforge_planner::catalog::descriptor::SequenceDescriptor;
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
+
+/// How many object numbers a node reserves at once.
+const OBJECT_BLOCK: u64 = 32;
+/// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
+const SEQUENCE_BLOCK: i64 = 64;
+/// How many numbers and values a recovery from the loss of a majority skips.
+const SKIPPED: u64 = 1_000_000;
+/// For how many sequences a node keeps a block.
+const SEQUENCES_MAX: usize = 10_000;
+const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
+
+/// The blocks that a node has reserved.
+#[derive(Debug, Default)]
+pub struct Numbers {
+    objects: RefCell<VecDeque<u32>>,
+    sequences: RefCell<BTreeMap<u32, Block>>,
+}
+
+/// Reserved values: `next`, `next + increment` and so on, `left` in number.
+#[derive(Clone, Copy, Debug)]
+struct Block {
+    next: i64,
+    increment: i64,
+    left: i64,
+    /// [`SequenceDescriptor::sets`] when the block was reserved.
+    sets: u32,
+}
+
+impl Block {
+    fn draw(&mut self) -> i64 {
+        let value = self.next;
+        self.left -= 1;
+        self.next = value.saturating_add(self.increment);
+        value
+    }
+}
+
+impl Numbers {
+    /// Returns a new number for an object. Reserves another block if none is left.
+    ///
+    /// # Errors
+    ///
+    /// Those of the transaction that reserves the block.
+    pub async fn object(&self, source: &Rc<TxnSource>) -> Result<u32, SqlError> {
+        loop {
+            if let Some(number) = self.objects.borrow_mut().pop_front() {
+                return Ok(number);
+            }
+            let first = retried(IfUnknown::Repeat, || take_objects(source)).await?;
+            let block = first..first + OBJECT_BLOCK;
+            self.objects.borrow_mut().extend(block.filter_map(|n| u32::try_from(n).ok()));
+        }
+    }
+
+    /// Returns the next value of a sequence. Returns `None` if the block is used up, or if the sequence was
+    /// set after the block was reserved; call [`Numbers::refill`] then.
+    pub fn try_sequence(&self, sequence: &SequenceDescriptor) -> Option<i64> {
+        let mut sequences = self.sequences.borrow_mut();
+        let fresh = |block: &&mut Block| 0 < block.left && sequence.sets <= block.sets;
+        sequences.get_mut(&sequence.oid).filter(fresh).map(Block::draw)
+    }
+
+    /// Reserves the next block of a sequence. `catalog_version` is the version at which `sequence` was read.
+    ///
+    /// # Errors
+    ///
+    /// 2200H if the sequence has reached its end; those of the transaction that reserves the block.
+    pub async fn refill(
+        &self,
+        source: &Rc<TxnSource>,
+        sequence: &SequenceDescriptor,
+        catalog_version: u64,
+    ) -> Result<(), SqlError> {
+        let block = retried(IfUnknown::Repeat, || take_values(source, sequence, catalog_version));
+        let block = block.await?;
+        let Some(block) = block else {
+            return Err(exhausted(sequence));
+        };
+        let mut sequences = self.sequences.borrow_mut();
+        if SEQUENCES_MAX <= sequences.len() {
+            sequences.pop_first(); // its values become a gap
+        }
+        sequences.insert(sequence.oid, block);
+        Ok(())
+    }
+
+    /// Drops the reserved block of a sequence that was set or dropped.
+    pub fn forget(&self, oid: u32) {
+        self.sequences.borrow_mut().remove(&oid);
+    }
+
+    /// Returns the last value of a sequence that may have been used, and whether there is one.
+    pub async fn state(
+        &self,
+        source: &Rc<TxnSource>,
+        reader: &Transaction,
+        sequence: &SequenceDescriptor,
+    ) -> Result<(i64, bool), SqlError> {
+        let table = SystemTable::SequenceValues;
+        let key = table.key(&sequence.oid.to_be_bytes());
+        // The newest value needs a majority.
+        let found = if reader.is_stale() {
+            rows::get(reader, table, key, None).await?
+        } else {
+            let txn = source.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
+            txn.begin_statement().await?;
+            let found = rows::get(&txn, table, key, None).await?;
+            txn.commit().await?;
+            found
+        };
+        let Some(mut next) =
+            found.map_or(Some(sequence.start), |found| decode_next(&found.row).flatten())
+        else {
+            return Ok((if 0 < sequence.increment { sequence.max } else { sequence.min }, true));
+        };
+        // If the last block is this node's, its unused values do not count.
+        if let Some(block) = self.sequences.borrow().get(&sequence.oid)
+            && sequence.sets <= block.sets
+            && block.next.saturating_add(block.left.saturating_mul(block.increment)) == next
+        {
+            next = block.next;
+        }
+        let last = next
+            .checked_sub(sequence.increment)
+            .filter(|last| next != sequence.start && (sequence.min..=sequence.max).contains(last));
+        Ok(last.map_or((next, false), |last| (last, true)))
+    }
+
+    /// Sets a sequence so that it continues after `value`, or with `value` if `called` is false. `is_new`
+    /// means that no other transaction can see the sequence yet.
+    ///
+    /// # Errors
+    ///
+    /// Those of the transaction; 42P01 if the sequence was dropped meanwhile, and 40003 if the outcome is unknown.
+    pub async fn set_sequence(
+        &self,
+        source: &Rc<TxnSource>,
+        sequence: &SequenceDescriptor,
+        (value, called): (i64, bool),
+        is_new: bool,
+    ) -> Result<(), SqlError> {
+        let next = next_after(sequence, value, called);
+        let found = retried(IfUnknown::Fail, || async move {
+            let txn = source.begin(TxnOptions::default());
+            txn.begin_statement().await?;
+            if !is_new {
+                let locked = rows::lock::<SequenceDescriptor>(&txn, sequence.key(), WAIT).await?;
+                let Some(locked) = locked else {
+                    txn.rollback().await?;
+                    return Ok(false);
+                };
+                txn.changes_catalog();
+                let sets = locked.value.sets.wrapping_add(1);
+                let new = SequenceDescriptor { sets, ..(*locked.value).clone() };
+                rows::replace(&txn, &locked, &new).await?;
+            }
+            put_next(&txn, sequence.oid, next).await?;
+            txn.commit().await.map(|_| true)
+        })
+        .await?;
+        if !found {
+            let message = format!("relation \"{}\" does not exist", sequence.name);
+            return Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message));
+        }
+        self.forget(sequence.oid);
+        Ok(())
+    }
+}
+
+/// A sequence that the current transaction has restarted. Values are taken from here until the commit, and a
+/// rollback leaves the stored sequence unchanged.
+#[derive(Clone, Debug)]
+pub struct Restarted {
+    sequence: Rc<SequenceDescriptor>,
+    next: Option<i64>,
+}
+
+impl Restarted {
+    /// Starts at the sequence's first value.
+    pub fn new(sequence: Rc<SequenceDescriptor>) -> Self {
+        let next = Some(sequence.start);
+        Self { sequence, next }
+    }
+
+    /// Whether `other` is a later state of the same restart.
+    pub fn is_same_restart(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.sequence, &other.sequence)
+    }
+
+    /// Returns the next value.
+    ///
+    /// # Errors
+    ///
+    /// 2200H at the end of the sequence.
+    pub fn draw(&mut self) -> Result<i64, SqlError> {
+        let Some((mut block, _)) = block_from(&self.sequence, self.next) else {
+            return Err(exhausted(&self.sequence));
+        };
+        let value = block.draw();
+        self.next = next_after(&self.sequence, value, true);
+        Ok(value)
+    }
+
+    /// Does what [`Numbers::set_sequence`] does, for this transaction only.
+    pub fn set(&mut self, value: i64, called: bool) {
+        self.next = next_after(&self.sequence, value, called);
+    }
+
+    /// Writes the position of the sequence to the catalog.
+    ///
+    /// # Errors
+    ///
+    /// Those of the write.
+    pub async fn write(&self, txn: &Transaction) -> Result<(), TxnError> {
+        put_next(txn, self.sequence.oid, self.next).await
+    }
+}
+
+fn next_after(sequence: &SequenceDescriptor, value: i64, called: bool) -> Option<i64> {
+    if called { value.checked_add(sequence.increment) } else { Some(value) }
+}
+
+async fn put_next(txn: &Transaction, oid: u32, next: Option<i64>) -> Result<(), TxnError> {
+    let table = SystemTable::SequenceValues;
+    rows::put(txn, table, table.key(&oid.to_be_bytes()), encode_next(next), WAIT).await
+}
+
+/// What to do if the outcome of a transaction is unknown.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum IfUnknown {
+    /// Run it again. If the first attempt did commit, its block becomes a gap.
+    Repeat,
+    /// Return the error. Other sessions may have drawn numbers after the first attempt, and would get them again.
+    Fail,
+}
+
+/// Runs a transaction again as long as it fails because of other transactions.
+async fn retried<T, F>(if_unknown: IfUnknown, mut run: impl FnMut() -> F) -> Result<T, SqlError>
+where
+    F: Future<Output = Result<T, TxnError>>,
+{
+    let mut replays = 0;
+    loop {
+        match run().await {
+            Ok(value) => return Ok(value),
+            Err(TxnError::Serialization(_) | TxnError::Changed | TxnError::Deadlock(_))
+                if replays < limit::REPLAYS_MAX * 4 =>
+            {
+                replays += 1
+            }
+            Err(TxnError::Unknown)
+                if if_unknown == IfUnknown::Repeat && replays < limit::REPLAYS_MAX =>
+            {
+                replays += 1;
+            }
+            Err(failure) => return Err(from_failure(&failure)),
+        }
+    }
+}
+
+async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
+    let txn = source.begin(TxnOptions::default());
+    txn.begin_statement().await?;
+    let key = SystemTable::Counters.key(OBJECT_COUNTER);
+    let found = rows::get(&txn, SystemTable::Counters, key.clone(), Some(WAIT)).await?;
+    let bytes = found.as_ref().and_then(|found| <[u8; 8]>::try_from(&found.row[..]).ok());
+    let Some(bytes) = bytes else {
+        return Err(TxnError::Corrupted("counter of objects".to_owned()));
+    };
+    let first = u64::from_be_bytes(bytes);
+    let next = (first + OBJECT_BLOCK).to_be_bytes().to_vec().into();
+    rows::put(&txn, SystemTable::Counters, key, next, WAIT).await?;
+    txn.commit().await?;
+    Ok(first)
+}
+
+async fn take_values(
+    source: &Rc<TxnSource>,
+    sequence: &SequenceDescriptor,
+    catalog_version: u64,
+) -> Result<Option<Block>, TxnError> {
+    let txn = source.begin(TxnOptions::default());
+    txn.begin_statement().await?;
+    let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+    let table = SystemTable::SequenceValues;
+    let found = rows::get(&txn, table, key.clone(), Some(WAIT)).await?;
+    let Some(first) = found.map_or(Some(Some(sequence.start)), |row| decode_next(&row.row)) else {
+        return Err(TxnError::Corrupted("value of a sequence".to_owned()));
+    };
+    let Some((block, after)) = block_from(sequence, first) else {
+        txn.rollback().await?;
+        return Ok(None);
+    };
+    // The lock on the value blocks `setval` until the commit. A sequence without a row was created by the
+    // calling transaction.
+    let sets = match txn.catalog_version() == catalog_version {
+        true => sequence.sets,
+        false => match rows::get(&txn, SystemTable::Sequences, sequence.key(), None).await? {
+            Some(found) => SequenceDescriptor::decode(&found.row).map_err(rows::corrupted)?.sets,
+            None => sequence.sets,
+        },
+    };
+    rows::put(&txn, table, key, encode_next(after), WAIT).await?;
+    txn.commit().await?;
+    Ok(Some(Block { sets, ..block }))
+}
+
+/// Returns the block that begins at `next`, and the value after it. Returns `None` if the sequence has
+/// reached its end.
+fn block_from(sequence: &SequenceDescriptor, next: Option<i64>) -> Option<(Block, Option<i64>)> {
+    let increment = sequence.increment;
+    let inside = |value: &i64| (sequence.min..=sequence.max).contains(value);
+    let begin = if 0 < increment { sequence.min } else { sequence.max };
+    let first = match next.filter(inside) {
+        Some(first) => first,
+        None if sequence.cycle => begin,
+        None => return None,
+    };
+    let room = if 0 < increment {
+        sequence.max.abs_diff(first) / increment.unsigned_abs()
+    } else {
+        sequence.min.abs_diff(first) / increment.unsigned_abs()
+    };
+    let wanted = sequence.cache.max(SEQUENCE_BLOCK).max(1);
+    let left = i64::try_from(room).unwrap_or(i64::MAX).saturating_add(1).min(wanted);
+    let after = increment.checked_mul(left).and_then(|step| first.checked_add(step));
+    Some((Block { next: first, increment, left, sets: sequence.sets }, after))
+}
+
+/// The tables whose rows [`skip_numbers`] needs.
+pub const NUMBER_TABLES: [SystemTable; 3] =
+    [SystemTable::Counters, SystemTable::Sequences, SystemTable::SequenceValues];
+
+/// Returns the rows that skip the numbers which a lost part of the catalog's log may have given out. A sequence keeps at
+/// least half of its values.
+pub fn skip_numbers(rows: &BTreeMap<Key, Bytes>) -> Vec<(Key, Bytes)> {
+    let counter = SystemTable::Counters.key(OBJECT_COUNTER);
+    let objects = rows.get(&counter).and_then(|row| <[u8; 8]>::try_from(&row[..]).ok());
+    let objects = objects.map(|next| u64::from_be_bytes(next).saturating_add(SKIPPED));
+    let Span { start, end } = SystemTable::Sequences.span();
+    let sequences = rows.range(start..end).filter_map(|(_, row)| {
+        let sequence = SequenceDescriptor::decode(row).ok()?;
+        let key = SystemTable::SequenceValues.key(&sequence.oid.to_be_bytes());
+        let next = rows.get(&key).map_or(Some(sequence.start), |row| decode_next(row).flatten());
+        let next = next.filter(|next| (sequence.min..=sequence.max).contains(next))?;
+        let end = if 0 < sequence.increment { sequence.max } else { sequence.min };
+        let left = end.abs_diff(next).checked_div(sequence.increment.unsigned_abs())?;
+        let step = sequence.increment.checked_mul(SKIPPED.min(left / 2).cast_signed())?;
+        Some((key, encode_next(next.checked_add(step))))
+    });
+    sequences.chain(objects.map(|next| (counter, next.to_be_bytes().to_vec().into()))).collect()
+}
+
+/// Encodes the next value of a sequence. `None` means that it would be outside of int8.
+fn encode_next(next: Option<i64>) -> Bytes {
+    next.map(|next| next.to_be_bytes().to_vec()).unwrap_or_default().into()
+}
+
+fn decode_next(row: &[u8]) -> Option<Option<i64>> {
+    match row {
+        [] => Some(None),
+        bytes => <[u8; 8]>::try_from(bytes).ok().map(|bytes| Some(i64::from_be_bytes(bytes))),
+    }
+}
+
+fn exhausted(sequence: &SequenceDescriptor) -> SqlError {
+    let (word, bound) =
+        if 0 < sequence.increment { ("maximum", sequence.max) } else { ("minimum", sequence.min) };
+    let message =
+        format!("nextval: reached {word} value of sequence \"{}\" ({bound})", sequence.name);
+    SqlError::new(sqlstate::SEQUENCE_LIMIT_EXCEEDED, message)
+}

@@ -1,0 +1,247 @@
+//! Reads and writes descriptors as rows of system tables, inside a transaction.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use shardforge_base::key::{Key, Span};
+use shardforge_base::limit;
+use shardforge_base::routing::Route;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::edits::RowEdit;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_kv::txn::types::{Found, GetRequest, LockWait, RowWrite, ScanRequest, WriteKind};
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
+
+pub(super) fn corrupted(error: impl std::fmt::Display) -> TxnError {
+    TxnError::Corrupted(format!("catalog row: {error}"))
+}
+
+/// Returns all descriptors of one kind.
+///
+/// # Errors
+///
+/// Those of the scan; [`TxnError::Corrupted`] if a row cannot be decoded.
+pub async fn load_all<D: Described>(txn: &Transaction) -> Result<Vec<D>, TxnError> {
+    let rows = rows_of(txn, D::TABLE).await?;
+    rows.iter().map(|found| D::decode(&found.row).map_err(corrupted)).collect()
+}
+
+/// All rows of a system table, in the order of their keys.
+pub(super) async fn rows_of(txn: &Transaction, table: SystemTable) -> Result<Vec<Found>, TxnError> {
+    rows_in(txn, table, table.span()).await
+}
+
+/// The rows of a system table in a span, in the order of their keys.
+pub(super) async fn rows_in(
+    txn: &Transaction,
+    table: SystemTable,
+    span: Span,
+) -> Result<Vec<Found>, TxnError> {
+    let (mut rows, mut span) = (Vec::new(), Some(span));
+    while let Some(rest) = span {
+        let request = ScanRequest {
+            place: table.place(),
+            route: Route::All,
+            span: rest,
+            reverse: false,
+            rows_max: limit::SCAN_ROWS_MAX,
+            lock: LockMode::None,
+            wait: LockWait::No,
+        };
+        let batch = txn.scan(request).await?;
+        rows.extend(batch.rows);
+        span = batch.resume;
+    }
+    Ok(rows)
+}
+
+/// Reads one row. Locks it exclusively if `lock` is given.
+///
+/// # Errors
+///
+/// Those of the read.
+pub async fn get(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    lock: Option<LockWait>,
+) -> Result<Option<Found>, TxnError> {
+    let request = GetRequest {
+        place: table.place(),
+        route: Route::All,
+        keys: vec![key],
+        lock: if lock.is_some() { LockMode::Exclusive } else { LockMode::None },
+        wait: lock.unwrap_or(LockWait::No),
+    };
+    Ok(txn.get(request).await?.into_iter().next().flatten())
+}
+
+/// Locks a row or its absence against changes by other transactions.
+///
+/// # Errors
+///
+/// Those of the read.
+pub async fn share(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    wait: LockWait,
+) -> Result<(), TxnError> {
+    let (place, route, lock) = (table.place(), Route::All, LockMode::Shared);
+    txn.get(GetRequest { place, route, keys: vec![key], lock, wait }).await.map(|_| ())
+}
+
+/// Adds a row.
+///
+/// # Errors
+///
+/// Those of the write; [`TxnError::Duplicate`] if the key exists.
+pub async fn insert(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    row: Bytes,
+) -> Result<(), TxnError> {
+    edit(txn, table, key, None, Some(row)).await
+}
+
+/// Adds a descriptor.
+///
+/// # Errors
+///
+/// Those of the write.
+pub async fn insert_described<D: Described>(txn: &Transaction, new: &D) -> Result<(), TxnError> {
+    insert(txn, D::TABLE, new.key(), new.encode()).await
+}
+
+/// A descriptor whose row this transaction has locked.
+///
+/// The lock only makes other transactions wait. It ends early if the system shard's leader changes, so the
+/// commit fails unless the version read here is still the newest.
+#[derive(Clone, Debug)]
+pub struct Locked<D> {
+    /// The newest descriptor.
+    pub value: Rc<D>,
+    /// The version that was read; `None` if this transaction wrote it.
+    pub(crate) seen: Option<Timestamp>,
+}
+
+/// Locks the row of a descriptor and reads its newest version. Returns `None` if there is no such row.
+///
+/// # Errors
+///
+/// Those of the read; [`TxnError::Corrupted`] if the row cannot be decoded.
+pub async fn lock<D: Described>(
+    txn: &Transaction,
+    key: Key,
+    wait: LockWait,
+) -> Result<Option<Locked<D>>, TxnError> {
+    let Some(found) = get(txn, D::TABLE, key, Some(wait)).await? else { return Ok(None) };
+    let value = Rc::new(D::decode(&found.row).map_err(corrupted)?);
+    Ok(Some(Locked { value, seen: found.version }))
+}
+
+/// Replaces a locked descriptor with another one that has the same key.
+///
+/// # Errors
+///
+/// Those of the write.
+pub async fn replace<D: Described>(
+    txn: &Transaction,
+    old: &Locked<D>,
+    new: &D,
+) -> Result<(), TxnError> {
+    let was = Some((old.value.encode(), old.seen));
+    edit(txn, D::TABLE, old.value.key(), was, Some(new.encode())).await
+}
+
+/// Removes a locked descriptor.
+///
+/// # Errors
+///
+/// Those of the write.
+pub async fn delete<D: Described>(txn: &Transaction, old: &Locked<D>) -> Result<(), TxnError> {
+    edit(txn, D::TABLE, old.value.key(), Some((old.value.encode(), old.seen)), None).await
+}
+
+/// Writes a row, whether it exists or not.
+///
+/// # Errors
+///
+/// Those of the read and the write.
+pub async fn put(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    row: Bytes,
+    wait: LockWait,
+) -> Result<(), TxnError> {
+    let found = get(txn, table, key.clone(), Some(wait)).await?;
+    edit(txn, table, key, found.map(|found| (found.row, found.version)), Some(row)).await
+}
+
+/// Removes a row. Returns false if it did not exist.
+///
+/// # Errors
+///
+/// Those of the read and the write.
+pub async fn remove(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    wait: LockWait,
+) -> Result<bool, TxnError> {
+    let Some(found) = get(txn, table, key.clone(), Some(wait)).await? else {
+        return Ok(false);
+    };
+    edit(txn, table, key, Some((found.row, found.version)), None).await?;
+    Ok(true)
+}
+
+/// Replaces a row and its version with another row, and notes both rows for the audit log.
+async fn edit(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    old: Option<(Bytes, Option<Timestamp>)>,
+    new: Option<Bytes>,
+) -> Result<(), TxnError> {
+    let kind = match (&old, new.clone()) {
+        (None, Some(row)) => WriteKind::Insert(row),
+        (Some(_), Some(row)) => WriteKind::Put(row),
+        (_, None) => WriteKind::Delete,
+    };
+    let (old, seen) = old.unzip();
+    write(txn, table, key.clone(), kind, seen.flatten()).await?;
+    txn.note_edit(RowEdit { table: table.place().table, key, old, new });
+    Ok(())
+}
+
+pub(super) async fn write(
+    txn: &Transaction,
+    table: SystemTable,
+    key: Key,
+    kind: WriteKind,
+    seen: Option<Timestamp>,
+) -> Result<(), TxnError> {
+    let write = RowWrite { place: table.place(), hash: 0, key, kind, seen, tag: 0 };
+    txn.write(vec![write]).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_names_are_not_prefixes_of_each_other() {
+        for table in [SystemTable::Databases, SystemTable::Principals] {
+            let keys = ["app", "app_test"].map(|name| table.key_of_name(name));
+            assert!(!keys[1].0.starts_with(&keys[0].0), "{table:?}");
+        }
+        let keys = ["t", "t_pkey"].map(|name| relation_key(5, "public", name));
+        assert!(!keys[1].0.starts_with(&keys[0].0));
+    }
+}

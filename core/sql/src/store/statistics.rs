@@ -1,0 +1,44 @@
+//! Reads and writes the statistics of tables.
+
+use super::rows;
+use shardforge_base::timestamp::Timestamp;
+use shardforge_kv::txn::error::TxnError;
+use shardforge_kv::txn::transaction::Transaction;
+use shardforge_kv::txn::types::{CommandNumber, WriteKind};
+use shardforge_planner::catalog::statistics::{StatisticsCache, TableStatistics};
+use shardforge_planner::catalog::system_table::{Described, SystemTable};
+
+/// Writes statistics without a lock. The last commit wins.
+pub(crate) async fn save_statistics(
+    new: &TableStatistics,
+    txn: &Transaction,
+) -> Result<(), TxnError> {
+    rows::write(txn, SystemTable::Statistics, new.key(), WriteKind::Put(new.encode()), None).await
+}
+
+/// Reads the statistics that were stored since the last call.
+pub(crate) async fn load_statistics(
+    cache: &StatisticsCache,
+    txn: &Transaction,
+) -> Result<(), TxnError> {
+    let (table, since) = (SystemTable::Statistics, cache.loaded_at.get());
+    let span = table.span();
+    if since == Timestamp::ZERO
+        || !txn.write_times(table.place(), &span, CommandNumber::NEWEST).await?.is_unchanged(
+            &span.start,
+            &span.end,
+            since,
+        )
+    {
+        for found in
+            rows::rows_of(txn, table).await?.iter().filter(|found| Some(since) < found.version)
+        {
+            let new = TableStatistics::decode(&found.row).map_err(rows::corrupted)?;
+            if cache.analyzed(new.table).is_none_or(|old| *old != new) {
+                cache.put(new);
+            }
+        }
+    }
+    cache.loaded_at.set(txn.read_timestamp());
+    Ok(())
+}

@@ -1,0 +1,16 @@
+//! Formats of keys and stored rows.
+
+pub mod binary;
+mod field;
+mod key;
+pub mod style;
+pub mod text;
+mod value;
+
+#[cfg(test)]
+mod tests;
+
+pub use field::{decode_field, encode_field};
+pub(crate) use field::{decode_items, encode_items};
+pub use key::{KeyReader, decode_key_column, encode_key_column, encode_key_prefix, hash16};
+pub use value::{RowDecoder, RowEncoder, ValueHeader, flag};

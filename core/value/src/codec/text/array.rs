@@ -1,0 +1,220 @@
+//! Conversion between arrays and text: `{1,2,NULL,"a b"}`.
+
+use super::{Array, DataType, ParseContext};
+use super::{Datum, RenderOptions, parse_text};
+use crate::types::bounds::InputSize;
+use crate::types::dimensions::{DIMENSIONS_MAX, shaped_array, too_many_dimensions};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+use std::iter::Peekable;
+use std::str::Chars;
+
+/// Maximum number of elements in an array literal.
+const ELEMENTS_MAX: usize = 1 << 20;
+
+pub(super) fn write(out: &mut String, ty: &DataType, array: &Array, options: &RenderOptions<'_>) {
+    let vector = matches!(ty, DataType::Int2Vector | DataType::OidVector);
+    let element = match ty {
+        DataType::Array(element) => element,
+        _ => &array.element, // `int2vector`, `oidvector` and results of polymorphic functions
+    };
+    if !vector {
+        out.push('{');
+    }
+    for (at, item) in array.items.iter().enumerate() {
+        if 0 < at {
+            out.push(if vector { ' ' } else { ',' });
+        }
+        out.extend(std::iter::repeat_n('{', array.boundaries(at)));
+        let text = item.to_text(element, options);
+        if item.is_null() {
+            out.push_str("NULL");
+        } else if needs_quotes(&text) {
+            out.push('"');
+            for c in text.chars() {
+                if matches!(c, '"' | '\\') {
+                    out.push('\\');
+                }
+                out.push(c);
+            }
+            out.push('"');
+        } else {
+            out.push_str(&text);
+        }
+        out.extend(std::iter::repeat_n('}', array.boundaries(at + 1)));
+    }
+    if !vector {
+        out.push('}');
+    }
+}
+
+fn needs_quotes(text: &str) -> bool {
+    text.is_empty()
+        || text.eq_ignore_ascii_case("null")
+        || text.contains(|c: char| {
+            matches!(c, '{' | '}' | ',' | '"' | '\\')
+                || matches!(c, ' ' | '\t' | '\n' | '\r' | '\x0b' | '\x0c')
+        })
+}
+
+fn malformed(text: &str, detail: &str) -> SqlError {
+    SqlError::new(
+        sqlstate::INVALID_TEXT_REPRESENTATION,
+        format!("malformed array literal: \"{text}\""),
+    )
+    .detail(detail)
+}
+
+/// The text of one element, and whether it was quoted.
+struct Element {
+    text: String,
+    quoted: bool,
+}
+
+pub(super) fn parse(
+    element: &DataType,
+    text: &str,
+    context: &ParseContext<'_>,
+) -> Result<Datum, SqlError> {
+    let trimmed = text.trim();
+    if trimmed.starts_with('[') {
+        return Err(SqlError::unsupported("an array with explicit bounds"));
+    }
+    let Some(inside) = trimmed.strip_prefix('{') else {
+        let detail = "Array value must start with \"{\" or dimension information.";
+        return Err(malformed(text, detail));
+    };
+    let (mut chars, mut elements) = (inside.chars().peekable(), Vec::new());
+    let shape = nested(&mut chars, &mut elements, text, 1)?;
+    if chars.any(|c| !c.is_ascii_whitespace()) {
+        return Err(malformed(text, "Junk after closing right brace."));
+    }
+    let mut size = InputSize::default();
+    work::charge(work::ROW * elements.len() as u64);
+    let items: Result<Vec<Datum>, SqlError> = elements
+        .into_iter()
+        .map(|item| {
+            if !item.quoted && item.text.eq_ignore_ascii_case("null") {
+                return Ok(Datum::Null);
+            }
+            size.counted(parse_text(element, &item.text, context)?)
+        })
+        .collect();
+    shaped_array(element.clone(), items?, &shape)
+}
+
+/// Splits the text after the opening brace into elements.
+fn split(
+    chars: &mut Peekable<Chars<'_>>,
+    items: &mut Vec<Element>,
+    whole: &str,
+) -> Result<usize, SqlError> {
+    let before = items.len();
+    let unexpected_end = || malformed(whole, "Unexpected end of input.");
+    loop {
+        while chars.next_if(|c| c.is_ascii_whitespace()).is_some() {}
+        match chars.peek() {
+            Some('}') if items.len() == before => {
+                chars.next();
+                break;
+            }
+
+            Some(_) => {}
+            None => return Err(unexpected_end()),
+        }
+        let mut item = Element { text: String::new(), quoted: false };
+        let mut kept_len = 0;
+        let closed = loop {
+            let c = chars.next().ok_or_else(unexpected_end)?;
+            match c {
+                ',' => break false,
+                '}' => break true,
+                '"' if !item.quoted && item.text.is_empty() => {
+                    item.quoted = true;
+                    read_quoted(chars, &mut item.text).ok_or_else(unexpected_end)?;
+                    kept_len = item.text.len();
+                }
+                '\\' if !item.quoted => {
+                    item.text.push(chars.next().ok_or_else(unexpected_end)?);
+                    kept_len = item.text.len();
+                }
+                c if c.is_ascii_whitespace() => {
+                    if !item.quoted {
+                        item.text.push(c);
+                    }
+                }
+                '"' | '{' => {
+                    let detail = format!("Unexpected \"{c}\" character.");
+                    return Err(malformed(whole, &detail));
+                }
+                _ if item.quoted => {
+                    return Err(malformed(whole, "Unexpected array element."));
+                }
+                c => {
+                    item.text.push(c);
+                    kept_len = item.text.len();
+                }
+            }
+        };
+        item.text.truncate(kept_len);
+        if item.text.is_empty() && !item.quoted {
+            let found = if closed { '}' } else { ',' };
+            return Err(malformed(whole, &format!("Unexpected \"{found}\" character.")));
+        }
+        items.push(item);
+        if ELEMENTS_MAX < items.len() {
+            let message = "array size exceeds the maximum allowed";
+            return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        if closed {
+            break;
+        }
+    }
+    Ok(items.len() - before)
+}
+
+fn read_quoted(chars: &mut impl Iterator<Item = char>, out: &mut String) -> Option<()> {
+    loop {
+        match chars.next()? {
+            '"' => return Some(()),
+            '\\' => out.push(chars.next()?),
+            c => out.push(c),
+        }
+    }
+}
+
+/// Reads an array after its opening brace, and returns its shape.
+fn nested(
+    chars: &mut Peekable<Chars<'_>>,
+    items: &mut Vec<Element>,
+    whole: &str,
+    depth: usize,
+) -> Result<Vec<usize>, SqlError> {
+    if DIMENSIONS_MAX < depth {
+        return Err(too_many_dimensions());
+    }
+    let is_visible = |c: &char| !c.is_ascii_whitespace();
+    if chars.clone().find(is_visible) != Some('{') {
+        return Ok(vec![split(chars, items, whole)?]);
+    }
+    let mut shape = vec![0];
+    while chars.find(is_visible) == Some('{') {
+        let inner = nested(chars, items, whole, depth + 1)?;
+        if shape[0] == 0 {
+            shape.extend(inner);
+        } else if shape[1..] != inner {
+            return Err(malformed(
+                whole,
+                "Multidimensional arrays must have sub-arrays with matching dimensions.",
+            ));
+        }
+        shape[0] += 1;
+        match chars.find(is_visible) {
+            Some(',') => {}
+            Some('}') => return Ok(shape),
+            Some(_) => break,
+            None => return Err(malformed(whole, "Unexpected end of input.")),
+        }
+    }
+    Err(malformed(whole, "Unexpected array element."))
+}

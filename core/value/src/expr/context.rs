@@ -1,0 +1,146 @@
+//! Context of an evaluation: parameters, session, time, catalog functions and subqueries.
+
+use std::cell::RefCell;
+
+use super::progress::EvalProgress;
+use crate::codec::style::TextStyle;
+use crate::codec::text::{OidNames, RenderOptions};
+use crate::datum::Datum;
+use crate::types::datetime::{Moment, Zone};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::rng::SecretRng;
+
+/// Functions that need the catalog, a sequence or a session. `sql` implements them.
+pub trait Catalog: OidNames {
+    /// Calls a function by name. It is a function without an implementation in the registry (`nextval`,
+    /// `format_type`, `pg_get_indexdef`), or `regclassin` or a similar function that converts a name to an
+    /// OID.
+    ///
+    /// # Errors
+    ///
+    /// Those of the function.
+    fn call(
+        &self,
+        name: &str,
+        args: &[Datum],
+        context: &EvalContext<'_>,
+    ) -> Result<Datum, SqlError>;
+}
+
+/// Results of subqueries. A subquery is identified by its number in the plan.
+pub trait Subqueries {
+    /// Returns the result of a subquery for one row of the outer query.
+    ///
+    /// # Errors
+    ///
+    /// Those of the subquery; 21000 if it returns more than one row.
+    fn value(&self, number: usize, row: &[Datum]) -> Result<Datum, SqlError>;
+}
+
+/// The user and the database of the session.
+#[derive(Clone, Debug, Default)]
+pub struct SessionInfo {
+    /// `current_user`.
+    pub user: String,
+    /// `session_user`.
+    pub session_user: String,
+    /// `current_database()`.
+    pub database: String,
+    /// `pg_backend_pid()`.
+    pub backend_pid: i32,
+}
+
+/// The values that an expression can read in addition to its row.
+#[derive(Clone, Copy)]
+pub struct EvalContext<'a> {
+    /// Values of the statement's parameters.
+    pub params: &'a [Datum],
+    /// `now()`: the start of the transaction, in microseconds since 2000-01-01 UTC.
+    pub transaction_time: i64,
+    /// `statement_timestamp()`.
+    pub statement_time: i64,
+    /// `clock_timestamp()`: the time of the event that is being processed.
+    pub clock_time: i64,
+    /// The session's time zone.
+    pub zone: &'a Zone,
+    /// The session's styles for the text form of values.
+    pub style: TextStyle,
+    /// Random numbers for `random()` and `gen_random_uuid()`.
+    pub rng: Option<&'a RefCell<SecretRng>>,
+    /// The session, for functions such as `current_user`.
+    pub session: Option<&'a SessionInfo>,
+    /// The functions of [`Catalog`].
+    pub catalog: Option<&'a dyn Catalog>,
+    /// Subqueries.
+    pub subqueries: Option<&'a dyn Subqueries>,
+    /// What earlier passes have completed, if the caller can wait and evaluate again.
+    pub progress: Option<&'a EvalProgress>,
+}
+
+impl<'a> EvalContext<'a> {
+    /// Creates a context that contains only a time zone.
+    pub fn new(zone: &'a Zone) -> Self {
+        Self {
+            params: &[],
+            transaction_time: 0,
+            statement_time: 0,
+            clock_time: 0,
+            zone,
+            style: TextStyle::default(),
+            rng: None,
+            session: None,
+            catalog: None,
+            subqueries: None,
+            progress: None,
+        }
+    }
+
+    /// Returns the settings for the conversion of text to values.
+    pub fn moment(&self) -> Moment<'a> {
+        Moment { now: self.transaction_time, zone: self.zone, style: self.style }
+    }
+
+    /// Returns the settings for the conversion of values to text.
+    pub fn render_options(&self) -> RenderOptions<'a> {
+        RenderOptions {
+            zone: self.zone,
+            style: self.style,
+            names: self.catalog.map(|catalog| catalog as &dyn OidNames),
+        }
+    }
+
+    /// Calls a function of [`Catalog`].
+    ///
+    /// # Errors
+    ///
+    /// 0A000 if the context has no catalog; those of the function.
+    pub fn call_catalog(&self, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
+        match self.catalog {
+            Some(catalog) => catalog.call(name, args, self),
+            None => Err(SqlError::unsupported(format!("function {name} here"))),
+        }
+    }
+
+    /// Returns random bits.
+    ///
+    /// # Errors
+    ///
+    /// 0A000 if the context has no random number generator.
+    pub fn random_bits(&self) -> Result<u64, SqlError> {
+        match self.rng {
+            Some(rng) => Ok(rng.borrow_mut().next_u64()),
+            None => Err(SqlError::unsupported("a volatile function here")),
+        }
+    }
+
+    /// Returns the session.
+    ///
+    /// # Errors
+    ///
+    /// XX000 if the context has no session.
+    pub fn session(&self) -> Result<&'a SessionInfo, SqlError> {
+        self.session.ok_or_else(|| {
+            SqlError::new(sqlstate::INTERNAL_ERROR, "a session function outside a session")
+        })
+    }
+}

@@ -1,0 +1,239 @@
+//! Pattern matching: `LIKE`, and the conversion of PostgreSQL's regular expressions to the syntax of the
+//! regex crates.
+//!
+//! Supported are classes, groups, repetition, anchors, `\d`, `\w`, `\s`, `\m` and `\M` (start and end of a
+//! word). Back references and look-around lead to 0A000. Among alternatives, the leftmost match is used,
+//! while PostgreSQL uses the longest. This does not affect whether a text matches.
+
+use std::borrow::Cow;
+
+use crate::types::bounds::Allowance;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+
+/// Number of characters that are compared one by one for one unit of work.
+const CHARACTERS_PER_UNIT: usize = 32;
+
+/// Returns the character of an `ESCAPE` clause, or `None` if it is empty.
+///
+/// # Errors
+///
+/// 22025 if there is more than one character.
+pub(super) fn escape_character(text: &str) -> Result<Option<char>, SqlError> {
+    let mut chars = text.chars();
+    match (chars.next(), chars.next()) {
+        (first, None) => Ok(first),
+        _ => Err(SqlError::new(sqlstate::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
+            .hint("Escape string must be empty or one character.")),
+    }
+}
+
+/// Whether a string matches a LIKE pattern.
+///
+/// The parts between two `%` are searched for one after the other. Using the first occurrence of each leaves
+/// the longest text for the next part.
+///
+/// # Errors
+///
+/// 22025 if the pattern ends with its escape character, 54001 if a part with `_` has to be compared at too
+/// many positions.
+pub fn like_matches(text: &str, pattern: &str, escape: Option<char>) -> Result<bool, SqlError> {
+    work::charge_bytes(text.len() + pattern.len());
+    if escape.is_some_and(|escape| ends_escaped(pattern, escape)) {
+        return Err(SqlError::new(
+            sqlstate::INVALID_ESCAPE_SEQUENCE,
+            "LIKE pattern must not end with escape character",
+        ));
+    }
+    let (first, mut pattern) = next_part(pattern, escape);
+    let Some(mut rest) = first.strip_from(text) else { return Ok(false) };
+    let mut allowance = None;
+    while let Some(behind) = pattern {
+        let (part, next) = next_part(behind, escape);
+        if next.is_none() {
+            return Ok(part.ends(rest));
+        }
+        let allowance = allowance.get_or_insert_with(Allowance::begin);
+        let Some(found) = part.find_in(rest, allowance)? else { return Ok(false) };
+        (rest, pattern) = (found, next);
+    }
+    Ok(rest.is_empty())
+}
+
+/// Whether the last character of a pattern is an escape character that is not escaped itself.
+fn ends_escaped(pattern: &str, escape: char) -> bool {
+    pattern.chars().rev().take_while(|c| *c == escape).count() % 2 == 1
+}
+
+/// The part of a pattern between two `%`.
+enum Part<'a> {
+    Text(Cow<'a, str>),
+    /// A part that contains `_`. `None` stands for `_`.
+    Wild(Vec<Option<char>>),
+}
+
+/// Returns the first part of a pattern, and the pattern after the `%` that follows it.
+fn next_part(pattern: &str, escape: Option<char>) -> (Part<'_>, Option<&str>) {
+    let (mut len, mut is_wild, mut is_escaped) = (pattern.len(), false, false);
+    let mut chars = pattern.char_indices();
+    while let Some((at, c)) = chars.next() {
+        if Some(c) == escape {
+            is_escaped = true;
+            chars.next();
+        } else if c == '%' {
+            len = at;
+            break;
+        } else if c == '_' {
+            is_wild = true;
+        }
+    }
+    let (part, behind) = (&pattern[..len], pattern.get(len + 1..));
+    if !is_wild && !is_escaped {
+        return (Part::Text(part.into()), behind);
+    }
+    let mut chars = part.chars();
+    let one = || {
+        chars.next().map(|c| match c {
+            _ if Some(c) == escape => chars.next(),
+            '_' => None,
+            _ => Some(c), // an ordinary character
+        })
+    };
+    let characters = std::iter::from_fn(one);
+    if is_wild {
+        (Part::Wild(characters.collect()), behind)
+    } else {
+        (Part::Text(characters.flatten().collect::<String>().into()), behind)
+    }
+}
+
+impl Part<'_> {
+    /// Returns the text after this part, or `None` if the text does not begin with it.
+    fn strip_from<'a>(&self, text: &'a str) -> Option<&'a str> {
+        match self {
+            Self::Text(part) => text.strip_prefix(&**part),
+            Self::Wild(wanted) => strip_wild(wanted, text).0,
+        }
+    }
+
+    /// Whether a text ends with this part.
+    fn ends(&self, text: &str) -> bool {
+        match self {
+            Self::Text(part) => text.ends_with(&**part),
+            Self::Wild(wanted) => {
+                let start = text.char_indices().rev().nth(wanted.len() - 1);
+                start.is_some_and(|(at, _)| strip_wild(wanted, &text[at..]).0.is_some())
+            }
+        }
+    }
+
+    /// Returns the text after the first occurrence of this part, or `None` if there is none.
+    fn find_in<'a>(
+        &self,
+        text: &'a str,
+        allowance: &Allowance,
+    ) -> Result<Option<&'a str>, SqlError> {
+        let wanted = match self {
+            Self::Text(part) => {
+                return Ok(text.find(&**part).map(|at| &text[at + part.len()..]));
+            }
+            Self::Wild(wanted) => wanted,
+        };
+        let mut compared = 0;
+        for (at, _) in text.char_indices() {
+            let (behind, more) = strip_wild(wanted, &text[at..]);
+            if behind.is_some() {
+                return Ok(behind);
+            }
+            compared += more;
+            if CHARACTERS_PER_UNIT <= compared {
+                allowance.spend((compared / CHARACTERS_PER_UNIT) as u64)?;
+                compared %= CHARACTERS_PER_UNIT;
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the text after these characters, or `None` if it does not begin with them. Also returns how many
+/// characters were compared.
+fn strip_wild<'a>(wanted: &[Option<char>], text: &'a str) -> (Option<&'a str>, usize) {
+    let mut chars = text.chars();
+    for (at, wanted) in wanted.iter().enumerate() {
+        let found = chars.next();
+        if found.is_none() || wanted.is_some() && *wanted != found {
+            return (None, at + 1);
+        }
+    }
+    (Some(chars.as_str()), wanted.len())
+}
+
+/// Converts PostgreSQL's escapes and embedded options to the syntax of the regex crates.
+pub(super) fn translate(pattern: &str) -> String {
+    let body = pattern.strip_prefix("***:").unwrap_or(pattern);
+    if let Some(literal) = pattern.strip_prefix("***=") {
+        return regex_syntax::escape(literal);
+    }
+    let mut out = String::with_capacity(body.len() + 8);
+    let mut chars = body.chars().peekable();
+    let mut in_class = false;
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => match chars.next() {
+                Some('m') if !in_class => out.push_str(r"\b{start}"),
+                Some('M') if !in_class => out.push_str(r"\b{end}"),
+                Some('y') if !in_class => out.push_str(r"\b"),
+                Some('Y') if !in_class => out.push_str(r"\B"),
+                Some('Z') if !in_class => out.push_str(r"\z"),
+                Some(next) if next.is_ascii_alphanumeric() || next.is_ascii_punctuation() => {
+                    out.push('\\');
+                    out.push(next);
+                }
+                Some(next) => out.push(next),
+                None => out.push('\\'),
+            },
+            '[' if in_class => {
+                // Within a class, `[` is only special in `[:name:]`.
+                if chars.peek() == Some(&':') {
+                    out.push('[')
+                } else {
+                    out.push_str(r"\[")
+                }
+                if chars.peek() == Some(&':') {
+                    copy_named_class(&mut chars, &mut out);
+                }
+            }
+            '[' => {
+                in_class = true;
+                out.push('[');
+                if chars.next_if_eq(&'^').is_some() {
+                    out.push('^');
+                }
+                if chars.next_if_eq(&']').is_some() {
+                    out.push_str(r"\]");
+                }
+            }
+            ']' if in_class => {
+                in_class = false;
+                out.push(']');
+            }
+            // In the regex crates, these characters can be set operators. PostgreSQL has none.
+            '&' | '~' if in_class => {
+                out.push('\\');
+                out.push(c);
+            }
+            '$' if !in_class => out.push_str(r"\z"),
+            _ => out.push(c), // the same in both
+        }
+    }
+    out
+}
+
+fn copy_named_class(chars: &mut std::iter::Peekable<std::str::Chars<'_>>, out: &mut String) {
+    for c in chars.by_ref() {
+        out.push(c);
+        if c == ']' {
+            return;
+        }
+    }
+}

@@ -1,0 +1,412 @@
+//! `to_char` for numbers, and `to_number`.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, "Data Type Formatting Functions"; `formatting.c` (`NUM_processor`). The patterns `EEEE`, `RN` and `V`
+//! are not supported. The locale is `C`.
+
+use super::{Args, Outcome, check_size, text};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
+use crate::types::numeric::Numeric;
+use shardforge_base::error::{SqlError, sqlstate};
+
+/// A part of a format.
+#[derive(Clone, Debug, Eq, PartialEq)]
+enum Part {
+    /// `9`
+    Digit,
+    /// `0`
+    Zero,
+    /// `.` or `D`
+    Point,
+    /// `,` or `G`
+    Group,
+    /// `L`, which is a blank in the C locale.
+    Currency,
+    /// `S`
+    Sign,
+    /// `MI`
+    Minus,
+    /// `PL`
+    Plus,
+    /// `SG`
+    PlusMinus,
+    /// `PR`, `FM` and `B`, which print nothing in their place.
+    Mode,
+    /// `TH` (true) or `th`
+    Ordinal(bool),
+    /// Any other text.
+    Literal(char),
+}
+
+/// Where `S` puts the sign.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum SignPlace {
+    Default,
+    Before,
+    After,
+}
+
+/// A format for numbers.
+#[derive(Debug)]
+struct Format {
+    parts: Vec<Part>,
+    /// Numbers of digits before and after the decimal point.
+    before: usize,
+    after: usize,
+    /// The first place before the point that shows a zero.
+    zero_start: Option<usize>,
+    /// The number of places up to the last `0`.
+    zero_end: usize,
+    has_point: bool,
+    fills: bool,
+    brackets: bool,
+    sign: SignPlace,
+}
+
+/// The patterns, longer ones first.
+const PATTERNS: &[(&str, Part)] = &[
+    ("FM", Part::Mode),
+    ("MI", Part::Minus),
+    ("PL", Part::Plus),
+    ("PR", Part::Mode),
+    ("SG", Part::PlusMinus),
+    ("S", Part::Sign),
+    ("9", Part::Digit),
+    ("0", Part::Zero),
+    (".", Part::Point),
+    ("D", Part::Point),
+    (",", Part::Group),
+    ("G", Part::Group),
+    ("L", Part::Currency),
+    ("B", Part::Mode),
+];
+
+impl Format {
+    fn parse(format: &str) -> Result<Self, SqlError> {
+        let mut out = Self {
+            parts: Vec::new(),
+            before: 0,
+            after: 0,
+            zero_start: None,
+            zero_end: 0,
+            has_point: false,
+            fills: false,
+            brackets: false,
+            sign: SignPlace::Default,
+        };
+        let mut sign_before = None;
+        let mut rest = format;
+        while let Some(first) = rest.chars().next() {
+            if let Some(quoted) = rest.strip_prefix('"') {
+                let end = quoted.find('"').unwrap_or(quoted.len());
+                out.parts.extend(quoted[..end].chars().map(Part::Literal));
+                rest = quoted.get(end + 1..).unwrap_or("");
+                continue;
+            }
+            let begins = |word: &str| {
+                rest.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
+            };
+            if let Some(unsupported) = ["EEEE", "RN", "V"].into_iter().find(|word| begins(word)) {
+                let what = format!("the pattern {unsupported} of a number format");
+                return Err(SqlError::unsupported(what));
+            }
+            if begins("TH") {
+                out.parts.push(Part::Ordinal(rest.starts_with('T')));
+                rest = &rest[2..];
+                continue;
+            }
+            let Some((word, part)) = PATTERNS.iter().find(|(word, _)| begins(word)) else {
+                out.parts.push(Part::Literal(first));
+                rest = &rest[first.len_utf8()..];
+                continue;
+            };
+            rest = &rest[word.len()..];
+            out.add(word, part, &mut sign_before)?;
+        }
+        // A sign after all digits before the point stands behind the number.
+        if out.sign == SignPlace::Before && sign_before == Some(out.before) {
+            out.sign = SignPlace::After;
+        }
+        Ok(out)
+    }
+
+    fn add(
+        &mut self,
+        word: &str,
+        part: &Part,
+        sign_before: &mut Option<usize>,
+    ) -> Result<(), SqlError> {
+        let fail = |message: &str| Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+        match part {
+            Part::Digit if self.has_point => self.after += 1,
+            Part::Digit => self.before += 1,
+            Part::Zero => {
+                if self.has_point {
+                    self.after += 1;
+                } else {
+                    self.zero_start.get_or_insert(self.before);
+                    self.before += 1;
+                }
+                self.zero_end = self.before + self.after;
+            }
+            Part::Point if self.has_point => return fail("multiple decimal points"),
+            Part::Point => self.has_point = true,
+            Part::Sign if self.sign != SignPlace::Default => {
+                return fail("cannot use \"S\" twice");
+            }
+            Part::Sign => {
+                self.sign = if self.has_point { SignPlace::After } else { SignPlace::Before };
+                *sign_before = (!self.has_point).then_some(self.before);
+            }
+            Part::Mode => {
+                self.fills |= word == "FM";
+                self.brackets |= word == "PR";
+            }
+            _ => {} // prints itself
+        }
+        self.parts.push(part.clone());
+        Ok(())
+    }
+
+    /// Whether the format contains a sign pattern of its own, so that the number has none.
+    fn has_own_sign(&self) -> (bool, bool) {
+        let has = |part: &Part| self.parts.contains(part);
+        (has(&Part::Plus) || has(&Part::PlusMinus), has(&Part::Minus) || has(&Part::PlusMinus))
+    }
+}
+
+/// Writes a number in a format.
+struct Writer<'a> {
+    format: &'a Format,
+    out: String,
+    /// The digits with a decimal point, without a sign.
+    digits: Vec<u8>,
+    /// The next character of `digits`.
+    at: usize,
+    /// The last character that is shown with `FM`, which removes zeros at the end.
+    last: Option<usize>,
+    negative: bool,
+    brackets: bool,
+    sign_written: bool,
+    /// Number of blank places before the first digit.
+    blanks: usize,
+    /// The number of places so far.
+    place: usize,
+    /// The number of the last place.
+    places: usize,
+    /// Whether the last place showed a digit.
+    in_number: bool,
+}
+
+impl<'a> Writer<'a> {
+    fn new(format: &'a Format, number: &Numeric) -> Result<Self, SqlError> {
+        let rounded = number.round(i32::try_from(format.after).unwrap_or(i32::MAX))?;
+        let written = rounded.abs().to_string();
+        let len = written.find('.').unwrap_or(written.len());
+        let mut digits = written.into_bytes();
+        if format.before < len || !number.is_finite() {
+            digits = vec![b'#'; format.before + format.after + 1];
+            digits[format.before] = b'.';
+        }
+        let (plus, minus) = format.has_own_sign();
+        let negative = rounded.is_negative();
+        let brackets = format.brackets && (negative || !format.fills);
+        let sign_written = match plus || minus {
+            true => minus,
+            false => !negative && format.fills && format.sign == SignPlace::Default,
+        };
+        let blanks = format.before.saturating_sub(len);
+        let last = (format.fills && format.has_point).then(|| last_shown(format, &digits, blanks));
+        let places = format.before + format.after + usize::from(!sign_written && blanks == 0);
+        let (out, at, place) = (String::new(), 0, 0);
+        Ok(Self {
+            format,
+            out,
+            digits,
+            at,
+            last: last.flatten(),
+            negative,
+            brackets,
+            sign_written,
+            blanks,
+            place,
+            places: places.saturating_sub(1),
+            in_number: false,
+        })
+    }
+
+    fn blank(&mut self) {
+        if !self.format.fills {
+            self.out.push(' ');
+        }
+    }
+
+    /// Whether the only digit before the point is a zero that is not shown, as in `9.9` for 0.1.
+    fn hides_zero(&self) -> bool {
+        self.format.zero_start.is_none()
+            && self.at == 0
+            && self.digits.first() == Some(&b'0')
+            && self.format.after != 0
+    }
+
+    fn ends_with_point(&self) -> bool {
+        self.last.is_some_and(|last| self.digits.get(last) == Some(&b'.'))
+    }
+
+    fn sign(&mut self) {
+        let begins = self.blanks <= self.place || self.format.zero_start == Some(self.place);
+        if self.sign_written || !begins || self.hides_zero() && !self.ends_with_point() {
+            return;
+        }
+        match self.format.sign {
+            SignPlace::After => return,
+            SignPlace::Before => self.out.push(if self.negative { '-' } else { '+' }),
+            SignPlace::Default if self.brackets => {
+                self.out.push(if self.negative { '<' } else { ' ' });
+            }
+            SignPlace::Default if self.negative => self.out.push('-'),
+            SignPlace::Default => self.blank(),
+        }
+        self.sign_written = true;
+    }
+
+    /// Writes a digit, a blank or the point.
+    fn digit(&mut self, part: &Part) {
+        self.in_number = false;
+        self.sign();
+        let shows_zero = self.format.zero_start.is_some_and(|start| start <= self.place);
+        if self.place < self.blanks {
+            if shows_zero {
+                self.out.push('0');
+                self.in_number = true;
+            } else {
+                self.blank();
+            }
+        } else if let Some(digit) = self.digits.get(self.at).copied() {
+            let is_cut = self.last.is_some_and(|last| last < self.at) && *part != Part::Zero;
+            if digit == b'.' {
+                self.out.push('.');
+            } else if is_cut {
+                // removed by FM
+            } else if self.hides_zero() {
+                if self.ends_with_point() && self.format.fills {
+                    self.out.push('0');
+                } else {
+                    self.blank();
+                }
+            } else {
+                self.out.push(char::from(digit));
+                self.in_number = true;
+            }
+            self.at += 1;
+        }
+        let extra = usize::from(self.blanks != 0) + usize::from(self.format.has_point);
+        let is_last = match self.last {
+            Some(last) if last == self.at => true,
+            _ => self.place + 1 == self.places + extra,
+        };
+        if is_last {
+            self.closing_sign();
+        }
+        self.place += 1;
+    }
+
+    fn closing_sign(&mut self) {
+        if self.sign_written && self.brackets {
+            self.out.push(if self.negative { '>' } else { ' ' });
+        } else if self.format.sign == SignPlace::After {
+            self.out.push(if self.negative { '-' } else { '+' });
+        }
+    }
+
+    fn write(mut self) -> String {
+        for part in &self.format.parts {
+            match part {
+                Part::Digit | Part::Zero | Part::Point => self.digit(part),
+                Part::Group if self.in_number => self.out.push(','),
+                Part::Group | Part::Currency => self.blank(),
+                Part::Minus if self.negative => self.out.push('-'),
+                Part::Plus if !self.negative => self.out.push('+'),
+                Part::Minus | Part::Plus => self.blank(),
+                Part::PlusMinus => self.out.push(if self.negative { '-' } else { '+' }),
+                Part::Ordinal(upper) if !self.negative && !self.format.has_point => {
+                    let suffix = ordinal(&self.digits);
+                    let upper = *upper;
+                    self.out.push_str(&if upper { suffix.to_uppercase() } else { suffix.into() });
+                }
+                Part::Literal(c) => self.out.push(*c),
+                Part::Sign | Part::Mode | Part::Ordinal(_) => {} // written with the digits
+            }
+        }
+        self.out
+    }
+}
+
+/// Returns the last character of a number that `FM` shows: the last digit that is not zero, or the point.
+fn last_shown(format: &Format, digits: &[u8], blanks: usize) -> Option<usize> {
+    let point = digits.iter().position(|digit| *digit == b'.')?;
+    let last = digits.iter().rposition(|digit| *digit != b'0').unwrap_or(point).max(point);
+    let kept = match format.zero_end.checked_sub(blanks) {
+        Some(kept) if 0 < kept => kept.min(digits.len() - 1),
+        _ => 0, // no `0` in the format
+    };
+    Some(last.max(kept))
+}
+
+fn ordinal(digits: &[u8]) -> &'static str {
+    match digits {
+        [.., b'1', _] => "th",
+        [.., b'1'] => "st",
+        [.., b'2'] => "nd",
+        [.., b'3'] => "rd",
+        [b'#', ..] => "", // the number does not fit
+        _ => "th",
+    }
+}
+
+pub(super) fn to_char(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let number = match args.datum(0) {
+        Datum::Numeric(value) => value.clone(),
+        Datum::Float4(value) => Numeric::from_f32(*value),
+        Datum::Float8(value) => Numeric::from_f64(*value),
+        _ => Numeric::from(args.i64(0)?),
+    };
+    let format = args.str(1)?;
+    check_size(format.len())?;
+    let format = Format::parse(format)?;
+    text(Writer::new(&format, &number)?.write())
+}
+
+pub(super) fn to_number(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
+    let (string, format) = (args.str(0)?, Format::parse(args.str(1)?)?);
+    let (mut number, mut before, mut after) = (String::new(), 0, 0);
+    let (mut negative, mut has_point) = (false, false);
+    for c in string.chars() {
+        match c {
+            '0'..='9' if has_point && after < format.after => {
+                number.push(c);
+                after += 1;
+            }
+            '0'..='9' if !has_point && before < format.before => {
+                number.push(c);
+                before += 1;
+            }
+            '0'..='9' => break, // the format has no place for it
+            '.' if format.has_point && !has_point => {
+                number.push('.');
+                has_point = true;
+            }
+            '-' | '<' => negative = true,
+            _ => {} // separators, blanks and currency signs
+        }
+    }
+    if before + after == 0 {
+        let message = format!("invalid input syntax for type numeric: \"{}\"", string.trim());
+        return Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message));
+    }
+    let sign = if negative { "-" } else { "" };
+    let number = number.trim_end_matches('.');
+    Ok(Datum::Numeric(Numeric::parse(&format!("{sign}{number}"))?))
+}

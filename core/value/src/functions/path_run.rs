@@ -1,0 +1,463 @@
+//! Evaluates SQL/JSON paths.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, "The SQL/JSON Path Language"; `jsonpath_exec.c`.
+
+use std::cmp::Ordering;
+
+use super::path_parse::{JsonPath, PathExpr, PathStep};
+use crate::expr::{CompareOp, with_regex};
+use crate::types::bounds::Allowance;
+use crate::types::json::{JsonKind, kind, parts, scalar_text};
+use crate::types::numeric::Numeric;
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+
+/// Number of bytes that are copied for one unit of work.
+const BYTES_PER_UNIT: usize = 64;
+
+const ARRAY_NOT_FOUND: &str = "22039";
+const INVALID_SUBSCRIPT: &str = "22033";
+const MEMBER_NOT_FOUND: &str = "2203A";
+const NON_NUMERIC: &str = "22036";
+const NOT_A_NUMBER: &str = "2203B";
+const NOT_SINGLE: &str = "22038";
+
+fn fail<T>(state: &'static str, message: impl Into<String>) -> Result<T, SqlError> {
+    Err(SqlError::new(SqlState::new(state), message))
+}
+
+/// Returns `None` instead of an error of the data. Other errors remain.
+pub(super) fn caught<T>(result: Result<T, SqlError>) -> Result<Option<T>, SqlError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.state.as_str().starts_with("22") => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The evaluation of a path.
+pub(super) struct PathRun<'a> {
+    path: &'a JsonPath,
+    root: &'a str,
+    variables: &'a str,
+    allowance: Allowance,
+}
+
+/// The values of `@` and `last`.
+#[derive(Clone, Copy)]
+struct Here<'a> {
+    current: &'a str,
+    last: Option<usize>,
+}
+
+impl<'a> PathRun<'a> {
+    /// Prepares the evaluation over a JSON text. `variables` is an object with the values of `$name`.
+    pub(super) fn new(path: &'a JsonPath, root: &'a str, variables: &'a str) -> Self {
+        Self { path, root, variables, allowance: Allowance::begin() }
+    }
+
+    /// Returns all values as JSON text.
+    pub(super) fn all(&self) -> Result<Vec<String>, SqlError> {
+        self.items(&self.path.root, Here { current: self.root, last: None })
+    }
+
+    fn push(&self, out: &mut Vec<String>, item: &str) -> Result<(), SqlError> {
+        self.allowance.spend(1 + (item.len() / BYTES_PER_UNIT) as u64)?;
+        out.push(item.to_owned());
+        Ok(())
+    }
+
+    fn items(&self, expr: &PathExpr, here: Here<'_>) -> Result<Vec<String>, SqlError> {
+        let mut out = Vec::new();
+        match expr {
+            PathExpr::Root => self.push(&mut out, self.root)?,
+            PathExpr::Current => self.push(&mut out, here.current)?,
+            PathExpr::Literal(text) => self.push(&mut out, text)?,
+            PathExpr::Last => match here.last {
+                Some(last) => out.push(last.to_string()),
+                None => {
+                    let message = "LAST is allowed only in array subscripts";
+                    return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
+                }
+            },
+            PathExpr::Variable(name) => {
+                let mut members = parts(self.variables).into_iter().flatten();
+                let found = members.find(|(key, _)| key.is_some_and(|key| key.is(name)));
+                let Some((_, value)) = found else {
+                    let message = format!("could not find jsonpath variable \"{name}\"");
+                    return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+                };
+                self.push(&mut out, value)?;
+            }
+            PathExpr::Steps(base, steps) => {
+                out = self.items(base, here)?;
+                for step in steps {
+                    let mut next = Vec::new();
+                    for item in &out {
+                        self.step(item, step, here, true, &mut next)?;
+                    }
+                    out = next;
+                }
+            }
+            PathExpr::Arithmetic(op, operands) => {
+                let left = self.number(
+                    &operands[0],
+                    here,
+                    &format!("left operand of jsonpath operator {op}"),
+                )?;
+                let right = self.number(
+                    &operands[1],
+                    here,
+                    &format!("right operand of jsonpath operator {op}"),
+                )?;
+                out.push(arithmetic(*op, &left, &right)?.to_string());
+            }
+            PathExpr::Sign(negative, operand) => {
+                for item in self.unwrapped(self.items(operand, here)?)? {
+                    let sign = if *negative { '-' } else { '+' };
+                    let Some(number) = numeric(&item)? else {
+                        let message = format!(
+                            "operand of unary jsonpath operator {sign} is not a numeric value"
+                        );
+                        return fail(NOT_A_NUMBER, message);
+                    };
+                    let number = if *negative { number.negate() } else { number };
+                    out.push(number.to_string());
+                }
+            }
+            condition => out.push(match self.test(condition, here)? {
+                Some(true) => "true".to_owned(),
+                Some(false) => "false".to_owned(),
+                None => "null".to_owned(),
+            }),
+        }
+        Ok(out)
+    }
+
+    /// Replaces arrays by their elements, in lax mode.
+    fn unwrapped(&self, items: Vec<String>) -> Result<Vec<String>, SqlError> {
+        if self.path.strict || !items.iter().any(|item| kind(item) == JsonKind::Array) {
+            return Ok(items);
+        }
+        let mut out = Vec::new();
+        for item in items {
+            match parts(&item).filter(|_| kind(&item) == JsonKind::Array) {
+                Some(parts) => {
+                    for (_, part) in parts {
+                        self.push(&mut out, part)?;
+                    }
+                }
+                None => out.push(item),
+            }
+        }
+        Ok(out)
+    }
+
+    /// Returns the only value of an expression as a number.
+    fn number(&self, expr: &PathExpr, here: Here<'_>, what: &str) -> Result<Numeric, SqlError> {
+        let items = self.unwrapped(self.items(expr, here)?)?;
+        if let [item] = items.as_slice()
+            && let Some(number) = numeric(item)?
+        {
+            return Ok(number);
+        }
+        fail(NOT_SINGLE, format!("{what} is not a single numeric value"))
+    }
+
+    /// Adds the values to which a step leads. With `unwrap`, a step that does not apply to an array applies to its
+    /// elements instead, in lax mode.
+    fn step(
+        &self,
+        item: &str,
+        step: &PathStep,
+        here: Here<'_>,
+        unwrap: bool,
+        out: &mut Vec<String>,
+    ) -> Result<(), SqlError> {
+        let (kind, strict) = (kind(item), self.path.strict);
+        let applies_to_arrays = match step {
+            PathStep::AnyElement | PathStep::Elements(_) | PathStep::AnyLevel(..) => true,
+            PathStep::Method(name) => matches!(name.as_str(), "type" | "size"),
+            PathStep::Member(_) | PathStep::AnyMember | PathStep::Filter(_) => false,
+        };
+        if kind == JsonKind::Array && unwrap && !strict && !applies_to_arrays {
+            for (_, part) in parts(item).into_iter().flatten() {
+                self.step(part, step, here, false, out)?;
+            }
+            return Ok(());
+        }
+        match step {
+            PathStep::Member(name) if kind == JsonKind::Object => {
+                let mut members = parts(item).into_iter().flatten();
+                match members.find(|(key, _)| key.is_some_and(|key| key.is(name))) {
+                    Some((_, value)) => self.push(out, value),
+                    None if strict => fail(
+                        MEMBER_NOT_FOUND,
+                        format!("JSON object does not contain key \"{name}\""),
+                    ),
+                    None => Ok(()),
+                }
+            }
+            PathStep::AnyMember if kind == JsonKind::Object => {
+                let mut values = parts(item).into_iter().flatten();
+                values.try_for_each(|(_, value)| self.push(out, value))
+            }
+            PathStep::Member(_) if strict => {
+                fail(MEMBER_NOT_FOUND, "jsonpath member accessor can only be applied to an object")
+            }
+            PathStep::AnyMember if strict => {
+                fail("2203C", "jsonpath wildcard member accessor can only be applied to an object")
+            }
+            PathStep::Member(_) | PathStep::AnyMember => Ok(()),
+            PathStep::AnyElement if kind == JsonKind::Array => {
+                let mut values = parts(item).into_iter().flatten();
+                values.try_for_each(|(_, value)| self.push(out, value))
+            }
+            PathStep::AnyElement if strict => fail(
+                ARRAY_NOT_FOUND,
+                "jsonpath wildcard array accessor can only be applied to an array",
+            ),
+            PathStep::AnyElement => self.push(out, item),
+            PathStep::Elements(ranges) => self.elements(item, ranges, here, out),
+            PathStep::AnyLevel(from, to) => self.levels(item, (*from, *to), 0, out),
+            PathStep::Filter(condition) => {
+                let inner = Here { current: item, ..here };
+                match self.test(condition, inner)? {
+                    Some(true) => self.push(out, item),
+                    _ => Ok(()), // false or unknown
+                }
+            }
+            PathStep::Method(name) => self.method(item, name, out),
+        }
+    }
+
+    fn elements(
+        &self,
+        item: &str,
+        ranges: &[(PathExpr, Option<PathExpr>)],
+        here: Here<'_>,
+        out: &mut Vec<String>,
+    ) -> Result<(), SqlError> {
+        let is_array = kind(item) == JsonKind::Array;
+        if !is_array && self.path.strict {
+            let message = "jsonpath array accessor can only be applied to an array";
+            return fail(ARRAY_NOT_FOUND, message);
+        }
+        let values: Vec<&str> = match parts(item).filter(|_| is_array) {
+            Some(parts) => parts.map(|(_, value)| value).collect(),
+            None => vec![item], // a scalar is like an array with one element
+        };
+        let inner = Here { last: Some(values.len().saturating_sub(1)), ..here };
+        for (from, to) in ranges {
+            let first = self.index(from, inner)?;
+            let last = match to {
+                Some(to) => self.index(to, inner)?,
+                None => first,
+            };
+            let len = i64::try_from(values.len()).unwrap_or(i64::MAX);
+            if self.path.strict && (first < 0 || last < first || len <= last) {
+                return fail(INVALID_SUBSCRIPT, "jsonpath array subscript is out of bounds");
+            }
+            for at in first.max(0)..=last.min(len - 1) {
+                self.push(out, values[at as usize])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn index(&self, expr: &PathExpr, here: Here<'_>) -> Result<i64, SqlError> {
+        let items = self.items(expr, here)?;
+        let number = match items.as_slice() {
+            [item] => numeric(item)?,
+            _ => None, // several values or none
+        };
+        match number {
+            Some(number) => number.trunc(0)?.to_integer("integer"),
+            None => {
+                fail(INVALID_SUBSCRIPT, "jsonpath array subscript is not a single numeric value")
+            }
+        }
+    }
+
+    /// Adds the values at these levels below an item. The item itself has level 0.
+    fn levels(
+        &self,
+        item: &str,
+        (from, to): (usize, usize),
+        level: usize,
+        out: &mut Vec<String>,
+    ) -> Result<(), SqlError> {
+        let values = parts(item);
+        // `last` stands for values that contain no others.
+        if from <= level || from == usize::MAX && values.is_none() {
+            self.push(out, item)?;
+        }
+        if level < to {
+            for (_, value) in values.into_iter().flatten() {
+                self.levels(value, (from, to), level + 1, out)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn method(&self, item: &str, name: &str, out: &mut Vec<String>) -> Result<(), SqlError> {
+        let kind = kind(item);
+        if name == "type" {
+            out.push(format!("\"{}\"", kind.name()));
+            return Ok(());
+        }
+        if name == "size" {
+            let count = match parts(item).filter(|_| kind == JsonKind::Array) {
+                Some(parts) => parts.count(),
+                None if self.path.strict => {
+                    let message = "jsonpath item method .size() can only be applied to an array";
+                    return fail(ARRAY_NOT_FOUND, message);
+                }
+                None => 1,
+            };
+            out.push(count.to_string());
+            return Ok(());
+        }
+        let number = match (name, kind) {
+            ("double", JsonKind::String) => match scalar_text(item)?.as_deref().map(Numeric::parse)
+            {
+                Some(Ok(number)) if number.is_finite() => Some(number),
+                _ => {
+                    let message = "string argument of jsonpath item method .double() is not a valid representation of a double precision number";
+                    return fail(NON_NUMERIC, message);
+                }
+            },
+            _ => numeric(item)?,
+        };
+        let Some(number) = number else {
+            let of = if name == "double" { "a string or numeric value" } else { "a numeric value" };
+            let message = format!("jsonpath item method .{name}() can only be applied to {of}");
+            return fail(NON_NUMERIC, message);
+        };
+        let number = match name {
+            "abs" => number.abs(),
+            "floor" => number.floor()?,
+            "ceiling" => number.ceil()?,
+            _ => number, // `double`
+        };
+        out.push(number.to_string());
+        Ok(())
+    }
+
+    /// Returns the value of a condition. `None` means that it is unknown.
+    fn test(&self, expr: &PathExpr, here: Here<'_>) -> Result<Option<bool>, SqlError> {
+        self.allowance.spend(1)?;
+        Ok(match expr {
+            PathExpr::And(sides) => match self.test(&sides[0], here)? {
+                Some(false) => Some(false),
+                left => match self.test(&sides[1], here)? {
+                    Some(true) => left,
+                    right => right,
+                },
+            },
+            PathExpr::Or(sides) => match self.test(&sides[0], here)? {
+                Some(true) => Some(true),
+                left => match self.test(&sides[1], here)? {
+                    Some(false) => left,
+                    right => right,
+                },
+            },
+            PathExpr::Not(operand) => self.test(operand, here)?.map(|value| !value),
+            PathExpr::IsUnknown(operand) => Some(self.test(operand, here)?.is_none()),
+            PathExpr::Exists(operand) => {
+                caught(self.items(operand, here))?.map(|items| !items.is_empty())
+            }
+            PathExpr::Compare(op, sides) => {
+                let Some(right) = caught(self.operand(&sides[1], here))? else { return Ok(None) };
+                self.any(&sides[0], here, |left| {
+                    right.iter().map(|right| compare(*op, left, right)).collect()
+                })?
+            }
+            PathExpr::StartsWith(sides) => {
+                let Some(start) = caught(self.items(&sides[1], here))? else { return Ok(None) };
+                self.any(&sides[0], here, |text| {
+                    let begins = |start: &String| {
+                        Ok(string(text)?
+                            .zip(string(start)?)
+                            .map(|(text, start)| text.starts_with(&start)))
+                    };
+                    start.iter().map(begins).collect()
+                })?
+            }
+            PathExpr::Matches(operand, pattern, fold) => self.any(operand, here, |text| {
+                let Some(text) = string(text)? else { return Ok(vec![None]) };
+                let found = with_regex(pattern, *fold, |search| search.is_match(&text))?;
+                Ok(vec![Some(found)])
+            })?,
+            value => match caught(self.items(value, here))?.as_deref() {
+                Some([item]) if item == "true" => Some(true),
+                Some([item]) if item == "false" => Some(false),
+                _ => None, // no condition
+            },
+        })
+    }
+
+    fn operand(&self, expr: &PathExpr, here: Here<'_>) -> Result<Vec<String>, SqlError> {
+        self.unwrapped(self.items(expr, here)?)
+    }
+
+    /// Whether a condition is true for one of the values of an expression.
+    fn any(
+        &self,
+        expr: &PathExpr,
+        here: Here<'_>,
+        test: impl Fn(&str) -> Result<Vec<Option<bool>>, SqlError>,
+    ) -> Result<Option<bool>, SqlError> {
+        let Some(items) = caught(self.operand(expr, here))? else { return Ok(None) };
+        let (mut found, mut unknown) = (false, false);
+        for item in &items {
+            for result in test(item)? {
+                self.allowance.spend(1)?;
+                match result {
+                    Some(true) if !self.path.strict => return Ok(Some(true)),
+                    None if self.path.strict => return Ok(None),
+                    Some(result) => found |= result,
+                    None => unknown = true,
+                }
+            }
+        }
+        Ok(if found || !unknown { Some(found) } else { None })
+    }
+}
+
+fn numeric(item: &str) -> Result<Option<Numeric>, SqlError> {
+    if kind(item) == JsonKind::Number { Numeric::parse(item).map(Some) } else { Ok(None) }
+}
+
+fn string(item: &str) -> Result<Option<String>, SqlError> {
+    match kind(item) {
+        JsonKind::String => Ok(scalar_text(item)?.map(|text| text.into_owned())),
+        _ => Ok(None), // not a string
+    }
+}
+
+fn arithmetic(op: char, left: &Numeric, right: &Numeric) -> Result<Numeric, SqlError> {
+    match op {
+        '+' => left.add(right),
+        '-' => left.sub(right),
+        '*' => left.mul(right),
+        '/' => left.div(right),
+        _ => left.rem(right),
+    }
+}
+
+/// Compares two values. `None` means that they are not comparable.
+fn compare(op: CompareOp, left: &str, right: &str) -> Result<Option<bool>, SqlError> {
+    let kinds = (kind(left), kind(right));
+    let order = match kinds {
+        (JsonKind::Null, JsonKind::Null) => Ordering::Equal,
+        // Null differs from all other values.
+        (JsonKind::Null, _) | (_, JsonKind::Null) => return Ok(Some(op == CompareOp::Ne)),
+        (JsonKind::Bool, JsonKind::Bool) => (left == "true").cmp(&(right == "true")),
+        (JsonKind::Number, JsonKind::Number) => Numeric::parse(left)?.cmp(&Numeric::parse(right)?),
+        (JsonKind::String, JsonKind::String) => string(left)?.cmp(&string(right)?),
+        _ => return Ok(None), // different types, arrays or objects
+    };
+    Ok(Some(op.holds(order)))
+}

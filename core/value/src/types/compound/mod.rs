@@ -1,0 +1,14 @@
+//! Built-in types whose values consist of simpler values, such as `inet`, `tsvector` and the ranges.
+//!
+//! A type defines its parts and its text and binary formats. Comparison, hashing, keys and storage use the parts.
+
+pub(crate) mod hstore;
+pub(crate) mod network;
+pub(crate) mod position;
+pub mod range;
+pub(crate) mod simple;
+pub(crate) mod tsquery;
+pub(crate) mod tsvector;
+mod value;
+
+pub use value::{Compound, CompoundType};

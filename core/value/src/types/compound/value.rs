@@ -1,0 +1,193 @@
+//! The table of compound types, and their values.
+
+use super::network::InetAddress;
+use super::range::RangeValue;
+use super::tsvector::TextConfiguration;
+use super::{hstore, network, position, range, simple, tsquery, tsvector};
+use crate::codec::binary::{read_binary, read_text};
+use crate::codec::text::{ParseContext, RenderOptions};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
+use crate::types::DataType;
+use crate::types::datetime::Zone;
+use crate::types::type_table::oid;
+use shardforge_base::error::{SqlError, sqlstate};
+use std::sync::Arc;
+
+/// A compound type with its modifier.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct CompoundType {
+    /// OID of the type.
+    pub oid: u32,
+    /// Length of a bit string.
+    pub length: Option<u32>,
+}
+
+/// A value of a compound type.
+#[derive(Clone, Debug)]
+pub struct Compound {
+    /// OID of the type.
+    pub oid: u32,
+    /// The parts. Values sort as their parts do.
+    pub parts: Vec<Datum>,
+}
+
+impl CompoundType {
+    /// Returns the type with an OID, or `None` if it is no compound type.
+    pub fn of(oid: u32) -> Option<Self> {
+        let ty = Self { oid, length: None };
+        (oid == oid::ANYRANGE || !ty.parts().is_empty()).then_some(ty)
+    }
+
+    /// Returns the types of the parts. They are part of the format of stored rows.
+    pub fn parts(self) -> Vec<DataType> {
+        use DataType::{Bool, Bytea, Int2, Int4, Int8, Text, Uuid};
+        match self.oid {
+            oid::XML | oid::BIT | oid::VARBIT | oid::TSQUERY | oid::REGCONFIG | oid::JSONPATH => {
+                vec![Text]
+            }
+            oid::CITEXT => vec![Text, Text],
+            oid::MONEY => vec![Int8],
+            oid::PG_LSN => vec![Int8, Int8],
+            oid::MACADDR => vec![Bytea],
+            oid::TIMETZ => vec![Int8, Int4],
+            oid::INET | oid::CIDR => vec![Bool, Uuid, Int2, Uuid],
+            oid::HSTORE => vec![DataType::array_of(Text); 2],
+            oid::TSVECTOR => vec![DataType::array_of(Text), DataType::array_of(Bytea)],
+            other => range::subtype(other)
+                .map_or_else(Vec::new, |ty| vec![Int2, ty.clone(), Bool, ty, Bool]),
+        }
+    }
+
+    /// Converts text to a value. An `explicit` cast adjusts the length of a bit string.
+    pub fn parse(
+        self,
+        text: &str,
+        explicit: bool,
+        context: &ParseContext<'_>,
+    ) -> Result<Datum, SqlError> {
+        match self.oid {
+            oid::XML | oid::JSONPATH => Ok(Compound::datum(self.oid, vec![Datum::text(text)])),
+            oid::CITEXT => Ok(simple::citext(text)),
+            oid::BIT | oid::VARBIT => simple::parse_bits(self, text, explicit),
+            oid::MONEY => simple::parse_money(text),
+            oid::TIMETZ => simple::parse_timetz(text, context),
+            oid::PG_LSN => position::parse(text),
+            oid::MACADDR => network::parse_mac(text),
+            oid::INET | oid::CIDR => network::parse(self.oid, text),
+            oid::HSTORE => hstore::parse(text),
+            oid::REGCONFIG => {
+                let name = TextConfiguration::named(text)?.name;
+                Ok(Compound::datum(self.oid, vec![Datum::text(name)]))
+            }
+            oid::TSVECTOR => tsvector::datum(tsvector::parse(text)?),
+            oid::TSQUERY => Ok(tsquery::datum(tsquery::parse(text, None)?)),
+            other => range::parse(other, text, context),
+        }
+    }
+
+    /// Converts the binary format of the protocol to a value.
+    pub fn receive(self, bytes: &[u8]) -> Result<Datum, SqlError> {
+        let zone = Zone::utc();
+        let parse = |text: &str| self.parse(text, false, &EvalContext::new(&zone).moment());
+        let value = match (self.oid, bytes) {
+            (oid::XML | oid::CITEXT, text) | (oid::JSONPATH, [1, text @ ..]) => {
+                Some(parse(read_text(text)?)?)
+            }
+            (oid::BIT | oid::VARBIT, _) => {
+                simple::receive_bits(bytes).as_deref().map(parse).transpose()?
+            }
+            (oid::MONEY, _) => {
+                Some(Compound::datum(self.oid, vec![read_binary(&DataType::Int8, bytes)?]))
+            }
+            (oid::PG_LSN, _) => bytes.try_into().ok().map(u64::from_be_bytes).map(position::datum),
+            (oid::TIMETZ, _) => simple::receive_timetz(bytes),
+            (oid::MACADDR, _) => (bytes.len() == 6)
+                .then(|| Compound::datum(self.oid, vec![Datum::Bytea(bytes.into())])),
+            (oid::INET | oid::CIDR, _) => {
+                network::receive(bytes).as_deref().map(parse).transpose()?
+            }
+            (oid::HSTORE, _) => hstore::receive(bytes),
+            (oid::TSVECTOR, _) => tsvector::receive(bytes).map(tsvector::datum).transpose()?,
+            (oid::TSQUERY | oid::REGCONFIG, _) => {
+                return Err(SqlError::unsupported(format!(
+                    "binary input of type {}",
+                    DataType::Compound(self)
+                )));
+            }
+            (other, _) => range::receive(other, bytes).transpose()?,
+        };
+        value.ok_or_else(|| {
+            SqlError::new(sqlstate::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
+        })
+    }
+}
+
+impl Compound {
+    /// Creates a value.
+    pub fn datum(oid: u32, parts: Vec<Datum>) -> Datum {
+        Datum::Compound(Arc::new(Self { oid, parts }))
+    }
+
+    /// Returns the parts that decide equality and order: all but the original spelling of a `citext`.
+    pub fn compared(&self) -> &[Datum] {
+        if self.oid == oid::CITEXT { &self.parts[..1] } else { &self.parts }
+    }
+
+    /// Returns the last part as a string.
+    pub fn text(&self) -> &str {
+        self.parts.last().and_then(Datum::as_str).unwrap_or_default()
+    }
+
+    /// Returns a part that is an integer.
+    pub fn number(&self, at: usize) -> i64 {
+        self.parts.get(at).and_then(Datum::as_i64).unwrap_or(0)
+    }
+
+    /// Returns the elements of a part that is an array.
+    pub fn items(&self, at: usize) -> &[Datum] {
+        match self.parts.get(at) {
+            Some(Datum::Array(array)) => &array.items,
+            _ => &[],
+        }
+    }
+
+    /// Appends the text format.
+    pub(crate) fn write_text(&self, options: &RenderOptions<'_>, out: &mut String) {
+        match (self.oid, self.parts.as_slice()) {
+            (oid::MONEY, _) => simple::write_money(self.number(0), out),
+            (oid::PG_LSN, _) => out.push_str(&format!("{:X}/{:X}", self.number(0), self.number(1))),
+            (oid::TIMETZ, _) => simple::write_timetz(self, out),
+            (oid::MACADDR, [Datum::Bytea(bytes)]) => {
+                let bytes: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+                out.push_str(&bytes.join(":"));
+            }
+            (oid::INET | oid::CIDR, _) => {
+                out.push_str(&InetAddress::of(self).text(self.oid == oid::CIDR))
+            }
+            (oid::HSTORE, _) => hstore::write(self, out),
+            (oid::TSVECTOR, _) => tsvector::write(self, out),
+            (_, [.., Datum::Text(text)]) => out.push_str(text),
+            _ => RangeValue::of(self).write(options, out),
+        }
+    }
+
+    /// Appends the binary format of the protocol.
+    pub fn write_binary(&self, out: &mut Vec<u8>) {
+        match (self.oid, self.parts.as_slice()) {
+            (oid::BIT | oid::VARBIT, _) => simple::send_bits(self.text(), out),
+            (oid::TIMETZ, _) => {
+                out.extend(simple::local_time(self).to_be_bytes());
+                self.parts[1].write_binary(&DataType::Int4, out);
+            }
+            (oid::INET | oid::CIDR, _) => network::send(self, out),
+            (oid::PG_LSN, _) => out.extend(position::of(self).to_be_bytes()),
+            (oid::HSTORE, _) => hstore::send(self, out),
+            (oid::TSVECTOR, _) => tsvector::send(self, out),
+            (oid::TSQUERY, _) => tsquery::send(self, out),
+            (oid::JSONPATH, _) => out.extend([1].into_iter().chain(self.text().bytes())),
+            (_, [last] | [_, last]) => last.write_binary(&last.natural_type(), out),
+            _ => RangeValue::of(self).send(out),
+        }
+    }
+}

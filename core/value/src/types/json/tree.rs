@@ -1,0 +1,229 @@
+//! JSON values as trees that borrow from the text, for comparison and containment.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use super::canon::key_order;
+use super::scan::{Fault, JsonKind, JsonScanner, charge};
+use crate::types::bounds::Allowance;
+use crate::types::numeric::Numeric;
+use shardforge_base::error::SqlError;
+
+/// Number of pairs of scalars that are compared for one unit of work.
+const PAIRS_PER_UNIT: usize = 4;
+
+/// A JSON value.
+#[derive(Clone, Debug)]
+pub enum Json<'a> {
+    /// `null`.
+    Null,
+    /// `true` or `false`.
+    Bool(bool),
+    /// A number as text.
+    Number(&'a str),
+    /// A string.
+    String(Cow<'a, str>),
+    /// An array.
+    Array(Vec<Json<'a>>),
+    /// An object. Its members are in the order of the text.
+    Object(Vec<(Cow<'a, str>, Json<'a>)>),
+}
+
+/// Parses a JSON text. `type_name` is the type in the error message.
+///
+/// # Errors
+///
+/// 22P02 if the text is not JSON, 54001 if it nests too deeply, 22P05 for characters that text cannot
+/// contain.
+pub fn parse<'a>(text: &'a str, type_name: &str) -> Result<Json<'a>, SqlError> {
+    charge(text);
+    let mut scanner = JsonScanner::new(text);
+    let value = read(&mut scanner, 0).and_then(|value| scanner.end().map(|()| value));
+    value.map_err(|fault| fault.error(type_name))
+}
+
+fn read<'a>(scanner: &mut JsonScanner<'a>, depth: usize) -> Result<Json<'a>, Fault> {
+    let mut first = true;
+    Ok(match scanner.kind()? {
+        JsonKind::Array => {
+            scanner.open(depth)?;
+            let mut items = Vec::new();
+            while scanner.more(b']', &mut first)? {
+                items.push(read(scanner, depth + 1)?);
+            }
+            Json::Array(items)
+        }
+        JsonKind::Object => {
+            scanner.open(depth)?;
+            let mut members = Vec::new();
+            while scanner.more(b'}', &mut first)? {
+                let key = scanner.key()?.text().ok_or(Fault::Character)?;
+                members.push((key, read(scanner, depth + 1)?));
+            }
+            Json::Object(members)
+        }
+        JsonKind::String => Json::String(scanner.string()?.text().ok_or(Fault::Character)?),
+        JsonKind::Number => Json::Number(scanner.number()?),
+        JsonKind::Bool => Json::Bool(scanner.word()? == "true"),
+        JsonKind::Null => {
+            scanner.word()?;
+            Json::Null
+        }
+    })
+}
+
+/// Compares two canonical texts in PostgreSQL's order. An empty array that is not part of another value is
+/// the smallest.
+pub fn compare(left: &str, right: &str) -> Ordering {
+    if left == right {
+        return Ordering::Equal;
+    }
+    match (left, right) {
+        ("[]", _) => return Ordering::Less,
+        (_, "[]") => return Ordering::Greater,
+        _ => {} // compare the values
+    }
+    match (parse(left, "json"), parse(right, "json")) {
+        (Ok(left), Ok(right)) => left.cmp(&right),
+        // Every datum was checked when it was created. For other texts, any fixed order will do.
+        _ => left.cmp(right),
+    }
+}
+
+impl Json<'_> {
+    /// Whether this value contains `other` by the rules of `@>`. Both must come from canonical texts.
+    ///
+    /// # Errors
+    ///
+    /// 54001 if too many parts have to be compared.
+    pub fn contains(&self, other: &Self) -> Result<bool, SqlError> {
+        self.contains_within(other, &Allowance::begin())
+    }
+
+    fn contains_within(&self, other: &Self, allowance: &Allowance) -> Result<bool, SqlError> {
+        match (self, other) {
+            (Self::Object(mine), Self::Object(theirs)) => {
+                for (key, value) in theirs {
+                    allowance.spend(1)?;
+                    let found = mine.binary_search_by(|(name, _)| key_order(name, key));
+                    let Ok(at) = found else { return Ok(false) };
+                    if !mine[at].1.contains_inner(value, allowance)? {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            }
+            (Self::Array(mine), Self::Array(theirs)) => contains_all(mine, theirs, allowance),
+            // `[1, 2] @> 1` is true. This does not apply to nested values.
+            (Self::Array(mine), scalar) if !scalar.is_container() => Ok(mine.contains(scalar)),
+            _ => Ok(self == other),
+        }
+    }
+
+    fn contains_inner(&self, other: &Self, allowance: &Allowance) -> Result<bool, SqlError> {
+        match (self, other) {
+            (Self::Array(_), scalar) if !scalar.is_container() => Ok(false),
+            _ => self.contains_within(other, allowance),
+        }
+    }
+
+    fn is_container(&self) -> bool {
+        matches!(self, Self::Array(_) | Self::Object(_))
+    }
+
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Null => 0,
+            Self::String(_) => 1,
+            Self::Number(_) => 2,
+            Self::Bool(_) => 3,
+            Self::Array(_) => 4,
+            Self::Object(_) => 5,
+        }
+    }
+}
+
+/// Whether each element of `theirs` is contained in an element of `mine`.
+fn contains_all(
+    mine: &[Json<'_>],
+    theirs: &[Json<'_>],
+    allowance: &Allowance,
+) -> Result<bool, SqlError> {
+    let (containers, mut scalars): (Vec<&Json<'_>>, Vec<&Json<'_>>) =
+        theirs.iter().partition(|item| item.is_container());
+    // One pass over `mine` finds all scalars, with a binary search for each element.
+    scalars.sort_unstable();
+    scalars.dedup();
+    let steps =
+        (mine.len() + theirs.len()) * (1 + scalars.len().checked_ilog2().unwrap_or(0) as usize);
+    allowance.spend((steps / PAIRS_PER_UNIT) as u64)?;
+    let mut found = vec![false; scalars.len()];
+    for item in mine.iter().filter(|item| !scalars.is_empty() && !item.is_container()) {
+        if let Ok(at) = scalars.binary_search(&item) {
+            found[at] = true;
+        }
+    }
+    if found.contains(&false) {
+        return Ok(false);
+    }
+    for item in containers {
+        let mut is_contained = false;
+        for own in mine.iter().filter(|own| own.is_container()) {
+            allowance.spend(1)?;
+            is_contained = own.contains_inner(item, allowance)?;
+            if is_contained {
+                break;
+            }
+        }
+        if !is_contained {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+impl PartialEq for Json<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Json<'_> {}
+
+impl PartialOrd for Json<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// PostgreSQL's btree order of `jsonb`, for canonical values. From the largest kind to the smallest: object,
+/// array, boolean, number, string, null. Among containers, more entries are larger.
+impl Ord for Json<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Self::Bool(left), Self::Bool(right)) => left.cmp(right),
+            (Self::Number(left), Self::Number(right)) => compare_numbers(left, right),
+            (Self::String(left), Self::String(right)) => left.cmp(right),
+            (Self::Array(left), Self::Array(right)) => {
+                left.len().cmp(&right.len()).then_with(|| left.cmp(right))
+            }
+            (Self::Object(left), Self::Object(right)) => {
+                left.len().cmp(&right.len()).then_with(|| left.cmp(right))
+            }
+            _ => self.rank().cmp(&other.rank()),
+        }
+    }
+}
+
+fn compare_numbers(left: &str, right: &str) -> Ordering {
+    if left == right {
+        return Ordering::Equal;
+    }
+    match (left.parse::<i64>(), right.parse::<i64>()) {
+        (Ok(left), Ok(right)) => left.cmp(&right),
+        _ => match (Numeric::parse(left), Numeric::parse(right)) {
+            (Ok(left), Ok(right)) => left.cmp(&right),
+            _ => left.cmp(right), // canonical numbers can always be parsed
+        },
+    }
+}

@@ -1,0 +1,226 @@
+//! Composite values: `ROW(1, 'a')` and whole rows of a table.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `rowtypes.c`: `record_out` and `record_send`; the manual's page on row-wise comparison.
+
+use bytes::BufMut;
+use std::sync::Arc;
+
+use super::DataType;
+use super::bounds::InputSize;
+use crate::codec::text::{ParseContext, RenderOptions, parse_text};
+use crate::datum::Datum;
+use crate::expr::CompareOp;
+use shardforge_base::error::{SqlError, sqlstate};
+
+/// The names and types of the fields of a composite value.
+#[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
+pub struct RowType {
+    /// The fields in order.
+    pub fields: Vec<(String, DataType)>,
+    /// OID of the composite type or table; 0 for a record without a name.
+    pub oid: u32,
+    /// OID of the array type, or 0.
+    pub array_oid: u32,
+    /// Schema of the type.
+    pub schema: String,
+    /// Name of the type.
+    pub name: String,
+}
+
+impl RowType {
+    /// Creates a type without a name.
+    pub fn new(fields: Vec<(String, DataType)>) -> Self {
+        Self { fields, oid: 0, array_oid: 0, schema: String::new(), name: String::new() }
+    }
+
+    /// Creates the type of the rows of a table or view. Its arrays are arrays of records.
+    pub fn of_relation(
+        oid: u32,
+        schema: &str,
+        name: &str,
+        fields: Vec<(String, DataType)>,
+    ) -> Self {
+        Self {
+            fields,
+            oid,
+            array_oid: DataType::array_of(DataType::Record).oid(),
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Returns the types of the fields.
+    pub fn types(&self) -> impl Iterator<Item = &DataType> {
+        self.fields.iter().map(|(_, ty)| ty)
+    }
+}
+
+/// A composite value.
+#[derive(Clone, Debug)]
+pub struct Record {
+    /// Its fields.
+    pub ty: std::sync::Arc<RowType>,
+    /// Their values.
+    pub values: Vec<Datum>,
+}
+
+impl Record {
+    /// Creates a value.
+    pub fn datum(ty: &Arc<RowType>, values: Vec<Datum>) -> Datum {
+        Datum::Record(Arc::new(Self { ty: Arc::clone(ty), values }))
+    }
+
+    /// Converts text to a value.
+    pub fn parse(
+        ty: &Arc<RowType>,
+        text: &str,
+        context: &ParseContext<'_>,
+    ) -> Result<Datum, SqlError> {
+        let inner = text.trim().strip_prefix('(').and_then(|text| text.strip_suffix(')'));
+        let fields =
+            inner.and_then(|inner| split_fields(inner, ty.fields.len())).ok_or_else(|| {
+                SqlError::new(
+                    sqlstate::INVALID_TEXT_REPRESENTATION,
+                    format!("malformed record literal: \"{text}\""),
+                )
+            })?;
+        let mut size = InputSize::default();
+        let values = ty.types().zip(fields).map(|(ty, text)| {
+            text.map_or(Ok(Datum::Null), |text| size.counted(parse_text(ty, &text, context)?))
+        });
+        Ok(Self::datum(ty, values.collect::<Result<_, _>>()?))
+    }
+
+    /// Appends the value as text, for example `(1,"a b",)`.
+    pub(crate) fn write_text(&self, options: &RenderOptions<'_>, out: &mut String) {
+        out.push('(');
+        for (at, ((_, ty), value)) in self.ty.fields.iter().zip(&self.values).enumerate() {
+            if 0 < at {
+                out.push(',');
+            }
+            if value.is_null() {
+                continue;
+            }
+            let text = value.to_text(ty, options);
+            let special =
+                |c: char| matches!(c, '"' | '\\' | '(' | ')' | ',') || c.is_ascii_whitespace();
+            if !text.is_empty() && !text.contains(special) {
+                out.push_str(&text);
+                continue;
+            }
+            out.push('"');
+            for c in text.chars() {
+                if matches!(c, '"' | '\\') {
+                    out.push(c);
+                }
+                out.push(c);
+            }
+            out.push('"');
+        }
+        out.push(')');
+    }
+
+    /// Appends the value in binary format.
+    pub fn write_binary(&self, out: &mut Vec<u8>) {
+        out.put_i32(i32::try_from(self.values.len()).unwrap_or(i32::MAX));
+        for ((_, ty), value) in self.ty.fields.iter().zip(&self.values) {
+            out.put_u32(ty.oid());
+            value.write_sized(ty, out);
+        }
+    }
+
+    /// Compares two values field by field, as `ROW(…) op ROW(…)` does. Returns `None` for SQL's unknown.
+    pub fn test(&self, op: CompareOp, other: &Self) -> Option<bool> {
+        let mut unknown = false;
+        for (left, right) in self.values.iter().zip(&other.values) {
+            let equal = compare(CompareOp::Eq, left, right);
+            match (op, equal) {
+                (_, Some(true)) => {}
+                (CompareOp::Eq, Some(false)) => return Some(false),
+                (CompareOp::Ne, Some(false)) => return Some(true),
+                (CompareOp::Eq | CompareOp::Ne, None) => unknown = true,
+                // The first fields that are not equal determine the order.
+                (_, Some(false)) => return compare(op, left, right),
+                (_, None) => return None,
+            }
+        }
+        let is_equal = matches!(op, CompareOp::Eq | CompareOp::Le | CompareOp::Ge);
+        if unknown { None } else { Some(is_equal) }
+    }
+}
+
+/// Compares two values. Returns `None`, SQL's unknown, if one of them is null. Null fields of composite
+/// values are equal, as are null elements of arrays.
+pub fn compare(op: CompareOp, left: &Datum, right: &Datum) -> Option<bool> {
+    match (left, right) {
+        (Datum::Null, _) | (_, Datum::Null) => None,
+        _ => Some(op.holds(left.compare(right))),
+    }
+}
+
+/// Splits the text of a record or range at its commas. An empty field is null. `None` unless there are `count`.
+pub(crate) fn split_fields(mut rest: &str, count: usize) -> Option<Vec<Option<String>>> {
+    let mut fields = Vec::with_capacity(count);
+    for at in 0..count {
+        if 0 < at {
+            rest = rest.strip_prefix(',')?;
+        }
+        let is_null = rest.is_empty() || rest.starts_with(',');
+        fields.push(Some(take_quoted(&mut rest, '"', |c| c == ',')?).filter(|_| !is_null));
+    }
+    rest.is_empty().then_some(fields)
+}
+
+/// Removes the text before the first delimiter outside of quotes, and returns it without quotes and escapes.
+pub(crate) fn take_quoted(
+    rest: &mut &str,
+    quote: char,
+    is_delimiter: impl Fn(char) -> bool,
+) -> Option<String> {
+    let (mut text, mut is_quoted, mut chars) = (String::new(), false, rest.chars());
+    loop {
+        *rest = chars.as_str();
+        match chars.next() {
+            None => return (!is_quoted).then_some(text),
+            Some('\\') => text.push(chars.next()?),
+            Some(c) if c == quote && is_quoted && chars.as_str().starts_with(quote) => {
+                text.extend(chars.next())
+            }
+            Some(c) if c == quote && (is_quoted || text.trim_end().is_empty()) => {
+                is_quoted = !is_quoted
+            }
+            Some(c) if !is_quoted && is_delimiter(c) => return Some(text),
+            Some(c) => text.push(c),
+        }
+    }
+}
+
+/// The bytes that the fields of a record count for. Each level of nesting can double the quotes in the text of a value.
+pub(crate) fn fields_bytes(values: &[Datum]) -> usize {
+    let factor = |value: &Datum| match value {
+        Datum::Record(_) => 2,
+        Datum::Array(array) if matches!(array.element, DataType::Row(_) | DataType::Record) => 4,
+        _ => 1,
+    };
+    values.iter().fold(0, |sum, value| sum.saturating_add(factor(value) * value.size_bytes()))
+}
+
+/// Fails with 54001 if a type has too many nested fields. A field counts twice as much as the record around it.
+pub fn check_nesting(ty: &DataType) -> Result<(), SqlError> {
+    const WEIGHT_MAX: usize = 50_000;
+    fn left_after(ty: &DataType, weight: usize, left: usize) -> Option<usize> {
+        let left = left.checked_sub(weight)?;
+        match ty {
+            DataType::Row(row) => {
+                row.types().try_fold(left, |left, ty| left_after(ty, 2 * weight, left))
+            }
+            DataType::Array(element) => left_after(element, 2 * weight, left),
+            _ => Some(left),
+        }
+    }
+    left_after(ty, 1, WEIGHT_MAX).map(drop).ok_or_else(|| {
+        SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, "record type is nested too deeply")
+    })
+}

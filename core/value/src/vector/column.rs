@@ -1,0 +1,342 @@
+//! A vector: the values of one column for a batch of rows.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use super::word::WordKind;
+use crate::datum::Datum;
+
+/// Longer strings are stored as datums, which share their memory when a join repeats them.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// Strings in one block of memory.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(super) struct Strings {
+    bytes: String,
+    ends: Vec<u32>,
+}
+
+impl Strings {
+    #[inline]
+    pub(super) fn get(&self, id: u32) -> &str {
+        let start = if id == 0 { 0 } else { self.ends[id as usize - 1] };
+        &self.bytes[start as usize..self.ends[id as usize] as usize]
+    }
+
+    /// Appends a string and returns its id.
+    pub(super) fn push(&mut self, text: &str) -> u32 {
+        self.bytes.push_str(text);
+        self.ends.push(self.bytes.len() as u32);
+        self.ends.len() as u32 - 1
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.bytes.len() + 4 * self.ends.len()
+    }
+}
+
+/// A bit for each row that is NULL. Rows beyond its end are not NULL.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(super) struct NullBitmap(Vec<u64>);
+
+impl NullBitmap {
+    #[inline]
+    pub(super) fn get(&self, row: usize) -> bool {
+        self.0.get(row / 64).is_some_and(|word| word >> (row % 64) & 1 == 1)
+    }
+
+    pub(super) fn set(&mut self, row: usize) {
+        self.0.resize(self.0.len().max(row / 64 + 1), 0);
+        self.0[row / 64] |= 1 << (row % 64);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn union(&self, other: &Self) -> Self {
+        let word = |of: &Self, at| of.0.get(at).copied().unwrap_or(0);
+        Self(
+            (0..self.0.len().max(other.0.len()))
+                .map(|at| word(self, at) | word(other, at))
+                .collect(),
+        )
+    }
+
+    pub(super) fn gather(&self, rows: &[u32]) -> Self {
+        let mut out = Self::default();
+        if !self.is_empty() {
+            (0..rows.len()).filter(|at| self.get(rows[*at] as usize)).for_each(|at| out.set(at));
+        }
+        out
+    }
+}
+
+/// The representation of a vector. The word or the id of a NULL is arbitrary, but an id is always valid.
+#[derive(Clone, Debug)]
+pub(super) enum VectorData {
+    /// All rows have this value.
+    Same(Datum),
+    Words(WordKind, Vec<i64>),
+    Texts(Vec<u32>, Arc<Strings>),
+    /// Any values, and their size in bytes.
+    Datums(Vec<Datum>, usize),
+}
+
+/// The values of one column. The representation follows from the values that are appended.
+#[derive(Clone, Debug)]
+pub struct Vector {
+    pub(super) len: usize,
+    pub(super) data: VectorData,
+    pub(super) nulls: NullBitmap,
+}
+
+impl Default for Vector {
+    fn default() -> Self {
+        Self::repeated(Datum::Null, 0)
+    }
+}
+
+impl FromIterator<Datum> for Vector {
+    fn from_iter<I: IntoIterator<Item = Datum>>(values: I) -> Self {
+        let mut out = Self::default();
+        values.into_iter().for_each(|value| out.push(&value));
+        out
+    }
+}
+
+impl Vector {
+    pub fn repeated(value: Datum, len: usize) -> Self {
+        Self { len, data: VectorData::Same(value), nulls: NullBitmap::default() }
+    }
+
+    pub(super) fn of_words(kind: WordKind, words: Vec<i64>, nulls: NullBitmap) -> Self {
+        Self { len: words.len(), data: VectorData::Words(kind, words), nulls }
+    }
+
+    /// Creates a vector of the type `bigint`.
+    pub fn of_integers(words: Vec<i64>) -> Self {
+        Self::of_words(WordKind::Int8, words, NullBitmap::default())
+    }
+
+    #[inline]
+    pub(super) fn is_null(&self, row: usize) -> bool {
+        self.nulls.get(row) || matches!(self.data, VectorData::Same(Datum::Null))
+    }
+
+    /// Returns the value of a row, which must exist.
+    pub fn get(&self, row: usize) -> Datum {
+        match &self.data {
+            _ if self.nulls.get(row) => Datum::Null,
+            VectorData::Same(value) => value.clone(),
+            VectorData::Words(kind, words) => kind.datum(words[row]),
+            VectorData::Texts(ids, strings) => Datum::text(strings.get(ids[row])),
+            VectorData::Datums(values, _) => values[row].clone(),
+        }
+    }
+
+    /// Returns all values as words, if they have this form.
+    pub(super) fn words(&self) -> Option<(WordKind, Cow<'_, [i64]>)> {
+        match &self.data {
+            VectorData::Words(kind, words) => Some((*kind, Cow::Borrowed(words))),
+            VectorData::Same(value) => {
+                WordKind::of(value).map(|(kind, word)| (kind, vec![word; self.len].into()))
+            }
+            VectorData::Texts(..) | VectorData::Datums(..) => None,
+        }
+    }
+
+    /// Returns the rows whose value is TRUE.
+    pub(super) fn true_rows(&self) -> Vec<u32> {
+        let Some((_, words)) = self.words() else {
+            return (0..self.len as u32)
+                .filter(|row| self.get(*row as usize).as_bool() == Some(true))
+                .collect();
+        };
+        // No branch depends on the values.
+        let (mut rows, mut count) = (vec![0; self.len], 0usize);
+        for (row, word) in words.iter().enumerate() {
+            rows[count] = row as u32;
+            count = count.wrapping_add(usize::from(*word != 0));
+        }
+        rows.truncate(count);
+        if !self.nulls.is_empty() {
+            rows.retain(|row| !self.nulls.get(*row as usize));
+        }
+        rows
+    }
+
+    /// Changes the representation: to `typed` if all values so far are NULL, otherwise to datums.
+    #[cold]
+    fn convert(&mut self, typed: Option<VectorData>) {
+        let is_unset = matches!(self.data, VectorData::Same(Datum::Null));
+        if is_unset {
+            (0..self.len).for_each(|row| self.nulls.set(row));
+        }
+        self.data = typed.filter(|_| is_unset).unwrap_or_else(|| {
+            let values: Vec<Datum> = (0..self.len).map(|row| self.get(row)).collect();
+            let bytes = values.iter().map(Datum::size_bytes).sum();
+            VectorData::Datums(values, bytes)
+        });
+    }
+
+    /// Appends a value.
+    pub fn push(&mut self, value: &Datum) {
+        match (value, WordKind::of(value)) {
+            (_, Some((kind, word))) => self.push_word(kind, word),
+            (Datum::Null, _) => self.push_null(),
+            (Datum::Text(text), _) if text.len() <= TEXT_BYTES_MAX => self.push_text(text),
+            _ => self.push_datum(value.clone()),
+        }
+    }
+
+    fn push_null(&mut self) {
+        match &mut self.data {
+            VectorData::Same(Datum::Null) => {
+                self.len += 1;
+                return;
+            }
+            VectorData::Words(_, words) => words.push(0),
+            VectorData::Texts(ids, _) => ids.push(0),
+            VectorData::Same(_) | VectorData::Datums(..) => {
+                self.nulls.set(self.len);
+                return self.push_datum(Datum::Null);
+            }
+        }
+        self.nulls.set(self.len);
+        self.len += 1;
+    }
+
+    fn push_datum(&mut self, value: Datum) {
+        if !matches!(self.data, VectorData::Datums(..)) {
+            self.convert(None);
+        }
+        if let VectorData::Datums(values, bytes) = &mut self.data {
+            *bytes += value.size_bytes();
+            values.push(value);
+            self.len += 1;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn push_word(&mut self, kind: WordKind, word: i64) {
+        if matches!(self.data, VectorData::Same(_)) {
+            self.convert(Some(VectorData::Words(kind, vec![0; self.len])));
+        }
+        match &mut self.data {
+            VectorData::Words(own, words) if *own == kind => {
+                words.push(word);
+                self.len += 1;
+            }
+            _ => self.push_datum(kind.datum(word)),
+        }
+    }
+
+    pub(crate) fn push_text(&mut self, text: &str) {
+        let fits = text.len() <= TEXT_BYTES_MAX;
+        if fits && matches!(self.data, VectorData::Same(_)) {
+            self.convert(Some(VectorData::Texts(vec![0; self.len], Arc::default())));
+        }
+        match &mut self.data {
+            VectorData::Texts(ids, strings) if fits && strings.size_bytes() < i32::MAX as usize => {
+                ids.push(Arc::make_mut(strings).push(text));
+                self.len += 1;
+            }
+            _ => self.push_datum(Datum::text(text)),
+        }
+    }
+
+    /// Appends a value of another vector.
+    #[inline]
+    pub(super) fn push_from(&mut self, other: &Self, row: usize) {
+        match &other.data {
+            _ if other.is_null(row) => self.push_null(),
+            VectorData::Words(kind, words) => self.push_word(*kind, words[row]),
+            VectorData::Texts(ids, strings) => self.push_text(strings.get(ids[row])),
+            VectorData::Same(value) => self.push(value),
+            VectorData::Datums(values, _) => self.push(&values[row]),
+        }
+    }
+
+    /// Appends copies of all values of another vector.
+    pub(super) fn append(&mut self, other: &Self) {
+        match (&mut self.data, &other.data) {
+            (VectorData::Same(Datum::Null), VectorData::Same(Datum::Null)) => {}
+            (VectorData::Words(kind, words), VectorData::Words(same, more))
+                if kind == same && other.nulls.is_empty() =>
+            {
+                words.extend_from_slice(more)
+            }
+            _ => return (0..other.len).for_each(|row| self.push_from(other, row)),
+        }
+        self.len += other.len;
+    }
+
+    /// Returns the values of some rows. The result shares the strings.
+    pub(super) fn gather(&self, rows: &[u32]) -> Self {
+        let at = rows.iter().map(|row| *row as usize);
+        let data = match &self.data {
+            VectorData::Same(_) => self.data.clone(),
+            VectorData::Words(kind, words) => {
+                VectorData::Words(*kind, at.map(|row| words[row]).collect())
+            }
+            VectorData::Texts(ids, strings) => {
+                VectorData::Texts(at.map(|row| ids[row]).collect(), Arc::clone(strings))
+            }
+            VectorData::Datums(values, _) => return at.map(|row| values[row].clone()).collect(),
+        };
+        Self { len: rows.len(), data, nulls: self.nulls.gather(rows) }
+    }
+
+    /// Compares two values like [`Datum::compare`].
+    #[inline]
+    pub(super) fn compare(&self, row: usize, other: &Self, other_row: usize) -> Ordering {
+        if !self.nulls.get(row) && !other.nulls.get(other_row) {
+            match (&self.data, &other.data) {
+                (VectorData::Words(a, left), VectorData::Words(b, right))
+                    if a.is_ordered_like(*b) =>
+                {
+                    return left[row].cmp(&right[other_row]);
+                }
+                (VectorData::Texts(left, a), VectorData::Texts(right, b)) => {
+                    return a.get(left[row]).cmp(b.get(right[other_row]));
+                }
+                _ => {}
+            }
+        }
+        self.compare_datums(row, other, other_row)
+    }
+
+    #[inline(never)]
+    fn compare_datums(&self, row: usize, other: &Self, other_row: usize) -> Ordering {
+        match (&self.data, &other.data) {
+            (VectorData::Datums(left, _), VectorData::Datums(right, _)) => {
+                left[row].compare(&right[other_row])
+            }
+            (VectorData::Texts(ids, strings), VectorData::Same(Datum::Text(text)))
+                if !self.nulls.get(row) =>
+            {
+                strings.get(ids[row]).cmp(text.as_str())
+            }
+            _ => self.get(row).compare(&other.get(other_row)),
+        }
+    }
+
+    /// Returns the approximate memory that a copy of the values takes, in bytes.
+    pub(super) fn size_bytes(&self) -> usize {
+        match &self.data {
+            VectorData::Same(Datum::Null) => 0,
+            VectorData::Same(value) => self.len * value.size_bytes(),
+            VectorData::Words(..) => 8 * self.len,
+            VectorData::Texts(_, strings) => {
+                self.len * (4 + strings.size_bytes() / strings.count().max(1))
+            }
+            VectorData::Datums(_, bytes) => *bytes,
+        }
+    }
+}

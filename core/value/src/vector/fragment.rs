@@ -1,0 +1,158 @@
+//! A fragment of a plan: the steps that a worker applies to batches without the node's thread.
+//!
+//! A worker returns after a limited amount of work or output. So a cancelled statement frees its workers soon, and
+//! statements share them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::batch::ColumnBatch;
+use super::evaluate::{BatchEvaluator, Interruption};
+use super::group::{BatchAggregate, GroupTable, RefusedRows};
+use super::join::{JoinTable, ProbeState};
+use super::sort::{SortColumn, sort_batch};
+use crate::codec::style::TextStyle;
+use crate::datum::Datum;
+use crate::expr::{EvalContext, Expr, Subqueries};
+use crate::types::datetime::Zone;
+use shardforge_base::error::SqlError;
+use shardforge_base::work;
+
+/// Work after which a worker returns: about 5 ms.
+const JOB_UNITS: u64 = 50_000;
+/// Size of the output after which a worker returns.
+const OUTPUT_BYTES: usize = 2 << 20;
+/// The number of parts into which a batch is divided if it takes too long.
+const DIVISOR: usize = 8;
+
+/// One step of a fragment.
+#[derive(Debug)]
+pub enum Stage {
+    /// Keeps the rows for which a condition is TRUE.
+    Filter(Expr),
+    /// Computes new columns.
+    Project(Vec<Expr>),
+    /// Joins with a table.
+    Probe(Arc<JoinTable>),
+    /// Keeps so many first rows of each batch.
+    Top(Vec<SortColumn>, usize),
+    /// Computes partial aggregates for so many keys. It must be the last stage.
+    Group(usize, Vec<BatchAggregate>),
+    /// Counts the rows for EXPLAIN ANALYZE.
+    Count(Arc<AtomicU64>),
+}
+
+/// Stages, and the settings of the session that their expressions need.
+#[derive(Debug, Default)]
+pub struct Fragment {
+    /// The stages in order.
+    pub stages: Vec<Stage>,
+    /// The session's time zone.
+    pub zone: Zone,
+    /// The session's formats.
+    pub style: TextStyle,
+    /// The start of the transaction, in microseconds since 2000.
+    pub transaction_time: i64,
+    /// Errors of operands that were evaluated in advance. `Expr::Subquery` raises one if a row needs that operand.
+    pub errors: Vec<SqlError>,
+}
+
+impl Subqueries for Fragment {
+    fn value(&self, number: usize, _: &[Datum]) -> Result<Datum, SqlError> {
+        Err(self.errors[number].clone())
+    }
+}
+
+#[derive(Debug)]
+enum Waiting {
+    Batch(ColumnBatch),
+    Probe(Arc<JoinTable>, ProbeState),
+}
+
+/// Batches on their way through a fragment: a stack, with the number of the next stage of each.
+#[derive(Debug)]
+pub struct Morsel(Vec<(usize, Waiting)>);
+
+impl Morsel {
+    /// Creates the work for some input batches.
+    pub fn new(batches: Vec<ColumnBatch>) -> Self {
+        Self(batches.into_iter().rev().map(|batch| (0, Waiting::Batch(batch))).collect())
+    }
+
+    /// Whether all output was returned.
+    pub fn is_done(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the next output batches, in the order of the input.
+    pub fn run(&mut self, fragment: &Fragment) -> Result<Vec<ColumnBatch>, SqlError> {
+        let context = EvalContext {
+            style: fragment.style,
+            transaction_time: fragment.transaction_time,
+            subqueries: Some(fragment),
+            ..EvalContext::new(&fragment.zone)
+        };
+        let (mut out, mut bytes, mut groups, end) =
+            (Vec::new(), 0, None, work::total() + JOB_UNITS);
+        while bytes < OUTPUT_BYTES
+            && work::total() < end
+            && let Some((at, waiting)) = self.0.pop()
+        {
+            let evaluator = BatchEvaluator::new(&context);
+            let result = match (waiting, fragment.stages.get(at)) {
+                (Waiting::Probe(table, mut state), _) => {
+                    let result = table.probe(&mut state, &evaluator);
+                    if result.is_err() {
+                        state.steps_max = state.steps_max.div_ceil(DIVISOR);
+                    }
+                    if !state.is_done() {
+                        self.0.push((at, Waiting::Probe(table, state)));
+                    }
+                    result
+                }
+                (Waiting::Batch(batch), None) => {
+                    bytes += batch.size_bytes();
+                    out.push(batch);
+                    continue;
+                }
+                (Waiting::Batch(batch), Some(Stage::Group(keys, aggregates))) => {
+                    let table = groups.get_or_insert_with(|| GroupTable::new(*keys, aggregates));
+                    table.add(batch, false, &mut RefusedRows::default())?;
+                    bytes = table.size_bytes();
+                    continue;
+                }
+                (Waiting::Batch(batch), Some(Stage::Probe(table))) => {
+                    self.0.push((at, Waiting::Probe(Arc::clone(table), table.begin(batch))));
+                    continue;
+                }
+                (Waiting::Batch(batch), Some(Stage::Filter(condition))) => evaluator
+                    .select(condition, &batch)
+                    .map(|rows| batch.subset(rows))
+                    .inspect_err(|_| self.divide(at, &batch)),
+                (Waiting::Batch(batch), Some(Stage::Project(exprs))) => {
+                    evaluator.project(exprs, &batch).inspect_err(|_| self.divide(at, &batch))
+                }
+                (Waiting::Batch(batch), Some(Stage::Top(keys, count))) => {
+                    Ok(sort_batch(&batch, keys, *count))
+                }
+                (Waiting::Batch(batch), Some(Stage::Count(rows))) => {
+                    rows.fetch_add(batch.len as u64, Ordering::Relaxed);
+                    Ok(batch)
+                }
+            };
+            match result {
+                Ok(batch) if 0 < batch.len => self.0.push((at + 1, Waiting::Batch(batch))),
+                Ok(_) | Err(Interruption::TooLarge) => {}
+                Err(Interruption::Failed(error)) => return Err(*error),
+            }
+        }
+        out.extend(groups.map(GroupTable::into_partial).transpose()?);
+        Ok(out)
+    }
+
+    fn divide(&mut self, stage: usize, batch: &ColumnBatch) {
+        self.0.extend(
+            batch.pieces(batch.len / DIVISOR).rev().map(|piece| (stage, Waiting::Batch(piece))),
+        );
+    }
+}

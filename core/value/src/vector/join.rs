@@ -1,0 +1,245 @@
+//! Hash join of batches: a table of the build side, which several workers probe at the same time.
+//!
+//! The keys are the last columns of both sides. The result does not contain them. A join without keys is a nested loop.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::batch::{BatchBuilder, BatchColumn, ColumnBatch, VECTOR_ROWS};
+use super::column::Vector;
+use super::evaluate::{BatchEvaluator, Interruption};
+use super::keys::{ABSENT, key_hashes};
+use crate::expr::Expr;
+use shardforge_base::work;
+
+/// What a probe returns.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum ProbeOutput {
+    /// The matching pairs.
+    Pairs,
+    /// The same, and probe rows without a match with NULLs.
+    PairsOrNulls,
+    /// Probe rows that have a match (`true`), or that have none.
+    Rows(bool),
+    /// No rows. The probe only marks the build rows.
+    Nothing,
+}
+
+/// Describes a join.
+#[derive(Clone, Debug)]
+pub struct JoinSpec {
+    /// The number of keys.
+    pub keys: usize,
+    /// The number of columns of the probe side and of the build side, without the keys.
+    pub widths: (usize, usize),
+    /// A further condition on a probe row followed by a build row.
+    pub residual: Option<Expr>,
+    /// What a probe returns.
+    pub output: ProbeOutput,
+    /// The build rows that are returned after all probes: those with a match (`true`), or those without.
+    pub remainder: Option<bool>,
+}
+
+impl JoinSpec {
+    /// Returns the number of columns of the rows that a probe returns.
+    pub fn output_width(&self) -> usize {
+        self.widths.0 + if matches!(self.output, ProbeOutput::Rows(_)) { 0 } else { self.widths.1 }
+    }
+}
+
+/// The build side of a join.
+#[derive(Debug)]
+pub struct JoinTable {
+    spec: JoinSpec,
+    /// The rows, and a last row of NULLs.
+    rows: ColumnBatch,
+    keys: Vec<Arc<Vector>>,
+    /// The first row of each bucket.
+    heads: Vec<u32>,
+    /// For each row a part of its hash, and the next row of its bucket.
+    links: Vec<(u32, u32)>,
+    matched: Vec<AtomicBool>,
+}
+
+/// A batch in the middle of a probe.
+#[derive(Debug)]
+pub(super) struct ProbeState {
+    batch: ColumnBatch,
+    keys: Vec<Arc<Vector>>,
+    /// The rows whose bucket is not empty: the row, a part of its hash, and the next build row to compare.
+    candidates: Vec<(u32, u32, u32)>,
+    next: usize,
+    /// The first row that is not complete, and whether it has had a match.
+    open: (u32, bool),
+    pub(super) steps_max: usize,
+}
+
+impl ProbeState {
+    pub(super) fn is_done(&self) -> bool {
+        self.open.0 as usize == self.batch.len
+    }
+}
+
+impl JoinTable {
+    /// Memory for each row in addition to its values, in bytes.
+    pub const ROW_OVERHEAD: usize = 16;
+
+    /// Builds the table. Matches are returned in the order of `rows`.
+    pub fn new(spec: JoinSpec, mut rows: BatchBuilder) -> Self {
+        let len = rows.len;
+        rows.append(&ColumnBatch {
+            len: 1,
+            columns: vec![BatchColumn::default(); spec.widths.1 + spec.keys],
+        });
+        let mut rows = rows.finish();
+        let keys = rows.keys(spec.keys);
+        rows.columns.truncate(spec.widths.1);
+        // In a small table most buckets are empty, so that a probe without a match ends early.
+        let size = (16 * len).min(1 << 17).max(len + len / 2).next_power_of_two();
+        let (mut heads, mut links) = (vec![ABSENT; size], vec![(0, ABSENT); len]);
+        for (row, hash) in key_hashes(&keys, len).into_iter().enumerate().rev() {
+            if !keys.iter().any(|key| key.is_null(row)) {
+                links[row] = (
+                    hash as u32,
+                    std::mem::replace(&mut heads[hash as usize & (size - 1)], row as u32),
+                );
+            }
+        }
+        let matched =
+            (0..spec.remainder.map_or(0, |_| len)).map(|_| AtomicBool::new(false)).collect();
+        Self { spec, rows, keys, heads, links, matched }
+    }
+
+    pub(super) fn begin(&self, mut batch: ColumnBatch) -> ProbeState {
+        let keys = batch.keys(self.spec.keys);
+        batch.columns.truncate(self.spec.widths.0);
+        let (mut candidates, mut count, mask) =
+            (vec![(0, 0, 0); batch.len], 0usize, self.heads.len() - 1);
+        for (row, hash) in key_hashes(&keys, batch.len).into_iter().enumerate() {
+            let head = self.heads[hash as usize & mask];
+            candidates[count] = (row as u32, hash as u32, head);
+            count = count.wrapping_add(usize::from(head != ABSENT));
+        }
+        candidates.truncate(count);
+        ProbeState {
+            batch,
+            keys,
+            candidates,
+            next: 0,
+            open: (0, false),
+            steps_max: 2 * VECTOR_ROWS,
+        }
+    }
+
+    /// Finds pairs with equal keys. Returns their probe rows, their build rows, and the candidate and build row to go
+    /// on with.
+    fn pairs(&self, state: &ProbeState) -> (Vec<u32>, Vec<u32>, Option<(usize, u32)>) {
+        let (mut probes, mut builds, mut steps) = (Vec::new(), Vec::new(), 0);
+        let is_final = self.spec.residual.is_none();
+        for (at, &(row, hash, mut next)) in state.candidates.iter().enumerate().skip(state.next) {
+            if matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open == (row, true) {
+                continue;
+            }
+            // One match is enough for a semi join, so the first pairs of a row are tested before the others.
+            let is_hopeful =
+                matches!(self.spec.output, ProbeOutput::Rows(_)) && state.open.0 != row;
+            let steps_max =
+                if is_hopeful { state.steps_max.min(steps + 16) } else { state.steps_max };
+            while next != ABSENT {
+                if steps == steps_max {
+                    return (probes, builds, Some((at, next)));
+                }
+                steps += 1;
+                let build = next as usize;
+                next = self.links[build].1;
+                if self.links[build].0 != hash
+                    || !state
+                        .keys
+                        .iter()
+                        .zip(&self.keys)
+                        .all(|(key, own)| key.compare(row as usize, own, build).is_eq())
+                {
+                    continue;
+                }
+                if self.spec.output == ProbeOutput::Nothing && is_final {
+                    if self.matched[build].swap(true, Ordering::Relaxed) {
+                        break; // the probe that has marked this row also marks the following ones
+                    }
+                    continue;
+                }
+                probes.push(row);
+                builds.push(build as u32);
+                if is_final && matches!(self.spec.output, ProbeOutput::Rows(_)) {
+                    break;
+                }
+            }
+        }
+        (probes, builds, None)
+    }
+
+    fn joined(&self, batch: &ColumnBatch, probes: Vec<u32>, builds: Vec<u32>) -> ColumnBatch {
+        let mut out = batch.take(probes);
+        out.columns.extend(self.rows.take(builds).columns);
+        out
+    }
+
+    /// Returns the next rows of a probe, in the order of the probe side. An interruption leaves the state unchanged.
+    pub(super) fn probe(
+        &self,
+        state: &mut ProbeState,
+        evaluator: &BatchEvaluator<'_>,
+    ) -> Result<ColumnBatch, Interruption> {
+        let (mut probes, mut builds, resume) = self.pairs(state);
+        work::charge(1 + resume.map_or(0, |_| 100) + probes.len() as u64 / 8);
+        if let Some(residual) = &self.spec.residual {
+            let passed = evaluator
+                .select(residual, &self.joined(&state.batch, probes.clone(), builds.clone()))?;
+            (probes, builds) =
+                passed.into_iter().map(|at| (probes[at as usize], builds[at as usize])).unzip();
+        }
+        if self.spec.remainder.is_some() {
+            builds
+                .iter()
+                .for_each(|row| self.matched[*row as usize].store(true, Ordering::Relaxed));
+        }
+        let (before, mut end) = (state.open, state.batch.len as u32);
+        if let Some((at, next)) = resume {
+            (state.next, state.candidates[at].2, end) = (at, next, state.candidates[at].0);
+        }
+        state.open = (end, before == (end, true) || probes.last() == Some(&end));
+        let complete = |wanted: bool| {
+            let mut has_match = vec![false; (end - before.0) as usize + 1];
+            has_match[0] = before.1;
+            probes.iter().for_each(|row| has_match[(row - before.0) as usize] = true);
+            (before.0..end).filter(move |row| has_match[(row - before.0) as usize] == wanted)
+        };
+        Ok(match self.spec.output {
+            ProbeOutput::Nothing => ColumnBatch::default(),
+            ProbeOutput::Pairs => self.joined(&state.batch, probes, builds),
+            ProbeOutput::Rows(wanted) => state.batch.subset(complete(wanted).collect()),
+            ProbeOutput::PairsOrNulls => {
+                let mut all: Vec<_> = complete(false)
+                    .map(|row| (row, self.links.len() as u32))
+                    .chain(probes.iter().copied().zip(builds))
+                    .collect();
+                all.sort_by_key(|pair| pair.0);
+                let (probes, builds) = all.into_iter().unzip();
+                self.joined(&state.batch, probes, builds)
+            }
+        })
+    }
+
+    /// Returns the remainder among [`VECTOR_ROWS`] build rows from `start` on, or `None` at their end. All probes must
+    /// have ended.
+    pub fn remainder(&self, start: usize) -> Option<ColumnBatch> {
+        let marks = self.matched.get(start..)?.iter().take(VECTOR_ROWS);
+        let rows = (start as u32..)
+            .zip(marks)
+            .filter(|(_, mark)| Some(mark.load(Ordering::Relaxed)) == self.spec.remainder);
+        let mut out = self.rows.take(rows.map(|(row, _)| row).collect());
+        if self.spec.output != ProbeOutput::Nothing {
+            out.columns.splice(..0, vec![BatchColumn::default(); self.spec.widths.0]);
+        }
+        Some(out)
+    }
+}

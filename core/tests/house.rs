@@ -54,14 +54,11 @@ const SQL_LAYERS: Layers = &[
     ("context", 2),
     ("pg_catalog", 3),
     ("execute", 4),
-    ("routine", 4),
-    ("ddl", 4),
+    ("ddl", 5),
+    ("routine", 6),
     ("session", 7),
     ("fuzz", 8),
 ];
-
-/// Modules that still import each other.
-const CYCLE: [&str; 3] = ["execute", "routine", "ddl"];
 
 fn layer(table: &[(&str, u8)], module: &str) -> Option<u8> {
     table.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer)
@@ -85,7 +82,7 @@ impl Inspector {
     fn check_target(&mut self, target: &[String], line: usize, published: bool) {
         let (ours, theirs) = (self.module.first().cloned(), target.first().cloned());
         let (Some(ours), Some(theirs)) = (ours, theirs) else { return };
-        if ours != theirs && !(CYCLE.contains(&&*ours) && CYCLE.contains(&&*theirs)) {
+        if ours != theirs {
             if published && layer(self.layers, &theirs).is_some() {
                 self.violation(line, format!("`pub use` of another module ({theirs})"));
             }

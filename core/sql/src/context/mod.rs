@@ -16,6 +16,7 @@ pub(crate) mod nesting;
 pub(crate) mod notify;
 pub(crate) mod objects;
 pub(crate) mod references;
+pub(crate) mod routines;
 mod search_path;
 pub mod server;
 pub mod services;

@@ -13,6 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use super::activity::Activity;
 use super::column_cache::ColumnCache;
 use super::file_space::FileSpace;
+use super::routines::Routines;
 use super::server::{AnalyticSettings, NodeServices, ServerSettings, key_overrides};
 use super::telemetry::Telemetry;
 use crate::store::cache::CatalogCache;
@@ -77,6 +78,7 @@ pub struct Services {
     pub config: InstanceConfig,
     pub source: Rc<TxnSource>,
     pub clock: StepHandle,
+    pub(crate) routines: &'static dyn Routines,
     /// When the node has begun to serve SQL.
     pub(crate) started: Wall,
     pub catalog: CatalogCache,
@@ -101,7 +103,12 @@ pub struct Services {
 }
 
 impl Services {
-    pub fn new(config: InstanceConfig, source: Rc<TxnSource>, clock: StepHandle) -> Self {
+    pub(crate) fn new(
+        config: InstanceConfig,
+        source: Rc<TxnSource>,
+        clock: StepHandle,
+        routines: &'static dyn Routines,
+    ) -> Self {
         let rng = SecretRng::new(&config.secret, config.seed);
         // A restored table has row ids that a node of the same id and incarnation has drawn, at an earlier time.
         let rowids = Cell::new(clock.now().wall.unix_ms() << 18);
@@ -112,6 +119,7 @@ impl Services {
             source,
             started: clock.now().wall,
             clock,
+            routines,
             catalog: CatalogCache::default(),
             numbers: Numbers::default(),
             overridden_at: Cell::new(None),

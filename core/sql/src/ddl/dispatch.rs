@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::analyze::analyze;
 use super::hold;
 use super::{
     alter, alter_table, comment, create_table, database, domain, drop, enumeration, extension,
@@ -10,10 +11,8 @@ use super::{
 };
 use super::{names, partition};
 use crate::context::execution::ExecContext;
-use crate::execute::analyze::analyze;
 use crate::execute::planned::PlanFacts;
 use crate::execute::{cursor, planned};
-use crate::routine::anonymous;
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::{
@@ -219,7 +218,7 @@ async fn object(
                 .ok_or_else(|| names::undefined(name))?;
         }
         ObjectStatement::Security(statement) => security(statement, context).await?,
-        ObjectStatement::Do(code) => anonymous(code, context).await?,
+        ObjectStatement::Do(code) => context.services.routines.run_block(code, context).await?,
     }
     Ok(statement.tag().to_owned())
 }

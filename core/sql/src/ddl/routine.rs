@@ -63,7 +63,7 @@ pub(super) async fn create(create: &CreateRoutine, context: &ExecContext) -> Res
         options: create.options.clone(),
     };
     if context.settings().show("check_function_bodies")? == "on" {
-        crate::routine::parsed(&new, context).await?;
+        context.services.routines.check_body(&new, context).await?;
     }
     let find = |catalog: &Catalog| {
         Ok(catalog

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use super::{alter, lock, names};
 use crate::context::execution::ExecContext;
+use crate::execute::trigger::{fire_queued, fire_statement};
 use crate::protocol::NoticeSeverity;
-use crate::routine::trigger::{fire_queued, fire_statement};
 use crate::store::rows;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};

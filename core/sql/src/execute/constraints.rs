@@ -182,7 +182,7 @@ pub(super) async fn keys(
 }
 
 /// Returns the entry of an index for a row with its key, if it has one.
-pub(super) async fn entry(
+pub(crate) async fn entry(
     access: &TableAccess,
     context: &ExecContext,
     index: &IndexDescriptor,

@@ -3,7 +3,6 @@
 //! [`planned`] binds and optimizes a statement, and [`cursor`] runs its plan and returns rows in batches. Only
 //! [`write`] writes rows and their index entries.
 
-pub(crate) mod analyze;
 mod bulk;
 mod columnar;
 mod conflict;
@@ -22,7 +21,6 @@ mod frame;
 mod group;
 mod join;
 mod lock;
-mod maintenance;
 mod merge;
 mod merge_sort;
 mod one_by_one;
@@ -33,12 +31,12 @@ pub(crate) mod point;
 mod recursive;
 mod row_table;
 pub(crate) mod run;
-mod sample;
 mod scan;
 mod scan_keys;
 mod set;
 mod sort;
 mod subquery;
+pub(crate) mod trigger;
 pub(crate) mod upgrade;
 mod window;
 mod window_value;

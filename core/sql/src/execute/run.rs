@@ -340,7 +340,7 @@ fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
     Box::pin(context.progress.between_passes(async move {
         match need {
             Need::Routine(oid, args) => {
-                let call = Box::pin(crate::routine::call(oid, args, context));
+                let call = context.services.routines.call(oid, args, context);
                 context.holding(held_bytes, call).await.map(|result| context.meet(result))
             }
             Need::Pause => {
@@ -348,7 +348,7 @@ fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
                 Ok(())
             }
             Need::Maintenance(name, argument) => {
-                let call = Box::pin(super::maintenance::call(&name, argument, context));
+                let call = context.services.routines.call_maintenance(&name, argument, context);
                 call.await.map(|result| context.meet(result))
             }
             other => context.fetch(other).await,

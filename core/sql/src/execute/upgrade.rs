@@ -64,7 +64,7 @@ pub async fn upgrade_definitions(source: &Rc<TxnSource>) -> Result<(), TxnError>
 /// # Errors
 ///
 /// Those of the reads and writes.
-pub(super) async fn resolve_all(txn: &Transaction) -> Result<(), TxnError> {
+pub(crate) async fn resolve_all(txn: &Transaction) -> Result<(), TxnError> {
     txn.changes_catalog();
     upgrade::finish(txn).await?;
     for _ in 0..ROUNDS_MAX {

@@ -28,7 +28,7 @@ fn variables(routine: &RoutineDescriptor) -> impl Iterator<Item = &RoutineParame
 }
 
 /// Parses the code of a routine.
-pub(crate) async fn parsed(
+pub(super) async fn parsed(
     routine: &RoutineDescriptor,
     context: &ExecContext,
 ) -> Result<RoutineCode, SqlError> {
@@ -53,7 +53,7 @@ pub(super) fn find(catalog: &Catalog, oid: u32) -> Result<&Rc<RoutineDescriptor>
 }
 
 /// Calls the routine with an OID, or checks a value of the domain or a row of the table with this OID.
-pub(crate) async fn call(
+pub(super) async fn call(
     oid: u32,
     mut args: Vec<Datum>,
     context: &ExecContext,
@@ -164,7 +164,7 @@ async fn policy_holds(
 }
 
 /// Runs a DO block.
-pub(crate) async fn anonymous(code: &str, context: &ExecContext) -> Result<(), SqlError> {
+pub(super) async fn anonymous(code: &str, context: &ExecContext) -> Result<(), SqlError> {
     let code = context.services.parsed(code, |code| parse_plpgsql(code, "", &[])).await;
     let code = code.map_err(SqlError::without_position)?;
     context.open.catalog().await?;

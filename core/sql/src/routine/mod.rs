@@ -5,10 +5,11 @@
 
 mod call;
 mod frame;
+mod interface;
 mod query;
 mod raise;
 mod step;
-pub(crate) mod trigger;
+mod trigger;
 
 pub(crate) use call::restrict_value;
-pub(crate) use call::{anonymous, call, parsed};
+pub(crate) use interface::Interpreter;

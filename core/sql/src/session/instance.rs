@@ -13,8 +13,9 @@ use super::session::Session;
 use crate::context::activity::Activity;
 use crate::context::activity::{InterruptOrder, InterruptionProof, SessionView};
 use crate::context::services::{ClientInfo, InstanceConfig, Services};
-use crate::execute::analyze::keep_statistics;
+use crate::ddl::analyze::keep_statistics;
 use crate::protocol::ClientRequest;
+use crate::routine::Interpreter;
 use shardforge_base::auth::origin::ClientOrigin;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::NodeId;
@@ -73,7 +74,7 @@ impl Instance {
         let starting =
             SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "the database system is starting up");
         Rc::new(Self {
-            services: Rc::new(Services::new(config, source, clock)),
+            services: Rc::new(Services::new(config, source, clock, &Interpreter)),
             plans: RefCell::default(),
             logins: Logins::new(),
             refusal: watch::channel(Some(starting)).0,

@@ -8,7 +8,7 @@ use super::link::ForeignLink;
 use crate::context::execution::ExecContext;
 use crate::context::references::{ConstraintModes, ForeignKeyId, KeyValues, PendingReferences};
 use crate::execute::exclusion::check_new;
-use crate::routine::trigger;
+use crate::execute::trigger;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::replica::request::LockMode;

@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::constraints;
+use super::fill::Rows;
 use crate::context::activity::SessionView;
 use crate::context::execution::ExecContext;
 use crate::context::telemetry::DatabaseCounters;
-use crate::ddl::fill::Rows;
+use crate::execute::constraints;
 use crate::store::restore;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::audit::AuditRecord;
@@ -29,7 +29,7 @@ use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 
 /// Calls a function by its name.
-pub(super) async fn call(
+pub(crate) async fn call(
     name: &str,
     argument: Datum,
     context: &ExecContext,
@@ -127,7 +127,7 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
     }
     let stored = block_rows(block).map_err(invalid)?;
     if stored.is_empty() {
-        return Ok(super::upgrade::resolve_all(txn).await.map(|()| 0)?);
+        return Ok(crate::execute::upgrade::resolve_all(txn).await.map(|()| 0)?);
     }
     let (mut rows, mut count) = (Vec::new(), 0);
     for row in stored {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::sample::RowSample;
 use crate::context::execution::ExecContext;
 use crate::context::services::Services;
-use crate::ddl;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use crate::store::statistics::{load_statistics, save_statistics};
@@ -67,7 +66,7 @@ pub(crate) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result
     let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
     let mut tables = Vec::new();
     for name in &statement.tables {
-        tables.push(catalog.storage_of(ddl::table(context, &catalog, name)?));
+        tables.push(catalog.storage_of(super::table(context, &catalog, name)?));
     }
     if statement.tables.is_empty() {
         tables.extend(
@@ -93,7 +92,7 @@ pub(crate) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result
             );
             continue;
         }
-        let Some(table) = ddl::used_oid(context, table.oid).await? else { continue };
+        let Some(table) = super::used_oid(context, table.oid).await? else { continue };
         let statistics = collect(&context.services, &context.open.txn, &table).await?;
         if context.open.check_writable("ANALYZE").is_ok() {
             save_statistics(&statistics, &context.open.txn).await?;

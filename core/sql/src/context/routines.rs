@@ -1,0 +1,51 @@
+//! The calls from the executor and from schema changes to the layers above them.
+//!
+//! A statement calls routines, and a routine runs statements. Only the second direction is an import.
+
+use futures_util::future::LocalBoxFuture;
+
+use super::execution::ExecContext;
+use super::nesting::TriggerEvent;
+use shardforge_base::error::SqlError;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_value::datum::Datum;
+
+type Pending<'a, T> = LocalBoxFuture<'a, Result<T, SqlError>>;
+
+/// Runs routines for a statement. Each call fails with the errors of the code that it runs.
+pub(crate) trait Routines {
+    /// Returns the result of a routine, or checks a value of a domain.
+    fn call<'a>(&self, oid: u32, args: Vec<Datum>, context: &'a ExecContext) -> Pending<'a, Datum>;
+
+    /// Returns the result of a function for backups, checks or signals.
+    fn call_maintenance<'a>(
+        &self,
+        name: &'a str,
+        argument: Datum,
+        context: &'a ExecContext,
+    ) -> Pending<'a, Datum>;
+
+    /// Whether the WHEN of a trigger is true.
+    fn trigger_applies<'a>(
+        &self,
+        due: &'a TriggerEvent,
+        context: &'a ExecContext,
+    ) -> Pending<'a, bool>;
+
+    /// Calls the function of a trigger and returns its result.
+    fn run_trigger<'a>(
+        &self,
+        due: &'a TriggerEvent,
+        context: &'a ExecContext,
+    ) -> Pending<'a, Datum>;
+
+    /// Runs the code of a DO block.
+    fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()>;
+
+    /// Parses the body of a routine. Fails with the errors of the parser.
+    fn check_body<'a>(
+        &self,
+        routine: &'a RoutineDescriptor,
+        context: &'a ExecContext,
+    ) -> Pending<'a, ()>;
+}

@@ -1,0 +1,56 @@
+//! The entry points that lower layers call.
+
+use super::{call, trigger};
+use crate::context::execution::ExecContext;
+use crate::context::nesting::TriggerEvent;
+use crate::context::routines::Routines;
+use crate::ddl::maintenance;
+use crate::execute::run::Pending;
+use shardforge_planner::catalog::routine::RoutineDescriptor;
+use shardforge_value::datum::Datum;
+
+/// The implementation of [`Routines`].
+pub(crate) struct Interpreter;
+
+impl Routines for Interpreter {
+    fn call<'a>(&self, oid: u32, args: Vec<Datum>, context: &'a ExecContext) -> Pending<'a, Datum> {
+        Box::pin(call::call(oid, args, context))
+    }
+
+    fn call_maintenance<'a>(
+        &self,
+        name: &'a str,
+        argument: Datum,
+        context: &'a ExecContext,
+    ) -> Pending<'a, Datum> {
+        Box::pin(maintenance::call(name, argument, context))
+    }
+
+    fn trigger_applies<'a>(
+        &self,
+        due: &'a TriggerEvent,
+        context: &'a ExecContext,
+    ) -> Pending<'a, bool> {
+        Box::pin(trigger::applies(due, context))
+    }
+
+    fn run_trigger<'a>(
+        &self,
+        due: &'a TriggerEvent,
+        context: &'a ExecContext,
+    ) -> Pending<'a, Datum> {
+        Box::pin(trigger::run(due, context))
+    }
+
+    fn run_block<'a>(&self, code: &'a str, context: &'a ExecContext) -> Pending<'a, ()> {
+        Box::pin(call::anonymous(code, context))
+    }
+
+    fn check_body<'a>(
+        &self,
+        routine: &'a RoutineDescriptor,
+        context: &'a ExecContext,
+    ) -> Pending<'a, ()> {
+        Box::pin(async { call::parsed(routine, context).await.map(drop) })
+    }
+}

@@ -3,6 +3,8 @@
 //! A table that becomes a partition keeps its OID, and so does a partition that becomes a table. So privileges,
 //! policies, comments and views remain with it.
 
+use std::rc::Rc;
+
 use super::create_table::{Draft, key_columns};
 use super::fill::Rows;
 use super::{alter, attachable, comment, foreign_key, lock, names};
@@ -10,8 +12,9 @@ use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
 use crate::execute::foreign_key::{settle, settle_table};
 use crate::execute::planned::PlanFacts;
+use crate::execute::row_id::OldRow;
 use crate::execute::run::evaluated;
-use crate::execute::write::{OldRow, TableWriter};
+use crate::execute::write::TableWriter;
 use crate::store::rows::Locked;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -27,7 +30,6 @@ use shardforge_planner::catalog::partition::{Partitioning, TablePartition, overl
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::eval;
 use shardforge_value::types::DataType;
-use std::rc::Rc;
 
 /// Maximum number of partitions of a table. A row is compared with their bounds one by one.
 const PARTITIONS_MAX: usize = 4_096;

@@ -14,12 +14,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use super::build::build;
 use super::dml::{Changed, key_columns};
-use super::find::{LOOKS_MAX, changed_too_often};
-use super::operators::build;
+use super::row_id::{LOOKS_MAX, OldRow, changed_too_often};
 use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
 use super::subquery::Subqueries;
-use super::write::{OldRow, TableWriter};
+use super::write::TableWriter;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};

@@ -6,13 +6,12 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use super::build::build;
 use super::columnar::spill::buffered;
-use super::dml;
-use super::foreign_key;
-use super::operators::{BoxOperator, build, collect};
+use super::operator::{BoxOperator, collect};
 use super::planned::Planned;
-use super::point;
 use super::run::{Run, bytes_of};
+use super::{dml, foreign_key, point};
 use crate::context::command::RunningCommand;
 use crate::context::execution::ExecContext;
 use crate::context::wire::{Encoder, Formats};
@@ -21,8 +20,7 @@ use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_planner::plan::{Field, PlanRoot};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 
 /// The next rows, or the end of the result.
 #[derive(Debug)]

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::conflict;
+use super::build::build;
 use super::find::{RowFinder, WideRow};
-use super::operators::{build, collect};
+use super::operator::collect;
 use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
-use super::trigger;
 use super::write::TableWriter;
+use super::{conflict, trigger};
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
 use shardforge_base::limit;
@@ -20,8 +20,7 @@ use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::plan::{
     ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan,
 };
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 /// The result of a statement that writes.

@@ -1,13 +1,14 @@
 //! Calls set-returning functions, in FROM and in a select list.
 
-use super::operators::{BoxOperator, Operator};
+use super::operator::{BoxOperator, Operator};
 use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_planner::plan::SetCall;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::eval;
-use shardforge_value::functions::{self, SetRows};
+use shardforge_value::functions;
+use shardforge_value::functions::SetRows;
 
 /// Returns each input row once for each row of the functions.
 pub(super) struct ExpandOp {

@@ -1,21 +1,15 @@
 //! EXPLAIN and EXPLAIN ANALYZE.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
-use super::columnar::pipeline::Pipeline;
 use super::cursor::{Cursor, Started};
-use super::operators::{BoxOperator, Operator};
 use super::planned::Planned;
-use super::run::{Pending, Run};
 use crate::context::execution::ExecContext;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 use shardforge_parser::ast::Explain;
 use shardforge_planner::optimize;
 use shardforge_planner::plan::{ActualRows, PhysicalPlan};
-use shardforge_value::datum::Row;
-use shardforge_value::vector::fragment::Stage;
 
 /// Returns the lines that describe a plan. With ANALYZE the plan is executed first.
 pub(crate) async fn explain(
@@ -53,32 +47,4 @@ fn add_counters(plan: &mut PhysicalPlan) {
     plan.inputs_mut().into_iter().for_each(add_counters);
     let input = Rc::new(std::mem::replace(plan, PhysicalPlan::Append { inputs: Vec::new() }));
     *plan = PhysicalPlan::Counted { input, actual: ActualRows::default() };
-}
-struct CountedOp {
-    input: BoxOperator,
-    actual: ActualRows,
-    has_begun: bool,
-}
-
-impl Operator for CountedOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
-        Box::pin(async move {
-            self.actual.loops.update(|loops| loops + u64::from(!self.has_begun));
-            self.has_begun = true;
-            let rows = self.input.pull(run).await?;
-            self.actual.rows.fetch_add(rows.as_ref().map_or(0, Vec::len) as u64, Ordering::Relaxed);
-            Ok(rows)
-        })
-    }
-}
-
-/// Counts the runs and rows of an operator.
-pub(super) fn counted(mut input: BoxOperator, actual: ActualRows) -> BoxOperator {
-    if input.as_pipeline().is_none() {
-        return Box::new(CountedOp { input, actual, has_begun: false });
-    }
-    Box::new(Pipeline::of(input).then(async move |input: Pipeline, _: &Run| {
-        actual.loops.update(|loops| loops + 1);
-        Ok(input.stage(Stage::Count(actual.rows)))
-    }))
 }

@@ -12,13 +12,13 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::lock::named_row;
-use super::operators::{build, collect};
+use super::build::build;
+use super::operator::collect;
 use super::point;
+use super::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
 use super::run::{Look, Run, row_bytes};
 use super::scan::Scanner;
 use super::subquery::Subqueries;
-use super::write::OldRow;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
@@ -33,8 +33,6 @@ use shardforge_value::expr::Expr;
 /// the row of the join.
 pub(super) type WideRow = (OldRow, Row);
 
-/// Maximum number of attempts to read and lock the rows while other transactions change them.
-pub(super) const LOOKS_MAX: usize = 32;
 /// Batches of a scan that locks rows whether or not they satisfy its conditions.
 const LOCKING_BATCHES_MAX: usize = 64;
 
@@ -237,11 +235,6 @@ async fn scanned(
         run.look_again(look).await?;
     }
     Err(changed_too_often())
-}
-
-/// Returns the error for rows that other transactions changed before each attempt to lock them.
-pub(crate) fn changed_too_often() -> SqlError {
-    TxnError::Serialization("rows kept changing before they were locked").into()
 }
 
 /// Returns the rows that satisfy all conditions.

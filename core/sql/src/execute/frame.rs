@@ -10,13 +10,14 @@
 use std::ops::Range;
 
 use super::columnar::paged::PagedRows;
+use super::merge_sort::order;
 use super::run::Run;
-use super::sort::order;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{FrameExclusion, FrameUnit};
 use shardforge_planner::plan::{Frame, FrameEnd, SortKey};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::functions::{self, FunctionId};
+use shardforge_value::functions;
+use shardforge_value::functions::FunctionId;
 use shardforge_value::types::numeric::Numeric;
 
 /// The rows of a frame in up to three ranges. Some may be empty.

@@ -5,7 +5,7 @@
 use super::columnar::adaptive::by_size;
 use super::columnar::group::is_batch_aggregate;
 use super::columnar::pipeline::Pipeline;
-use super::operators::{BoxOperator, Operator};
+use super::operator::{BoxOperator, Operator};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use super::sort::sort_keyed;
@@ -13,8 +13,7 @@ use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_planner::plan::Aggregate;
 use shardforge_value::aggregate::{Accumulator, AggregateCall};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 /// Estimated memory of a group in bytes, beyond its key, for each of its aggregates.

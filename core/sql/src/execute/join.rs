@@ -6,10 +6,11 @@ mod merge;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::build::build;
 use super::columnar::adaptive::{measured, resumed};
 use super::columnar::join::{batch_join, is_batch_condition};
 use super::columnar::pipeline::Pipeline;
-use super::operators::{BoxOperator, Operator, build, collect, release};
+use super::operator::{BoxOperator, Operator, collect, release};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
 use super::scan::Scanner;
@@ -18,8 +19,7 @@ use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::plan::{JoinMethod, JoinType, Lookup, PhysicalPlan};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 /// The rows of one batch of look-ups may take so many bytes.

@@ -10,64 +10,23 @@
 
 use std::rc::Rc;
 
-use super::one_by_one::build_lazy;
-use super::operators::{BoxOperator, Operator, build, limits};
+use super::build::{build, build_lazy};
+use super::limit::limits;
+use super::operator::{BoxOperator, Operator};
+use super::row_id::{lock_mode, named_row};
 use super::run::{Pending, Run, bytes_of};
-use super::write::OldRow;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::key::Key;
 use shardforge_base::limit;
-use shardforge_base::timestamp::Timestamp;
-use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{CommandNumber, LockWait};
-use shardforge_parser::ast::{LockStrength, LockWait as WaitClause};
+use shardforge_kv::txn::types::CommandNumber;
+use shardforge_parser::ast::LockWait as WaitClause;
 use shardforge_planner::plan::{LockedTable, PhysicalPlan, RowLock};
-use shardforge_value::datum::Datum;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 
 /// Maximum number of runs of a query while other transactions change its rows.
 const RUNS_MAX: usize = 32;
-/// Length of the version in a row id, in bytes.
-const VERSION_BYTES: usize = 8;
-
-/// Returns the id of a row that was read: its version, then its key. The version is zero if the transaction has
-/// written the row itself.
-pub(super) fn row_id(row: &OldRow) -> Datum {
-    let version = row.version.unwrap_or(Timestamp::ZERO);
-    Datum::Bytea([&version.0.to_be_bytes()[..], &row.key.0].concat().into())
-}
-
-/// Splits a row id into version and key. Returns `None` for a row that an outer join has left out.
-pub(super) fn named_row(id: &Datum) -> Option<(Option<Timestamp>, Key)> {
-    let Datum::Bytea(id) = id else { return None };
-    let (version, key) = id.split_at_checked(VERSION_BYTES)?;
-    let version = Timestamp(u64::from_be_bytes(version.try_into().ok()?));
-    Some((Some(version).filter(|version| *version != Timestamp::ZERO), key.to_vec().into()))
-}
-
-/// Returns the lock mode and the wait of a locking clause.
-///
-/// # Errors
-///
-/// 25006 in a read-only transaction.
-pub(super) fn lock_mode(lock: RowLock, run: &Run) -> Result<(LockMode, LockWait), SqlError> {
-    let mode = match lock.strength {
-        LockStrength::KeyShare => LockMode::KeyShared,
-        LockStrength::Share => LockMode::Shared,
-        LockStrength::NoKeyUpdate => LockMode::NoKeyExclusive,
-        LockStrength::Update => LockMode::Exclusive,
-    };
-    if run.context.open.read_only.get() || run.context.open.txn.is_stale() {
-        run.context.open.check_writable(&format!("SELECT {}", lock.strength.clause()))?;
-    }
-    Ok(match lock.wait {
-        WaitClause::Wait => (mode, run.context.facts.wait),
-        WaitClause::NoWait | WaitClause::SkipLocked => (mode, LockWait::No),
-    })
-}
 
 /// A table whose rows are locked.
 struct Table {

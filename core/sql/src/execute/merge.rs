@@ -1,12 +1,16 @@
 //! MERGE: joins the source with the target, locks the target rows that change, and performs the actions.
 
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::build::build;
 use super::dml::{Changed, access_of};
-use super::find::{LOOKS_MAX, WideRow, are_locked, changed_too_often};
-use super::lock::named_row;
-use super::operators::{build, collect};
+use super::find::{WideRow, are_locked};
+use super::operator::collect;
 use super::paced::one_by_one;
+use super::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
 use super::run::Run;
-use super::write::{OldRow, TableWriter};
+use super::write::TableWriter;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -17,8 +21,6 @@ use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::plan::{MergeAction, MergePlan};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
-use std::collections::BTreeSet;
-use std::rc::Rc;
 
 /// The rows of the join that have an action: those with a target row, and those without one.
 #[derive(Default)]

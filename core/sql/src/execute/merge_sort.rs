@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 use shardforge_base::work;
+use shardforge_planner::plan::SortKey;
+use shardforge_value::datum::Datum;
 
 /// Length of a run. Sorting it takes about one time slice.
 const RUN_ITEMS: usize = 2_000;
@@ -63,6 +65,26 @@ async fn merged<T>(
         }
         work::charge(work::COMPARISON * MERGED_ITEMS as u64);
         pause().await;
+    }
+}
+
+/// Compares the sort keys of two rows.
+pub(super) fn order(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
+    let values = left.iter().zip(right);
+    let mut orders = keys.iter().zip(values).map(|(key, (left, right))| order_by(key, left, right));
+    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+}
+
+/// Compares two values of a sort key.
+pub(super) fn order_by(key: &SortKey, left: &Datum, right: &Datum) -> Ordering {
+    match (left.is_null(), right.is_null()) {
+        (true, true) => Ordering::Equal,
+        (true, false) if key.nulls_first => Ordering::Less,
+        (true, false) => Ordering::Greater,
+        (false, true) if key.nulls_first => Ordering::Greater,
+        (false, true) => Ordering::Less,
+        (false, false) if key.descending => right.compare(left),
+        (false, false) => left.compare(right),
     }
 }
 

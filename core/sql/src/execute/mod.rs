@@ -3,13 +3,16 @@
 //! [`planned`] binds and optimizes a statement, and [`cursor`] runs its plan and returns rows in batches. Only
 //! [`write`] writes rows and their index entries.
 
+mod build;
 mod bulk;
 mod columnar;
 mod conflict;
 pub(crate) mod constraints;
 pub mod copy;
+mod counted;
 mod coverage;
 mod cte;
+mod cte_rows;
 pub(crate) mod cursor;
 mod dml;
 pub(crate) mod exclusion;
@@ -20,21 +23,24 @@ pub(crate) mod foreign_key;
 mod frame;
 mod group;
 mod join;
+mod limit;
 mod lock;
 mod merge;
 mod merge_sort;
-mod one_by_one;
-mod operators;
+mod operator;
 mod paced;
 pub(crate) mod planned;
 pub(crate) mod point;
+mod project;
 mod recursive;
+pub(crate) mod row_id;
 mod row_table;
 pub(crate) mod run;
 mod scan;
 mod scan_keys;
 mod set;
 mod sort;
+mod source;
 mod subquery;
 pub(crate) mod trigger;
 pub(crate) mod upgrade;

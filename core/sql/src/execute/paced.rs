@@ -2,7 +2,7 @@
 //!
 //! Such a routine sees what the statement has done with the earlier rows. So the operator must not compute a whole batch.
 
-use super::operators::{BoxOperator, Operator};
+use super::operator::{BoxOperator, Operator};
 use super::run::{Pending, Run};
 use shardforge_value::datum::Row;
 

@@ -3,17 +3,16 @@
 use smallvec::SmallVec;
 
 use super::planned::Planned;
+use super::row_id::OldRow;
 use super::run::Run;
 use super::scan::Scanner;
-use super::write::OldRow;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::plan::{Access, ChangeSource, PhysicalPlan, Plan, PlanRoot, TableScan};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::{Expr, eval};
 use shardforge_value::types::DataType;
 

@@ -10,7 +10,8 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::operators::{BoxOperator, Operator, build};
+use super::build::build;
+use super::operator::{BoxOperator, Operator};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
 use shardforge_base::error::SqlError;

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use super::cte::Ctes;
+use super::cte_rows::Ctes;
 use crate::context::execution::{ExecContext, Need};
 use crate::context::held::HeldMemory;
 use crate::context::wire::moment_micros;

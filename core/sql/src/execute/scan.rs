@@ -4,12 +4,10 @@ use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use super::lock::{lock_mode, row_id};
+use super::row_id::{OldRow, lock_mode, row_id};
 use super::run::{BATCH_BYTES_MAX, Run, bytes_of, row_bytes};
 use super::scan_keys::{bound, key_value, range, without_null};
-use super::write::OldRow;
-use crate::store::table_access::TableAccess;
-use crate::store::table_access::lock_failure;
+use crate::store::table_access::{TableAccess, lock_failure};
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
@@ -23,8 +21,7 @@ use shardforge_kv::txn::types::{Found, GetRequest, LockWait, ScanRequest};
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::plan::{Access, ScanMethod, TableScan};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 /// Size of the first batch of a scan that may end early.
@@ -83,7 +80,7 @@ impl Scanner {
         let left = match &scan.limit {
             Some(_) => {
                 let (limit, offset) = (scan.limit.as_ref(), scan.offset.as_ref());
-                let (skip, give) = super::operators::limits(limit, offset, run).await?;
+                let (skip, give) = super::limit::limits(limit, offset, run).await?;
                 Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX)
             }
             None => None,

@@ -1,8 +1,8 @@
 //! DISTINCT, INTERSECT and EXCEPT.
 
-use super::columnar::adaptive::{FEW_ROWS_BYTES, measured, postponed};
+use super::columnar::adaptive::{FEW_ROWS_BYTES, measured};
 use super::columnar::pipeline::{Pipeline, column_exprs};
-use super::operators::{BoxOperator, Operator, collect};
+use super::operator::{BoxOperator, Operator, collect, postponed};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use shardforge_base::error::SqlError;

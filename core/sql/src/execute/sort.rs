@@ -2,36 +2,18 @@
 
 use std::cmp::Ordering;
 
-use super::columnar::adaptive::{by_size, postponed};
+use super::build::build;
+use super::columnar::adaptive::by_size;
 use super::columnar::pipeline::{Pipeline, column_exprs};
-use super::merge_sort::sorted;
-use super::operators::{BoxOperator, Operator, build, collect, columns_of, limits, sliced};
+use super::limit::{limits, sliced};
+use super::merge_sort::{order, order_by, sorted};
+use super::operator::{BoxOperator, Operator, collect, postponed};
+use super::project::columns_of;
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{PhysicalPlan, SortKey};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
-
-/// Compares two values of a sort key.
-fn order_by(key: &SortKey, left: &Datum, right: &Datum) -> Ordering {
-    match (left.is_null(), right.is_null()) {
-        (true, true) => Ordering::Equal,
-        (true, false) if key.nulls_first => Ordering::Less,
-        (true, false) => Ordering::Greater,
-        (false, true) if key.nulls_first => Ordering::Greater,
-        (false, true) => Ordering::Less,
-        (false, false) if key.descending => right.compare(left),
-        (false, false) => left.compare(right),
-    }
-}
-
-/// Compares the sort keys of two rows.
-pub(super) fn order(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Ordering {
-    let values = left.iter().zip(right);
-    let mut orders = keys.iter().zip(values).map(|(key, (left, right))| order_by(key, left, right));
-    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
-}
 
 /// Whether rows with equal sort keys are equal in all columns.
 pub(super) fn orders_all(keys: &[SortKey], width: usize) -> bool {

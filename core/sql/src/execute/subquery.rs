@@ -4,15 +4,15 @@
 
 use std::rc::Rc;
 
+use super::build::rows_of;
 use super::merge_sort::sorted;
-use super::operators::{BoxOperator, Operator, release, rows_of};
+use super::operator::{BoxOperator, Operator, release};
 use super::paced::paced;
 use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_planner::plan::{PhysicalPlan, Subquery, SubqueryKind};
-use shardforge_value::datum::Datum;
-use shardforge_value::datum::Row;
+use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::types::dimensions::stacked;
 use shardforge_value::types::record::compare;

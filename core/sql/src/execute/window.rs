@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use super::columnar::paged::PagedRows;
 use super::frame::WindowPartition;
-use super::operators::{BoxOperator, Operator};
+use super::merge_sort::order;
+use super::operator::{BoxOperator, Operator};
 use super::run::{BATCH_ROWS, Pending, RowMemory, Run, row_bytes};
-use super::sort::order;
 use super::window_value::WindowValue;
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{SortKey, WindowCall, WindowFunction};

@@ -11,23 +11,21 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::bulk::BulkBatch;
-use super::constraints;
 use super::exclusion::note_entry;
 use super::foreign_key::check_early;
+use super::row_id::OldRow;
 use super::run::row_bytes;
-use super::trigger;
+use super::{constraints, trigger};
 use crate::context::execution::ExecContext;
 use crate::context::references::ReplacedRow;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
-use shardforge_base::bug;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
-use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::work;
+use shardforge_base::{bug, limit, work};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
@@ -40,14 +38,6 @@ use shardforge_value::expr::is_identical;
 const FLUSH_BYTES: usize = 512 << 10;
 /// Number of writes at which they are passed to the transaction.
 const FLUSH_WRITES: usize = 1_024;
-
-/// A row as it was read.
-#[derive(Clone, Debug)]
-pub(crate) struct OldRow {
-    pub(crate) key: Key,
-    pub(crate) version: Option<Timestamp>,
-    pub(crate) values: Vec<Datum>,
-}
 
 /// Writes the rows of one table for one statement.
 pub(crate) struct TableWriter<'a> {

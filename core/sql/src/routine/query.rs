@@ -1,26 +1,26 @@
 //! Runs the statements and expressions within a routine.
 
-use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
-use crate::ddl;
-use crate::execute::cursor::{Cursor, Started};
-use crate::execute::find::changed_too_often;
-use crate::execute::planned;
-use crate::execute::planned::{PlanFacts, Planned};
-use crate::execute::run::{Pending, bytes_of};
-use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_value::datum::Datum;
-use shardforge_value::types::DataType;
-use shardforge_value::types::record::RowType;
-
-use crate::context::execution::ExecContext;
-use shardforge_kv::txn::types::Isolation;
-use shardforge_parser::ast::{Name, Query, Runner, Setting, SettingScope, Statement};
-use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
+
+use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
+use crate::context::execution::ExecContext;
+use crate::ddl;
+use crate::execute::cursor::{Cursor, Started};
+use crate::execute::planned;
+use crate::execute::planned::{PlanFacts, Planned};
+use crate::execute::row_id::changed_too_often;
+use crate::execute::run::{Pending, bytes_of};
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::txn::types::Isolation;
+use shardforge_parser::ast::{Name, Query, Runner, Setting, SettingScope, Statement};
+use shardforge_parser::plpgsql::program::{AssignTarget, CodeQuery, CodeSite, SiteId};
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
+use shardforge_value::types::record::RowType;
 
 /// Maximum number of attempts of a statement whose tables or rows others keep changing.
 const ATTEMPTS_MAX: usize = 100;

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::execute::operators::{BoxOperator, Operator};
+use crate::execute::operator::{BoxOperator, Operator, postponed};
 use crate::execute::run::{Pending, Run, bytes_of};
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::Row;
@@ -51,32 +51,6 @@ pub(in super::super) async fn measured(
         first.extend((!rows.is_empty()).then_some(rows));
     }
     Ok((Box::new(Resumed { first, rest: Some(input) }), true))
-}
-
-struct Postponed<F> {
-    make: Option<F>,
-    made: Option<BoxOperator>,
-}
-
-impl<F: AsyncFnOnce(&Run) -> Result<BoxOperator, SqlError>> Operator for Postponed<F> {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
-        Box::pin(async move {
-            if let Some(make) = self.make.take() {
-                self.made = Some(make(run).await?);
-            }
-            match &mut self.made {
-                Some(made) => made.pull(run).await,
-                None => Ok(None),
-            }
-        })
-    }
-}
-
-/// Creates an operator when its first row is needed.
-pub(in super::super) fn postponed(
-    make: impl AsyncFnOnce(&Run) -> Result<BoxOperator, SqlError> + 'static,
-) -> BoxOperator {
-    Box::new(Postponed { make: Some(make), made: None })
 }
 
 /// Creates an operator from its input and from whether that has many rows.

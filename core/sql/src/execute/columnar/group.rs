@@ -10,7 +10,7 @@ use super::pipeline::{BatchSource, Pipeline, column_exprs};
 use super::sorted_group::{OrderedAggregate, SortedGroupOp};
 use super::spill::{MemoryShare, Partitioner};
 use crate::execute::group::call_of;
-use crate::execute::operators::BoxOperator;
+use crate::execute::operator::BoxOperator;
 use crate::execute::run::{Pending, Run};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{Aggregate, SortKey};

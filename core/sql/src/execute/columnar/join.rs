@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::chunked_join::chunked_join;
 use super::pipeline::{BatchSource, Pipeline};
-use super::portable::is_portable;
-use super::portable::specialize;
+use super::portable::{is_portable, specialize};
 use super::sort::collected;
 use super::spill::{KeptBatch, MemoryShare, Partitioner, Spool};
-use crate::execute::operators::{BoxOperator, selection};
+use crate::execute::operator::BoxOperator;
+use crate::execute::project::selection;
 use crate::execute::run::{Pending, Run};
 use shardforge_planner::plan::{JoinMethod, JoinType};
 use shardforge_value::expr::Expr;

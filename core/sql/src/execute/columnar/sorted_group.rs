@@ -9,20 +9,18 @@
 
 use std::ops::Range;
 
+use super::adaptive::FEW_ROWS_BYTES;
+use super::pipeline::Pipeline;
 use super::spill::RowStore;
-use crate::execute::merge_sort::sorted;
-use crate::execute::operators::{BoxOperator, Operator};
+use crate::execute::merge_sort::{order, sorted};
+use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::run::{BATCH_ROWS, Pending, Run, row_bytes};
-use crate::execute::sort::order;
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::SortKey;
 use shardforge_value::aggregate::Accumulator;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::vector::group::BatchAggregate;
-
-use super::adaptive::FEW_ROWS_BYTES;
-use super::pipeline::Pipeline;
 
 /// An aggregate, and its state in the current group.
 pub(super) struct OrderedAggregate {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::pipeline::{BatchSource, Pipeline};
 use crate::context::execution::ExecContext;
-use crate::execute::operators::{BoxOperator, Operator};
+use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::run::{Pending, Run, bytes_of};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;

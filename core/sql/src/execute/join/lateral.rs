@@ -1,7 +1,8 @@
 //! Nested loop join whose right side runs once for each left row, with values of that row as parameters.
 
 use super::Shape;
-use crate::execute::operators::{BoxOperator, Operator, build};
+use crate::execute::build::build;
+use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::run::{Pending, Run};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinType, PhysicalPlan};

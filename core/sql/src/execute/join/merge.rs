@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::{Candidates, HashJoinOp, Probe, Shape};
-use crate::execute::operators::{BoxOperator, Operator, release};
+use crate::execute::operator::{BoxOperator, Operator, release};
 use crate::execute::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::{Datum, Row};

@@ -1,0 +1,159 @@
+//! Creates the operators of a plan.
+
+use std::rc::Rc;
+
+use super::columnar::pipeline::Pipeline;
+use super::columnar::scan::block_scan;
+use super::counted::counted;
+use super::cte::CteOp;
+use super::expand::ExpandOp;
+use super::group::grouping;
+use super::join::{keyed_join, nested_loop};
+use super::limit::LimitOp;
+use super::lock::LockOp;
+use super::operator::{BoxOperator, appended, first_rows};
+use super::paced::one_by_one;
+use super::project::{projection, selection};
+use super::recursive::{RecursiveOp, RenewOp, WorkOp};
+use super::run::{Run, bytes_of};
+use super::set::{distinct_rows, set_operation};
+use super::sort::{sorting, top_rows};
+use super::source::{ScanOp, ValuesOp, ViewOp};
+use super::subquery::ApplyOp;
+use super::window::WindowOp;
+use shardforge_base::error::SqlError;
+use shardforge_planner::plan::{PhysicalPlan, ScanMethod, SetCall};
+use shardforge_value::datum::Row;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions;
+use shardforge_value::functions::Volatility;
+
+/// Creates the operator for a plan.
+pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
+    match plan {
+        PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
+        PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => block_scan(scan),
+        PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
+        PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
+        PhysicalPlan::ViewScan { schema, name, filter, .. } => Box::new(ViewOp {
+            view: (schema.clone(), name.clone()),
+            filter: filter.clone(),
+            done: false,
+        }),
+        PhysicalPlan::Expand { input, calls, ordinality } => {
+            Box::new(ExpandOp::new(build(input), calls.clone(), *ordinality))
+        }
+        PhysicalPlan::CteScan { number, .. } => Box::new(CteOp::new(*number)),
+        PhysicalPlan::Filter { input, predicate } => selection(build(input), predicate.clone()),
+        PhysicalPlan::Project { input, exprs } => projection(build(input), exprs.clone()),
+        PhysicalPlan::Apply { input, subqueries } => {
+            Box::new(ApplyOp::new(build(input), subqueries))
+        }
+        PhysicalPlan::NestedLoop { kind, left, right, on, lateral } => {
+            nested_loop(*kind, left, right, on.clone(), lateral)
+        }
+        PhysicalPlan::HashJoin { .. } => keyed_join(plan),
+        PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
+            grouping(build(input), keys.clone(), aggregates.clone(), sets.clone())
+        }
+        PhysicalPlan::Window { input, partition, order, calls } => {
+            Box::new(WindowOp::new((build(input), input.width()), partition.clone(), order, calls))
+        }
+        PhysicalPlan::Recursive { number, all, first, step } => {
+            Box::new(RecursiveOp::new(*number, *all, build(first), step))
+        }
+        PhysicalPlan::Work { number, .. } => Box::new(WorkOp::new(*number)),
+        PhysicalPlan::Renew { input, ctes } => Box::new(RenewOp::new(build(input), ctes.clone())),
+        PhysicalPlan::Sort { input, keys } => sorting(input, keys.clone()),
+        PhysicalPlan::TopK { input, keys, limit, offset } => {
+            top_rows(input, keys.clone(), limit.clone(), offset.clone())
+        }
+        PhysicalPlan::Limit { input, limit, offset, ties } => {
+            let (limit, offset, ties) = (limit.clone(), offset.clone(), ties.clone());
+            let input = if limit.is_some() { build_lazy(input) } else { build(input) };
+            Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
+        }
+        PhysicalPlan::Lock { input, tables, limit, offset } => {
+            Box::new(LockOp::new(input, tables, limit.clone(), offset.clone()))
+        }
+        PhysicalPlan::Distinct { input, on } => {
+            distinct_rows(build(input), input.width(), on.clone())
+        }
+        PhysicalPlan::Append { inputs } if plan.reads_blocks() => {
+            Box::new(Pipeline::concatenated(inputs.iter().map(build).map(Pipeline::of)))
+        }
+        PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build)),
+        PhysicalPlan::SetOperation { intersect, all, left, right } => {
+            set_operation((*intersect, *all), [build(left), build(right)], left.width())
+        }
+    }
+}
+
+/// Creates the operator for a plan of which only the first rows may be read, as by LIMIT and EXISTS.
+///
+/// An operator computes a whole batch at once. That would call volatile functions and run subqueries for rows that are
+/// never read. So such an operator gets its input in batches of one row.
+pub(super) fn build_lazy(plan: &PhysicalPlan) -> BoxOperator {
+    if !has_effects(plan) {
+        return build(plan);
+    }
+    let single = |input: &PhysicalPlan| one_by_one(build_lazy(input));
+    match plan {
+        PhysicalPlan::Project { input, exprs } => projection(single(input), exprs.clone()),
+        PhysicalPlan::Filter { input, predicate } => selection(single(input), predicate.clone()),
+        PhysicalPlan::Apply { input, subqueries } => {
+            Box::new(ApplyOp::new(single(input), subqueries))
+        }
+        PhysicalPlan::Expand { input, calls, ordinality } => {
+            Box::new(ExpandOp::new(single(input), calls.clone(), *ordinality))
+        }
+        PhysicalPlan::Counted { input, actual } => counted(build_lazy(input), actual.clone()),
+        PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build_lazy)),
+        _ => build(plan), // has no effects
+    }
+}
+
+/// Whether one of the operators at the top of a plan that work row by row is volatile or runs a subquery for each row.
+fn has_effects(mut plan: &PhysicalPlan) -> bool {
+    loop {
+        let (input, found) = match plan {
+            PhysicalPlan::Project { input, exprs } => (input, exprs.iter().any(Expr::is_volatile)),
+            PhysicalPlan::Filter { input, predicate } => (input, predicate.is_volatile()),
+            PhysicalPlan::Apply { input, subqueries } => {
+                (input, subqueries.iter().any(|subquery| !subquery.outer.is_empty()))
+            }
+            PhysicalPlan::Expand { input, calls, .. } => {
+                let is_volatile = |call: &SetCall| {
+                    call.function
+                        .and_then(functions::by_id)
+                        .is_some_and(|def| def.volatility == Volatility::Volatile)
+                        || call.args.iter().any(Expr::is_volatile)
+                };
+                (input, calls.iter().any(is_volatile))
+            }
+            PhysicalPlan::Counted { input, .. } => (input, false),
+            PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),
+            _ => return false, // reads its input ahead in any case, or has none
+        };
+        if found {
+            return true;
+        }
+        plan = input;
+    }
+}
+
+/// Runs a plan inside another one and returns its first `count` rows. Only the memory of these rows stays charged to
+/// the statement. The memory of the plan's operators is released, because the plan may run once for each row of the
+/// outer one.
+pub(super) async fn rows_of(
+    plan: &PhysicalPlan,
+    count: usize,
+    run: &Run,
+) -> Result<Vec<Row>, SqlError> {
+    let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
+    let mut operator = if count == usize::MAX { build(plan) } else { build_lazy(plan) };
+    let rows = first_rows(&mut operator, count, run).await?;
+    let ctes = run.cte_bytes().saturating_sub(ctes_before);
+    run.context.release_to(before + ctes + bytes_of(&rows));
+    Ok(rows)
+}

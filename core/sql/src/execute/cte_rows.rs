@@ -1,0 +1,93 @@
+//! The stored rows of common table expressions and of recursive queries.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::columnar::spill::RowStore;
+use super::operator::BoxOperator;
+use super::run::{Run, bytes_of};
+use shardforge_value::datum::Row;
+
+/// The state of one common table expression.
+#[derive(Default)]
+pub(super) struct CteRows {
+    pub(super) batches: RowStore,
+    /// Computes the next batch. `None` before the first and after the last.
+    pub(super) operator: Option<BoxOperator>,
+    pub(super) ended: bool,
+    /// The memory that the operator has charged.
+    pub(super) bytes: usize,
+}
+
+/// The common table expressions of a plan.
+#[derive(Default)]
+pub(super) struct Ctes {
+    pub(super) all: RefCell<Vec<CteRows>>,
+    /// Rows that recursive queries read, by the number of the query.
+    pub(super) work: RefCell<BTreeMap<usize, Rc<Vec<Row>>>>,
+    /// Memory of all expressions in bytes.
+    pub(super) bytes: Cell<usize>,
+    pub(super) have_written: Cell<bool>,
+}
+
+impl fmt::Debug for Ctes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Ctes({} bytes)", self.bytes.get())
+    }
+}
+
+impl Ctes {
+    pub(super) fn new(count: usize) -> Self {
+        let all = std::iter::repeat_with(CteRows::default).take(count).collect();
+        Self { all: RefCell::new(all), ..Self::default() }
+    }
+
+    /// Returns the memory of the rows in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Whether the computation of an expression has changed rows. It must not be repeated then.
+    pub(super) fn have_written(&self) -> bool {
+        self.have_written.get()
+    }
+
+    /// Drops all rows. The charged memory does not change.
+    pub(super) fn clear(&self) {
+        self.all.borrow_mut().iter_mut().for_each(|cte| *cte = CteRows::default());
+        self.work.borrow_mut().clear();
+        self.bytes.set(0);
+    }
+}
+
+impl Run {
+    /// Returns the memory of the rows of common table expressions, in bytes.
+    pub(super) fn cte_bytes(&self) -> usize {
+        self.ctes.bytes()
+    }
+
+    /// Drops the rows of common table expressions, so that they are computed again.
+    pub(super) fn drop_ctes(&self, numbers: Range<usize>) {
+        let mut all = self.ctes.all.borrow_mut();
+        for cte in all.get_mut(numbers).unwrap_or_default() {
+            let bytes = std::mem::take(cte).bytes;
+            self.ctes.bytes.set(self.ctes.bytes().saturating_sub(bytes));
+            self.context.release(bytes);
+        }
+    }
+
+    /// Returns the rows that a recursive query reads.
+    pub(super) fn work(&self, number: usize) -> Rc<Vec<Row>> {
+        self.ctes.work.borrow().get(&number).cloned().unwrap_or_default()
+    }
+
+    /// Replaces the rows that a recursive query reads. Their memory is charged already.
+    pub(super) fn set_work(&self, number: usize, rows: Vec<Row>) {
+        if let Some(old) = self.ctes.work.borrow_mut().insert(number, Rc::new(rows)) {
+            self.context.release(bytes_of(&old));
+        }
+    }
+}

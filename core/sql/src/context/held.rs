@@ -6,12 +6,17 @@
 
 use std::cell::{Cell, RefCell};
 
+/// The part of an operator's state that is counted, in bytes. The budgets for spilling limit the rest.
+const STATE_BYTES_MAX: usize = 1 << 20;
+
 /// What one statement holds.
 #[derive(Default)]
 pub(crate) struct HeldMemory {
     /// Whether batches are measured. Those of the outermost statement are not, because they exist only once.
     is_nested: bool,
     plan_bytes: Cell<usize>,
+    /// The state of the operators that can spill.
+    state_bytes: Cell<usize>,
     /// The number of operators above the running one.
     depth: Cell<usize>,
     /// The largest batch at each depth, in bytes.
@@ -31,6 +36,11 @@ impl HeldMemory {
     /// Counts a plan of this size, and the copies of its expressions in the operators.
     pub(crate) fn note_plan(&self, bytes: usize) {
         self.plan_bytes.set(2 * bytes);
+    }
+
+    /// Counts a change of the size of an operator's state, in bytes. A small state never spills.
+    pub(crate) fn note_state(&self, old: usize, new: usize) {
+        self.state_bytes.update(|all| all - old.min(STATE_BYTES_MAX) + new.min(STATE_BYTES_MAX));
     }
 
     /// Counts a batch that the running operator has received or read.
@@ -55,6 +65,6 @@ impl HeldMemory {
 
     /// Returns the estimated memory in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.plan_bytes.get() + self.batches.borrow().iter().sum::<usize>()
+        self.plan_bytes.get() + self.state_bytes.get() + self.batches.borrow().iter().sum::<usize>()
     }
 }

@@ -63,18 +63,31 @@ pub struct ColumnBatch {
 
 impl ColumnBatch {
     /// Converts rows of equal width.
-    pub fn of_rows(rows: &[Row]) -> Self {
-        let mut vectors = vec![Vector::default(); rows.first().map_or(0, Vec::len)];
+    pub fn of_rows(rows: impl IntoIterator<Item = Row>) -> Self {
+        let mut out = BatchBuilder::default();
         for row in rows {
-            vectors.iter_mut().zip(row).for_each(|(vector, value)| vector.push(value));
+            if out.len == 0 {
+                out.vectors.resize_with(row.len(), Vector::default);
+            }
+            out.vectors.iter_mut().zip(row).for_each(|(vector, value)| vector.push_owned(value));
+            out.len += 1;
         }
-        BatchBuilder { len: rows.len(), vectors }.finish()
+        out.finish()
     }
 
-    /// Converts the batch to rows.
-    pub fn to_rows(&self) -> Vec<Row> {
-        let vectors = self.vectors(0..self.columns.len());
-        (0..self.len).map(|row| vectors.iter().map(|vector| vector.get(row)).collect()).collect()
+    /// Converts the batch to rows, one at a time.
+    pub fn rows(&self) -> impl Iterator<Item = Row> {
+        let source = |at: usize| match &self.columns[at] {
+            BatchColumn { backing: Backing::Plain(vector), rows } => {
+                (Arc::clone(vector), rows.as_deref())
+            }
+            _ => (self.vector(at), None), // packed, or NULL
+        };
+        let sources: Vec<_> = (0..self.columns.len()).map(source).collect();
+        (0..self.len).map(move |row| {
+            let place = |rows: Option<&Vec<u32>>| rows.map_or(row, |rows| rows[row] as usize);
+            sources.iter().map(|(vector, rows)| vector.get(place(*rows))).collect()
+        })
     }
 
     /// Returns the values of a column, which must exist.
@@ -131,6 +144,9 @@ impl ColumnBatch {
 
     /// Returns up to `count` rows from `start` on.
     pub fn slice(&self, start: usize, count: usize) -> Self {
+        if start == 0 && self.len <= count {
+            return self.clone();
+        }
         self.subset((start as u32..self.len.min(start + count) as u32).collect())
     }
 

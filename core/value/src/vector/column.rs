@@ -9,6 +9,8 @@ use crate::datum::Datum;
 
 /// Longer strings are stored as datums, which share their memory when a join repeats them.
 const TEXT_BYTES_MAX: usize = 512;
+/// A shorter vector keeps the strings that arrive as datums. So a few rows pass through an operator without copies.
+const SHARED_ROWS: usize = 256;
 
 /// Strings in one block of memory.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -140,6 +142,19 @@ impl Vector {
         }
     }
 
+    /// Returns the value of a row if it is a string.
+    #[inline]
+    pub(super) fn text(&self, row: usize) -> Option<&str> {
+        let value = match &self.data {
+            _ if self.nulls.get(row) => return None,
+            VectorData::Words(..) => return None,
+            VectorData::Texts(ids, strings) => return Some(strings.get(ids[row])),
+            VectorData::Same(value) => value,
+            VectorData::Datums(values, _) => &values[row],
+        };
+        if let Datum::Text(text) = value { Some(text) } else { None }
+    }
+
     /// Returns all values as words, if they have this form.
     pub(super) fn words(&self) -> Option<(WordKind, Cow<'_, [i64]>)> {
         match &self.data {
@@ -195,6 +210,19 @@ impl Vector {
         }
     }
 
+    /// Like [`Self::push`], but a short vector does not copy a string.
+    #[inline]
+    pub(super) fn push_owned(&mut self, value: Datum) {
+        match (&value, &self.data) {
+            (Datum::Null, VectorData::Same(Datum::Null)) => self.len += 1,
+            (Datum::Text(_), VectorData::Datums(..)) => self.push_datum(value),
+            (Datum::Text(_), VectorData::Same(_)) if self.len < SHARED_ROWS => {
+                self.push_datum(value)
+            }
+            _ => self.push(&value), // no string, or the vector has a block of strings
+        }
+    }
+
     fn push_null(&mut self) {
         match &mut self.data {
             VectorData::Same(Datum::Null) => {
@@ -220,6 +248,13 @@ impl Vector {
             *bytes += value.size_bytes();
             values.push(value);
             self.len += 1;
+            let fits = |value: &Datum| match value {
+                Datum::Text(text) => text.len() <= TEXT_BYTES_MAX,
+                _ => value.is_null(),
+            };
+            if self.len == SHARED_ROWS && values.iter().all(fits) {
+                *self = std::mem::take(values).into_iter().collect();
+            }
         }
     }
 
@@ -259,7 +294,7 @@ impl Vector {
             VectorData::Words(kind, words) => self.push_word(*kind, words[row]),
             VectorData::Texts(ids, strings) => self.push_text(strings.get(ids[row])),
             VectorData::Same(value) => self.push(value),
-            VectorData::Datums(values, _) => self.push(&values[row]),
+            VectorData::Datums(values, _) => self.push_owned(values[row].clone()),
         }
     }
 
@@ -288,7 +323,11 @@ impl Vector {
             VectorData::Texts(ids, strings) => {
                 VectorData::Texts(at.map(|row| ids[row]).collect(), Arc::clone(strings))
             }
-            VectorData::Datums(values, _) => return at.map(|row| values[row].clone()).collect(),
+            VectorData::Datums(values, _) => {
+                let mut out = Self::default();
+                at.for_each(|row| out.push_owned(values[row].clone()));
+                return out;
+            }
         };
         Self { len: rows.len(), data, nulls: self.nulls.gather(rows) }
     }
@@ -318,12 +357,10 @@ impl Vector {
             (VectorData::Datums(left, _), VectorData::Datums(right, _)) => {
                 left[row].compare(&right[other_row])
             }
-            (VectorData::Texts(ids, strings), VectorData::Same(Datum::Text(text)))
-                if !self.nulls.get(row) =>
-            {
-                strings.get(ids[row]).cmp(text.as_str())
-            }
-            _ => self.get(row).compare(&other.get(other_row)),
+            _ => match (self.text(row), other.text(other_row)) {
+                (Some(left), Some(right)) => left.cmp(right),
+                _ => self.get(row).compare(&other.get(other_row)),
+            },
         }
     }
 

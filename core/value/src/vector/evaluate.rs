@@ -24,7 +24,8 @@ const COMPUTED_BYTES_MAX: usize = 4 << 20;
 
 /// Why a batch has no result.
 #[derive(Debug)]
-pub(super) enum Interruption {
+pub enum Interruption {
+    /// An expression has raised an error.
     Failed(Box<SqlError>),
     /// It takes too much time or memory. Try again with fewer rows.
     TooLarge,

@@ -1,13 +1,16 @@
-//! A fragment of a plan: the steps that a worker applies to batches without the node's thread.
+//! A fragment of a plan: the steps that a job applies to batches.
 //!
 //! A worker returns after a limited amount of work or output. So a cancelled statement frees its workers soon, and
 //! statements share them.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use super::batch::ColumnBatch;
-use super::evaluate::{BatchEvaluator, Interruption};
+use super::evaluate::BatchEvaluator;
+pub use super::evaluate::Interruption;
 use super::group::{BatchAggregate, GroupTable, RefusedRows};
 use super::join::{JoinTable, ProbeState};
 use super::sort::{SortColumn, sort_batch};
@@ -26,14 +29,14 @@ const OUTPUT_BYTES: usize = 2 << 20;
 const DIVISOR: usize = 8;
 
 /// One step of a fragment.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Stage {
     /// Keeps the rows for which a condition is TRUE.
     Filter(Expr),
     /// Computes new columns.
     Project(Vec<Expr>),
-    /// Joins with a table.
-    Probe(Arc<JoinTable>),
+    /// Joins with a table. The expression is the residual condition of its join.
+    Probe(Arc<JoinTable>, Option<Expr>),
     /// Keeps so many first rows of each batch.
     Top(Vec<SortColumn>, usize),
     /// Computes partial aggregates for so many keys. It must be the last stage.
@@ -63,10 +66,59 @@ impl Subqueries for Fragment {
     }
 }
 
+/// The thread that runs stages. It evaluates their expressions, and limits the work of one job.
+pub trait StageRunner {
+    /// Whether the job goes on with a step for this batch.
+    fn admits(&mut self, batch: &ColumnBatch) -> impl Future<Output = bool>;
+
+    /// Returns the ascending numbers of the rows for which a condition is TRUE.
+    fn select(
+        &mut self,
+        condition: &Expr,
+        batch: &ColumnBatch,
+    ) -> impl Future<Output = Result<Vec<u32>, Interruption>>;
+
+    /// Returns a column for each expression.
+    fn project(
+        &mut self,
+        exprs: &[Expr],
+        batch: &ColumnBatch,
+    ) -> impl Future<Output = Result<ColumnBatch, Interruption>>;
+}
+
+/// A worker. It uses the vector evaluator, and never waits.
+struct Worker<'a> {
+    context: EvalContext<'a>,
+    /// The value of [`work::total`] at which the job ends.
+    end: u64,
+}
+
+impl StageRunner for Worker<'_> {
+    async fn admits(&mut self, _: &ColumnBatch) -> bool {
+        work::total() < self.end
+    }
+
+    async fn select(
+        &mut self,
+        condition: &Expr,
+        batch: &ColumnBatch,
+    ) -> Result<Vec<u32>, Interruption> {
+        BatchEvaluator::new(&self.context).select(condition, batch)
+    }
+
+    async fn project(
+        &mut self,
+        exprs: &[Expr],
+        batch: &ColumnBatch,
+    ) -> Result<ColumnBatch, Interruption> {
+        BatchEvaluator::new(&self.context).project(exprs, batch)
+    }
+}
+
 #[derive(Debug)]
 enum Waiting {
     Batch(ColumnBatch),
-    Probe(Arc<JoinTable>, ProbeState),
+    Probe(ProbeState),
 }
 
 /// Batches on their way through a fragment: a stack, with the number of the next stage of each.
@@ -84,29 +136,54 @@ impl Morsel {
         self.0.is_empty()
     }
 
-    /// Returns the next output batches, in the order of the input.
-    pub fn run(&mut self, fragment: &Fragment) -> Result<Vec<ColumnBatch>, SqlError> {
+    /// Like [`Self::run`], on a worker.
+    ///
+    /// # Errors
+    ///
+    /// Those of the expressions and aggregates.
+    pub fn run_on_worker(&mut self, fragment: &Fragment) -> Result<Vec<ColumnBatch>, SqlError> {
         let context = EvalContext {
             style: fragment.style,
             transaction_time: fragment.transaction_time,
             subqueries: Some(fragment),
             ..EvalContext::new(&fragment.zone)
         };
-        let (mut out, mut bytes, mut groups, end) =
-            (Vec::new(), 0, None, work::total() + JOB_UNITS);
+        let mut worker = Worker { context, end: work::total() + JOB_UNITS };
+        let job = pin!(self.run(&fragment.stages, &mut worker));
+        match job.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => output,
+            Poll::Pending => unreachable!("a worker never waits"),
+        }
+    }
+
+    /// Returns the next output batches, in the order of the input. All calls must have equivalent stages.
+    ///
+    /// # Errors
+    ///
+    /// Those of the expressions and aggregates.
+    pub async fn run(
+        &mut self,
+        stages: &[Stage],
+        thread: &mut impl StageRunner,
+    ) -> Result<Vec<ColumnBatch>, SqlError> {
+        let (mut out, mut bytes, mut groups) = (Vec::new(), 0, None);
         while bytes < OUTPUT_BYTES
-            && work::total() < end
+            && let Some((at, Waiting::Batch(next) | Waiting::Probe(ProbeState { batch: next, .. }))) =
+                self.0.last()
+            && (*at == stages.len() || thread.admits(next).await)
             && let Some((at, waiting)) = self.0.pop()
         {
-            let evaluator = BatchEvaluator::new(&context);
-            let result = match (waiting, fragment.stages.get(at)) {
-                (Waiting::Probe(table, mut state), _) => {
-                    let result = table.probe(&mut state, &evaluator);
+            let result = match (waiting, stages.get(at)) {
+                (Waiting::Probe(mut state), stage) => {
+                    let Some(Stage::Probe(table, residual)) = stage else {
+                        unreachable!("a probe stays at its stage")
+                    };
+                    let result = table.probe(&mut state, residual.as_ref(), thread).await;
                     if result.is_err() {
                         state.steps_max = state.steps_max.div_ceil(DIVISOR);
                     }
                     if !state.is_done() {
-                        self.0.push((at, Waiting::Probe(table, state)));
+                        self.0.push((at, Waiting::Probe(state)));
                     }
                     result
                 }
@@ -121,16 +198,17 @@ impl Morsel {
                     bytes = table.size_bytes();
                     continue;
                 }
-                (Waiting::Batch(batch), Some(Stage::Probe(table))) => {
-                    self.0.push((at, Waiting::Probe(Arc::clone(table), table.begin(batch))));
+                (Waiting::Batch(batch), Some(Stage::Probe(table, _))) => {
+                    self.0.push((at, Waiting::Probe(table.begin(batch))));
                     continue;
                 }
-                (Waiting::Batch(batch), Some(Stage::Filter(condition))) => evaluator
+                (Waiting::Batch(batch), Some(Stage::Filter(condition))) => thread
                     .select(condition, &batch)
+                    .await
                     .map(|rows| batch.subset(rows))
                     .inspect_err(|_| self.divide(at, &batch)),
                 (Waiting::Batch(batch), Some(Stage::Project(exprs))) => {
-                    evaluator.project(exprs, &batch).inspect_err(|_| self.divide(at, &batch))
+                    thread.project(exprs, &batch).await.inspect_err(|_| self.divide(at, &batch))
                 }
                 (Waiting::Batch(batch), Some(Stage::Top(keys, count))) => {
                     Ok(sort_batch(&batch, keys, *count))

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::batch::{BatchBuilder, BatchColumn, ColumnBatch, VECTOR_ROWS};
 use super::column::Vector;
-use super::evaluate::{BatchEvaluator, Interruption};
+use super::evaluate::Interruption;
+use super::fragment::StageRunner;
 use super::keys::{ABSENT, key_hashes};
 use crate::expr::Expr;
 use shardforge_base::work;
@@ -64,7 +65,7 @@ pub struct JoinTable {
 /// A batch in the middle of a probe.
 #[derive(Debug)]
 pub(super) struct ProbeState {
-    batch: ColumnBatch,
+    pub(super) batch: ColumnBatch,
     keys: Vec<Arc<Vector>>,
     /// The rows whose bucket is not empty: the row, a part of its hash, and the next build row to compare.
     candidates: Vec<(u32, u32, u32)>,
@@ -184,19 +185,31 @@ impl JoinTable {
     }
 
     /// Returns the next rows of a probe, in the order of the probe side. An interruption leaves the state unchanged.
-    pub(super) fn probe(
+    pub(super) async fn probe(
         &self,
         state: &mut ProbeState,
-        evaluator: &BatchEvaluator<'_>,
+        residual: Option<&Expr>,
+        thread: &mut impl StageRunner,
     ) -> Result<ColumnBatch, Interruption> {
         let (mut probes, mut builds, resume) = self.pairs(state);
         work::charge(1 + resume.map_or(0, |_| 100) + probes.len() as u64 / 8);
-        if let Some(residual) = &self.spec.residual {
-            let passed = evaluator
-                .select(residual, &self.joined(&state.batch, probes.clone(), builds.clone()))?;
+        if let Some(residual) = residual {
+            let pairs = self.joined(&state.batch, probes.clone(), builds.clone());
+            let passed = thread.select(residual, &pairs).await?;
             (probes, builds) =
                 passed.into_iter().map(|at| (probes[at as usize], builds[at as usize])).unzip();
         }
+        Ok(self.output(state, probes, builds, resume))
+    }
+
+    /// Returns the rows for matching pairs, and moves the probe to `resume`.
+    fn output(
+        &self,
+        state: &mut ProbeState,
+        probes: Vec<u32>,
+        builds: Vec<u32>,
+        resume: Option<(usize, u32)>,
+    ) -> ColumnBatch {
         if self.spec.remainder.is_some() {
             builds
                 .iter()
@@ -213,7 +226,7 @@ impl JoinTable {
             probes.iter().for_each(|row| has_match[(row - before.0) as usize] = true);
             (before.0..end).filter(move |row| has_match[(row - before.0) as usize] == wanted)
         };
-        Ok(match self.spec.output {
+        match self.spec.output {
             ProbeOutput::Nothing => ColumnBatch::default(),
             ProbeOutput::Pairs => self.joined(&state.batch, probes, builds),
             ProbeOutput::Rows(wanted) => state.batch.subset(complete(wanted).collect()),
@@ -226,7 +239,7 @@ impl JoinTable {
                 let (probes, builds) = all.into_iter().unzip();
                 self.joined(&state.batch, probes, builds)
             }
-        })
+        }
     }
 
     /// Returns the remainder among [`VECTOR_ROWS`] build rows from `start` on, or `None` at their end. All probes must

@@ -43,12 +43,11 @@ fn abbreviated(key: SortColumn, vector: &Vector, row: usize) -> i64 {
         _ if vector.is_null(row) => return if key.nulls_first { i64::MIN } else { i64::MAX },
         VectorData::Words(WordKind::Float8, words) => float_rank(f64::from_bits(words[row] as u64)),
         VectorData::Words(kind, words) if kind.is_ordered_like(*kind) => words[row],
-        VectorData::Texts(ids, strings) => {
-            let text = strings.get(ids[row]).as_bytes();
-            i64::from_be_bytes(std::array::from_fn(|at| text.get(at).copied().unwrap_or(0)))
+        _ => vector.text(row).map_or(0, |text| {
+            let padded = || std::array::from_fn(|at| text.as_bytes().get(at).copied().unwrap_or(0));
+            i64::from_be_bytes(text.as_bytes().first_chunk().copied().unwrap_or_else(padded))
                 ^ i64::MIN
-        }
-        _ => 0,
+        }),
     };
     if key.descending { !word } else { word }
 }

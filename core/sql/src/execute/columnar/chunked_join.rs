@@ -89,5 +89,5 @@ fn with_kept_keys(probe: Pipeline, mut spec: JoinSpec) -> (Pipeline, JoinSpec) {
     let (width, keys) = (spec.widths.0, spec.keys);
     spec.widths.0 += keys;
     renumber_columns(&mut spec.residual, |at| if at < width { at } else { at + keys });
-    (probe.with_keys(width + keys, column_exprs(width..width + keys)), spec)
+    (Pipeline::with_keys(Box::new(probe), width + keys, column_exprs(width..width + keys)), spec)
 }

@@ -249,7 +249,11 @@ impl Pipeline {
     /// Returns a row for each group: its keys, and then its aggregates.
     pub(in super::super) fn group(self, keys: Vec<Expr>, aggregates: &[Aggregate]) -> Self {
         let count = keys.len();
-        grouped(self.project([aggregate_columns(aggregates).0, keys].concat()), count, aggregates)
+        grouped(
+            Self::computed(Box::new(self), [aggregate_columns(aggregates).0, keys].concat()),
+            count,
+            aggregates,
+        )
     }
 
     /// Like [`Self::group`], for each of at least one grouping set. The last column is the number of the set. If there
@@ -261,7 +265,8 @@ impl Pipeline {
         empty: BoxOperator,
     ) -> Self {
         let count = keys.len();
-        let input = self.project([aggregate_columns(&aggregates).0, keys].concat());
+        let input =
+            Self::computed(Box::new(self), [aggregate_columns(&aggregates).0, keys].concat());
         Self::default().then(async move |_, run: &Run| {
             let mut input = input;
             let Some(first) = input.batches(run).await? else { return Ok(Self::of(empty)) };
@@ -283,11 +288,11 @@ impl Pipeline {
         let (keys, on) = (on.as_ref().map_or(width, Vec::len), on.unwrap_or_default());
         let mut table = KeyTable::default();
         if !seen.is_empty() {
-            table.first_rows(&ColumnBatch::of_rows(seen), keys);
+            table.first_rows(&ColumnBatch::of_rows(seen.to_vec()), keys);
         }
         Self::new(FirstRows {
             ordered_width: Some(width + on.len()),
-            input: self.with_keys(width, on),
+            input: Self::with_keys(Box::new(self), width, on),
             keys,
             table,
             others: Some(Partitioner::new(keys, 0, true)),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::chunked_join::chunked_join;
 use super::pipeline::{BatchSource, Pipeline};
-use super::portable::{is_portable, specialize};
+use super::portable::is_portable;
 use super::sort::collected;
 use super::spill::{KeptBatch, MemoryShare, Partitioner, Spool};
 use crate::execute::operator::BoxOperator;
@@ -76,7 +76,7 @@ pub(in super::super) fn batch_join(
             remainder,
         };
         let [probe, build] =
-            [probe, build].map(|(rows, width, keys)| Pipeline::of(rows).with_keys(width, keys));
+            [probe, build].map(|(rows, width, keys)| Pipeline::with_keys(rows, width, keys));
         let keeps_order = run.plan.needs_order && remainder.is_none();
         Ok(hash_join(probe, build, spec, (0, keeps_order)))
     }));
@@ -106,7 +106,7 @@ impl BatchSource for Remainder {
 pub(super) fn hash_join(
     probe: Pipeline,
     mut build: Pipeline,
-    mut spec: JoinSpec,
+    spec: JoinSpec,
     (level, keeps_order): (u32, bool),
 ) -> Pipeline {
     probe.then(async move |mut probe: Pipeline, run: &Run| {
@@ -137,13 +137,11 @@ pub(super) fn hash_join(
         {
             return Ok(Pipeline::default());
         }
-        if let Some(residual) = &mut spec.residual {
-            specialize(residual, &mut probe.fragment, run).await;
-        }
+        let residual = spec.residual.clone();
         let has_remainder = spec.remainder.is_some();
         let table =
             run.context.services.compute(move || Ok(Arc::new(JoinTable::new(spec, rows)))).await?;
-        probe.fragment.stages.push(Stage::Probe(Arc::clone(&table)));
+        probe = probe.stage(Stage::Probe(Arc::clone(&table), residual));
         if has_remainder {
             probe = Pipeline::concatenated([probe, Pipeline::new(Remainder { table, next: 0 })]);
         }

@@ -8,6 +8,7 @@ pub(super) mod adaptive;
 pub(super) mod chunked_join;
 pub(super) mod group;
 pub(super) mod grouping_sets;
+pub(super) mod job;
 pub(super) mod join;
 pub(super) mod paged;
 pub(super) mod pipeline;

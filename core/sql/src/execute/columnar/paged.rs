@@ -45,9 +45,9 @@ impl PagedRows {
     }
 
     async fn close_page(&mut self, run: &Run) -> Result<(), SqlError> {
-        let (batch, start) = (ColumnBatch::of_rows(&self.last), self.last_start);
+        let start = self.last_start;
         (self.last_start, self.last_bytes) = (self.len(), 0);
-        self.last.clear();
+        let batch = ColumnBatch::of_rows(self.last.drain(..));
         run.context.tick(batch.len).await;
         let page = if self.memory.try_grow(batch.size_bytes(), run)? {
             KeptBatch::InMemory(batch)
@@ -89,7 +89,7 @@ impl PagedRows {
         }
         run.context.tick(batch.len * batch.columns.len().div_ceil(4)).await;
         self.loaded.truncate(LOADED_PAGES_MAX - 1);
-        self.loaded.push_front((start, batch.to_rows()));
+        self.loaded.push_front((start, batch.rows().collect()));
         Ok(())
     }
 

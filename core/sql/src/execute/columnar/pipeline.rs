@@ -1,16 +1,17 @@
-//! A pipeline: a source of batches, and the stages that workers apply to them.
+//! A pipeline: a source of batches, and the stages that jobs apply to them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::portable::specialize;
+use super::job::{InlineJob, JobSize, is_free};
+use super::portable::{is_portable, specialize};
 use super::spill::MemoryShare;
 use crate::context::wire::moment_micros;
 use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::project::projection;
-use crate::execute::run::{BATCH_ROWS, Pending, Run};
+use crate::execute::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, row_bytes};
 use shardforge_base::error::SqlError;
-use shardforge_base::stack;
+use shardforge_base::{budget, stack};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::datetime::Zone;
@@ -33,11 +34,11 @@ pub(super) trait BatchSource {
 impl BatchSource for BoxOperator {
     fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
-            let Some(rows) = Operator::next(&mut **self, run).await? else { return Ok(None) };
-            let mut batches = Vec::new();
-            for rows in rows.chunks(BATCH_ROWS) {
-                run.context.tick(rows.len()).await;
-                batches.push(ColumnBatch::of_rows(rows));
+            let Some(rows) = self.pull(run).await? else { return Ok(None) };
+            let (mut rows, mut batches) = (rows.into_iter(), Vec::new());
+            while 0 < rows.len() {
+                run.context.tick(rows.len().min(BATCH_ROWS)).await;
+                batches.push(ColumnBatch::of_rows(rows.by_ref().take(BATCH_ROWS)));
             }
             Ok(Some(batches))
         })
@@ -64,14 +65,28 @@ type Continuation = Box<dyn for<'a> FnOnce(Pipeline, &'a Run) -> Pending<'a, Pip
 
 type MorselJob = Pending<'static, (Vec<ColumnBatch>, Morsel)>;
 
+/// The threads that run the stages of a pipeline.
+#[derive(Clone, Copy, Default, Eq, PartialEq)]
+pub(super) enum StageThreads {
+    /// The node's thread until the input turns out to be large, and for tiny batches after that.
+    #[default]
+    BySize,
+    Workers,
+    Node,
+}
+
 /// Nothing runs before the first batch is requested. The default has no rows.
 #[derive(Default)]
 pub(crate) struct Pipeline {
     source: Option<Box<dyn BatchSource>>,
     continuations: VecDeque<Continuation>,
-    /// The stages, before and after the start.
-    pub(super) fragment: Fragment,
-    started: Option<Arc<Fragment>>,
+    stages: Vec<Stage>,
+    has_started: bool,
+    threads: StageThreads,
+    /// The input of all inline jobs, and the last of them if it has further output.
+    inline: (JobSize, Option<Morsel>),
+    /// The stages as workers run them. It is `None` before their first job.
+    fragment: Option<Arc<Fragment>>,
     /// What the stages and the source keep in memory.
     pub(super) memory: Vec<MemoryShare>,
     waiting: VecDeque<ColumnBatch>,
@@ -93,6 +108,10 @@ impl Pipeline {
         Self { source: Some(Box::new(source)), ..Self::default() }
     }
 
+    pub(super) fn on(self, threads: StageThreads) -> Self {
+        Self { threads, ..self }
+    }
+
     /// Reads the rest of an operator's rows.
     pub(in super::super) fn of(mut operator: BoxOperator) -> Self {
         operator.as_pipeline().map(std::mem::take).unwrap_or_else(|| Self::new(operator))
@@ -111,29 +130,35 @@ impl Pipeline {
         self
     }
 
-    /// Adds a stage. Its expressions must be portable.
-    pub(in super::super) fn stage(self, mut stage: Stage) -> Self {
-        self.then(async move |mut own: Self, run: &Run| {
-            let exprs = match &mut stage {
-                Stage::Filter(condition) => std::slice::from_mut(condition),
-                Stage::Project(exprs) => exprs.as_mut_slice(),
-                _ => &mut [],
-            };
-            for expr in exprs {
-                specialize(expr, &mut own.fragment, run).await;
-            }
-            own.fragment.stages.push(stage);
-            Ok(own)
-        })
+    /// Adds a stage. Its expressions must be portable, unless only the node's thread runs it.
+    pub(in super::super) fn stage(mut self, stage: Stage) -> Self {
+        if !self.continuations.is_empty() {
+            return self.then(async move |own: Self, _: &Run| Ok(own.stage(stage)));
+        }
+        self.stages.push(stage);
+        self
     }
 
+    /// Computes new columns. The expressions must be portable.
     pub(in super::super) fn project(self, exprs: Vec<Expr>) -> Self {
-        Self::of(projection(Box::new(self), exprs))
+        self.stage(Stage::Project(exprs))
+    }
+
+    /// Returns the values of any expressions for the rows of an operator.
+    pub(super) fn computed(input: BoxOperator, exprs: Vec<Expr>) -> Self {
+        if exprs.iter().all(is_portable) {
+            Self::of(input).project(exprs)
+        } else {
+            Self::of(projection(input, exprs))
+        }
     }
 
     /// Appends keys to rows of `width` columns.
-    pub(super) fn with_keys(self, width: usize, keys: impl IntoIterator<Item = Expr>) -> Self {
-        self.project(column_exprs(0..width).into_iter().chain(keys).collect())
+    pub(super) fn with_keys(input: BoxOperator, width: usize, keys: Vec<Expr>) -> Self {
+        if keys.is_empty() {
+            return Self::of(input);
+        }
+        Self::computed(input, (0..width).map(Expr::Column).chain(keys).collect())
     }
 
     async fn start(&mut self, run: &Run) -> Result<(), SqlError> {
@@ -142,13 +167,12 @@ impl Pipeline {
             *self = step(std::mem::take(self), run).await?;
             self.continuations.append(&mut later);
         }
-        let context = &run.context;
-        self.started = Some(Arc::new(Fragment {
-            zone: Zone::clone(&context.facts.zone),
-            style: context.facts.style,
-            transaction_time: moment_micros(context.open.began),
-            ..std::mem::take(&mut self.fragment)
-        }));
+        let is_trivial =
+            |stage: &Stage| matches!(stage, Stage::Project(exprs) if exprs.iter().all(is_free));
+        if self.threads == StageThreads::BySize && self.stages.iter().all(is_trivial) {
+            self.threads = StageThreads::Node;
+        }
+        self.has_started = true;
         Ok(())
     }
 
@@ -158,18 +182,15 @@ impl Pipeline {
         run: &Run,
     ) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
         stack::check()?;
-        if self.started.is_none() {
+        if !self.has_started {
             self.start(run).await?;
         }
         loop {
             run.context.tick(16).await;
-            let next = match (
-                self.started.clone().filter(|fragment| !fragment.stages.is_empty()),
-                &mut self.source,
-            ) {
-                (Some(fragment), _) => self.next_output(&fragment, run).await?,
-                (None, Some(source)) => source.next(run).await?,
-                (None, None) => None,
+            let next = match &mut self.source {
+                _ if !self.stages.is_empty() => self.next_output(run).await?,
+                Some(source) => source.next(run).await?,
+                None => None,
             };
             let Some(mut batches) = next else {
                 *self = Self::default();
@@ -182,20 +203,79 @@ impl Pipeline {
         }
     }
 
-    async fn next_output(
+    /// Like [`Self::batches`], but reads on while the result is tiny. For operators that need all their input.
+    pub(super) async fn gathered(
         &mut self,
-        fragment: &Arc<Fragment>,
         run: &Run,
     ) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
-        let job = |mut morsel: Morsel| {
-            let fragment = Arc::clone(fragment);
-            run.context.services.compute(move || Ok((morsel.run(&fragment)?, morsel)))
-        };
+        let Some(mut all) = self.batches(run).await? else { return Ok(None) };
+        let mut size = JobSize::of(&all);
+        while all.len() < MORSEL_BATCHES_MAX
+            && size.is_tiny(run)
+            && let Some(batches) = self.batches(run).await?
+        {
+            size = batches.iter().fold(size, JobSize::with);
+            all.extend(batches);
+        }
+        Ok(Some(all))
+    }
+
+    /// Whether the next waiting batch is processed on the node's thread.
+    fn is_next_inline(&self, run: &Run) -> bool {
+        self.waiting.front().is_some_and(|next| match self.threads {
+            StageThreads::BySize => {
+                self.fragment.is_none() && self.inline.0.with(next).is_small(run)
+                    || JobSize::default().with(next).is_tiny(run)
+            }
+            StageThreads::Workers => false,
+            StageThreads::Node => true,
+        })
+    }
+
+    /// Runs a job on the node's thread. No other job may be running. A worker continues it if a join multiplies its rows.
+    async fn run_inline(
+        &mut self,
+        mut morsel: Morsel,
+        run: &Run,
+    ) -> Result<Vec<ColumnBatch>, SqlError> {
+        let takes_all = self.threads == StageThreads::Node;
+        let batches = morsel.run(&self.stages, &mut InlineJob { run, takes_all, rows: 0 }).await?;
+        self.inline.1 = (!morsel.is_done()).then_some(morsel);
+        Ok(batches)
+    }
+
+    /// Starts a job on a worker.
+    async fn start_job(&mut self, mut morsel: Morsel, run: &Run) -> MorselJob {
+        let fragment = Arc::clone(match &self.fragment {
+            Some(fragment) => fragment,
+            None => self.fragment.insert(Box::pin(worker_fragment(self.stages.clone(), run)).await),
+        });
+        run.context.services.compute(move || Ok((morsel.run_on_worker(&fragment)?, morsel)))
+    }
+
+    async fn next_output(&mut self, run: &Run) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
+        if let Some(morsel) = self.inline.1.take() {
+            if self.threads == StageThreads::Node {
+                return self.run_inline(morsel, run).await.map(Some);
+            }
+            let job = self.start_job(morsel, run).await;
+            self.running.push_back(job);
+        }
         while self.running.len() <= self.more_jobs {
+            if self.is_next_inline(run) {
+                if !self.running.is_empty() {
+                    break; // their output comes first
+                }
+                let count = if self.threads == StageThreads::Node { self.waiting.len() } else { 1 };
+                let batches: Vec<_> = self.waiting.drain(..count).collect();
+                self.inline.0 = batches.iter().fold(self.inline.0, JobSize::with);
+                return self.run_inline(Morsel::new(batches), run).await.map(Some);
+            }
             if !self.waiting.is_empty() {
-                self.running.push_back(job(Morsel::new(
-                    self.waiting.drain(..self.waiting.len().min(1 + self.more_batches)).collect(),
-                )));
+                let count = self.waiting.len().min(1 + self.more_batches);
+                let morsel = Morsel::new(self.waiting.drain(..count).collect());
+                let job = self.start_job(morsel, run).await;
+                self.running.push_back(job);
                 continue;
             }
             let Some(source) = &mut self.source else { break };
@@ -220,7 +300,8 @@ impl Pipeline {
             self.more_batches = (self.more_batches + 1).min(MORSEL_BATCHES_MAX - 1);
         } else {
             self.more_batches /= 2;
-            self.running.push_front(job(morsel));
+            let job = self.start_job(morsel, run).await;
+            self.running.push_front(job);
         }
         Ok(Some(batches))
     }
@@ -236,7 +317,17 @@ impl Operator for Pipeline {
             let Some(first) = batches.front() else { return Ok(None) };
             let count = (CONVERTED_VALUES / first.columns.len().max(1)).clamp(1, BATCH_ROWS);
             run.context.tick(count.min(first.len) * first.columns.len().div_ceil(4)).await;
-            let rows = first.slice(*next, count).to_rows();
+            let (part, mut bytes) = (first.slice(*next, count), 0);
+            let mut rows = Vec::with_capacity(part.len);
+            for row in part.rows() {
+                bytes += row_bytes(&row);
+                rows.push(row);
+                if BATCH_BYTES_MAX <= bytes {
+                    break;
+                }
+            }
+            // Later operators copy each value of a row, also if several columns share it.
+            budget::check_memory(bytes)?;
             *next += rows.len();
             if *next == first.len {
                 *next = 0;
@@ -247,6 +338,30 @@ impl Operator for Pipeline {
     }
 
     fn as_pipeline(&mut self) -> Option<&mut Pipeline> {
-        self.started.is_none().then_some(self)
+        (!self.has_started).then_some(self)
     }
+}
+
+/// Returns stages in the form that needs no session.
+async fn worker_fragment(mut stages: Vec<Stage>, run: &Run) -> Arc<Fragment> {
+    let mut fragment = Fragment::default();
+    for stage in &mut stages {
+        let exprs = match stage {
+            Stage::Filter(condition) => std::slice::from_mut(condition),
+            Stage::Project(exprs) => exprs.as_mut_slice(),
+            Stage::Probe(_, residual) => residual.as_mut_slice(),
+            Stage::Top(..) | Stage::Group(..) | Stage::Count(_) => &mut [],
+        };
+        for expr in exprs {
+            specialize(expr, &mut fragment, run).await;
+        }
+    }
+    let context = &run.context;
+    Arc::new(Fragment {
+        stages,
+        zone: Zone::clone(&context.facts.zone),
+        style: context.facts.style,
+        transaction_time: moment_micros(context.open.began),
+        ..fragment
+    })
 }

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::pipeline::{BatchSource, Pipeline};
+use super::pipeline::{BatchSource, Pipeline, StageThreads};
 use crate::context::column_cache::{ColumnBlock, TableShape};
 use crate::execute::operator::BoxOperator;
 use crate::execute::project::selection;
@@ -48,10 +48,9 @@ struct BlockScan {
 /// Returns the rows of a scan with `ScanMethod::Blocks`.
 pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
     let own = Rc::clone(scan);
-    let blocks = Box::new(
-        Pipeline::default()
-            .then(async move |_, run: &Run| Ok(Pipeline::new(BlockScan::new(own, run)))),
-    );
+    let blocks = Box::new(Pipeline::default().then(async move |_, run: &Run| {
+        Ok(Pipeline::new(BlockScan::new(own, run)).on(StageThreads::Workers))
+    }));
     match &scan.filter {
         Some(condition) => selection(blocks, condition.clone()),
         None => blocks,

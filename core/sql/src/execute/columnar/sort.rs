@@ -170,7 +170,7 @@ impl Pipeline {
             nulls_first,
         };
         let keys: Vec<_> = keys.iter().cloned().map(column).collect();
-        let mut input = self.with_keys(width, computed);
+        let mut input = Self::with_keys(Box::new(self), width, computed);
         if count < VECTOR_ROWS / 2 {
             input = input.stage(Stage::Top(keys.clone(), count));
         }

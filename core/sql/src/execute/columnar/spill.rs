@@ -60,6 +60,9 @@ impl MemoryShare {
         {
             total.set(total.get() - self.bytes + bytes);
         }
+        if let Some(context) = &self.context {
+            context.nesting.held.note_state(self.bytes, bytes);
+        }
         self.bytes = bytes;
     }
 
@@ -342,7 +345,7 @@ impl RowStore {
             self.first.push(rows);
             return Ok(());
         }
-        Box::pin(self.writer.write(&ColumnBatch::of_rows(&rows), &mut self.rest, run))
+        Box::pin(self.writer.write(&ColumnBatch::of_rows(rows), &mut self.rest, run))
             .await
             .map(drop)
     }
@@ -353,7 +356,7 @@ impl RowStore {
             return Some(Box::pin(std::future::ready(Ok(rows.clone()))));
         }
         let kept = self.rest.get(at - self.first.len())?.clone();
-        Some(Box::pin(async move { Ok(kept.load().await?.to_rows()) }))
+        Some(Box::pin(async move { Ok(kept.load().await?.rows().collect()) }))
     }
 }
 

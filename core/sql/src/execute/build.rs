@@ -2,27 +2,26 @@
 
 use std::rc::Rc;
 
-use super::columnar::pipeline::Pipeline;
+use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::columnar::scan::block_scan;
 use super::counted::counted;
 use super::cte::CteOp;
 use super::expand::ExpandOp;
 use super::group::grouping;
 use super::join::{keyed_join, nested_loop};
-use super::limit::LimitOp;
+use super::limit::{LimitOp, limits, sliced};
 use super::lock::LockOp;
-use super::operator::{BoxOperator, appended, first_rows};
+use super::operator::{BoxOperator, appended, first_rows, postponed};
 use super::paced::one_by_one;
 use super::project::{projection, selection};
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{Run, bytes_of};
 use super::set::{distinct_rows, set_operation};
-use super::sort::{sorting, top_rows};
 use super::source::{ScanOp, ValuesOp, ViewOp};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
 use shardforge_base::error::SqlError;
-use shardforge_planner::plan::{PhysicalPlan, ScanMethod, SetCall};
+use shardforge_planner::plan::{PhysicalPlan, ScanMethod, SetCall, SortKey};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions;
@@ -64,7 +63,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Work { number, .. } => Box::new(WorkOp::new(*number)),
         PhysicalPlan::Renew { input, ctes } => Box::new(RenewOp::new(build(input), ctes.clone())),
-        PhysicalPlan::Sort { input, keys } => sorting(input, keys.clone()),
+        PhysicalPlan::Sort { input, keys } => sorting(input, keys),
         PhysicalPlan::TopK { input, keys, limit, offset } => {
             top_rows(input, keys.clone(), limit.clone(), offset.clone())
         }
@@ -87,6 +86,37 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             set_operation((*intersect, *all), [build(left), build(right)], left.width())
         }
     }
+}
+
+/// Creates the operator for ORDER BY.
+fn sorting(input: &PhysicalPlan, keys: &[SortKey]) -> BoxOperator {
+    let width = input.width();
+    let is_key = |at| keys.iter().any(|key| key.expr == Expr::Column(at));
+    let input = match input {
+        // Several workers can group at the same time, but they do not keep the order of the rows.
+        PhysicalPlan::Distinct { input, on: None }
+            if input.reads_blocks() && (0..width).all(is_key) =>
+        {
+            Box::new(Pipeline::of(build(input)).group(column_exprs(0..width), &[]))
+        }
+        _ => build(input), // nothing to combine with the sort
+    };
+    Box::new(sort_rows(input, width, keys, usize::MAX))
+}
+
+/// Creates the operator for ORDER BY with LIMIT.
+fn top_rows(
+    input: &PhysicalPlan,
+    keys: Vec<SortKey>,
+    limit: Expr,
+    offset: Option<Expr>,
+) -> BoxOperator {
+    let (width, input) = (input.width(), build(input));
+    postponed(async move |run: &Run| {
+        let (skip, give) = limits(Some(&limit), offset.as_ref(), run).await?;
+        let sorted = sort_rows(input, width, &keys, skip.saturating_add(give));
+        Ok(sliced(Box::new(sorted), (skip, give)))
+    })
 }
 
 /// Creates the operator for a plan of which only the first rows may be read, as by LIMIT and EXISTS.

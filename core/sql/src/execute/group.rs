@@ -5,13 +5,13 @@
 use super::columnar::adaptive::by_size;
 use super::columnar::group::is_batch_aggregate;
 use super::columnar::pipeline::Pipeline;
+use super::merge_sort::{order, sorted};
 use super::operator::{BoxOperator, Operator};
 use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, row_bytes};
-use super::sort::sort_keyed;
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
-use shardforge_planner::plan::Aggregate;
+use shardforge_planner::plan::{Aggregate, SortKey};
 use shardforge_value::aggregate::{Accumulator, AggregateCall};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -240,4 +240,10 @@ pub(super) fn grouping(
         Box::new(Pipeline::of(input).group_sets((keys, sets), aggregates, Box::new(empty)))
     };
     if has_choice { by_size(input, make) } else { make(input, false) }
+}
+
+/// Sorts rows by the keys that precede them.
+async fn sort_keyed(keys: &[SortKey], rows: Vec<(Row, Row)>, run: &Run) -> Vec<(Row, Row)> {
+    let order = |left: &(Row, Row), right: &(Row, Row)| order(keys, &left.0, &right.0);
+    sorted(rows.into_iter(), order, async || run.context.pause_if_spent().await).await
 }

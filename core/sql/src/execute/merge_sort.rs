@@ -76,7 +76,7 @@ pub(super) fn order(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Orderi
 }
 
 /// Compares two values of a sort key.
-pub(super) fn order_by(key: &SortKey, left: &Datum, right: &Datum) -> Ordering {
+fn order_by(key: &SortKey, left: &Datum, right: &Datum) -> Ordering {
     match (left.is_null(), right.is_null()) {
         (true, true) => Ordering::Equal,
         (true, false) if key.nulls_first => Ordering::Less,

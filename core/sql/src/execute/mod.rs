@@ -39,7 +39,6 @@ pub(crate) mod run;
 mod scan;
 mod scan_keys;
 mod set;
-mod sort;
 mod source;
 mod subquery;
 pub(crate) mod trigger;

@@ -117,18 +117,10 @@ impl Operator for ProjectOp {
     }
 }
 
-/// Returns the column numbers if all expressions are columns.
-pub(super) fn columns_of<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Option<Vec<usize>> {
-    let column = |expr: &Expr| match expr {
-        Expr::Column(column) => Some(*column),
-        _ => None, // computed
-    };
-    exprs.map(column).collect()
-}
-
-/// As [`columns_of`], but only if the columns are in ascending order.
+/// Returns the column numbers if all expressions are columns, in ascending order.
 fn ascending_columns(exprs: &[Expr]) -> Option<Vec<usize>> {
-    let columns = columns_of(exprs.iter())?;
+    let column = |expr: &Expr| if let Expr::Column(at) = expr { Some(*at) } else { None };
+    let columns: Vec<_> = exprs.iter().map(column).collect::<Option<_>>()?;
     columns.is_sorted_by(|a, b| a < b).then_some(columns)
 }
 

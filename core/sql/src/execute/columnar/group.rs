@@ -235,7 +235,8 @@ fn grouped(input: Pipeline, keys: usize, aggregates: &[Aggregate]) -> Pipeline {
         let width = exprs.len() + keys;
         let key = |expr| SortKey { expr, descending: false, nulls_first: false };
         let order: Vec<_> = column_exprs(exprs.len()..width).into_iter().map(key).collect();
-        let input = if keys == 0 { input } else { input.sort(width, &order, usize::MAX) };
+        let input =
+            if keys == 0 { input } else { sort_rows(Box::new(input), width, &order, usize::MAX) };
         let ordered = |(spec, own): (_, &Aggregate)| OrderedAggregate::new(spec, &own.order_by);
         let ordered = columns.into_iter().zip(aggregates).map(ordered).collect();
         return Pipeline::of(Box::new(SortedGroupOp::new(input, keys, ordered)));

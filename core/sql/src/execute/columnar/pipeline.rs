@@ -220,6 +220,11 @@ impl Pipeline {
         Ok(Some(all))
     }
 
+    /// Whether the last call of [`Self::gathered`] has reached the end.
+    pub(super) fn has_ended(&self) -> bool {
+        !self.has_started && self.source.is_none()
+    }
+
     /// Whether the next waiting batch is processed on the node's thread.
     fn is_next_inline(&self, run: &Run) -> bool {
         self.waiting.front().is_some_and(|next| match self.threads {

@@ -1,7 +1,9 @@
-//! External merge sort. Runs stay in memory as long as the budget allows.
+//! ORDER BY: an external merge sort. Runs stay in memory as long as the budget allows.
 
+use super::job::JobSize;
 use super::pipeline::{BatchSource, Pipeline, column_exprs};
 use super::spill::{KeptBatch, MemoryShare, Spool, SpoolWriter, piece_bytes};
+use crate::execute::operator::BoxOperator;
 use crate::execute::run::{Pending, Run};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::SortKey;
@@ -15,6 +17,35 @@ const RUN_ROWS: usize = 1 << 18;
 const RUN_BYTES: usize = 16 << 20;
 /// Runs that are merged at a time.
 const FAN_IN: usize = 64;
+
+/// Sorts rows of `width` columns. At least the first `count` rows of the result are right.
+pub(in super::super) fn sort_rows(
+    input: BoxOperator,
+    width: usize,
+    keys: &[SortKey],
+    count: usize,
+) -> Pipeline {
+    let mut computed = Vec::new();
+    let column = |SortKey { expr, descending, nulls_first }| SortColumn {
+        column: match expr {
+            Expr::Column(at) => at,
+            other => {
+                computed.push(other);
+                width + computed.len() - 1
+            }
+        },
+        descending,
+        nulls_first,
+    };
+    let keys: Vec<_> = keys.iter().cloned().map(column).collect();
+    let has_computed = !computed.is_empty();
+    let mut input = Pipeline::with_keys(input, width, computed);
+    if count < VECTOR_ROWS / 2 {
+        input = input.stage(Stage::Top(keys.clone(), count));
+    }
+    let sorted = input.then(async move |input, run: &Run| sort_all(input, keys, count, run).await);
+    if has_computed { sorted.project(column_exprs(0..width)) } else { sorted }
+}
 
 struct MergedRuns {
     runs: Vec<Spool>,
@@ -60,15 +91,15 @@ impl BatchSource for MergedRuns {
     }
 }
 
-/// Appends batches on a worker.
+/// Appends copies of batches.
 pub(super) async fn collected(
     mut rows: BatchBuilder,
     batches: Vec<ColumnBatch>,
     run: &Run,
 ) -> Result<BatchBuilder, SqlError> {
-    run.context
-        .services
-        .compute(move || {
+    JobSize::of(&batches)
+        .with_bytes(rows.size_bytes())
+        .compute(run, move || {
             batches.iter().for_each(|batch| rows.append(batch));
             Ok(rows)
         })
@@ -90,16 +121,24 @@ async fn sort_all(
     );
     let mut has_more = true;
     while has_more {
-        match input.batches(run).await? {
-            Some(batches) => rows = collected(rows, batches, run).await?,
-            None => has_more = false,
+        let mut batches = input.gathered(run).await?.unwrap_or_default();
+        has_more = !input.has_ended();
+        // The only batch of an input needs no copy. It is tiny, or the end would not have been read.
+        if !has_more && runs.is_empty() && rows.rows() == 0 && batches.len() <= 1 {
+            let (size, only) = (JobSize::of(&batches), batches.pop().unwrap_or_default());
+            let sorted = size.compute(run, move || Ok(sort_batch(&only, &keys, wanted))).await?;
+            let mut sorted = Pipeline::new(Spool::from([KeptBatch::InMemory(sorted)]));
+            memory.resize(size.bytes, run)?;
+            sorted.memory.push(memory);
+            return Ok(sorted);
+        }
+        if !batches.is_empty() {
+            rows = collected(rows, batches, run).await?;
         }
         if wanted.max(VECTOR_ROWS) < rows.rows() / 2 {
             let keys = keys.clone();
-            let first = run
-                .context
-                .services
-                .compute(move || Ok(sort_batch(&rows.finish(), &keys, wanted)))
+            let first = JobSize::of_builder(&rows)
+                .compute(run, move || Ok(sort_batch(&rows.finish(), &keys, wanted)))
                 .await?;
             rows = collected(BatchBuilder::default(), vec![first], run).await?;
         }
@@ -110,10 +149,8 @@ async fn sort_all(
         }
         let (all, keys, count) =
             (std::mem::take(&mut rows).finish(), keys.clone(), piece_bytes(run));
-        let pieces: Vec<_> = run
-            .context
-            .services
-            .compute(move || {
+        let pieces: Vec<_> = JobSize { rows: all.len, bytes }
+            .compute(run, move || {
                 Ok(sort_batch(&all, &keys, wanted)
                     .pieces(VECTOR_ROWS.min(all.len * count / bytes.max(1)))
                     .collect())
@@ -155,33 +192,10 @@ pub(super) async fn stored_run(
 }
 
 impl Pipeline {
-    /// Sorts rows of `width` columns. At least the first `count` rows of the result are right.
-    pub(in super::super) fn sort(self, width: usize, keys: &[SortKey], count: usize) -> Self {
-        let mut computed = Vec::new();
-        let column = |SortKey { expr, descending, nulls_first }| SortColumn {
-            column: match expr {
-                Expr::Column(at) => at,
-                other => {
-                    computed.push(other);
-                    width + computed.len() - 1
-                }
-            },
-            descending,
-            nulls_first,
-        };
-        let keys: Vec<_> = keys.iter().cloned().map(column).collect();
-        let mut input = Self::with_keys(Box::new(self), width, computed);
-        if count < VECTOR_ROWS / 2 {
-            input = input.stage(Stage::Top(keys.clone(), count));
-        }
-        input
-            .then(async move |input, run: &Run| sort_all(input, keys, count, run).await)
-            .project(column_exprs(0..width))
-    }
-
     /// Sorts by the numbers of a partitioner, and removes them. `width` columns remain.
     pub(super) fn in_first_order(self, width: usize) -> Self {
-        self.sort(
+        sort_rows(
+            Box::new(self),
             1 + width,
             &[SortKey { expr: Expr::Column(0), descending: false, nulls_first: false }],
             usize::MAX,

@@ -88,8 +88,7 @@ impl OrderedAggregate {
         self.sum.expect_values(std::mem::take(&mut self.count));
         if let Some(mut all) = self.earlier.take() {
             Box::pin(all.push(rows, run)).await?;
-            let mut input =
-                Pipeline::of(Box::new(all)).sort(self.columns.len(), &self.order, usize::MAX);
+            let mut input = sort_rows(Box::new(all), self.columns.len(), &self.order, usize::MAX);
             while let Some(rows) = Operator::next(&mut input, run).await? {
                 self.add_sorted(rows, &mut last, run).await?;
             }

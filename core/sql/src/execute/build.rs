@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
+use super::columnar::group::{Grouping, group_rows};
 use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::columnar::scan::block_scan;
+use super::columnar::sort::sort_rows;
 use super::counted::counted;
 use super::cte::CteOp;
 use super::expand::ExpandOp;
-use super::group::grouping;
 use super::join::{keyed_join, nested_loop};
 use super::limit::{LimitOp, limits, sliced};
 use super::lock::LockOp;
@@ -53,7 +54,8 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::HashJoin { .. } => keyed_join(plan),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
-            grouping(build(input), keys.clone(), aggregates.clone(), sets.clone())
+            let grouping = Grouping { keys, aggregates, sets, is_parallel: input.reads_blocks() };
+            Box::new(group_rows(build(input), input.width(), grouping))
         }
         PhysicalPlan::Window { input, partition, order, calls } => {
             Box::new(WindowOp::new((build(input), input.width()), partition.clone(), order, calls))
@@ -97,7 +99,9 @@ fn sorting(input: &PhysicalPlan, keys: &[SortKey]) -> BoxOperator {
         PhysicalPlan::Distinct { input, on: None }
             if input.reads_blocks() && (0..width).all(is_key) =>
         {
-            Box::new(Pipeline::of(build(input)).group(column_exprs(0..width), &[]))
+            let keys = &column_exprs(0..width);
+            let grouping = Grouping { keys, is_parallel: true, ..Grouping::default() };
+            Box::new(group_rows(build(input), width, grouping))
         }
         _ => build(input), // nothing to combine with the sort
     };

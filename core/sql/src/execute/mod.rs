@@ -21,7 +21,6 @@ pub(crate) mod explain;
 pub(crate) mod find;
 pub(crate) mod foreign_key;
 mod frame;
-mod group;
 mod join;
 mod limit;
 mod lock;

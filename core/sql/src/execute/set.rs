@@ -1,6 +1,7 @@
 //! DISTINCT, INTERSECT and EXCEPT.
 
 use super::columnar::adaptive::{FEW_ROWS_BYTES, measured};
+use super::columnar::group::{Grouping, group_rows};
 use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::operator::{BoxOperator, Operator, collect, postponed};
 use super::row_table::RowTable;
@@ -154,9 +155,14 @@ pub(super) fn set_operation(
             )
         };
         let count = |at| Aggregate { filter: Some(Expr::Column(at)), ..Aggregate::count(None) };
-        let groups =
-            Pipeline::concatenated([tagged(left.0, [true, false]), tagged(right.0, [false, true])])
-                .group(column_exprs(0..width), &[count(width), count(width + 1)]);
+        let both =
+            Pipeline::concatenated([tagged(left.0, [true, false]), tagged(right.0, [false, true])]);
+        let (keys, aggregates) = (&column_exprs(0..width), &[count(width), count(width + 1)]);
+        let groups = group_rows(
+            Box::new(both),
+            width + 2,
+            Grouping { keys, aggregates, sets: &[], is_parallel: true },
+        );
         Ok(Box::new(RepeatOp { groups, intersect, all, rows: Box::new(std::iter::empty()) }))
     })
 }

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::execute::operator::{BoxOperator, Operator, postponed};
+use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::run::{Pending, Run, bytes_of};
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::Row;
@@ -51,17 +51,4 @@ pub(in super::super) async fn measured(
         first.extend((!rows.is_empty()).then_some(rows));
     }
     Ok((Box::new(Resumed { first, rest: Some(input) }), true))
-}
-
-/// Creates an operator from its input and from whether that has many rows.
-pub(in super::super) fn by_size(
-    mut input: BoxOperator,
-    make: impl FnOnce(BoxOperator, bool) -> BoxOperator + 'static,
-) -> BoxOperator {
-    if input.as_pipeline().is_some() {
-        return make(input, true);
-    }
-    postponed(async move |run: &Run| {
-        measured(input, run).await.map(|(input, is_large)| make(input, is_large))
-    })
 }

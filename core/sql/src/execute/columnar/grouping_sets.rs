@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::pipeline::{BatchSource, Pipeline};
+use super::spill::{KeptBatch, Spool};
 use crate::execute::run::{Pending, Run};
 use shardforge_value::datum::Datum;
 use shardforge_value::vector::batch::{BatchColumn, ColumnBatch};
@@ -50,4 +51,17 @@ impl BatchSource for RepeatedRows {
             Ok(Some(out))
         })
     }
+}
+
+/// Returns the groups of an input without rows. `results` has the aggregates of no rows.
+pub(super) fn empty_sets(results: &[ColumnBatch], keys: usize, sets: &[Vec<usize>]) -> Spool {
+    let mut groups = Spool::new();
+    for (number, _) in (0..).zip(sets).filter(|(_, set)| set.is_empty()) {
+        for mut batch in results.iter().cloned() {
+            batch.columns.splice(..0, vec![BatchColumn::default(); keys]);
+            batch.columns.push(Vector::repeated(Datum::Int4(number), batch.len).into());
+            groups.push_back(KeptBatch::InMemory(batch));
+        }
+    }
+    groups
 }

@@ -9,18 +9,22 @@
 
 use std::ops::Range;
 
-use super::adaptive::FEW_ROWS_BYTES;
 use super::pipeline::Pipeline;
+use super::sort::sort_rows;
 use super::spill::RowStore;
 use crate::execute::merge_sort::{order, sorted};
 use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use shardforge_base::error::SqlError;
+use shardforge_base::work;
 use shardforge_planner::plan::SortKey;
 use shardforge_value::aggregate::Accumulator;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::vector::group::BatchAggregate;
+
+/// The size after which a batch of arguments or results ends, in bytes.
+const FEW_ROWS_BYTES: usize = 1 << 20;
 
 /// An aggregate, and its state in the current group.
 pub(super) struct OrderedAggregate {
@@ -36,6 +40,8 @@ pub(super) struct OrderedAggregate {
     earlier: Option<RowStore>,
     /// The number of these rows whose first argument is not NULL.
     count: usize,
+    /// The memory that is charged for `sum`, in bytes.
+    sum_bytes: usize,
 }
 
 impl OrderedAggregate {
@@ -57,8 +63,18 @@ impl OrderedAggregate {
             bytes: 0,
             earlier: None,
             count: 0,
+            sum_bytes: 0,
             spec,
         }
+    }
+
+    /// Aggregates the arguments of one row. Fails with 53200 if the query then needs too much memory.
+    fn update(&mut self, args: &[Datum], run: &Run) -> Result<(), SqlError> {
+        self.sum.update(args)?;
+        let grown = self.sum.size_bytes().saturating_sub(self.sum_bytes);
+        work::charge_bytes(grown);
+        self.sum_bytes += grown;
+        run.context.charge(grown)
     }
 
     async fn add(&mut self, row: &Row, run: &Run) -> Result<(), SqlError> {
@@ -67,14 +83,16 @@ impl OrderedAggregate {
         }
         let args = &row[self.spec.args.clone()];
         if self.order.is_empty() {
-            return self.sum.update(args);
+            return self.update(args, run);
         }
         self.count += usize::from(args.first().is_some_and(|first| !first.is_null()));
-        self.bytes += row_bytes(&row[self.columns.clone()]);
+        let bytes = row_bytes(&row[self.columns.clone()]);
+        run.context.charge(bytes)?;
+        self.bytes += bytes;
         self.rows.push(row[self.columns.clone()].to_vec());
         let rows_max = BATCH_ROWS.min(run.context.services.analytic().large_rows);
         if rows_max < self.rows.len() || FEW_ROWS_BYTES <= self.bytes {
-            self.bytes = 0;
+            run.context.release(std::mem::take(&mut self.bytes));
             let rows = std::mem::take(&mut self.rows);
             Box::pin(self.earlier.get_or_insert_default().push(rows, run)).await?;
         }
@@ -84,7 +102,7 @@ impl OrderedAggregate {
     /// Returns the result, and begins a new group.
     async fn finish(&mut self, run: &Run) -> Result<Datum, SqlError> {
         let (rows, mut last) = (std::mem::take(&mut self.rows), None);
-        self.bytes = 0;
+        run.context.release(std::mem::take(&mut self.bytes));
         self.sum.expect_values(std::mem::take(&mut self.count));
         if let Some(mut all) = self.earlier.take() {
             Box::pin(all.push(rows, run)).await?;
@@ -113,7 +131,7 @@ impl OrderedAggregate {
             if !(self.spec.distinct
                 && last.as_ref().is_some_and(|last| last[first..] == row[first..]))
             {
-                self.sum.update(&row[first..])?;
+                self.update(&row[first..], run)?;
             }
             *last = Some(row);
         }
@@ -143,7 +161,11 @@ impl SortedGroupOp {
         let Some(mut row) = self.open.take() else { return Ok(None) };
         for aggregate in &mut self.aggregates {
             row.push(aggregate.finish(run).await?);
+            run.context.pause_if_spent().await;
         }
+        run.context.release(
+            self.aggregates.iter_mut().map(|own| std::mem::take(&mut own.sum_bytes)).sum(),
+        );
         Ok(Some(row))
     }
 }
@@ -171,6 +193,7 @@ impl Operator for SortedGroupOp {
                 }
                 for aggregate in &mut self.aggregates {
                     aggregate.add(&row, run).await?;
+                    run.context.pause_if_spent().await;
                 }
             }
             Ok(Some(out))

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::columnar::distinct::distinct_rows;
 use super::columnar::group::{Grouping, group_rows};
 use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::columnar::scan::block_scan;
@@ -17,7 +18,7 @@ use super::paced::one_by_one;
 use super::project::{projection, selection};
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{Run, bytes_of};
-use super::set::{distinct_rows, set_operation};
+use super::set::set_operation;
 use super::source::{ScanOp, ValuesOp, ViewOp};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
@@ -78,7 +79,7 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             Box::new(LockOp::new(input, tables, limit.clone(), offset.clone()))
         }
         PhysicalPlan::Distinct { input, on } => {
-            distinct_rows(build(input), input.width(), on.clone())
+            Box::new(distinct_rows(build(input), input.width(), on.clone()))
         }
         PhysicalPlan::Append { inputs } if plan.reads_blocks() => {
             Box::new(Pipeline::concatenated(inputs.iter().map(build).map(Pipeline::of)))

@@ -1,6 +1,6 @@
-//! DISTINCT, INTERSECT and EXCEPT.
+//! INTERSECT and EXCEPT.
 
-use super::columnar::adaptive::{FEW_ROWS_BYTES, measured};
+use super::columnar::adaptive::measured;
 use super::columnar::group::{Grouping, group_rows};
 use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::operator::{BoxOperator, Operator, collect, postponed};
@@ -10,66 +10,6 @@ use shardforge_base::error::SqlError;
 use shardforge_planner::plan::Aggregate;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
-
-/// DISTINCT. Returns each row once, in the order of the first occurrences. DISTINCT ON returns the first row of each
-/// key.
-pub(super) struct DistinctOp {
-    input: BoxOperator,
-    on: Option<Vec<Expr>>,
-    seen: RowTable<()>,
-    width: usize,
-    /// The rows and bytes of `seen`. It is `None` once `input` is a pipeline that removes the duplicates.
-    size: Option<(usize, usize)>,
-}
-
-/// Creates the operator for DISTINCT.
-pub(super) fn distinct_rows(
-    mut input: BoxOperator,
-    width: usize,
-    on: Option<Vec<Expr>>,
-) -> BoxOperator {
-    if input.as_pipeline().is_some() {
-        return Box::new(Pipeline::of(input).distinct(width, on, &[]));
-    }
-    Box::new(DistinctOp { input, on, seen: RowTable::default(), width, size: Some((0, 0)) })
-}
-
-impl Operator for DistinctOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
-        Box::pin(async move {
-            if let Some((_, bytes)) = self.size.take_if(|(rows, bytes)| {
-                run.context.services.analytic().large_rows <= *rows || FEW_ROWS_BYTES <= *bytes
-            }) {
-                let seen: Vec<Row> =
-                    std::mem::take(&mut self.seen).into_entries().map(|(key, ())| key).collect();
-                let input = std::mem::replace(&mut self.input, Box::new(Pipeline::default()));
-                self.input =
-                    Box::new(Pipeline::of(input).distinct(self.width, self.on.take(), &seen));
-                run.context.release(bytes);
-            }
-            let Some(size) = &mut self.size else { return self.input.pull(run).await };
-            let Some(rows) = self.input.pull(run).await? else {
-                return Ok(None);
-            };
-            run.context.tick(rows.len()).await;
-            let mut out = Vec::new();
-            for row in rows {
-                let key = match &self.on {
-                    None => row.clone(),
-                    Some(on) => run.values(on, &row).await?,
-                };
-                run.context.pause_if_spent().await;
-                if self.seen.get(&key).is_none() {
-                    run.context.charge(row_bytes(&key))?;
-                    *size = (size.0 + 1, size.1 + row_bytes(&key));
-                    self.seen.insert_new(key, ());
-                    out.push(row);
-                }
-            }
-            Ok(Some(out))
-        })
-    }
-}
 
 /// INTERSECT and EXCEPT, with or without ALL.
 pub(super) struct SetOperationOp {

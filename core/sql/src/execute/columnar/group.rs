@@ -1,4 +1,4 @@
-//! GROUP BY and DISTINCT of pipelines.
+//! GROUP BY with a hash table.
 //!
 //! A table that is over budget accepts no new keys. Their rows are partitioned, and each part is processed afterwards.
 
@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::distinct::distinct_parts;
 use super::grouping_sets::{RepeatedRows, empty_sets};
 use super::job::JobSize;
 use super::pipeline::{BatchSource, Pipeline, column_exprs};
@@ -17,15 +18,12 @@ use crate::execute::operator::BoxOperator;
 use crate::execute::paced::one_by_one;
 use crate::execute::project::projection;
 use crate::execute::run::{Pending, Run};
-use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{Aggregate, SortKey};
 use shardforge_value::aggregate::AggregateCall;
-use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 use shardforge_value::vector::batch::{ColumnBatch, VECTOR_ROWS};
 use shardforge_value::vector::fragment::Stage;
 use shardforge_value::vector::group::{BatchAggregate, GroupTable, RefusedRows};
-use shardforge_value::vector::keys::KeyTable;
 
 /// Describes a GROUP BY.
 #[derive(Clone, Copy, Default)]
@@ -195,75 +193,6 @@ fn hash_groups(input: Pipeline, spec: GroupSpec, level: u32) -> Pipeline {
     })
 }
 
-/// Returns the first row of each key. The keys are the last columns.
-#[derive(Default)]
-struct FirstRows {
-    input: Pipeline,
-    keys: usize,
-    level: u32,
-    table: KeyTable,
-    memory: MemoryShare,
-    /// The rows that the table has refused. It is `None` once `input` returns their result.
-    others: Option<Partitioner>,
-    /// The width of the rows, if they must keep their order.
-    ordered_width: Option<usize>,
-}
-
-async fn distinct_parts(
-    partitioner: Partitioner,
-    keys: usize,
-    level: u32,
-    run: &Run,
-) -> Result<Pipeline, SqlError> {
-    let parts = partitioner
-        .finish(Pipeline::default(), run)
-        .await?
-        .into_iter()
-        .filter(|part| !part.is_empty());
-    Ok(Pipeline::concatenated(parts.map(|part| {
-        Pipeline::new(FirstRows {
-            input: Pipeline::new(part),
-            keys,
-            level,
-            others: Some(Partitioner::new(keys, level, false)),
-            ..FirstRows::default()
-        })
-    })))
-}
-
-impl BatchSource for FirstRows {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
-        Box::pin(async move {
-            let next = self.input.batches(run).await?;
-            let Some(mut others) = self.others.take() else { return Ok(next) };
-            let (mut table, keys) = (std::mem::take(&mut self.table), self.keys);
-            let Some(batches) = next else {
-                self.memory = MemoryShare::default();
-                if !table.is_closed {
-                    return Ok(None);
-                }
-                let rest = distinct_parts(others, keys, self.level + 1, run).await?;
-                self.input = match self.ordered_width {
-                    Some(width) => rest.in_first_order(width),
-                    None => rest,
-                };
-                return Ok(Some(Vec::new()));
-            };
-            let ((first, refused), mut table) = run
-                .context
-                .services
-                .compute(move || {
-                    Ok((batches.iter().map(|batch| table.first_rows(batch, keys)).unzip(), table))
-                })
-                .await?;
-            table.is_closed |= self.memory.resize(table.size_bytes(), run)?;
-            others.add(refused, run).await?;
-            (self.table, self.others) = (table, Some(others));
-            Ok(Some(first))
-        })
-    }
-}
-
 /// Returns the expressions that aggregates read, and their columns. Each has its sort keys, arguments and filter.
 fn aggregate_columns(aggregates: &[Aggregate]) -> (Vec<Expr>, Vec<BatchAggregate>) {
     let mut exprs = Vec::new();
@@ -320,29 +249,4 @@ fn grouped(
     let is_partial = is_parallel && columns.iter().all(BatchAggregate::is_divisible);
     let input = if is_partial { input.stage(Stage::Group(keys, columns.clone())) } else { input };
     hash_groups(input, GroupSpec { keys, aggregates: columns, is_partial }, 0)
-}
-
-impl Pipeline {
-    /// Returns the first row of each key that is not among `seen`, in order. Without `on` the key is the whole row.
-    pub(in super::super) fn distinct(
-        self,
-        width: usize,
-        on: Option<Vec<Expr>>,
-        seen: &[Row],
-    ) -> Self {
-        let (keys, on) = (on.as_ref().map_or(width, Vec::len), on.unwrap_or_default());
-        let mut table = KeyTable::default();
-        if !seen.is_empty() {
-            table.first_rows(&ColumnBatch::of_rows(seen.to_vec()), keys);
-        }
-        Self::new(FirstRows {
-            ordered_width: Some(width + on.len()),
-            input: Self::with_keys(Box::new(self), width, on),
-            keys,
-            table,
-            others: Some(Partitioner::new(keys, 0, true)),
-            ..FirstRows::default()
-        })
-        .project(column_exprs(0..width))
-    }
 }

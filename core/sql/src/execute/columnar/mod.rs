@@ -6,6 +6,7 @@
 
 pub(super) mod adaptive;
 pub(super) mod chunked_join;
+pub(super) mod distinct;
 pub(super) mod group;
 pub(super) mod grouping_sets;
 pub(super) mod job;

@@ -6,6 +6,7 @@ use super::columnar::distinct::distinct_rows;
 use super::columnar::group::{Grouping, group_rows};
 use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::columnar::scan::block_scan;
+use super::columnar::set::set_operation;
 use super::columnar::sort::sort_rows;
 use super::counted::counted;
 use super::cte::CteOp;
@@ -18,7 +19,6 @@ use super::paced::one_by_one;
 use super::project::{projection, selection};
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
 use super::run::{Run, bytes_of};
-use super::set::set_operation;
 use super::source::{ScanOp, ValuesOp, ViewOp};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
@@ -86,7 +86,8 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build)),
         PhysicalPlan::SetOperation { intersect, all, left, right } => {
-            set_operation((*intersect, *all), [build(left), build(right)], left.width())
+            let inputs = [build(left), build(right)];
+            set_operation((*intersect, *all), inputs, left.width(), plan.reads_blocks())
         }
     }
 }

@@ -37,7 +37,6 @@ mod row_table;
 pub(crate) mod run;
 mod scan;
 mod scan_keys;
-mod set;
 mod source;
 mod subquery;
 pub(crate) mod trigger;

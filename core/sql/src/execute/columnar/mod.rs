@@ -15,6 +15,7 @@ pub(super) mod paged;
 pub(super) mod pipeline;
 pub(super) mod portable;
 pub(super) mod scan;
+pub(super) mod set;
 pub(super) mod sort;
 pub(super) mod sorted_group;
 pub(super) mod spill;

@@ -140,7 +140,7 @@ impl Pipeline {
     }
 
     /// Computes new columns. The expressions must be portable.
-    pub(in super::super) fn project(self, exprs: Vec<Expr>) -> Self {
+    pub(super) fn project(self, exprs: Vec<Expr>) -> Self {
         self.stage(Stage::Project(exprs))
     }
 

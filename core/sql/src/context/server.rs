@@ -161,7 +161,7 @@ pub struct AnalyticSettings {
     pub disk_bytes: usize,
     /// Size of the temporary files of all queries above which only the oldest query writes, in bytes.
     pub shared_disk_bytes: usize,
-    /// The number of rows from which on an operator works on column batches.
+    /// The number of rows from which on a job runs on a worker, and a table is read in column blocks.
     pub large_rows: usize,
     /// Rows in a column block.
     pub block_rows: usize,

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use super::columnar::distinct::distinct_rows;
 use super::columnar::group::{Grouping, group_rows};
+use super::columnar::hash_join::hash_join;
 use super::columnar::pipeline::{Pipeline, column_exprs};
 use super::columnar::scan::block_scan;
 use super::columnar::set::set_operation;
@@ -11,7 +12,11 @@ use super::columnar::sort::sort_rows;
 use super::counted::counted;
 use super::cte::CteOp;
 use super::expand::ExpandOp;
-use super::join::{keyed_join, nested_loop};
+use super::join::lateral::LateralOp;
+use super::join::lookup::LookupJoinOp;
+use super::join::merge::MergeJoinOp;
+use super::join::nested_loop::nested_loop;
+use super::join::pairs::{JoinInputs, Shape};
 use super::limit::{LimitOp, limits, sliced};
 use super::lock::LockOp;
 use super::operator::{BoxOperator, appended, first_rows, postponed};
@@ -23,7 +28,7 @@ use super::source::{ScanOp, ValuesOp, ViewOp};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
 use shardforge_base::error::SqlError;
-use shardforge_planner::plan::{PhysicalPlan, ScanMethod, SetCall, SortKey};
+use shardforge_planner::plan::{JoinMethod, JoinType, PhysicalPlan, ScanMethod, SetCall, SortKey};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions;
@@ -51,9 +56,9 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             Box::new(ApplyOp::new(build(input), subqueries))
         }
         PhysicalPlan::NestedLoop { kind, left, right, on, lateral } => {
-            nested_loop(*kind, left, right, on.clone(), lateral)
+            join_without_keys(*kind, [left, right], on.clone(), lateral)
         }
-        PhysicalPlan::HashJoin { .. } => keyed_join(plan),
+        PhysicalPlan::HashJoin { .. } => join_by_keys(plan),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
             let grouping = Grouping { keys, aggregates, sets, is_parallel: input.reads_blocks() };
             Box::new(group_rows(build(input), input.width(), grouping))
@@ -90,6 +95,57 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             set_operation((*intersect, *all), inputs, left.width(), plan.reads_blocks())
         }
     }
+}
+
+fn join_inputs(
+    kind: JoinType,
+    [left, right]: [&PhysicalPlan; 2],
+    keys: [&[Expr]; 2],
+    residual: Option<Expr>,
+) -> JoinInputs {
+    let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
+    let [left_keys, right_keys] = keys.map(<[Expr]>::to_vec);
+    JoinInputs { shape, left: build(left), right: build(right), left_keys, right_keys, residual }
+}
+
+fn join_by_keys(plan: &PhysicalPlan) -> BoxOperator {
+    let PhysicalPlan::HashJoin {
+        kind,
+        left,
+        right,
+        left_keys,
+        right_keys,
+        residual,
+        lookup,
+        method,
+    } = plan
+    else {
+        unreachable!("only a join has keys")
+    };
+    let join = join_inputs(*kind, [left, right], [left_keys, right_keys], residual.clone());
+    match lookup.as_deref() {
+        _ if *method == JoinMethod::Merge => Box::new(MergeJoinOp::new(join)),
+        Some(lookup) => Box::new(LookupJoinOp::new(join, lookup.clone())),
+        None => hash_join(join, *method),
+    }
+}
+
+fn join_without_keys(
+    kind: JoinType,
+    [left, right]: [&PhysicalPlan; 2],
+    on: Option<Expr>,
+    lateral: &[(usize, Expr)],
+) -> BoxOperator {
+    if !lateral.is_empty() {
+        let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
+        return Box::new(LateralOp::new(shape, (build(left), right.clone()), on, lateral));
+    }
+    let mut join = join_inputs(kind, [left, right], [&[], &[]], on);
+    // The rows of column blocks stay on the workers.
+    if join.left.as_pipeline().is_some() && left.reads_blocks() {
+        return hash_join(join, JoinMethod::HashRight);
+    }
+    nested_loop(join)
 }
 
 /// Creates the operator for ORDER BY.

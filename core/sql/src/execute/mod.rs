@@ -33,7 +33,6 @@ pub(crate) mod point;
 mod project;
 mod recursive;
 pub(crate) mod row_id;
-mod row_table;
 pub(crate) mod run;
 mod scan;
 mod scan_keys;

@@ -85,6 +85,18 @@ pub(super) fn appended(inputs: impl Iterator<Item = BoxOperator>) -> BoxOperator
     Box::new(AppendOp { inputs: inputs.collect() })
 }
 
+/// One batch, or none.
+impl Operator for Option<Vec<Row>> {
+    fn next<'a>(&'a mut self, _: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(std::future::ready(Ok(self.take())))
+    }
+}
+
+/// Puts rows back in front of an operator.
+pub(super) fn resumed(first: Vec<Row>, rest: BoxOperator) -> BoxOperator {
+    appended([Box::new(Some(first)), rest].into_iter())
+}
+
 /// Creates an operator when its first row is needed.
 pub(super) fn postponed(
     make: impl AsyncFnOnce(&Run) -> Result<BoxOperator, SqlError> + 'static,

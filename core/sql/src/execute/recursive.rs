@@ -7,12 +7,12 @@
 //!
 //! PostgreSQL 15, "Recursive Queries"; `nodeRecursiveunion.c`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
 use super::build::build;
 use super::operator::{BoxOperator, Operator};
-use super::row_table::RowTable;
 use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::PhysicalPlan;
@@ -26,7 +26,7 @@ pub(super) struct RecursiveOp {
     /// The term that is running. `None` at the end.
     current: Option<BoxOperator>,
     /// The rows so far. `None` for UNION ALL, which keeps duplicates.
-    seen: Option<RowTable<()>>,
+    seen: Option<BTreeSet<Row>>,
     /// The rows of the current run.
     rows: Vec<Row>,
     /// Memory of the operators of the current run, in bytes.
@@ -39,20 +39,20 @@ impl RecursiveOp {
             number,
             step: step.clone(),
             current: Some(first),
-            seen: (!all).then(RowTable::default),
+            seen: (!all).then(BTreeSet::new),
             rows: Vec::new(),
             own_bytes: 0,
         }
     }
 
     /// Removes the rows that were returned before.
-    fn keep_new(&mut self, rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, SqlError> {
+    async fn keep_new(&mut self, rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, SqlError> {
         let Some(seen) = &mut self.seen else { return Ok(rows) };
         let mut new = Vec::new();
         for row in rows {
-            if seen.get(&row).is_none() {
+            run.context.tick(1).await;
+            if seen.insert(row.clone()) {
                 run.context.charge(row_bytes(&row))?;
-                seen.insert_new(row.clone(), ());
                 new.push(row);
             }
         }
@@ -72,7 +72,7 @@ impl Operator for RecursiveOp {
                 self.own_bytes += grown.saturating_sub(run.cte_bytes().saturating_sub(before.1));
                 if let Some(rows) = batch {
                     run.context.tick(rows.len()).await;
-                    let rows = self.keep_new(rows, run)?;
+                    let rows = self.keep_new(rows, run).await?;
                     if rows.is_empty() {
                         continue;
                     }

@@ -35,6 +35,8 @@ pub struct JoinSpec {
     pub widths: (usize, usize),
     /// A further condition on a probe row followed by a build row.
     pub residual: Option<Expr>,
+    /// Whether only the node's thread can evaluate it. It may have side effects, so a semi join tests one pair at a time.
+    pub needs_node: bool,
     /// What a probe returns.
     pub output: ProbeOutput,
     /// The build rows that are returned after all probes: those with a match (`true`), or those without.
@@ -122,13 +124,14 @@ impl JoinTable {
             count = count.wrapping_add(usize::from(head != ABSENT));
         }
         candidates.truncate(count);
+        let is_single = self.spec.needs_node && matches!(self.spec.output, ProbeOutput::Rows(_));
         ProbeState {
             batch,
             keys,
             candidates,
             next: 0,
             open: (0, false),
-            steps_max: 2 * VECTOR_ROWS,
+            steps_max: if is_single { 1 } else { 2 * VECTOR_ROWS },
         }
     }
 

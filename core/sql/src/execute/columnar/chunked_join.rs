@@ -6,7 +6,7 @@
 //!
 //! Graefe, "Query Evaluation Techniques for Large Databases" (1993), section 5.1: block nested loops.
 
-use super::join::{IN_MEMORY, hash_join, numbered_spec, renumber_columns};
+use super::hash_join::{IN_MEMORY, join_batches, numbered_spec, renumber_columns};
 use super::pipeline::{Pipeline, column_exprs};
 use super::sort::stored_run;
 use super::spill::{Partitioner, Spool, SpoolWriter, chunk_bytes};
@@ -64,7 +64,7 @@ pub(super) async fn chunked_join(
         {
             let (probes, chunk, spec) = joined(&unmatched, chunk, ProbeOutput::Rows(false), None);
             let (probes, spec) = with_kept_keys(probes, spec);
-            let rest = hash_join(probes, chunk, spec, (IN_MEMORY, false));
+            let rest = join_batches(probes, chunk, spec, (IN_MEMORY, false));
             unmatched = stored_run(rest, &mut SpoolWriter::default(), run).await?;
         }
     }
@@ -79,7 +79,7 @@ pub(super) async fn chunked_join(
     });
     let parts = parts
         .into_iter()
-        .map(|(probes, chunk, spec)| hash_join(probes, chunk, spec, (IN_MEMORY, false)));
+        .map(|(probes, chunk, spec)| join_batches(probes, chunk, spec, (IN_MEMORY, false)));
     let joined = Pipeline::concatenated(parts.chain(rest));
     Ok(if keeps_order { joined.in_first_order(width) } else { joined })
 }

@@ -1,16 +1,15 @@
-//! Operators for many rows. They work on column batches, run on worker threads, and spill to temporary files.
+//! The blocking operators, one file for each algorithm. They work on column batches, and spill to temporary files.
 //!
-//! The node's thread only starts jobs and passes their results on, in the order in which it started them. So a result
-//! does not depend on the number of workers. A scan of column blocks starts a [`pipeline::Pipeline`]. So does a row
-//! operator whose input turns out to be large (`adaptive`).
+//! An operator divides its work into jobs. A small job runs on the node's thread, and a large one on a worker ([`job`]).
+//! Results are used in the order in which the jobs were started, so they do not depend on the number of workers. The
+//! output of each operator, and of a scan of column blocks, is a [`pipeline::Pipeline`].
 
-pub(super) mod adaptive;
 pub(super) mod chunked_join;
 pub(super) mod distinct;
 pub(super) mod group;
 pub(super) mod grouping_sets;
+pub(super) mod hash_join;
 pub(super) mod job;
-pub(super) mod join;
 pub(super) mod paged;
 pub(super) mod pipeline;
 pub(super) mod portable;

@@ -1,6 +1,6 @@
 //! Nested loop join whose right side runs once for each left row, with values of that row as parameters.
 
-use super::Shape;
+use super::pairs::Shape;
 use crate::execute::build::build;
 use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::run::{Pending, Run};
@@ -20,7 +20,7 @@ struct OpenRow {
 }
 
 /// An inner, left, semi or anti join. It holds one batch of right rows at a time.
-pub(super) struct LateralOp {
+pub(in super::super) struct LateralOp {
     shape: Shape,
     left: BoxOperator,
     right: PhysicalPlan,
@@ -33,7 +33,7 @@ pub(super) struct LateralOp {
 }
 
 impl LateralOp {
-    pub(super) fn new(
+    pub(in super::super) fn new(
         shape: Shape,
         (left, right): (BoxOperator, PhysicalPlan),
         on: Option<Expr>,

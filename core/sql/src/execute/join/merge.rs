@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Candidates, HashJoinOp, Probe, Shape};
+use super::pairs::{JoinInputs, Probe, Shape};
 use crate::execute::operator::{BoxOperator, Operator, release};
 use crate::execute::run::{BATCH_ROWS, Pending, Run, row_bytes};
 use shardforge_base::error::SqlError;
@@ -39,7 +39,7 @@ impl SortedInput {
     }
 }
 
-pub(super) struct MergeJoinOp {
+pub(in super::super) struct MergeJoinOp {
     shape: Shape,
     left: SortedInput,
     right: SortedInput,
@@ -51,12 +51,12 @@ pub(super) struct MergeJoinOp {
 }
 
 impl MergeJoinOp {
-    pub(super) fn new(join: HashJoinOp) -> Self {
+    pub(in super::super) fn new(join: JoinInputs) -> Self {
         let sorted = |input, keys| SortedInput { input, keys, rows: VecDeque::new() };
         Self {
             shape: join.shape,
             left: sorted(Some(join.left), join.left_keys),
-            right: sorted(join.right, join.right_keys),
+            right: sorted(Some(join.right), join.right_keys),
             residual: join.residual,
             key: Vec::new(),
             matches: Vec::new(),
@@ -93,14 +93,7 @@ impl Operator for MergeJoinOp {
                 let Some(probe) = &mut self.probe else { break };
                 if self
                     .shape
-                    .join(
-                        run,
-                        probe,
-                        Candidates::All(&self.matches),
-                        self.residual.as_ref(),
-                        &mut out,
-                        None,
-                    )
+                    .join(run, probe, &self.matches, self.residual.as_ref(), &mut out, None)
                     .await?
                 {
                     self.probe = None;

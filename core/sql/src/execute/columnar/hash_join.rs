@@ -1,4 +1,4 @@
-//! Hash joins of pipelines. If the build side is over budget, both sides are partitioned and joined part by part.
+//! Hash join. If the build side is over budget, both sides are partitioned and joined part by part.
 //!
 //! # Source
 //!
@@ -7,13 +7,16 @@
 use std::sync::Arc;
 
 use super::chunked_join::chunked_join;
-use super::pipeline::{BatchSource, Pipeline};
+use super::job::JobSize;
+use super::pipeline::{BatchSource, Pipeline, StageThreads};
 use super::portable::is_portable;
 use super::sort::collected;
 use super::spill::{KeptBatch, MemoryShare, Partitioner, Spool};
+use crate::execute::join::pairs::{JoinInputs, Shape};
 use crate::execute::operator::BoxOperator;
 use crate::execute::project::selection;
 use crate::execute::run::{Pending, Run};
+use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinMethod, JoinType};
 use shardforge_value::expr::Expr;
 use shardforge_value::vector::batch::{BatchBuilder, ColumnBatch, VECTOR_ROWS};
@@ -25,9 +28,6 @@ const LEVELS_MAX: u32 = 3;
 /// The level of a join whose build side must not be divided.
 pub(super) const IN_MEMORY: u32 = u32::MAX;
 
-/// An input of a join: its rows, their width, and its keys.
-pub(in super::super) type JoinInput = (BoxOperator, usize, Vec<Expr>);
-
 pub(super) fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usize) -> usize) {
     let mut open: Vec<_> = condition.iter_mut().collect();
     while let Some(part) = open.pop() {
@@ -38,20 +38,15 @@ pub(super) fn renumber_columns(condition: &mut Option<Expr>, place: impl Fn(usiz
     }
 }
 
-/// Whether [`batch_join`] supports a condition.
-pub(in super::super) fn is_batch_condition(kind: JoinType, residual: Option<&Expr>) -> bool {
-    kind == JoinType::Inner || residual.is_none_or(is_portable)
-}
-
-/// Joins two inputs on worker threads.
-pub(in super::super) fn batch_join(
-    kind: JoinType,
-    method: JoinMethod,
-    left: JoinInput,
-    right: JoinInput,
-    mut residual: Option<Expr>,
-) -> BoxOperator {
+/// Creates the operator. Without keys it compares all pairs.
+pub(in super::super) fn hash_join(join: JoinInputs, method: JoinMethod) -> BoxOperator {
+    let (Shape { kind, left_width, right_width }, mut residual) = (join.shape, join.residual);
+    let left = (join.left, left_width, join.left_keys);
+    let right = (join.right, right_width, join.right_keys);
     let above = residual.take_if(|condition| kind == JoinType::Inner && !is_portable(condition));
+    let needs_node = !residual.as_ref().is_none_or(is_portable);
+    // A join in chunks evaluates its condition twice for a pair.
+    let level = if residual.as_ref().is_some_and(Expr::is_volatile) { IN_MEMORY } else { 0 };
     let joined = Box::new(Pipeline::default().then(async move |_, run: &Run| {
         let (mut probe, mut build) = (left, right);
         let (output, remainder) = match kind {
@@ -59,7 +54,7 @@ pub(in super::super) fn batch_join(
             JoinType::Left => (ProbeOutput::PairsOrNulls, None),
             JoinType::Right => (ProbeOutput::Pairs, Some(false)),
             JoinType::Full => (ProbeOutput::PairsOrNulls, Some(false)),
-            JoinType::Semi | JoinType::Anti if method == JoinMethod::HashLeft => {
+            JoinType::Semi | JoinType::Anti if method == JoinMethod::HashLeft && !needs_node => {
                 renumber_columns(&mut residual, |at| {
                     at.checked_sub(probe.1).unwrap_or(at + build.1)
                 });
@@ -72,13 +67,14 @@ pub(in super::super) fn batch_join(
             keys: probe.2.len(),
             widths: (probe.1, build.1),
             residual,
+            needs_node,
             output,
             remainder,
         };
         let [probe, build] =
             [probe, build].map(|(rows, width, keys)| Pipeline::with_keys(rows, width, keys));
         let keeps_order = run.plan.needs_order && remainder.is_none();
-        Ok(hash_join(probe, build, spec, (0, keeps_order)))
+        Ok(join_batches(probe, build, spec, (level, keeps_order)))
     }));
     match above {
         Some(condition) => selection(joined, condition),
@@ -103,7 +99,7 @@ impl BatchSource for Remainder {
 }
 
 /// Joins inputs whose last columns are the keys. `level` is the number of divisions that they have gone through.
-pub(super) fn hash_join(
+pub(super) fn join_batches(
     probe: Pipeline,
     mut build: Pipeline,
     spec: JoinSpec,
@@ -111,7 +107,7 @@ pub(super) fn hash_join(
 ) -> Pipeline {
     probe.then(async move |mut probe: Pipeline, run: &Run| {
         let (mut rows, mut memory) = (BatchBuilder::default(), MemoryShare::default());
-        while let Some(batches) = build.batches(run).await? {
+        while let Some(batches) = build.gathered(run).await? {
             rows = collected(rows, batches, run).await?;
             if memory.resize(rows.size_bytes() + rows.rows() * JoinTable::ROW_OVERHEAD, run)?
                 && level != IN_MEMORY
@@ -123,13 +119,7 @@ pub(super) fn hash_join(
                 first.memory.push(memory);
                 drop(rows);
                 let build = Pipeline::concatenated([first, build]);
-                if spec.keys == 0 || level == LEVELS_MAX {
-                    return chunked_join(probe, build, spec, keeps_order, run).await;
-                }
-                let builds = Partitioner::new(spec.keys, level, false).finish(build, run).await?;
-                let probes =
-                    Partitioner::new(spec.keys, level, keeps_order).finish(probe, run).await?;
-                return Ok(join_parts(probes.into_iter().zip(builds), spec, (level, keeps_order)));
+                return Box::pin(join_parts(probe, build, spec, (level, keeps_order), run)).await;
             }
         }
         if rows.rows() == 0
@@ -137,11 +127,19 @@ pub(super) fn hash_join(
         {
             return Ok(Pipeline::default());
         }
-        let residual = spec.residual.clone();
+        let (residual, needs_node) = (spec.residual.clone(), spec.needs_node);
         let has_remainder = spec.remainder.is_some();
-        let table =
-            run.context.services.compute(move || Ok(Arc::new(JoinTable::new(spec, rows)))).await?;
-        probe = probe.stage(Stage::Probe(Arc::clone(&table), residual));
+        let table = JobSize::of_builder(&rows)
+            .compute(run, move || Ok(Arc::new(JoinTable::new(spec, rows))))
+            .await?;
+        let stage = Stage::Probe(Arc::clone(&table), residual);
+        probe = if needs_node {
+            // The stages before and after it can still run on workers.
+            let own = Pipeline::concatenated([probe]).on(StageThreads::Node).stage(stage);
+            Pipeline::concatenated([own])
+        } else {
+            probe.stage(stage)
+        };
         if has_remainder {
             probe = Pipeline::concatenated([probe, Pipeline::new(Remainder { table, next: 0 })]);
         }
@@ -159,16 +157,25 @@ pub(super) fn numbered_spec(mut spec: JoinSpec, has_numbers: bool) -> JoinSpec {
     spec
 }
 
-fn join_parts(
-    parts: impl Iterator<Item = (Spool, Spool)>,
+/// Joins inputs whose build side is over budget.
+async fn join_parts(
+    probe: Pipeline,
+    build: Pipeline,
     spec: JoinSpec,
     (level, keeps_order): (u32, bool),
-) -> Pipeline {
+    run: &Run,
+) -> Result<Pipeline, SqlError> {
+    if spec.keys == 0 || level == LEVELS_MAX {
+        return chunked_join(probe, build, spec, keeps_order, run).await;
+    }
+    let builds = Partitioner::new(spec.keys, level, false).finish(build, run).await?;
+    let probes = Partitioner::new(spec.keys, level, keeps_order).finish(probe, run).await?;
+    let parts = probes.into_iter().zip(builds);
     let (width, spec) = (spec.output_width(), numbered_spec(spec, keeps_order));
     let joined = Pipeline::concatenated(
         parts.filter(|(probe, _)| !probe.is_empty() || spec.remainder.is_some()).map(
             |(probe, build)| {
-                hash_join(
+                join_batches(
                     Pipeline::new(probe),
                     Pipeline::new(build),
                     spec.clone(),
@@ -177,5 +184,5 @@ fn join_parts(
             },
         ),
     );
-    if keeps_order { joined.in_first_order(width) } else { joined }
+    Ok(if keeps_order { joined.in_first_order(width) } else { joined })
 }

@@ -1,8 +1,10 @@
 //! Rules of the source tree: module layers, lengths of files and functions, contents of a `mod.rs`, banned words,
-//! names, unused items, paths in the documentation.
+//! names, import cycles, unused items, paths in the documentation.
 //!
 //! Each rule has examples that break it, at the end of its file.
 
+#[path = "house/cycles.rs"]
+mod cycles;
 #[path = "house/names.rs"]
 mod names;
 #[path = "house/paths.rs"]
@@ -65,12 +67,15 @@ fn layer(table: &[(&str, u8)], module: &str) -> Option<u8> {
 }
 
 /// Violations of one file, each with its line.
+#[derive(Default)]
 struct Inspector {
     /// Module path of the file below the crate, such as `["raft", "group"]`.
     module: Vec<String>,
     layers: Layers,
     test_depth: usize,
     violations: Vec<String>,
+    /// The paths below the crate that the file uses.
+    targets: Vec<Vec<String>>,
 }
 
 impl Inspector {
@@ -80,6 +85,7 @@ impl Inspector {
 
     /// Checks an import of `target`, a module path below the crate.
     fn check_target(&mut self, target: &[String], line: usize, published: bool) {
+        self.targets.push(target.to_vec());
         let (ours, theirs) = (self.module.first().cloned(), target.first().cloned());
         let (Some(ours), Some(theirs)) = (ours, theirs) else { return };
         if ours != theirs {
@@ -244,8 +250,7 @@ fn inspect(layers: Layers, relative: &Path, text: &str) -> Vec<String> {
         Ok(file) => file,
         Err(error) => return vec![format!("does not parse: {error}")],
     };
-    let mut inspector =
-        Inspector { module: module.clone(), layers, test_depth: 0, violations: Vec::new() };
+    let mut inspector = Inspector { module: module.clone(), layers, ..Inspector::default() };
     if let Some(name) = module.first()
         && !layers.is_empty()
         && layer(layers, name).is_none()

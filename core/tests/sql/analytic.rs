@@ -148,6 +148,55 @@ fn operators_handle_more_rows_than_fit_into_memory() {
 }
 
 #[test]
+fn only_large_inputs_wait_for_a_worker() {
+    let mut world = World::new();
+    let client = world.client();
+    for sql in [
+        "SELECT sum(g + 1) FROM w",
+        "SELECT g FROM w ORDER BY -g",
+        "SELECT DISTINCT g::text FROM w ORDER BY 1 LIMIT 3",
+        "SELECT array_agg(g) FROM w GROUP BY g % 3",
+        "SELECT g::text FROM w EXCEPT ALL SELECT md5(g::text) FROM w",
+        "SELECT count(*) FROM w a LEFT JOIN w b ON a.g = b.g + 1 AND a.g + b.g < 9",
+    ] {
+        let waits = [100, 5_000].map(|rows| {
+            let before = world.jobs;
+            let answer = world.query(
+                &client,
+                &format!("WITH w (g) AS (SELECT generate_series(1, {rows})) {sql}"),
+            );
+            assert!(!answer.contains("ERROR"), "{answer}");
+            before < world.jobs
+        });
+        assert_eq!(waits, [false, true], "{sql}");
+    }
+}
+
+/// The range queries of sysbench. The result of a sort needs one allocation for each row.
+#[test]
+fn small_inputs_keep_their_strings() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "CREATE TABLE t (id int PRIMARY KEY, k int, c char(120))");
+    world.query(
+        &client,
+        "INSERT INTO t SELECT g, g, repeat(md5(g::text), 3) FROM generate_series(1, 200) g",
+    );
+    let mut allocations = |items: &str, order: &str| {
+        world.query(&client, &format!("DEALLOCATE ALL; PREPARE q AS SELECT {items} FROM t WHERE id BETWEEN $1 AND $2 {order}"));
+        let mut run =
+            || assert!(world.query(&client, "EXECUTE q (1, 100)").ends_with("SELECT 100\n"));
+        (0..8).map(|_| allocation_counter::measure(&mut run).count_total).min().unwrap()
+    };
+    for items in ["c", "DISTINCT c"] {
+        let (sorted, plain) = (allocations(items, "ORDER BY c"), allocations("c", ""));
+        let added = sorted - plain;
+        println!("{items}: {plain} + {added} allocations");
+        assert!(added < 200);
+    }
+}
+
+#[test]
 fn changed_tables_are_analyzed_in_the_background() {
     let mut world = World::new();
     let client = world.client();

@@ -146,6 +146,10 @@ fn the_evaluation_of_one_row_pauses_and_meets_its_timeout() {
     for sql in [
         format!("select {}", repeated(term, " + ", 250)),
         format!("select {}", repeated(term, ", ", 1_000)),
+        format!(
+            "select sum({}) from generate_series(1, 20) n",
+            repeated(&term.replace("000)", "000 + n)"), " + ", 40)
+        ),
         format!("select 1 where {}", repeated(&format!("{term} = #"), " or ", 1_000)),
     ] {
         (world.is_work_timed, world.longest_turn) = (true, 0);

@@ -19,7 +19,7 @@ use shardforge_core::replica::sequencer::Notification;
 use shardforge_core::sql::context::server::AnalyticSettings;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, DataRows, TransactionStatus};
 use shardforge_core::storage::memory::MemoryStores;
-use shardforge_core::storage::port::{Family, ReadReply, ReadRequest};
+use shardforge_core::storage::port::{Family, ReadReply, ReadRequest, StorageEffect};
 use shardforge_core::storage::versioned::answer;
 
 /// 2024-03-01 12:00:00 UTC.
@@ -52,6 +52,8 @@ pub struct World {
     pub longest_turn: u64,
     /// Whether work advances the time.
     pub is_work_timed: bool,
+    /// The number of requests to workers.
+    pub jobs: usize,
 }
 
 impl World {
@@ -78,6 +80,7 @@ impl World {
             log: Vec::new(),
             longest_turn: 0,
             is_work_timed: false,
+            jobs: 0,
         };
         world.inputs.borrow_mut().push_back(Input::Booted(Default::default()));
         for _ in 0..100 {
@@ -145,6 +148,7 @@ impl World {
                     inputs.push_back(Input::LogPersisted { ticket });
                 }
                 Effect::Storage(effect) => {
+                    self.jobs += usize::from(matches!(effect, StorageEffect::Work(..)));
                     inputs.extend(self.stores.perform(effect).map(Input::StorageCompleted));
                 }
                 Effect::Audit(record) => self.audit.push(*record),

@@ -360,6 +360,12 @@ fn signatures() {
 }
 
 #[test]
+fn blocking_operators() {
+    run(include_str!("../slt/blocking.slt"));
+    run_in(World::analytic(1, 4_000, 2), include_str!("../slt/blocking.slt"));
+}
+
+#[test]
 fn moving_frames() {
     run(include_str!("../slt/moving.slt"));
     run_in(World::analytic(1, 300, 2), include_str!("../slt/moving.slt"));

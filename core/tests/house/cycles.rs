@@ -1,0 +1,71 @@
+//! Import cycles among the files of the executor stay small.
+//!
+//! Plans are trees, so the operators that create operators form a cycle with `build`. No other file has to be in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+use syn::visit::Visit;
+
+use super::{Inspector, module_of, rust_files, workspace};
+
+const CYCLE_FILES_MAX: usize = 15;
+
+/// Returns the largest set of modules of which each imports all others, directly or not. `files` has the path below the
+/// crate and the text of each file.
+fn largest_cycle<'a>(files: impl Iterator<Item = (&'a Path, String)>) -> Vec<String> {
+    let mut imports = BTreeMap::new();
+    for (path, text) in files {
+        let mut inspector = Inspector { module: module_of(path), ..Inspector::default() };
+        inspector.visit_file(&syn::parse_file(&text).expect("source parses"));
+        imports.insert(inspector.module, inspector.targets);
+    }
+    let mut reached = BTreeMap::new();
+    for start in imports.keys() {
+        let (mut found, mut open) = (BTreeSet::new(), vec![start]);
+        while let Some(module) = open.pop() {
+            for target in &imports[module] {
+                let file = imports.keys().rfind(|file| target.starts_with(file));
+                open.extend(file.filter(|file| found.insert(*file)));
+            }
+        }
+        reached.insert(start, found);
+    }
+    let cycles = reached.iter().map(|(start, found)| {
+        found
+            .iter()
+            .filter(|module| reached[*module].contains(start))
+            .map(|module| module.join("::"))
+            .collect()
+    });
+    cycles.max_by_key(Vec::len).unwrap_or_default()
+}
+
+#[test]
+fn the_executor_has_no_large_import_cycle() {
+    let (root, mut files) = (workspace().join("core/sql/src"), Vec::new());
+    rust_files(&root.join("execute"), &mut files);
+    let cycle = largest_cycle(files.iter().map(|path| {
+        (
+            path.strip_prefix(&root).expect("below the root"),
+            fs::read_to_string(path).expect("source is readable"),
+        )
+    }));
+    println!("{cycle:?}");
+    assert!((2..=CYCLE_FILES_MAX).contains(&cycle.len()), "a cycle of {} files", cycle.len());
+}
+
+#[test]
+fn cycles_are_found() {
+    let files = [
+        ("e/mod.rs", "mod a;"),
+        ("e/a.rs", "use super::{b::c::T, leaf};"),
+        ("e/b.rs", "use super::a;"),
+        ("e/b/c.rs", "fn f() { crate::e::d::g(); }"),
+        ("e/d.rs", "use super::a::*;"),
+        ("e/leaf.rs", ""),
+    ];
+    let files = files.into_iter().map(|(path, text)| (Path::new(path), text.to_owned()));
+    assert_eq!(largest_cycle(files), ["e::a", "e::b::c", "e::d"]);
+}

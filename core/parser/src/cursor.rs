@@ -6,8 +6,8 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::adapter;
 use crate::ast::{Expr, Name, ObjectName, SourceExpr, StorageOption, TypeName};
-use crate::scan::Scan;
-use crate::syntax::unsupported;
+use crate::error::unsupported;
+use crate::lexer::Scan;
 use shardforge_base::error::SqlError;
 
 /// Reads the tokens of one statement from left to right.
@@ -318,7 +318,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads a type name.
     pub(super) fn type_name(&mut self) -> Result<TypeName, SqlError> {
-        crate::type_name::parse(self)
+        crate::grammar::type_name::parse(self)
     }
 }
 

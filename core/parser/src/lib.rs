@@ -14,19 +14,16 @@
 mod adapter;
 pub mod ast;
 mod cursor;
-mod ddl;
+mod error;
 mod fingerprint;
+mod grammar;
+mod lexer;
 mod limits;
-mod merge;
 mod normalize;
 pub mod plpgsql;
 mod respell;
-mod scan;
 mod script;
 mod stored;
-mod syntax;
-mod type_name;
-mod utility;
 
 #[cfg(test)]
 mod tests;

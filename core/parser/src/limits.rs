@@ -6,8 +6,8 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::scan::{Scan, is_isnull};
-use crate::syntax::too_complex;
+use crate::error::too_complex;
+use crate::lexer::{Scan, is_isnull};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::{budget, limit, stack};
 

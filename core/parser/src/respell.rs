@@ -8,7 +8,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::ast::{ObjectName, TableAlias};
 use crate::cursor::Cursor;
-use crate::scan::Scan;
+use crate::lexer::Scan;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 

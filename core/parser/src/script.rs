@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use crate::ast::Statement;
 use crate::cursor::Cursor;
+use crate::lexer::Scan;
 use crate::limits;
-use crate::scan::Scan;
-use crate::{adapter, ddl, utility};
+use crate::{adapter, grammar::ddl, grammar::utility};
 use shardforge_base::border::PanicSite;
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -79,7 +79,7 @@ pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> 
         },
         "values" | "table" | "insert" | "update" | "delete" => adapter::statement(cursor),
         "create" | "drop" | "alter" | "truncate" | "comment" => ddl::statement(cursor),
-        "merge" => crate::merge::merge(cursor),
+        "merge" => crate::grammar::merge::merge(cursor),
         "call" | "do" | "refresh" | "grant" | "revoke" | "reassign" => ddl::statement(cursor),
         _ => utility::statement(cursor, &word),
     }

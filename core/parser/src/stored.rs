@@ -2,8 +2,8 @@
 
 use crate::ast::{Expr, TypeName};
 use crate::cursor::Cursor;
+use crate::lexer::Scan;
 use crate::limits;
-use crate::scan::Scan;
 use shardforge_base::error::SqlError;
 
 /// Parses an expression. Its positions refer to `text`.
@@ -26,5 +26,5 @@ fn expression(scan: &Scan<'_>) -> Result<Expr, SqlError> {
 /// Parses the name of a type.
 pub fn parse_type_name(text: &str) -> Result<TypeName, SqlError> {
     limits::check_bytes(text)?;
-    crate::type_name::parse_text(text, 0).map_err(SqlError::without_position)
+    crate::grammar::type_name::parse_text(text, 0).map_err(SqlError::without_position)
 }

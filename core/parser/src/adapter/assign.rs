@@ -9,7 +9,7 @@ use crate::ast::{
     SelectItem, SetBody, TableAlias, TableRef,
 };
 use crate::cursor::Cursor;
-use crate::syntax::unsupported;
+use crate::error::unsupported;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// The alias of a subquery that computes several columns. Quoted names may be the same, but the subquery is the
@@ -66,7 +66,7 @@ impl Lower<'_> {
         if cursor.at_end() {
             return Ok(ConflictTarget::Any);
         }
-        let keys = cursor.parens(crate::ddl::index_element)?;
+        let keys = cursor.parens(crate::grammar::ddl::index_element)?;
         let predicate = cursor.eat("where").then(|| cursor.expr()).transpose()?;
         cursor.expect_end()?;
         Ok(ConflictTarget::Keys(

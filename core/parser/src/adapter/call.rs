@@ -7,7 +7,7 @@ use super::place::start_of;
 use crate::ast::{
     Expr, ExprKind, FunctionCall, GroupingKind, Literal, Name, ObjectName, OrderItem,
 };
-use crate::syntax::{error_near, unsupported};
+use crate::error::{error_near, unsupported};
 use shardforge_base::error::SqlError;
 
 /// Returns a call without clauses.

@@ -6,7 +6,7 @@ use super::lower::{Lower, refuse, start};
 use crate::ast::{
     Delete, Insert, InsertSource, ObjectName, SelectItem, Statement, TableAlias, TableRef, Update,
 };
-use crate::syntax::unsupported;
+use crate::error::unsupported;
 use shardforge_base::error::SqlError;
 
 impl Lower<'_> {

@@ -11,7 +11,7 @@ use super::lower::Lower;
 use super::rewrite::{Rewritten, overriding};
 use crate::ast::{Assignment, Expr, Query, SelectItem, Statement, TableRef};
 use crate::cursor::Cursor;
-use crate::syntax::{too_complex, unsupported};
+use crate::error::{too_complex, unsupported};
 use shardforge_base::error::SqlError;
 use shardforge_base::{budget, limit};
 

@@ -10,7 +10,7 @@ use crate::ast::{
     Expr, ExprKind, FunctionTable, Join, JoinConstraint, JoinKind, Literal, Name, ObjectName,
     Query, SelectItem, SetBody, TableAlias, TableRef, TypeName,
 };
-use crate::syntax::{error_near, unsupported};
+use crate::error::{error_near, unsupported};
 use shardforge_base::error::SqlError;
 
 impl Lower<'_> {

@@ -5,8 +5,8 @@ use sqlparser::tokenizer::{Span, Token};
 
 use crate::ast::{Name, ObjectName};
 use crate::cursor::is_reserved;
-use crate::scan::Scan;
-use crate::syntax::{error_near, unsupported};
+use crate::error::{error_near, unsupported};
+use crate::lexer::Scan;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Converts sqlparser's trees. Their spans are positions in the text of `scan`.
@@ -19,7 +19,7 @@ pub(super) struct Lower<'a> {
 macro_rules! refuse {
     ($position:expr; $($present:expr => $what:expr),* $(,)?) => {
         $(if $present {
-            return Err($crate::syntax::unsupported($what, $position));
+            return Err($crate::error::unsupported($what, $position));
         })*
     };
 }

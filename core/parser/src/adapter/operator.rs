@@ -5,7 +5,7 @@ use sqlparser::ast as sp;
 use super::lower::Lower;
 use super::place::start_of;
 use crate::ast::{Expr, ExprKind};
-use crate::syntax::{error_near, unsupported};
+use crate::error::{error_near, unsupported};
 use shardforge_base::error::SqlError;
 
 /// Returns an operator's symbol. `OPERATOR(schema.op)` loses its schema, which can only be `pg_catalog`.

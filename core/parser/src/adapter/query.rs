@@ -7,7 +7,7 @@ use super::place::start_of;
 use crate::ast::{
     Cte, Expr, ExprKind, Literal, OrderItem, Query, SetBody, SetOperation, SetOperator,
 };
-use crate::syntax::{error_near, unsupported};
+use crate::error::{error_near, unsupported};
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
 

@@ -19,7 +19,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::locking;
 use super::only::{TablePlaces, keyword, name_end, only};
 use crate::ast::Overriding;
-use crate::scan::is_isnull;
+use crate::lexer::is_isnull;
 use shardforge_base::budget;
 
 /// Number of tokens of `OVERRIDING SYSTEM VALUE`.

@@ -5,7 +5,7 @@ use sqlparser::ast as sp;
 use super::dialect::NO_ITEMS;
 use super::lower::{Lower, refuse, start};
 use crate::ast::{Distinct, Expr, Select, SelectItem};
-use crate::syntax::unsupported;
+use crate::error::unsupported;
 use shardforge_base::error::SqlError;
 
 impl Lower<'_> {

@@ -7,8 +7,8 @@ use super::program::{
 };
 use crate::ast::Statement;
 use crate::cursor::Cursor;
-use crate::scan::Scan;
-use crate::{NamePrecedence, ddl, limits, parse};
+use crate::lexer::Scan;
+use crate::{NamePrecedence, grammar::ddl, limits, parse};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 

@@ -7,7 +7,7 @@ use super::create_table::temporary;
 use crate::adapter;
 use crate::ast::{CreateTableAs, Name, ObjectName, OnCommit, Statement};
 use crate::cursor::Cursor;
-use crate::scan::Scan;
+use crate::lexer::Scan;
 use shardforge_base::error::SqlError;
 
 /// Parses the rest of CREATE TABLE after the name and before AS. `table` has the name and the properties of the table.

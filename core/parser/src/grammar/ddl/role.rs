@@ -33,7 +33,7 @@ pub(super) fn create_role(
     };
     cursor.eat("with");
     if role.alter && cursor.at_end() {
-        return Err(crate::syntax::unsupported("ALTER ROLE without options", position));
+        return Err(crate::error::unsupported("ALTER ROLE without options", position));
     }
     while !cursor.at_end() {
         option(cursor, &mut role)?;

@@ -10,7 +10,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Word};
 
-use crate::syntax::{error_at_end, error_near, scan_error};
+use crate::error::{error_at_end, error_near, scan_error};
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// The tokens of a query string, without white space and comments.

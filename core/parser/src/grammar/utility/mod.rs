@@ -11,4 +11,4 @@ mod statement;
 mod transaction;
 mod vacuum;
 
-pub(super) use statement::statement;
+pub(crate) use statement::statement;

@@ -8,7 +8,7 @@ use crate::ast::{
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
-pub(super) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(crate) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     cursor.expect("merge")?;
     cursor.expect("into")?;
     let only = cursor.eat("only");

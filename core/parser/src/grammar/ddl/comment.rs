@@ -2,7 +2,7 @@
 
 use crate::ast::{Comment, CommentTarget, ObjectKind, ObjectName, Statement};
 use crate::cursor::Cursor;
-use crate::syntax::unsupported;
+use crate::error::unsupported;
 use shardforge_base::error::SqlError;
 
 /// Objects of PostgreSQL that are not supported.

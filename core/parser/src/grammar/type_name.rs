@@ -4,13 +4,13 @@ use sqlparser::tokenizer::Token;
 
 use crate::ast::{Name, ObjectName, TypeName};
 use crate::cursor::Cursor;
-use crate::scan::Scan;
-use crate::syntax::unsupported;
+use crate::error::unsupported;
+use crate::lexer::Scan;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 
 /// Reads a type name.
-pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<TypeName, SqlError> {
+pub(crate) fn parse(cursor: &mut Cursor<'_>) -> Result<TypeName, SqlError> {
     let position = cursor.position();
     if cursor.at_word("setof") {
         return Err(cursor.unsupported("SETOF"));
@@ -42,7 +42,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<TypeName, SqlError> {
 }
 
 /// Parses the text that sqlparser prints for a data type.
-pub(super) fn parse_text(text: &str, position: u32) -> Result<TypeName, SqlError> {
+pub(crate) fn parse_text(text: &str, position: u32) -> Result<TypeName, SqlError> {
     let scan = Scan::new(text)?;
     let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
     let mut ty = parse(&mut cursor)

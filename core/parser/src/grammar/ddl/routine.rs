@@ -8,7 +8,7 @@ use crate::ast::{
     TypeReference,
 };
 use crate::cursor::Cursor;
-use crate::utility;
+use crate::grammar::utility;
 use shardforge_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 

@@ -15,7 +15,7 @@ mod sequence;
 mod statement;
 mod table_as;
 
-pub(super) use index::element as index_element;
-pub(super) use routine::type_reference;
-pub(super) use statement::statement;
-pub(super) use table_as::select_into;
+pub(crate) use index::element as index_element;
+pub(crate) use routine::type_reference;
+pub(crate) use statement::statement;
+pub(crate) use table_as::select_into;

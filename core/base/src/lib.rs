@@ -15,6 +15,7 @@ pub mod format;
 pub mod id;
 pub mod identifier;
 pub mod key;
+pub mod keyword;
 pub mod limit;
 pub mod map;
 pub mod privilege;

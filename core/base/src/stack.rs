@@ -37,15 +37,6 @@ pub fn measured<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Runs a library that recurses without our check, and may need so many bytes. Allocates a larger stack if the thread
-/// has too little left.
-pub fn with_reserve<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
-    if bytes <= LEFT_BYTES_MIN {
-        return work();
-    }
-    stacker::maybe_grow(bytes.max(THREAD_BYTES / 2), bytes.max(THREAD_BYTES), || measured(work))
-}
-
 /// Checks whether the recursion may go one level deeper.
 ///
 /// # Errors

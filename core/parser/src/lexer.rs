@@ -1,277 +1,351 @@
-//! Tokenizer: splits query text into tokens with character positions.
+//! Lexer: splits a text into tokens with character positions.
 //!
-//! sqlparser's tokenizer counts lines and columns, but PostgreSQL counts characters of the whole query
-//! string. So every token is moved to line 1 and to the column that equals its character position. The spans
-//! in sqlparser's trees and messages are then positions.
+//! sqlparser's tokenizer reads the text once. It counts lines and columns, but PostgreSQL counts the characters of the
+//! whole text. Some of its tokens also end at other characters than PostgreSQL's; [`crate::dialect`] lists them. No rule
+//! here depends on the grammar.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, manual, "Lexical Structure".
 
 use std::ops::Range;
 
-use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Word};
-
-use crate::error::{error_at_end, error_near, scan_error};
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::keyword::SqlKeyword;
+use shardforge_base::{budget, limit};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
-/// The tokens of a query string, without white space and comments.
-pub(super) struct Scan<'a> {
-    /// The query string.
-    pub(super) text: &'a str,
-    /// Its tokens. Their spans are character positions on line 1.
-    pub(super) tokens: Vec<TokenWithSpan>,
-    /// Byte range of each token in `text`.
-    pub(super) bytes: Vec<Range<usize>>,
+use crate::dialect::Postgres;
+use crate::error::{error_at_end, error_near, scan_error, syntax_error, too_complex, unsupported};
+
+/// The characters of the operators of standard SQL.
+const STANDARD_SIGNS: [char; 7] = ['+', '-', '*', '/', '<', '>', '='];
+/// The further characters of operators.
+const CUSTOM_SIGNS: [char; 10] = ['~', '!', '@', '#', '%', '^', '&', '|', '`', '?'];
+
+/// A text and the places of its tokens. White space and comments are no tokens.
+#[derive(Debug, Default)]
+pub(crate) struct Scan {
+    text: String,
+    pub(crate) places: Vec<Place>,
     /// The position after the last character.
-    pub(super) end: u32,
+    end: u32,
 }
 
-/// Converts lines and columns into character and byte positions, in one pass over the text.
-struct Locator<'a> {
-    rest: std::str::Chars<'a>,
-    text_len: usize,
-    line: u64,
-    column: u64,
-    character: u64,
+/// The place of a token in its text.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) bytes: Range<usize>,
+    /// One-based, in characters.
+    position: u32,
+    /// `None` for a quoted word, and for all that is no keyword of PostgreSQL.
+    pub(crate) keyword: Option<SqlKeyword>,
 }
 
-impl<'a> Locator<'a> {
-    fn new(text: &'a str) -> Self {
-        Self { rest: text.chars(), text_len: text.len(), line: 1, column: 1, character: 1 }
+/// Splits a text into tokens.
+///
+/// # Errors
+///
+/// 42601 for an unterminated literal, comment or name, for letters directly after a number, and for an invalid escape.
+/// 22021 for the zero character. 54001 if more than [`limit::NESTING_MAX`] brackets are open.
+pub(crate) fn tokenize(text: &str) -> Result<(Scan, Vec<TokenWithSpan>), SqlError> {
+    if text.contains('\0') {
+        let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
+        return Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message));
+    }
+    let mut lexer = Lexer { text, position: 1, ..Lexer::default() };
+    let (dialect, mut raw) = (Postgres::default(), Vec::with_capacity(text.len() / 2));
+    loop {
+        let mut tokenizer = Tokenizer::new(&dialect, &text[lexer.byte..]);
+        let outcome = tokenizer.tokenize_with_location_into_buf(&mut raw);
+        budget::steps(raw.len());
+        lexer.tokens.reserve(raw.len());
+        lexer.places.reserve(raw.len());
+        for TokenWithSpan { token, span } in raw.drain(..) {
+            let place = lexer.advance(span.start, span.end);
+            lexer.read(token, place)?;
+        }
+        lexer.end_operators()?;
+        match outcome {
+            Ok(()) => break,
+            Err(_) if text[lexer.byte..].starts_with("._") => {
+                let place = lexer.advance(Location::new(1, 1), Location::new(1, 2));
+                lexer.read(Token::Period, place)?;
+            }
+            Err(error) => return Err(lexer.error(&error.message)),
+        }
+    }
+    Ok((Scan { text: text.to_owned(), places: lexer.places, end: lexer.position }, lexer.tokens))
+}
+
+/// Returns the value of a string in any notation, or `None` for other tokens.
+pub(crate) fn string_of(token: &Token) -> Option<&str> {
+    match token {
+        Token::SingleQuotedString(text)
+        | Token::EscapedStringLiteral(text)
+        | Token::UnicodeStringLiteral(text)
+        | Token::NationalStringLiteral(text) => Some(text),
+        Token::DollarQuotedString(text) => Some(&text.value),
+        _ => None, // no string
+    }
+}
+
+#[derive(Default)]
+struct Lexer<'a> {
+    text: &'a str,
+    tokens: Vec<TokenWithSpan>,
+    places: Vec<Place>,
+    /// The first byte that has not been read, and its position.
+    byte: usize,
+    position: u32,
+    /// Characters of operators that have been read, and are no tokens yet.
+    signs: Option<Place>,
+    open_brackets: usize,
+}
+
+impl Lexer<'_> {
+    /// Reads the characters between two locations, and returns their place.
+    fn advance(&mut self, mut at: Location, end: Location) -> Place {
+        let (start, position) = (self.byte, self.position);
+        let mut rest = self.text[start..].chars();
+        while at < end
+            && let Some(next) = rest.next()
+        {
+            (at.line, at.column) =
+                if next == '\n' { (at.line + 1, 1) } else { (at.line, at.column + 1) };
+            self.byte += next.len_utf8();
+            self.position += 1;
+        }
+        Place { bytes: start..self.byte, position, keyword: None }
     }
 
-    /// Returns the character and byte position of `target`, which must not be before the previous one.
-    fn advance(&mut self, target: Location) -> (u64, usize) {
-        while (self.line, self.column) < (target.line, target.column) {
-            let Some(next) = self.rest.next() else { break };
-            self.character += 1;
-            if next == '\n' {
-                self.line += 1;
-                self.column = 1;
-            } else {
-                self.column += 1;
+    fn read(&mut self, mut token: Token, mut place: Place) -> Result<(), SqlError> {
+        let raw = &self.text[place.bytes.clone()];
+        if matches!(token, Token::Whitespace(_)) {
+            return self.end_operators();
+        }
+        if raw.chars().all(|sign| STANDARD_SIGNS.contains(&sign) || CUSTOM_SIGNS.contains(&sign)) {
+            self.signs.get_or_insert(place).bytes.end = self.byte;
+            return Ok(());
+        }
+        self.end_operators()?;
+        let last = self.places.last().filter(|last| last.bytes.end == place.bytes.start);
+        let glued = last.map_or("", |last| &self.text[last.bytes.clone()]);
+        match &mut token {
+            Token::Word(word) if word.quote_style.is_none() => {
+                if let (Some(last), Some(Token::Number(..))) =
+                    (last, self.tokens.last().map(|last| &last.token))
+                {
+                    let junk = &self.text[last.bytes.start..self.byte];
+                    return Err(scan_error(
+                        "trailing junk after numeric literal",
+                        junk,
+                        last.position,
+                    ));
+                }
+                (word.keyword, place.keyword) = (Keyword::NoKeyword, SqlKeyword::of(raw));
+            }
+            Token::Word(word) if word.value.is_empty() => {
+                return Err(scan_error("zero-length delimited identifier", raw, place.position));
+            }
+            Token::Word(word) if glued == "&" => self.unescape_name(&mut word.value, &mut place)?,
+            Token::UnicodeStringLiteral(text) => check_escapes(text, place.position)?,
+            Token::Period | Token::Number(..)
+                if raw.starts_with('.') && glued.ends_with('.') && glued != ".." =>
+            {
+                self.push_dots(&place);
+                return Ok(());
+            }
+            Token::LParen | Token::LBracket if self.open_brackets == limit::NESTING_MAX => {
+                return Err(too_complex(place.position));
+            }
+            Token::LParen | Token::LBracket => self.open_brackets += 1,
+            Token::RParen | Token::RBracket => {
+                self.open_brackets = self.open_brackets.saturating_sub(1)
+            }
+            _ => {} // the token is PostgreSQL's
+        }
+        self.push(token, place);
+        Ok(())
+    }
+
+    fn push(&mut self, token: Token, place: Place) {
+        self.tokens.push(TokenWithSpan::wrap(token));
+        self.places.push(place);
+    }
+
+    /// Adds a token for some bytes of the ASCII text that begins at `first`.
+    fn push_part(&mut self, token: Token, first: &Place, bytes: Range<usize>) {
+        let position = first.position + (bytes.start - first.bytes.start) as u32;
+        self.push(token, Place { bytes, position, keyword: None });
+    }
+
+    /// Adds the operators of a sequence of their characters. An operator may end with `+` or `-` only if it contains one of
+    /// [`CUSTOM_SIGNS`]. So `a<-1` compares `a` with -1.
+    fn end_operators(&mut self) -> Result<(), SqlError> {
+        let Some(place) = self.signs.take() else { return Ok(()) };
+        let signs = &self.text[place.bytes.clone()];
+        if 2 < signs.len() && (signs.contains("/*") || signs.contains("--")) {
+            return Err(unsupported("a comment directly after this operator", place.position));
+        }
+        let first =
+            if signs.contains(CUSTOM_SIGNS) { signs } else { signs.trim_end_matches(['+', '-']) };
+        let mut start = place.bytes.start;
+        for end in place.bytes.start + first.len().max(1)..=place.bytes.end {
+            self.push_part(operator(&self.text[start..end]), &place, start..end);
+            start = end;
+        }
+        Ok(())
+    }
+
+    /// Adds the `..` of PL/pgSQL, whose second dot begins `second`. Digits beside the dots are numbers.
+    fn push_dots(&mut self, second: &Place) {
+        let (Some(_), Some(first)) = (self.tokens.pop(), self.places.pop()) else { return };
+        let dots = second.bytes.start - 1..second.bytes.start + 1;
+        for bytes in [first.bytes.start..dots.start, dots.clone(), dots.end..second.bytes.end] {
+            match &self.text[bytes.clone()] {
+                "" => {}
+                ".." => self.push_part(Token::Char('.'), &first, bytes),
+                digits => self.push_part(Token::Number(digits.to_owned(), false), &first, bytes),
             }
         }
-        (self.character, self.text_len - self.rest.as_str().len())
+    }
+
+    /// If `U&` precedes a quoted name, makes it a part of the name's token and decodes the escapes.
+    fn unescape_name(&mut self, name: &mut String, place: &mut Place) -> Result<(), SqlError> {
+        let [earlier @ .., prefix, _] = self.places.as_slice() else { return Ok(()) };
+        if !self.text[prefix.bytes.start..place.bytes.start].eq_ignore_ascii_case("u&") {
+            return Ok(());
+        }
+        (place.bytes.start, place.position) = (prefix.bytes.start, prefix.position);
+        self.tokens.truncate(earlier.len());
+        self.places.truncate(self.tokens.len());
+        let literal = format!("U&'{}'", name.replace('\'', "''"));
+        let mut tokens =
+            Tokenizer::new(&Postgres::default(), &literal).tokenize().unwrap_or_default();
+        let Some(Token::UnicodeStringLiteral(decoded)) = tokens.pop() else {
+            return Err(invalid_escape(&self.text[place.bytes.start..], place.position));
+        };
+        *name = decoded;
+        check_escapes(name, place.position)
+    }
+
+    /// Returns the error for the token that the tokenizer could not read.
+    fn error(&self, message: &str) -> SqlError {
+        let rest = &self.text[self.byte..];
+        let what = match rest.as_bytes() {
+            [b'e' | b'E', b'\'', text @ ..] if has_closing_quote(text) => {
+                return unsupported(
+                    "an escape for an incomplete or invalid character",
+                    self.position,
+                );
+            }
+            [b'u' | b'U', b'&', ..] if !message.starts_with("Unterminated") => {
+                return invalid_escape(rest, self.position);
+            }
+            [b'\'', ..] | [_, b'\'' | b'&', ..] if !rest.starts_with('"') => {
+                "unterminated quoted string"
+            }
+            [b'/', ..] => "unterminated /* comment",
+            [b'$', ..] => "unterminated dollar-quoted string",
+            [b'"', ..] => "unterminated quoted identifier",
+            _ => return error_near(&rest.chars().take(1).collect::<String>(), self.position),
+        };
+        scan_error(what, rest, self.position)
     }
 }
 
-/// Returns the length of the first operator in a sequence of operator characters. As in PostgreSQL, an
-/// operator may end with `+` or `-` only if it contains a character that no standard SQL operator has. So
-/// `a<-1` compares `a` with -1.
-fn operator_len(text: &str) -> usize {
-    let without_signs = text.trim_end_matches(['+', '-']);
-    let of_its_own = without_signs.contains(['~', '!', '@', '#', '%', '^', '&', '|', '`', '?']);
-    if of_its_own { text.len() } else { without_signs.len().max(1) }
+fn operator(text: &str) -> Token {
+    match text {
+        "+" => Token::Plus,
+        "-" => Token::Minus,
+        "*" => Token::Mul,
+        "/" => Token::Div,
+        "%" => Token::Mod,
+        "^" => Token::Caret,
+        "<" => Token::Lt,
+        ">" => Token::Gt,
+        "=" => Token::Eq,
+        "<=" => Token::LtEq,
+        ">=" => Token::GtEq,
+        "<>" | "!=" => Token::Neq,
+        "==" => Token::DoubleEq,
+        "=>" => Token::RArrow,
+        _ => Token::CustomBinaryOperator(text.to_owned()),
+    }
+}
+
+/// Whether the text after `E'` contains the end of the string.
+fn has_closing_quote(mut text: &[u8]) -> bool {
+    loop {
+        text = match text {
+            [b'\\', _, rest @ ..] | [b'\'', b'\'', rest @ ..] => rest,
+            [b'\'', ..] => return true,
+            [_, rest @ ..] => rest,
+            [] => return false,
+        };
+    }
+}
+
+/// Returns the error for a text that begins with `U&`. Its backslashes may be ordinary characters if UESCAPE follows.
+fn invalid_escape(text: &str, position: u32) -> SqlError {
+    match text.to_ascii_lowercase().contains("uescape") {
+        true => unsupported("UESCAPE", position),
+        false => syntax_error("invalid Unicode escape", position),
+    }
 }
 
 /// Fails with 42601 if an escape has produced the zero character. No text value and no name contains it.
-fn check_escapes(text: &str, start: Location) -> Result<(), SqlError> {
-    if !text.contains('\0') {
-        return Ok(());
+fn check_escapes(text: &str, position: u32) -> Result<(), SqlError> {
+    match text.contains('\0') {
+        true => Err(syntax_error("invalid Unicode escape value", position)),
+        false => Ok(()),
     }
-    let error = SqlError::new(sqlstate::SYNTAX_ERROR, "invalid Unicode escape value");
-    Err(error.at(u32::try_from(start.column).unwrap_or(u32::MAX)))
 }
 
-/// Whether a word is ISNULL, which is no keyword of sqlparser.
-pub(super) fn is_isnull(word: &Word) -> bool {
-    word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull")
-}
-
-impl<'a> Scan<'a> {
-    /// Splits `text` into tokens.
-    ///
-    /// # Errors
-    ///
-    /// 42601 for an unterminated literal, comment or name, for letters directly after a number, and for an escape
-    /// of the zero character. 22021 for the zero character itself.
-    pub(super) fn new(text: &'a str) -> Result<Self, SqlError> {
-        if text.contains('\0') {
-            let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
-            return Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message));
-        }
-        let mut raw = Vec::with_capacity(text.len() / 3);
-        let outcome =
-            Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location_into_buf(&mut raw);
-        let mut scan = Self { text, tokens: Vec::with_capacity(raw.len()), bytes: vec![], end: 0 };
-        scan.bytes.reserve(raw.len());
-        let mut locator = Locator::new(text);
-        let mut last_end = Location::new(1, 1);
-        for TokenWithSpan { token, span } in raw {
-            last_end = span.end;
-            if matches!(token, Token::Whitespace(_)) {
-                continue;
-            }
-            let (start, start_byte) = locator.advance(span.start);
-            let (end, end_byte) = locator.advance(span.end);
-            if let Token::CustomBinaryOperator(operator) = &token
-                && operator_len(operator) < operator.len()
-            {
-                scan.push_parts(operator, start, start_byte)?;
-                continue;
-            }
-            scan.push(token, Location::new(1, start), Location::new(1, end), start_byte..end_byte)?;
-        }
-        if let Err(error) = outcome {
-            let (position, byte) = locator.advance(last_end);
-            return Err(scan.tokenizer_error(&error.message, position, byte));
-        }
-        let (end, _) = locator.advance(Location::new(u64::MAX, u64::MAX));
-        scan.end = u32::try_from(end).unwrap_or(u32::MAX);
-        Ok(scan)
+impl Scan {
+    /// Returns the text of token `index`. It is empty if there is no such token.
+    pub(crate) fn raw(&self, index: usize) -> &str {
+        self.places.get(index).map_or("", |place| &self.text[place.bytes.clone()])
     }
 
-    fn push(
-        &mut self,
-        mut token: Token,
-        start: Location,
-        end: Location,
-        bytes: Range<usize>,
-    ) -> Result<(), SqlError> {
-        let glued = self.bytes.last().is_some_and(|last| last.end == bytes.start);
-        if glued
-            && matches!(token, Token::Word(_))
-            && matches!(self.tokens.last(), Some(TokenWithSpan { token: Token::Number(..), .. }))
-        {
-            let from = self.bytes.last().map_or(0, |last| last.start);
-            let position = self.tokens.last().map_or(0, |last| last.span.start.column);
-            let junk = self.text.get(from..bytes.end).unwrap_or_default();
-            let what = "trailing junk after numeric literal";
-            return Err(scan_error(what, junk, u32::try_from(position).unwrap_or(u32::MAX)));
-        }
-        match &token {
-            Token::UnicodeStringLiteral(text) => check_escapes(text, start)?,
-            Token::Word(word) if glued && word.quote_style.is_some() && self.ends_with_prefix() => {
-                return self.push_escaped_name(&word.value, end, bytes.end);
-            }
-            _ => {} // has no Unicode escapes
-        }
-        // Every word is a name after a dot.
-        if let Token::Word(word) = &mut token
-            && self.tokens.last().is_some_and(|last| last.token == Token::Period)
-        {
-            word.keyword = Keyword::NoKeyword;
-        }
-        self.tokens.push(TokenWithSpan { token, span: Span { start, end } });
-        self.bytes.push(bytes);
-        Ok(())
-    }
-
-    /// Whether the last two tokens are `U&`.
-    fn ends_with_prefix(&self) -> bool {
-        let count = self.tokens.len();
-        self.text_of(count.saturating_sub(2)..count).eq_ignore_ascii_case("u&")
-    }
-
-    /// Replaces the tokens `U&` by the name `U&"…"`, which sqlparser does not have.
-    fn push_escaped_name(
-        &mut self,
-        escaped: &str,
-        end: Location,
-        end_byte: usize,
-    ) -> Result<(), SqlError> {
-        let first = self.tokens.len() - 2;
-        let (start, start_byte) = (self.tokens[first].span.start, self.bytes[first].start);
-        let literal = format!("U&'{}'", escaped.replace('\'', "''"));
-        let tokens = Tokenizer::new(&PostgreSqlDialect {}, &literal).tokenize().unwrap_or_default();
-        let [Token::UnicodeStringLiteral(name)] = tokens.as_slice() else {
-            let error = SqlError::new(sqlstate::SYNTAX_ERROR, "invalid Unicode escape");
-            return Err(error.at(self.position(first)));
-        };
-        check_escapes(name, start)?;
-        self.tokens.truncate(first);
-        self.bytes.truncate(first);
-        let token = Token::make_word(name, Some('"'));
-        self.tokens.push(TokenWithSpan { token, span: Span { start, end } });
-        self.bytes.push(start_byte..end_byte);
-        Ok(())
-    }
-
-    /// Adds an operator and the signs after it, which sqlparser treats as one operator.
-    fn push_parts(&mut self, text: &str, start: u64, start_byte: usize) -> Result<(), SqlError> {
-        let mut rest = text;
-        let mut len = operator_len(text);
-        while !rest.is_empty() {
-            let (part, behind) = rest.split_at(len);
-            let tokens = Tokenizer::new(&PostgreSqlDialect {}, part).tokenize().unwrap_or_default();
-            let from = text.len() - rest.len();
-            let place = |offset: usize| Location::new(1, start + offset as u64);
-            for token in tokens {
-                // Operators are ASCII, so bytes and characters are the same.
-                let bytes = start_byte + from..start_byte + from + len;
-                self.push(token, place(from), place(from + len), bytes)?;
-            }
-            (rest, len) = (behind, 1);
-        }
-        Ok(())
-    }
-
-    fn tokenizer_error(&self, message: &str, position: u64, byte: usize) -> SqlError {
-        let position = u32::try_from(position).unwrap_or(u32::MAX);
-        let rest = self.text.get(byte..).unwrap_or_default();
-        let what = if message.contains("string literal") {
-            "unterminated quoted string"
-        } else if message.contains("multi-line comment") {
-            "unterminated /* comment"
-        } else if message.contains("dollar-quoted") {
-            "unterminated dollar-quoted string"
-        } else if message.contains("close delimiter") {
-            "unterminated quoted identifier"
-        } else {
-            let first = rest.chars().next().map(String::from).unwrap_or_default();
-            return error_near(&first, position);
-        };
-        scan_error(what, rest, position)
-    }
-
-    /// Returns the text of token `index`.
-    pub(super) fn raw(&self, index: usize) -> &'a str {
-        self.bytes.get(index).and_then(|range| self.text.get(range.clone())).unwrap_or_default()
+    /// Returns the bytes from the first to the last of some tokens.
+    pub(crate) fn bytes_of(&self, tokens: Range<usize>) -> Range<usize> {
+        let places = self.places.get(tokens).unwrap_or_default();
+        places
+            .first()
+            .zip(places.last())
+            .map_or(0..0, |(first, last)| first.bytes.start..last.bytes.end)
     }
 
     /// Returns the text from the first to the last of some tokens.
-    pub(super) fn text_of(&self, tokens: Range<usize>) -> &'a str {
-        let bytes = self.bytes.get(tokens).unwrap_or_default();
-        bytes
-            .first()
-            .zip(bytes.last())
-            .and_then(|(first, last)| self.text.get(first.start..last.end))
-            .unwrap_or_default()
+    pub(crate) fn text_of(&self, tokens: Range<usize>) -> &str {
+        &self.text[self.bytes_of(tokens)]
     }
 
     /// Returns the position of token `index`, or the end of the text if there is no such token.
-    pub(super) fn position(&self, index: usize) -> u32 {
-        self.tokens
-            .get(index)
-            .map_or(self.end, |token| u32::try_from(token.span.start.column).unwrap_or(u32::MAX))
+    pub(crate) fn position(&self, index: usize) -> u32 {
+        self.places.get(index).map_or(self.end, |place| place.position)
     }
 
     /// Returns the index of the token that begins at `position`.
-    pub(super) fn index_at(&self, position: u32) -> Option<usize> {
-        self.tokens.binary_search_by_key(&u64::from(position), |token| token.span.start.column).ok()
+    pub(crate) fn index_at(&self, position: u32) -> Option<usize> {
+        self.places.binary_search_by_key(&position, |place| place.position).ok()
     }
 
-    /// Returns the syntax error at token `index`.
-    pub(super) fn unexpected(&self, index: usize) -> SqlError {
-        if index < self.tokens.len() {
-            error_near(self.raw(index), self.position(index))
+    /// Returns the error for a token that the grammar does not allow: 0A000 if it continues the token before it in
+    /// PostgreSQL, otherwise 42601.
+    pub(crate) fn unexpected(&self, index: usize) -> SqlError {
+        let Some(place) = self.places.get(index) else { return error_at_end(self.end) };
+        let (raw, before) = (self.raw(index), self.raw(index.wrapping_sub(1)));
+        let between = || &self.text[self.places[index - 1].bytes.end..place.bytes.start];
+        if raw.starts_with('\'') && before.ends_with('\'') && between().contains('\n') {
+            unsupported("a string that continues on the next line", place.position)
+        } else if [raw, before].iter().any(|word| word.eq_ignore_ascii_case("uescape")) {
+            unsupported("UESCAPE", place.position)
         } else {
-            error_at_end(self.end)
+            error_near(raw, place.position)
         }
-    }
-
-    /// Returns the ranges of tokens between semicolons, without empty ones.
-    pub(super) fn statements(&self) -> Vec<Range<usize>> {
-        let mut ranges = Vec::new();
-        let mut start = 0;
-        for (at, token) in self.tokens.iter().enumerate() {
-            if token.token == Token::SemiColon {
-                ranges.push(start..at);
-                start = at + 1;
-            }
-        }
-        ranges.push(start..self.tokens.len());
-        ranges.retain(|range| !range.is_empty());
-        ranges
     }
 }

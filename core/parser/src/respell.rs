@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{ObjectName, TableAlias};
-use crate::cursor::Cursor;
-use crate::lexer::Scan;
+use crate::cursor::{Cursor, Origin, read_text};
+use crate::lexer::{Scan, string_of, tokenize};
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 
@@ -76,10 +76,19 @@ struct Bracket {
 pub fn respelled(
     text: &str,
     tables: &BTreeMap<u32, (usize, String)>,
+    replace: impl FnMut(TextPart<'_>) -> Option<String>,
+) -> String {
+    read_text(text, Origin::Catalog, |cursor| Ok(copy(cursor, text, tables, replace)))
+        .unwrap_or_else(|_| text.to_owned())
+}
+
+fn copy(
+    cursor: &mut Cursor,
+    text: &str,
+    tables: &BTreeMap<u32, (usize, String)>,
     mut replace: impl FnMut(TextPart<'_>) -> Option<String>,
 ) -> String {
-    let Ok(scan) = Scan::new(text) else { return text.to_owned() };
-    let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
+    let scan = cursor.scan;
     let (mut out, mut copied) = (String::with_capacity(text.len()), 0);
     let mut put = |from: usize, to: usize, new: &str| {
         out.extend([text.get(copied..from).unwrap_or_default(), new]);
@@ -87,22 +96,24 @@ pub fn respelled(
     };
     let (mut brackets, mut former_name) = (vec![Bracket::default()], None);
     while !cursor.at_end() {
-        let first = cursor.index;
-        let (bytes, before) = (scan.bytes[first].clone(), scan.raw(first.wrapping_sub(1)));
+        let first = cursor.index();
+        let (bytes, before) = (scan.places[first].bytes.clone(), scan.raw(first.wrapping_sub(1)));
         let follows = |word: &str| before.eq_ignore_ascii_case(word);
         if let Some((end, new)) = tables.get(&scan.position(first)) {
             match follows("table") {
-                true => put(scan.bytes[first - 1].start, *end, &format!("SELECT * FROM {new}")),
+                true => {
+                    put(scan.places[first - 1].bytes.start, *end, &format!("SELECT * FROM {new}"))
+                }
                 false => put(bytes.start, *end, new),
             }
-            cursor.index = scan.bytes.partition_point(|own| own.start < *end).max(first + 1);
+            cursor.seek(scan.places.partition_point(|own| own.bytes.start < *end).max(first + 1));
             continue;
         }
-        if let Some(alias) = track(&mut brackets, &scan, first, former_name.take()) {
+        if let Some(alias) = track(&mut brackets, scan, first, former_name.take()) {
             put(bytes.end, bytes.end, &format!(" AS {alias}"));
         }
-        let Some(name) = name_at(&mut cursor) else {
-            let value = string_of(&scan.tokens[first].token);
+        let Some(name) = name_at(cursor) else {
+            let value = string_of(&cursor.parser.token_at(first).token);
             let part = value.map(|value| TextPart::Literal(scan.position(first), value));
             if let Some(new) = part.and_then(&mut replace) {
                 put(bytes.start, bytes.end, &new);
@@ -117,7 +128,7 @@ pub fn respelled(
             false => TextPart::Name(&name),
         };
         let Some(new) = replace(part) else { continue };
-        put(bytes.start, scan.bytes[cursor.index - 1].end, &new);
+        put(bytes.start, scan.places[cursor.index() - 1].bytes.end, &new);
         let old = quote_ident(&name.name().text);
         let begins_item = is_list && (follows(",") || LIST_WORDS.into_iter().any(follows));
         let is_same = new == old || new.ends_with(&format!(".{old}"));
@@ -129,36 +140,25 @@ pub fn respelled(
 }
 
 /// Reads a name. Skips one token if there is none. Of `name.*` only the name is read.
-fn name_at(cursor: &mut Cursor<'_>) -> Option<ObjectName> {
-    let first = cursor.index;
+fn name_at(cursor: &mut Cursor) -> Option<ObjectName> {
+    let first = cursor.index();
     if !matches!(cursor.peek(), Some(Token::Word(_))) {
-        cursor.index += 1;
+        cursor.skip(1);
         return None;
     }
     cursor.object_name().ok().or_else(|| {
-        cursor.index = first;
+        cursor.seek(first);
         let name = cursor.name().ok();
-        cursor.index = first + 1;
+        cursor.seek(first + 1);
         Some(ObjectName { parts: vec![name?] })
     })
-}
-
-fn string_of(token: &Token) -> Option<&str> {
-    match token {
-        Token::SingleQuotedString(text)
-        | Token::EscapedStringLiteral(text)
-        | Token::UnicodeStringLiteral(text)
-        | Token::NationalStringLiteral(text) => Some(text),
-        Token::DollarQuotedString(text) => Some(&text.value),
-        _ => None, // no string
-    }
 }
 
 /// Updates the open brackets for the token `at`. Returns the alias that must follow the token: a renamed function would
 /// give its column or table another name.
 fn track(
     brackets: &mut Vec<Bracket>,
-    scan: &Scan<'_>,
+    scan: &Scan,
     at: usize,
     former_name: Option<String>,
 ) -> Option<String> {
@@ -191,7 +191,7 @@ fn track(
 ///
 /// Those of the tokenizer.
 pub fn table_ends(text: &str, tables: &[TableMention]) -> Result<Vec<usize>, SqlError> {
-    let scan = Scan::new(text)?;
+    let (scan, _) = tokenize(text)?;
     let end = |table: &TableMention| {
         let last = match &table.alias {
             // The parenthesis after the last column belongs to the alias.
@@ -201,7 +201,7 @@ pub fn table_ends(text: &str, tables: &[TableMention]) -> Result<Vec<usize>, Sql
             },
             None => scan.index_at(table.name.name().position)?,
         };
-        Some(scan.bytes.get(last)?.end)
+        Some(scan.places.get(last)?.bytes.end)
     };
     Ok(tables.iter().map(|table| end(table).unwrap_or(0)).collect())
 }

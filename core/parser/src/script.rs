@@ -1,15 +1,15 @@
-//! Entry point of the parser: converts a query string to statements.
+//! The entry points: statements of a client, and texts that the catalog stores.
 
 use std::ops::Range;
 
-use crate::ast::Statement;
-use crate::cursor::Cursor;
-use crate::lexer::Scan;
-use crate::limits;
-use crate::{adapter, grammar::ddl, grammar::utility};
 use shardforge_base::border::PanicSite;
-use shardforge_base::budget;
-use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::error::SqlError;
+use sqlparser::tokenizer::Token;
+
+use crate::ast::{Expr, Query, Statement, TypeName};
+use crate::cursor::{Cursor, Origin, Visible, parse_text};
+use crate::error::syntax_error;
+use crate::grammar;
 
 /// A statement and the range of its text.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,21 +28,7 @@ pub struct Parsed {
 /// 54000 for texts that are too long, and 54001 for statements that nest too deeply.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, SqlError> {
     PanicSite::Parser.pass();
-    limits::parse_tokens(text, statements)
-}
-
-fn statements(scan: &Scan<'_>) -> Result<Vec<Parsed>, SqlError> {
-    limits::check_depth(&scan.tokens)?;
-    let mut parsed = Vec::new();
-    for tokens in scan.statements() {
-        let (first, last) = (&scan.bytes[tokens.start], &scan.bytes[tokens.end - 1]);
-        let range = first.start..last.end;
-        let mut cursor = Cursor::new(scan, tokens);
-        let statement = statement(&mut cursor)?;
-        cursor.expect_end()?;
-        parsed.push(Parsed { statement, range });
-    }
-    Ok(parsed)
+    parse_text(text, Origin::Client, statements)
 }
 
 /// Parses a single statement, for the extended protocol and PREPARE. Returns `None` if the text is empty.
@@ -53,34 +39,53 @@ fn statements(scan: &Scan<'_>) -> Result<Vec<Parsed>, SqlError> {
 pub fn parse_one(text: &str) -> Result<Option<Parsed>, SqlError> {
     let mut parsed = parse(text)?;
     if 1 < parsed.len() {
-        return Err(SqlError::new(
-            sqlstate::SYNTAX_ERROR,
-            "cannot insert multiple commands into a prepared statement",
-        ));
+        return Err(syntax_error("cannot insert multiple commands into a prepared statement", 0));
     }
     Ok(parsed.pop())
 }
 
-/// Parses one statement. The caller checks whether tokens are left.
-pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
-    budget::step();
-    let Some(word) = cursor.peek_word() else {
-        // "(SELECT …)" is the only statement that does not begin with a word.
-        return if cursor.peek_is_open() {
-            adapter::statement(cursor)
-        } else {
-            Err(cursor.unexpected())
-        };
-    };
-    match word.as_str() {
-        "select" | "with" => match ddl::select_into(cursor)? {
-            Some(statement) => Ok(statement),
-            None => adapter::statement(cursor),
-        },
-        "values" | "table" | "insert" | "update" | "delete" => adapter::statement(cursor),
-        "create" | "drop" | "alter" | "truncate" | "comment" => ddl::statement(cursor),
-        "merge" => crate::grammar::merge::merge(cursor),
-        "call" | "do" | "refresh" | "grant" | "revoke" | "reassign" => ddl::statement(cursor),
-        _ => utility::statement(cursor, &word),
+/// Parses the stored query of a view or policy. Its positions refer to `text`.
+///
+/// # Errors
+///
+/// Those of [`parse`].
+pub fn parse_query(text: &str) -> Result<Query, SqlError> {
+    parse_text(text, Origin::Catalog, grammar::query::query)
+}
+
+/// Parses a stored expression. Its positions refer to `text`.
+///
+/// # Errors
+///
+/// Those of [`parse`].
+pub fn parse_expression(text: &str) -> Result<Expr, SqlError> {
+    parse_text(text, Origin::Catalog, |cursor| cursor.expr())
+}
+
+/// Parses the name of a type, such as the input of `regtype`.
+///
+/// # Errors
+///
+/// Those of [`parse`], without a position. The result has no positions either.
+pub fn parse_type_name(text: &str) -> Result<TypeName, SqlError> {
+    let parsed = parse_text(text, Origin::Client, |cursor| cursor.type_name());
+    let mut ty = parsed.map_err(SqlError::without_position)?;
+    ty.name.parts.iter_mut().for_each(|part| part.position = 0);
+    Ok(TypeName { position: 0, ..ty })
+}
+
+/// Parses statements between semicolons.
+pub(crate) fn statements(cursor: &mut Cursor) -> Result<Vec<Parsed>, SqlError> {
+    let mut parsed = Vec::new();
+    while !cursor.at_end() {
+        if cursor.eat_token(&Token::SemiColon) {
+            continue;
+        }
+        let (start, count) = (cursor.index(), cursor.scan.places.len());
+        let is_end = |at: &usize| matches!(cursor.parser.token_at(*at).token, Token::SemiColon);
+        let end = (start..count).find(is_end).unwrap_or(count);
+        let statement = cursor.within(Visible::before(end), grammar::statement)?;
+        parsed.push(Parsed { statement, range: cursor.scan.bytes_of(start..end) });
     }
+    Ok(parsed)
 }

@@ -1,9 +1,12 @@
 //! Tests of the whole parser: statements of real clients, errors and their positions, limits.
 
 use crate::ast::{ExprKind, LockingClause, SelectItem, SetBody, Statement};
+use crate::parse_expression;
+use crate::plpgsql::parse_plpgsql;
 use crate::{parse, parse_one};
 use shardforge_base::error::SqlError;
-use shardforge_base::limit;
+use shardforge_base::keyword::{KeywordCategory, SqlKeyword};
+use shardforge_base::{limit, work};
 
 const PSQL: &str = include_str!("../../tests/data/sql/psql15.sql");
 const PGBENCH: &str = include_str!("../../tests/data/sql/pgbench15.sql");
@@ -38,13 +41,21 @@ fn statements_of_psql_pgbench_and_sysbench_parse() {
     assert!(100 < count, "only {count} statements were read");
 }
 
+/// Returns the debug form of a tree, without positions and ONLY.
+fn without_places(tree: &impl std::fmt::Debug) -> String {
+    let shown = format!("{tree:?}").replace("only: true", "only: false");
+    shown
+        .split("position: ")
+        .map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()))
+        .collect()
+}
+
 /// Checks that both texts parse completely and, except for positions and ONLY, to the same tree.
 fn same(one: &str, other: &str) {
     let tree = |text| {
         let Ok(Some(parsed)) = parse_one(text) else { panic!("{text}") };
         assert_eq!(parsed.range, 0..text.len(), "{text}");
-        let places = regex::Regex::new("position: [0-9]+|only: [a-z]+").unwrap();
-        places.replace_all(&format!("{:?}", parsed.statement), "").into_owned()
+        without_places(&parsed.statement)
     };
     assert_eq!(tree(one), tree(other));
 }
@@ -125,7 +136,7 @@ fn locking_clauses_have_a_strength_and_tables() {
     }
     assert_eq!(
         error_line("select 1 from t for key update"),
-        "42601 21 syntax error at or near \"key\""
+        "42601 25 syntax error at or near \"update\""
     );
 }
 
@@ -160,7 +171,7 @@ fn syntax_errors_have_postgresqls_text_and_position() {
         "42601 8 trailing junk after numeric literal at or near \"12ab\""
     );
     assert_eq!(error_line("select 1 a 'b'"), "42601 12 syntax error at or near \"'b'\"");
-    assert_eq!(error_line("select ? from t"), "42601 8 syntax error at or near \"?\"");
+    assert_eq!(error_line("select ? from t"), "42601 10 syntax error at or near \"from\"");
     assert_eq!(error_line("select a from@ t"), "42601 14 syntax error at or near \"@\"");
     assert_eq!(error_line("select a from @s.t"), "42601 15 syntax error at or near \"@\"");
     assert_eq!(error_line("select a from 't'"), "42601 15 syntax error at or near \"'t'\"");
@@ -170,6 +181,11 @@ fn syntax_errors_have_postgresqls_text_and_position() {
 fn unsupported_features_are_errors_with_a_position() {
     for (text, position) in [
         ("load 'x'", Some(1)),
+        ("select f(variadic a)", Some(10)),
+        ("update t set a.b = 1", Some(15)),
+        ("select 'a'\n'b'", Some(12)),
+        ("select 'a'||/* c */'b'", Some(11)),
+        ("with recursive r as (select 1) cycle a set b using c table r", Some(32)),
         ("create rule v", Some(8)),
         ("alter table t inherit p", Some(15)),
         ("alter index i set (fillfactor = 10)", Some(15)),
@@ -181,7 +197,7 @@ fn unsupported_features_are_errors_with_a_position() {
 }
 
 #[test]
-fn depth_and_length_are_bounded_before_the_parser() {
+fn depth_and_length_are_bounded() {
     let state = |text: &str| error(text).state.as_str().to_owned();
     let nested = |depth: usize| format!("select {}1{}", "(".repeat(depth), ")".repeat(depth));
     assert!(parse(&nested(limit::NESTING_MAX)).is_ok());
@@ -193,8 +209,8 @@ fn depth_and_length_are_bounded_before_the_parser() {
     assert_eq!(state(&queries(limit::NESTING_MAX + 1)), "54001");
 
     let sum = |count: usize| format!("select 1{}", "+1".repeat(count));
-    assert!(parse(&sum(crate::limits::OPERATOR_DEPTH_MAX)).is_ok());
-    assert_eq!(state(&sum(crate::limits::OPERATOR_DEPTH_MAX + 1)), "54001");
+    assert!(parse(&sum(crate::depth::OPERATOR_DEPTH_MAX)).is_ok());
+    assert_eq!(state(&sum(crate::depth::OPERATOR_DEPTH_MAX + 1)), "54001");
     assert_eq!(state(&sum(500_000)), "54001");
     assert_eq!(state(&sum(600_000)), "54000");
     assert_eq!(state(&format!("select {}true", "not ".repeat(10_000))), "54001");
@@ -349,6 +365,97 @@ fn names_are_folded_and_cut() {
     let shown = format!("{:?}", parse(&text).unwrap());
     assert!(shown.contains("\"ab\"") && shown.contains("\"Cd\""), "{shown}");
     assert!(shown.contains(&format!("\"{}\"", "x".repeat(63))), "{shown}");
+}
+
+#[test]
+fn operators_have_postgresqls_precedences() {
+    for (plain, grouped) in [
+        ("-2 ^ 2 ^ 3", "((-2) ^ 2) ^ 3"),
+        ("@ a + b || c", "(@ (a + b)) || c"),
+        ("a = b ~ c is null", "(a = (b ~ c)) is null"),
+        ("a * not b = c and d", "(a * (not (b = c))) and d"),
+        ("-a::text collate c at time zone z", "((-(a::text)) collate c) at time zone z"),
+        ("a between b < c and d = e", "(a between (b < c) and d) = e"),
+        ("a isnull + b operator(*) c", "((a is null) + b) * c"),
+        ("a>=-1 or a*<b or (a)._b", "a >= (-1) or a operator(*<) b or (a).\"_b\""),
+    ] {
+        same(&format!("select {plain}"), &format!("select {grouped}"));
+    }
+}
+
+#[test]
+fn forms_that_earlier_versions_have_stored_are_valid_only_in_the_catalog() {
+    for (stored, valid) in [
+        ("a < b = c", "(a < b) = c"),
+        ("a = b == c = d", "((a = b) = c) = d"),
+        ("f(a)[1]", "(f(a))[1]"),
+        ("left + 1", "\"left\" + 1"),
+        ("a between b at time zone z and c", "a between (b at time zone z) and c"),
+    ] {
+        assert_eq!(parse_expression(stored).unwrap(), parse_expression(valid).unwrap());
+        assert_eq!(error(&format!("select {stored}")).state.as_str(), "42601", "{stored}");
+    }
+}
+
+/// PostgreSQL parses each line of `names.sql` with each unreserved keyword in place of `zzz`.
+#[test]
+fn every_unreserved_keyword_is_each_kind_of_name() {
+    let tree = |text: &str| match parse_one(text) {
+        Ok(parsed) => without_places(&parsed.unwrap().statement),
+        Err(error) => panic!("{text}: {error:?}"),
+    };
+    let words: Vec<_> = SqlKeyword::ALL
+        .iter()
+        .filter(|word| word.category == KeywordCategory::Unreserved)
+        .map(|word| word.text)
+        .collect();
+    assert_eq!(words.len(), 309);
+    for line in include_str!("names.sql").lines() {
+        let expected = tree(line);
+        // The last ones are keywords only in sqlparser.
+        for word in words.iter().chain(&["top", "minus", "xor", "qualify", "struct"]) {
+            let text = line.replace("zzz", word);
+            assert_eq!(tree(&text), expected.replace("zzz", word), "{text}");
+        }
+    }
+    for word in SqlKeyword::ALL.iter().map(|word| word.text) {
+        let quoted = format!("select t.\"{word}\" as \"{word}\"");
+        same(&quoted.replace('"', ""), &quoted);
+        // As in PostgreSQL, `operator(` begins an operator in an expression.
+        if word != "operator" && words.contains(&word) {
+            same(&format!("select {word}(1)"), &format!("select \"{word}\"(1)"));
+        }
+        if !SqlKeyword::needs_as(word) && words.contains(&word) {
+            same(&format!("select t.{word} {word}"), &quoted);
+        }
+    }
+}
+
+#[test]
+fn the_charged_work_is_linear_in_the_length_of_the_text() {
+    for (start, item, end) in [
+        ("create table t (a int", ", b int default 1 + 2 check (b > 0)", ")"),
+        ("select 1", ", ((((select 1))) union select 2)", ""),
+        ("update t set a = 1", ", b[1] = 2", ""),
+    ] {
+        let [half, whole] = [2, 1].map(|part| {
+            let items = item.repeat((limit::STATEMENT_BYTES_MAX - 64) / item.len() / part);
+            let before = work::total();
+            parse(&[start, &items, end].concat()).unwrap();
+            work::total() - before
+        });
+        assert!(50_000 < half && whole < 2 * half + 100, "{item}: {half}, {whole}");
+    }
+    let copies = format!("update t set (a{}) = (table u)", ", a".repeat(100_000));
+    assert_eq!(error(&copies).state.as_str(), "53200");
+}
+
+#[test]
+fn the_sql_in_a_routine_ends_at_the_words_of_plpgsql() {
+    let body = "begin for i in 1.._n by 2 loop select into _n a from t order by b; end loop; end";
+    let sites = parse_plpgsql(body, "f", &["_n"]).unwrap().sites;
+    let expected = parse("select 1; select _n; select 2; select a from t order by b").unwrap();
+    assert!(sites.iter().map(|site| &site.statement).eq(expected.iter().map(|one| &one.statement)));
 }
 
 mod hostile {

@@ -229,7 +229,9 @@ pub struct Update {
 pub struct Assignment {
     /// The column.
     pub column: Name,
-    /// Its new value.
+    /// The subscripts in `column[1][2] = value`. Empty if the whole column gets the value.
+    pub subscripts: Vec<Expr>,
+    /// The new value.
     pub value: Expr,
 }
 

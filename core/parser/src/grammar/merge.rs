@@ -1,22 +1,21 @@
 //! Parses MERGE.
 
-use crate::adapter;
+use super::assignment::{assignments, whole_column};
+use super::{dml, query};
 use crate::ast::{
-    Insert, InsertSource, MergeClause, MergeStatement, MergeVerb, ObjectName, Overriding, Query,
-    SetBody, Statement,
+    Insert, InsertSource, MergeClause, MergeStatement, MergeVerb, ObjectName, Query, SetBody,
+    Statement,
 };
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
-pub(crate) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn merge(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("merge")?;
     cursor.expect("into")?;
-    let only = cursor.eat("only");
-    let table = cursor.object_name()?;
-    let alias =
-        (cursor.eat("as") || !cursor.at_word("using")).then(|| cursor.name()).transpose()?;
+    let (table, only) = query::relation(cursor)?;
+    let alias = dml::alias(cursor)?.map(|alias| alias.name);
     cursor.expect("using")?;
-    let source = adapter::table(cursor)?;
+    let source = query::table(cursor)?;
     cursor.expect("on")?;
     let on = cursor.expr()?;
     let mut clauses: Vec<MergeClause> = Vec::new();
@@ -31,8 +30,7 @@ pub(crate) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         }
         clauses.push(next);
     }
-    let returning =
-        if cursor.eat("returning") { adapter::select_items(cursor)? } else { Vec::new() };
+    let returning = query::returning(cursor)?;
     Ok(Statement::Merge(Box::new(MergeStatement {
         only,
         table,
@@ -44,7 +42,7 @@ pub(crate) fn merge(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     })))
 }
 
-fn clause(cursor: &mut Cursor<'_>, table: &ObjectName) -> Result<MergeClause, SqlError> {
+fn clause(cursor: &mut Cursor, table: &ObjectName) -> Result<MergeClause, SqlError> {
     cursor.expect("when")?;
     let matched = !cursor.eat("not");
     cursor.expect("matched")?;
@@ -58,9 +56,7 @@ fn clause(cursor: &mut Cursor<'_>, table: &ObjectName) -> Result<MergeClause, Sq
     let verb = match matched {
         _ if cursor.eat_all(&["do", "nothing"]) => MergeVerb::Nothing,
         true if cursor.eat("delete") => MergeVerb::Delete,
-        true if cursor.eat_all(&["update", "set"]) => {
-            MergeVerb::Update(adapter::assignments(cursor)?)
-        }
+        true if cursor.eat("update") => MergeVerb::Update(assignments(cursor)?),
         false if cursor.eat("insert") => {
             MergeVerb::Insert(Box::new(insert(cursor, table.clone())?))
         }
@@ -69,10 +65,10 @@ fn clause(cursor: &mut Cursor<'_>, table: &ObjectName) -> Result<MergeClause, Sq
     Ok(MergeClause { matched, condition, verb })
 }
 
-fn insert(cursor: &mut Cursor<'_>, table: ObjectName) -> Result<Insert, SqlError> {
-    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
-    let overriding =
-        cursor.eat_all(&["overriding", "system", "value"]).then_some(Overriding::System);
+fn insert(cursor: &mut Cursor, table: ObjectName) -> Result<Insert, SqlError> {
+    let columns = if cursor.peek_is_open() { cursor.parens(whole_column)? } else { Vec::new() };
+    cursor.refuse(&["OVERRIDING USER"])?;
+    let overriding = dml::overriding(cursor)?;
     let source = if cursor.eat_all(&["default", "values"]) {
         InsertSource::Defaults
     } else {

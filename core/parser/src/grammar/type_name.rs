@@ -4,66 +4,50 @@ use sqlparser::tokenizer::Token;
 
 use crate::ast::{Name, ObjectName, TypeName};
 use crate::cursor::Cursor;
-use crate::error::unsupported;
-use crate::lexer::Scan;
+
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 
-/// Reads a type name.
-pub(crate) fn parse(cursor: &mut Cursor<'_>) -> Result<TypeName, SqlError> {
-    let position = cursor.position();
-    if cursor.at_word("setof") {
-        return Err(cursor.unsupported("SETOF"));
-    }
-    let quoted = matches!(cursor.peek(), Some(Token::Word(word)) if word.quote_style.is_some());
-    let word = if quoted { String::new() } else { cursor.peek_word().unwrap_or_default() };
-    let (name, modifiers) = match standard(cursor, &word)? {
-        Some((text, modifiers)) => {
-            let part = Name { text, position };
-            (ObjectName { parts: vec![part] }, modifiers)
-        }
-        None => (cursor.object_name()?, modifiers(cursor)?),
-    };
-    let mut array = false;
-    loop {
-        if cursor.eat_token(&Token::LBracket) {
-            if let Some(Token::Number(..)) = cursor.peek() {
-                cursor.integer()?;
+/// The fields of an interval.
+pub(super) const INTERVAL_FIELDS: [&str; 6] = ["YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND"];
+
+impl Cursor<'_, '_> {
+    /// Reads a type name.
+    pub(crate) fn type_name(&mut self) -> Result<TypeName, SqlError> {
+        self.refuse(&["SETOF"])?;
+        let is_qualified = self.peek_at(1) == Some(&Token::Period);
+        let (position, word) =
+            (self.position(), self.peek_word().filter(|_| !is_qualified).unwrap_or_default());
+        let (name, modifiers) = match standard(self, &word)? {
+            Some((text, modifiers)) => {
+                (ObjectName { parts: vec![Name { text, position }] }, modifiers)
             }
-            cursor.expect_token(&Token::RBracket)?;
-        } else if !cursor.eat("array") {
-            break;
+            None => (self.function_name()?, modifiers(self)?),
+        };
+        if word == "interval" {
+            self.refuse(&INTERVAL_FIELDS)?;
         }
         // As in PostgreSQL, the number of dimensions is not part of the type.
-
-        array = true;
+        let mut array = self.eat("array");
+        while self.eat_token(&Token::LBracket) {
+            if let Some(Token::Number(..)) = self.peek() {
+                self.integer()?;
+            }
+            self.expect_token(&Token::RBracket)?;
+            array = true;
+        }
+        Ok(TypeName { name, modifiers, array, position })
     }
-    Ok(TypeName { name, modifiers, array, position })
 }
 
-/// Parses the text that sqlparser prints for a data type.
-pub(crate) fn parse_text(text: &str, position: u32) -> Result<TypeName, SqlError> {
-    let scan = Scan::new(text)?;
-    let mut cursor = Cursor::new(&scan, 0..scan.tokens.len());
-    let mut ty = parse(&mut cursor)
-        .map_err(|error| error.with(|fields| fields.position = Some(position)))?;
-    if !cursor.at_end() {
-        return Err(unsupported(&format!("type {text}"), position));
-    }
-    ty.position = position;
-    for part in &mut ty.name.parts {
-        part.position = position;
-    }
-    Ok(ty)
-}
-
-fn modifiers(cursor: &mut Cursor<'_>) -> Result<Vec<i64>, SqlError> {
+/// Reads `(integers)` if it is next.
+pub(super) fn modifiers(cursor: &mut Cursor) -> Result<Vec<i64>, SqlError> {
     if cursor.peek_is_open() { cursor.parens(Cursor::integer) } else { Ok(Vec::new()) }
 }
 
 /// Reads a type name with a syntax of its own, such as `double precision`. Returns `None` and reads nothing
 /// if it is another name.
-fn standard(cursor: &mut Cursor<'_>, word: &str) -> Result<Option<(String, Vec<i64>)>, SqlError> {
+fn standard(cursor: &mut Cursor, word: &str) -> Result<Option<(String, Vec<i64>)>, SqlError> {
     let plain = |name: &str, modifiers: Vec<i64>| Ok(Some((name.to_owned(), modifiers)));
     let short = match word {
         "int" | "integer" => "int4",
@@ -71,34 +55,34 @@ fn standard(cursor: &mut Cursor<'_>, word: &str) -> Result<Option<(String, Vec<i
         "bigint" => "int8",
         "real" => "float4",
         "boolean" => "bool",
+        "serial2" => "smallserial",
+        "serial4" => "serial",
+        "serial8" => "bigserial",
         _ => "",
     };
     if !short.is_empty() {
-        cursor.index += 1;
+        cursor.skip(1);
         return plain(short, Vec::new());
     }
     match word {
-        "double" => {
-            cursor.index += 1;
-            cursor.expect("precision")?;
-            plain("float8", Vec::new())
-        }
+        "double" if cursor.eat_all(&["double", "precision"]) => plain("float8", Vec::new()),
+        "national" => Err(cursor.unsupported("NATIONAL CHARACTER")),
         "float" => {
-            cursor.index += 1;
+            cursor.skip(1);
             float(cursor)
         }
         "decimal" | "dec" | "numeric" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let modifiers = modifiers(cursor)?;
             plain("numeric", modifiers)
         }
         "varchar" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let modifiers = modifiers(cursor)?;
             plain("varchar", modifiers)
         }
         "char" | "character" | "nchar" | "bit" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let [fixed, varying] =
                 if word == "bit" { ["bit", "varbit"] } else { ["bpchar", "varchar"] };
             let name = if cursor.eat("varying") { varying } else { fixed };
@@ -109,7 +93,7 @@ fn standard(cursor: &mut Cursor<'_>, word: &str) -> Result<Option<(String, Vec<i
             plain(name, modifiers)
         }
         "timestamp" | "time" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let modifiers = modifiers(cursor)?;
             let zoned = cursor.eat_all(&["with", "time", "zone"]);
             if !zoned {
@@ -117,24 +101,12 @@ fn standard(cursor: &mut Cursor<'_>, word: &str) -> Result<Option<(String, Vec<i
             }
             plain(&format!("{word}{}", if zoned { "tz" } else { "" }), modifiers)
         }
-        "serial4" => {
-            cursor.index += 1;
-            plain("serial", Vec::new())
-        }
-        "serial8" => {
-            cursor.index += 1;
-            plain("bigserial", Vec::new())
-        }
-        "serial2" => {
-            cursor.index += 1;
-            plain("smallserial", Vec::new())
-        }
         _ => Ok(None),
     }
 }
 
 /// Reads the rest of `float(n)`: up to 24 bits are float4, more are float8.
-fn float(cursor: &mut Cursor<'_>) -> Result<Option<(String, Vec<i64>)>, SqlError> {
+fn float(cursor: &mut Cursor) -> Result<Option<(String, Vec<i64>)>, SqlError> {
     let position = cursor.position();
     let name = match modifiers(cursor)?.first() {
         None => "float8",

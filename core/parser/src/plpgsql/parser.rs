@@ -6,16 +6,16 @@ use super::program::{
     AssignTarget, CodeBlock, CodeSite, CodeStep, CodeVariable, RoutineCode, SiteId,
 };
 use crate::ast::Statement;
-use crate::cursor::Cursor;
-use crate::lexer::Scan;
-use crate::{NamePrecedence, grammar::ddl, limits, parse};
+use crate::cursor::{Cursor, Origin, Visible, parse_text};
+use crate::grammar::{ddl, query};
+use crate::{NamePrecedence, script};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 
 const VARIABLES_MAX: usize = 2_000;
 
-pub(super) struct CodeParser<'a> {
-    pub(super) cursor: Cursor<'a>,
+pub(super) struct CodeParser<'a, 'p> {
+    pub(super) cursor: Cursor<'a, 'p>,
     pub(super) code: RoutineCode,
     pub(super) scope: Option<usize>,
     /// The labels of the enclosing blocks and loops, and whether each is a loop.
@@ -37,7 +37,8 @@ fn with_parameters(routine: &str, parameters: &[&str]) -> RoutineCode {
 
 /// Parses the body of a routine in SQL.
 pub fn parse_sql(text: &str, routine: &str, parameters: &[&str]) -> Result<RoutineCode, SqlError> {
-    Ok(sql_code(parse(text)?.into_iter().map(|parsed| parsed.statement), routine, parameters))
+    let statements = parse_text(text, Origin::Catalog, script::statements)?;
+    Ok(sql_code(statements.into_iter().map(|parsed| parsed.statement), routine, parameters))
 }
 
 /// Returns the code that runs statements, and has the result of the last one.
@@ -66,20 +67,21 @@ pub fn parse_plpgsql(
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
-    limits::parse_tokens(text, |scan| parse_body(scan, routine, parameters))
+    parse_text(text, Origin::Catalog, |cursor| parse_body(cursor, routine, parameters))
 }
 
 fn parse_body(
-    scan: &Scan<'_>,
+    cursor: &mut Cursor,
     routine: &str,
     parameters: &[&str],
 ) -> Result<RoutineCode, SqlError> {
     let (cursor, code) =
-        (Cursor::new(scan, 0..scan.tokens.len()), with_parameters(routine, parameters));
+        (Cursor::new(cursor.dialect, cursor.parser), with_parameters(routine, parameters));
     let mut parser =
         CodeParser { cursor, code, scope: parameters.len().checked_sub(1), labels: Vec::new() };
     parser.declare("found", routine)?;
     if parser.eat("#") {
+        parser.cursor.refuse(&["PRINT_STRICT_PARAMS", "OPTION"])?;
         parser.cursor.expect("variable_conflict")?;
         parser.code.precedence = match parser.cursor.name()?.text.as_str() {
             "use_column" => NamePrecedence::Column,
@@ -90,7 +92,7 @@ fn parse_body(
     let label = parser.label()?;
     parser.code.steps = vec![parser.block(label)?];
     parser.eat(";");
-    parser.cursor.expect_end()?;
+
     Ok(parser.code)
 }
 
@@ -110,14 +112,16 @@ pub fn condition_state(name: &str) -> Result<SqlState, SqlError> {
     Ok(SqlState::new(code))
 }
 
-impl CodeParser<'_> {
+impl CodeParser<'_, '_> {
     pub(super) fn is_at(&self, texts: &[&str]) -> bool {
-        texts.iter().any(|text| self.cursor.scan.raw(self.cursor.index).eq_ignore_ascii_case(text))
+        texts
+            .iter()
+            .any(|text| self.cursor.scan.raw(self.cursor.index()).eq_ignore_ascii_case(text))
     }
 
     pub(super) fn eat(&mut self, text: &str) -> bool {
         let is_there = self.is_at(&[text]);
-        self.cursor.index += usize::from(is_there);
+        self.cursor.skip(usize::from(is_there));
         is_there
     }
 
@@ -142,10 +146,10 @@ impl CodeParser<'_> {
 
     /// Skips tokens up to a semicolon, or up to one of `ends` outside of brackets and CASE. Returns the skipped ones.
     pub(super) fn skip_to(&mut self, ends: &[&str]) -> Range<usize> {
-        let (start, mut depth) = (self.cursor.index, 0usize);
+        let (start, mut depth) = (self.cursor.index(), 0usize);
         while !self.cursor.at_end() && !self.is_at(&[";"]) {
             let is_name = self.cursor.peek_word().is_some()
-                && self.cursor.scan.raw(self.cursor.index.wrapping_sub(1)) == ".";
+                && self.cursor.scan.raw(self.cursor.index().wrapping_sub(1)) == ".";
             if !is_name {
                 if depth == 0 && self.is_at(ends) {
                     break;
@@ -153,29 +157,41 @@ impl CodeParser<'_> {
                 depth = (depth + usize::from(self.is_at(&["(", "[", "case"])))
                     .saturating_sub(usize::from(self.is_at(&[")", "]", "end"])));
             }
-            self.cursor.index += 1;
+            self.cursor.skip(1);
         }
-        start..self.cursor.index
+        start..self.cursor.index()
     }
 
-    pub(super) fn text_to(&mut self, ends: &[&str]) -> Result<String, SqlError> {
+    /// Parses the SQL up to the token that [`Self::skip_to`] finds.
+    pub(super) fn site_to(
+        &mut self,
+        ends: &[&str],
+        parse: impl FnOnce(&mut Cursor) -> Result<Statement, SqlError>,
+    ) -> Result<SiteId, SqlError> {
         let tokens = self.skip_to(ends);
         if tokens.is_empty() {
-            Err(self.cursor.unexpected())
-        } else {
-            Ok(self.cursor.scan.text_of(tokens).to_owned())
+            return Err(self.cursor.unexpected());
         }
+        self.site(tokens.start, Visible::before(tokens.end), parse)
     }
 
-    pub(super) fn site(&mut self, text: &str) -> Result<SiteId, SqlError> {
-        let statement = parse(text)?.pop().ok_or_else(|| self.cursor.unexpected())?.statement;
+    /// Parses the SQL that begins at token `start`.
+    pub(super) fn site(
+        &mut self,
+        start: usize,
+        part: Visible,
+        parse: impl FnOnce(&mut Cursor) -> Result<Statement, SqlError>,
+    ) -> Result<SiteId, SqlError> {
+        self.cursor.seek(start);
+        let statement = self.cursor.within(part, parse)?;
         self.code.sites.push(CodeSite { statement, scope: self.scope });
         Ok(self.code.sites.len() - 1)
     }
 
     pub(super) fn expression(&mut self, ends: &[&str]) -> Result<SiteId, SqlError> {
-        let text = self.text_to(ends)?;
-        self.site(&format!("SELECT {text}"))
+        self.site_to(ends, |cursor| {
+            query::without_select(cursor).map(Box::new).map(Statement::Query)
+        })
     }
 
     /// Parses a word and an expression, if the word follows.
@@ -203,13 +219,13 @@ impl CodeParser<'_> {
         let number = self
             .cursor
             .scan
-            .raw(self.cursor.index)
+            .raw(self.cursor.index())
             .strip_prefix('$')
             .and_then(|digits| digits.parse::<usize>().ok());
         if let Some(number) =
             number.filter(|number| (1..self.code.variables.len()).contains(number))
         {
-            self.cursor.index += 1;
+            self.cursor.skip(1);
             return Ok((number - 1, None));
         }
         let name = self.cursor.object_name()?;
@@ -230,9 +246,15 @@ impl CodeParser<'_> {
             let message = format!("variable \"{name}\" is declared CONSTANT");
             return Err(SqlError::new(sqlstate::ERROR_IN_ASSIGNMENT, message));
         }
-        let index = self.after("[", &["]"])?;
+        let index = self.after("[", &["]", ":"])?;
+        if self.is_at(&[":"]) {
+            return Err(self.cursor.unsupported("an assignment to a slice"));
+        }
         if index.is_some() {
             self.expect("]")?;
+            if self.is_at(&["[", "."]) {
+                return Err(self.cursor.unsupported("an assignment to a part of an element"));
+            }
         }
         Ok(AssignTarget { variable, field, index })
     }
@@ -312,19 +334,25 @@ impl CodeParser<'_> {
             self.code.variables[at].alias = Some(other);
             return Ok(None);
         }
+        self.cursor.refuse(&["SCROLL CURSOR", "NO SCROLL"])?;
         if self.eat("refcursor") {
+            if self.is_at(&[":=", "=", "default"]) {
+                return Err(self.cursor.unsupported("a name for the cursor of a variable"));
+            }
             return self.declare(&name, label).map(|_| None);
         }
         if self.eat("cursor") {
             if !self.eat("for") && !self.eat("is") {
                 return Err(self.cursor.unsupported("a cursor with parameters"));
             }
-            let text = self.text_to(&[])?;
-            let (query, at) = (self.site(&text)?, self.declare(&name, label)?);
+
+            let (query, at) =
+                (self.site_to(&[], crate::grammar::statement)?, self.declare(&name, label)?);
             self.code.variables[at].query = Some(query);
             return Ok(None);
         }
         let (is_constant, ty) = (self.eat("constant"), ddl::type_reference(&mut self.cursor)?);
+        self.cursor.refuse(&["COLLATE"])?;
         let not_null = self.cursor.eat_all(&["not", "null"]);
         let value = (self.eat(":=") || self.eat("=") || self.eat("default"))
             .then(|| self.expression(&[]))

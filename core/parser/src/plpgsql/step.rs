@@ -2,13 +2,19 @@
 
 use super::parser::CodeParser;
 use super::program::{AssignTarget, CodeBlock, CodeQuery, CodeStep, LoopKind, RaiseStep, SiteId};
+use crate::ast::{Expr, ExprKind, Name, Query, SelectItem, Statement};
+use crate::cursor::{Cursor, Visible};
+use crate::grammar;
 use shardforge_base::error::{SqlError, sqlstate};
 
-impl CodeParser<'_> {
+/// The variable for the operand of CASE.
+const CASE_OPERAND: &str = "case operand";
+
+impl CodeParser<'_, '_> {
     /// Parses a statement without its semicolon.
     pub(super) fn step(&mut self) -> Result<CodeStep, SqlError> {
         let label = self.label()?;
-        if matches!(self.cursor.scan.raw(self.cursor.index + 1), ":=" | "=" | "." | "[") {
+        if matches!(self.cursor.scan.raw(self.cursor.index() + 1), ":=" | "=" | "." | "[") {
             let target = self.target()?;
             self.expect_equals()?;
             return Ok(CodeStep::Assign(target, self.expression(&[])?));
@@ -20,7 +26,7 @@ impl CodeParser<'_> {
             return self.repeat(label);
         }
         let word = self.cursor.peek_word().unwrap_or_default();
-        self.cursor.index += 1;
+        self.cursor.skip(1);
         Ok(match word.as_str() {
             "if" => self.branch()?,
             "case" => self.case()?,
@@ -44,19 +50,25 @@ impl CodeParser<'_> {
             }
             "open" => {
                 let (cursor, _) = self.variable()?;
+                self.cursor.refuse(&["SCROLL", "NO SCROLL"])?;
                 match self.code.variables[cursor].query {
                     Some(query) => CodeStep::Open(cursor, CodeQuery::Static(query)),
                     None => CodeStep::Open(cursor, self.expect("for").and_then(|()| self.query())?),
                 }
             }
             "fetch" => {
-                self.eat("next");
-                self.eat("from");
+                if self.cursor.keyword_at(1) != "into" {
+                    self.cursor.refuse(&[
+                        "PRIOR", "FIRST", "LAST", "ABSOLUTE", "RELATIVE", "FORWARD", "BACKWARD",
+                    ])?;
+                    self.eat("next");
+                    self.eat("from");
+                }
                 CodeStep::Fetch(self.variable()?.0, self.destination()?.0)
             }
             "close" => CodeStep::Close(self.variable()?.0),
             _ => {
-                self.cursor.index -= 1;
+                self.cursor.seek(self.cursor.index() - 1);
                 self.sql()?
             }
         })
@@ -76,17 +88,22 @@ impl CodeParser<'_> {
     }
 
     fn sql(&mut self) -> Result<CodeStep, SqlError> {
-        let (start, scan) = (self.cursor.index, self.cursor.scan);
+        let (start, scan) = (self.cursor.index(), self.cursor.scan);
         let names_table = |end: usize| {
             ["insert", "merge"]
                 .iter()
                 .any(|word| scan.raw(end.wrapping_sub(1)).eq_ignore_ascii_case(word))
         };
         while names_table(self.skip_to(&["into"]).end) && self.eat("into") {}
-        let before = scan.text_of(start..self.cursor.index);
+        let before = self.cursor.index();
         let (into, strict) = self.destination()?;
-        let text = format!("{before} {}", scan.text_of(self.skip_to(&[])));
-        Ok(CodeStep::Run { query: CodeQuery::Static(self.site(&text)?), into, strict })
+        let after = self.skip_to(&[]);
+        let site = self.site(
+            start,
+            Visible { end: after.end, gap: (before, after.start) },
+            grammar::statement,
+        )?;
+        Ok(CodeStep::Run { query: CodeQuery::Static(site), into, strict })
     }
 
     fn using(&mut self) -> Result<Vec<SiteId>, SqlError> {
@@ -108,8 +125,7 @@ impl CodeParser<'_> {
         if let Some(text) = self.after("execute", &["using", "loop"])? {
             return Ok(CodeQuery::Dynamic(text, self.using()?));
         }
-        let text = self.text_to(&["loop"])?;
-        self.site(&text).map(CodeQuery::Static)
+        self.site_to(&["loop"], grammar::statement).map(CodeQuery::Static)
     }
 
     fn branch(&mut self) -> Result<CodeStep, SqlError> {
@@ -127,18 +143,20 @@ impl CodeParser<'_> {
 
     /// The operand of CASE is evaluated once, into a variable that has no declared type.
     fn case(&mut self) -> Result<CodeStep, SqlError> {
-        let (mut steps, mut branches, mut test) = (Vec::new(), Vec::new(), "");
-        if !self.is_at(&["when"]) {
-            let (value, variable) =
-                (self.expression(&["when"])?, self.declare("case operand", "")?);
+        let (mut steps, mut branches, has_operand) =
+            (Vec::new(), Vec::new(), !self.is_at(&["when"]));
+        if has_operand {
+            let (value, variable) = (self.expression(&["when"])?, self.declare(CASE_OPERAND, "")?);
             steps
                 .push(CodeStep::Assign(AssignTarget { variable, field: None, index: None }, value));
-            test = "\"case operand\" IN";
         }
         while self.eat("when") {
-            let text = self.text_to(&["then"])?;
+            let condition = match has_operand {
+                true => self.site_to(&["then"], comparison)?,
+                false => self.expression(&["then"])?,
+            };
             self.expect("then")?;
-            branches.push((self.site(&format!("SELECT {test} ({text})"))?, self.steps()?));
+            branches.push((condition, self.steps()?));
         }
         steps.push(CodeStep::Branch(branches, self.eat("else").then(|| self.steps()).transpose()?));
         self.expect("end")?;
@@ -164,6 +182,9 @@ impl CodeParser<'_> {
             self.iteration(&label)?
         } else if self.eat("foreach") {
             let target = self.target()?;
+            if self.is_at(&[",", "slice"]) {
+                return Err(self.cursor.unsupported("FOREACH with SLICE or several variables"));
+            }
             self.expect("in")?;
             self.expect("array")?;
             LoopKind::Elements(target, self.expression(&["loop"])?)
@@ -181,23 +202,17 @@ impl CodeParser<'_> {
 
     /// Parses the rest of FOR, which runs over integers, a cursor or a query.
     fn iteration(&mut self, label: &str) -> Result<LoopKind, SqlError> {
-        let (start, scan) = (self.cursor.index, self.cursor.scan);
+        let start = self.cursor.index();
         let name = self.cursor.name()?.text;
         self.skip_to(&["in"]);
         self.expect("in")?;
         let reverse = self.eat("reverse");
-        let tokens = self.skip_to(&["loop", "by"]);
-        // The two dots may be parts of the numbers beside them.
-        if let Some(at) = tokens
-            .clone()
-            .skip(1)
-            .find(|at| scan.raw(at - 1).ends_with('.') && scan.raw(*at).starts_with('.'))
-        {
-            let from = self.site(&format!(
-                "SELECT {}",
-                scan.text_of(tokens.start..at).trim_end_matches('.')
-            ))?;
-            let to = self.site(&format!("SELECT {}", &scan.text_of(at..tokens.end)[1..]))?;
+        let tokens = self.skip_to(&["loop", ".."]);
+        if self.is_at(&[".."]) {
+            self.cursor.seek(tokens.start);
+            let from = self.expression(&[".."])?;
+            self.expect("..")?;
+            let to = self.expression(&["loop", "by"])?;
             let by = self.after("by", &["loop"])?;
             return Ok(LoopKind::Count {
                 variable: self.declare(&name, label)?,
@@ -208,7 +223,7 @@ impl CodeParser<'_> {
             });
         }
         if tokens.len() == 1 {
-            self.cursor.index = tokens.start;
+            self.cursor.seek(tokens.start);
             let (cursor, _) = self.variable()?;
             let query =
                 self.code.variables[cursor].query.ok_or_else(|| self.cursor.unexpected())?;
@@ -221,7 +236,7 @@ impl CodeParser<'_> {
                 CodeQuery::Static(query),
             ));
         }
-        self.cursor.index = start;
+        self.cursor.seek(start);
         let targets = self.list(Self::target)?;
         self.expect("in")?;
         Ok(LoopKind::Rows(targets, self.query()?))
@@ -256,4 +271,15 @@ impl CodeParser<'_> {
         }
         Ok(CodeStep::Raise(raise))
     }
+}
+
+/// Parses the values after WHEN. Returns a query that compares them with the operand of CASE.
+fn comparison(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let (position, list) = (cursor.position(), cursor.list(Cursor::expr)?);
+    let operand = Box::new(Expr::column(vec![Name::new(CASE_OPERAND, true, position)]));
+    let expr = Expr { kind: ExprKind::InList { operand, list, negated: false }, position };
+    Ok(Statement::Query(Box::new(Query::selecting(
+        SelectItem::Expr { expr, alias: None },
+        Vec::new(),
+    ))))
 }

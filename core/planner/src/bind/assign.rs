@@ -5,6 +5,7 @@ use super::row::field_named;
 use super::stored::bind_default;
 use crate::catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use shardforge_base::auth::privilege;
+use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast;
 use shardforge_parser::ast::{Assignment, ExprKind};
@@ -21,7 +22,7 @@ impl Binder<'_> {
         assignments: &[Assignment],
     ) -> Result<Vec<(usize, Expr)>, SqlError> {
         let mut bound: Vec<(usize, Expr)> = Vec::with_capacity(assignments.len());
-        let mut row = None;
+        let (mut row, mut subscripted) = (None, Vec::new());
         for assignment in assignments {
             let name = &assignment.column;
             let Some(ordinal) = self.target.ordinal(table, &name.text) else {
@@ -30,23 +31,34 @@ impl Binder<'_> {
                 let state = sqlstate::UNDEFINED_COLUMN;
                 return Err(SqlError::new(state, message).at(name.position));
             };
+            let has_subscripts = !assignment.subscripts.is_empty();
+            if has_subscripts && subscripted.contains(&name) {
+                continue; // bound with the first assignment to the column
+            }
             if bound.iter().any(|(known, _)| *known == ordinal) {
                 let message = format!("multiple assignments to same column \"{name}\"");
                 return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(name.position));
             }
             self.require_column(table, ordinal, privilege::UPDATE);
             let column = &table.columns[ordinal];
-            if assignment.value.kind != ExprKind::Default {
+            if has_subscripts || assignment.value.kind != ExprKind::Default {
                 check_generated(column)?;
             }
             let value = match (&assignment.value.kind, &column.default) {
+                _ if has_subscripts => {
+                    subscripted.push(name);
+                    budget::search(assignments.len());
+                    let changes = assignments
+                        .iter()
+                        .filter(|own| own.column == *name && !own.subscripts.is_empty());
+                    self.within(Clause::Update, |binder| {
+                        binder.with_elements(table, ordinal, changes)
+                    })?
+                }
                 (ExprKind::Default, Some(text)) if !column.is_computed() => {
                     bind_default(text, &column.ty, &column.name, self.names)?
                 }
-                (ExprKind::Function(call), _) if call.name.name().text == "\0assign" => self
-                    .within(Clause::Update, |binder| {
-                        binder.with_elements(table, ordinal, &call.args)
-                    })?,
+
                 (ExprKind::Default, _) => Expr::Const(Datum::Null, column.ty.clone()),
                 _ => {
                     let value = self.within(Clause::Update, |binder| {
@@ -96,12 +108,12 @@ fn check_generated(column: &ColumnDescriptor) -> Result<(), SqlError> {
 }
 
 impl Binder<'_> {
-    /// A column of the target with some elements replaced. Each change is a row: the value, then its subscripts.
-    fn with_elements(
+    /// Returns a column of the target with some elements replaced.
+    fn with_elements<'e>(
         &mut self,
         table: &TableDescriptor,
         ordinal: usize,
-        changes: &[ast::Expr],
+        changes: impl Iterator<Item = &'e Assignment>,
     ) -> Result<Expr, SqlError> {
         let (ColumnDescriptor { id, name, ty, .. }, is_json) =
             (&table.columns[ordinal], table.columns[ordinal].ty == DataType::Jsonb);
@@ -123,9 +135,8 @@ impl Binder<'_> {
             Expr::constant(Datum::Bool(is_json)),
         ];
         for change in changes {
-            let ExprKind::Row(parts) = &change.kind else { continue };
             let mut items = Vec::new();
-            for part in parts {
+            for part in std::iter::once(&change.value).chain(&change.subscripts) {
                 let value = self.expr(part)?;
                 let to = match &value.ty {
                     _ if items.is_empty() => &element,

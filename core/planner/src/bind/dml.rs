@@ -24,7 +24,11 @@ impl Binder<'_> {
         let table = self.target_table(&update.table)?;
         table.check_only(update.only)?;
         let is_constant = |own: &Assignment| {
-            matches!(own.value.kind, ExprKind::Literal(_) | ExprKind::Param(_) | ExprKind::Default)
+            own.subscripts.is_empty()
+                && matches!(
+                    own.value.kind,
+                    ExprKind::Literal(_) | ExprKind::Param(_) | ExprKind::Default
+                )
         };
         let reads = update.filter.is_some()
             || !update.returning.is_empty()

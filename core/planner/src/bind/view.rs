@@ -27,7 +27,7 @@ use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_parser::TableMention;
-use shardforge_parser::ast::{self, ObjectName, Query, Statement, TableAlias};
+use shardforge_parser::ast::{self, ObjectName, TableAlias};
 use shardforge_value::expr::Expr;
 
 /// Length that each use of a view adds to that of its query, in bytes.
@@ -101,7 +101,7 @@ pub fn view_query(
     is_policy: bool,
     definer: Definer<'_>,
 ) -> Result<ViewQuery, SqlError> {
-    let (parsed, names) = (parsed(text)?, definer.names);
+    let (parsed, names) = (shardforge_parser::parse_query(text)?, definer.names);
     let mut binder = Binder::new(names, &[]);
     binder.views.mentions = Some(Mentions::default());
     binder.resolver = NameResolver::New { resolved: Box::default(), definer, has_table: is_policy };
@@ -143,7 +143,7 @@ pub fn view_query(
 ///
 /// Those of the query. The view then has the resolutions up to the error.
 pub fn resolve_view(view: &mut ViewDescriptor, definer: Definer<'_>) -> Result<(), SqlError> {
-    let query = parsed(&view.query.text)?;
+    let query = shardforge_parser::parse_query(&view.query.text)?;
     let mut binder = Binder::new(definer.names, &[]);
     binder.views.within = Some(Rc::new(view.clone()));
     let (resolved, has_table) = (view.query.resolved.clone(), view.schema.is_empty());
@@ -166,19 +166,13 @@ pub fn named_columns(
     view: &ViewDescriptor,
     names: &dyn Names,
 ) -> Result<BTreeSet<(u32, i16)>, SqlError> {
-    let (query, mut binder) = (parsed(&view.query.text)?, Binder::new(names, &[]));
+    let (query, mut binder) =
+        (shardforge_parser::parse_query(&view.query.text)?, Binder::new(names, &[]));
     binder.views.within = Some(Rc::new(view.clone()));
     binder.views.mentions = Some(Mentions::default());
     binder.resolver = NameResolver::of(&view.query)?;
     binder.nested(|binder| binder.query(&query, None))?;
     Ok(take(&mut binder.views.mentions).unwrap_or_default().columns)
-}
-
-fn parsed(text: &str) -> Result<Query, SqlError> {
-    match shardforge_parser::parse_one(text)?.map(|parsed| parsed.statement) {
-        Some(Statement::Query(query)) => Ok(*query),
-        _ => Err(SqlError::unsupported("this query in a view")),
-    }
 }
 
 impl Binder<'_> {
@@ -193,8 +187,9 @@ impl Binder<'_> {
             let message = "the views of the statement are too complex";
             return Err(SqlError::new(sqlstate::STATEMENT_TOO_COMPLEX, message));
         }
-        let (resolver, query) = (NameResolver::of(&view.query)?, parsed(&view.query.text)?);
-        let query = lock.map_or_else(|| query.clone(), |lock| locking_all(&query, lock));
+        let (resolver, query) =
+            (NameResolver::of(&view.query)?, shardforge_parser::parse_query(&view.query.text)?);
+        let query = lock.map(|lock| locking_all(&query, lock)).unwrap_or(query);
         // The query cannot read names of the statement around it.
         let (levels, ctes) = (take(&mut self.levels), take(&mut self.visible_ctes));
         let (within, mentions) =

@@ -12,10 +12,7 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses the rest of `ALTER TABLE`.
-pub(super) fn alter_table(
-    cursor: &mut Cursor<'_>,
-    kind: ObjectKind,
-) -> Result<Statement, SqlError> {
+pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     cursor.eat("only");
     let name = cursor.object_name()?;
@@ -50,7 +47,7 @@ pub(super) fn alter_table(
 }
 
 /// Parses the rest of `ALTER INDEX`.
-pub(super) fn alter_index(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn alter_index(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     let name = cursor.object_name()?;
     if cursor.eat_all(&["attach", "partition"]) {
@@ -67,7 +64,7 @@ pub(super) fn alter_index(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError
 }
 
 /// Parses the rest of `ALTER SEQUENCE`.
-pub(super) fn alter_sequence(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn alter_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
     let name = cursor.object_name()?;
     if cursor.eat("rename") {
@@ -89,14 +86,14 @@ pub(super) fn alter_sequence(cursor: &mut Cursor<'_>) -> Result<Statement, SqlEr
 }
 
 /// Returns 0A000 with the next word, or a syntax error if there is none.
-fn unknown(cursor: &Cursor<'_>, verb: &str) -> SqlError {
+fn unknown(cursor: &Cursor, verb: &str) -> SqlError {
     match cursor.peek_word() {
         Some(word) => cursor.unsupported(&format!("{verb} … {}", word.to_ascii_uppercase())),
         None => cursor.unexpected(),
     }
 }
 
-fn action(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
+fn action(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
     if without_effect(cursor)? {
         return Ok(AlterTableAction::Options(Vec::new()));
     }
@@ -131,11 +128,11 @@ fn action(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
         return Ok(AlterTableAction::Schema(cursor.name()?));
     }
     if cursor.at_word("set") && cursor.peek_word_at(1).is_none() {
-        cursor.index += 1;
+        cursor.skip(1);
         return Ok(AlterTableAction::Options(cursor.storage_options()?));
     }
     if cursor.at_word("alter") && cursor.peek_word_at(1).as_deref() != Some("constraint") {
-        cursor.index += 1;
+        cursor.skip(1);
         cursor.eat("column");
         let name = cursor.name()?;
         return Ok(AlterTableAction::AlterColumn { name, change: column_change(cursor)? });
@@ -151,10 +148,8 @@ fn action(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
     Err(cursor.unexpected())
 }
 
-fn add(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
-    if let Some("constraint" | "primary" | "unique" | "foreign" | "check" | "exclude") =
-        cursor.peek_word().as_deref()
-    {
+fn add(cursor: &mut Cursor) -> Result<AlterTableAction, SqlError> {
+    if create_table::at_table_constraint(cursor) {
         return Ok(AlterTableAction::AddConstraint(create_table::table_constraint(cursor)?));
     }
     cursor.eat("column");
@@ -163,7 +158,7 @@ fn add(cursor: &mut Cursor<'_>) -> Result<AlterTableAction, SqlError> {
     Ok(AlterTableAction::AddColumn { column, if_not_exists })
 }
 
-fn column_change(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
+fn column_change(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
     if ["statistics", "storage", "compression"].iter().any(|word| cursor.eat_all(&["set", word])) {
         return cursor.option_value().map(|_| ColumnChange::Storage);
     }
@@ -215,7 +210,7 @@ fn column_change(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
 }
 
 /// Parses `SET GENERATED …`, `SET option` and `RESTART`, of which there may be several.
-fn set_identity(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
+fn set_identity(cursor: &mut Cursor) -> Result<ColumnChange, SqlError> {
     let (mut always, mut options) = (None, Default::default());
     while cursor.at_word("set") || cursor.at_word("restart") {
         if cursor.eat_all(&["set", "generated"]) {
@@ -229,7 +224,7 @@ fn set_identity(cursor: &mut Cursor<'_>) -> Result<ColumnChange, SqlError> {
 }
 
 /// Skips an action that only concerns the storage or the replication of PostgreSQL.
-fn without_effect(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+fn without_effect(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if cursor.eat("reset") {
         return cursor.storage_options().map(|_| true);
     }

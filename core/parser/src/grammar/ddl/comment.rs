@@ -30,7 +30,7 @@ const OTHERS: &[&str] = &[
 ];
 
 /// Parses the rest of `COMMENT ON object IS text`.
-pub(super) fn comment(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn comment(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("on")?;
     let target = target(cursor)?;
     cursor.expect("is")?;
@@ -38,7 +38,7 @@ pub(super) fn comment(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::Comment(Comment { target, text }))
 }
 
-fn target(cursor: &mut Cursor<'_>) -> Result<CommentTarget, SqlError> {
+fn target(cursor: &mut Cursor) -> Result<CommentTarget, SqlError> {
     let position = cursor.position();
     let word = cursor.peek_word().unwrap_or_default();
     let kind = match word.as_str() {
@@ -53,21 +53,21 @@ fn target(cursor: &mut Cursor<'_>) -> Result<CommentTarget, SqlError> {
         "extension" => ObjectKind::Extension,
         "domain" => ObjectKind::Domain,
         "materialized" => {
-            cursor.index += 1;
+            cursor.skip(1);
             ObjectKind::MaterializedView
         }
         "function" | "procedure" => {
-            cursor.index += 1;
+            cursor.skip(1);
             return super::routine::name(cursor, word == "procedure").map(CommentTarget::Routine);
         }
         "trigger" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let name = cursor.name()?;
             cursor.expect("on")?;
             return Ok(CommentTarget::Trigger(name, cursor.object_name()?));
         }
         "column" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let mut table = cursor.object_name()?;
             return match table.parts.pop() {
                 Some(column) if !table.parts.is_empty() => Ok(CommentTarget::Column(table, column)),
@@ -75,10 +75,10 @@ fn target(cursor: &mut Cursor<'_>) -> Result<CommentTarget, SqlError> {
             };
         }
         "constraint" => {
-            cursor.index += 1;
+            cursor.skip(1);
             let name = cursor.name()?;
             cursor.expect("on")?;
-            if cursor.at_word("domain") {
+            if cursor.at_word("domain") && cursor.keyword_at(1) != "is" {
                 return Err(cursor.unsupported("a comment on a constraint of a domain"));
             }
             return Ok(CommentTarget::Constraint(name, cursor.object_name()?));
@@ -89,7 +89,7 @@ fn target(cursor: &mut Cursor<'_>) -> Result<CommentTarget, SqlError> {
             return Err(unsupported(&what, position));
         }
     };
-    cursor.index += 1;
+    cursor.skip(1);
     let name = match kind {
         ObjectKind::Schema | ObjectKind::Database | ObjectKind::Role | ObjectKind::Extension => {
             ObjectName { parts: vec![cursor.name()?] }

@@ -13,23 +13,20 @@ use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Reads `[GLOBAL | LOCAL] TEMPORARY` if it is next. Returns whether it was.
-pub(super) fn temporary(cursor: &mut Cursor<'_>) -> bool {
-    let start = cursor.index;
+pub(crate) fn temporary(cursor: &mut Cursor) -> bool {
+    let start = cursor.index();
     if !cursor.eat("global") {
         cursor.eat("local");
     }
     let found = cursor.eat("temporary") || cursor.eat("temp");
     if !found {
-        cursor.index = start;
+        cursor.seek(start);
     }
     found
 }
 
 /// Parses the rest of `CREATE TABLE`.
-pub(super) fn create_table(
-    cursor: &mut Cursor<'_>,
-    temporary: bool,
-) -> Result<Statement, SqlError> {
+pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
     if !temporary && cursor.eat_all(&["partition", "of"]) {
@@ -42,9 +39,9 @@ pub(super) fn create_table(
     }
     let temporary = temporary.then_some(OnCommit::PreserveRows);
     // Names without types are the columns of a query.
-    let second = cursor.rest().get(2).map(|token| &token.token);
+    let second = cursor.peek_at(2);
     let has_query = !cursor.peek_is_open()
-        || cursor.rest().get(1).is_some_and(|token| matches!(token.token, Token::Word(_)))
+        || matches!(cursor.peek_at(1), Some(Token::Word(_)))
             && matches!(second, Some(Token::Comma | Token::RParen));
     if has_query {
         return table_as(cursor, (name, if_not_exists), temporary);
@@ -77,12 +74,13 @@ pub(super) fn create_table(
 }
 
 fn table_as(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     name: (ObjectName, bool),
     mut temporary: Option<OnCommit>,
 ) -> Result<Statement, SqlError> {
-    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let columns = cursor.column_names()?;
     while !cursor.at_word("as") {
+        cursor.refuse(&["USING", "WITHOUT OIDS"])?;
         if cursor.eat("with") {
             cursor.storage_options()?; // options of PostgreSQL's storage
         } else if cursor.at_word("on") {
@@ -101,7 +99,7 @@ fn table_as(
 
 /// Parses `ON COMMIT …`.
 fn on_commit(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     temporary: Option<OnCommit>,
 ) -> Result<Option<OnCommit>, SqlError> {
     let position = cursor.position();
@@ -121,7 +119,7 @@ fn on_commit(
     Ok(Some(action))
 }
 
-fn table_suffix(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlError> {
+fn table_suffix(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlError> {
     if cursor.eat("with") {
         table.options = cursor.storage_options()?;
     } else if cursor.eat("tablespace") {
@@ -144,23 +142,27 @@ fn table_suffix(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), 
     Ok(())
 }
 
-fn element(cursor: &mut Cursor<'_>, table: &mut CreateTable) -> Result<(), SqlError> {
-    match cursor.peek_word().as_deref() {
-        Some("constraint" | "primary" | "unique" | "foreign" | "check") => {
-            table.constraints.push(table_constraint(cursor)?);
-        }
-        // LIKE is a reserved word, so it is not the name of a column.
-        Some("exclude") if cursor.peek_word_at(1).is_none_or(|word| word == "using") => {
-            table.constraints.push(table_constraint(cursor)?);
-        }
-        Some("like") => table.likes.push(like::like(cursor, table.columns.len())?),
-        _ => table.columns.push(column(cursor)?),
+fn element(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlError> {
+    if at_table_constraint(cursor) {
+        table.constraints.push(table_constraint(cursor)?);
+    } else if cursor.at_word("like") {
+        table.likes.push(like::like(cursor, table.columns.len())?);
+    } else {
+        table.columns.push(column(cursor)?);
     }
     Ok(())
 }
 
+/// Whether a constraint is next. EXCLUDE can also name a column.
+pub(super) fn at_table_constraint(cursor: &Cursor) -> bool {
+    match cursor.keyword() {
+        "exclude" => cursor.second_is_open() || cursor.keyword_at(1) == "using",
+        word => matches!(word, "constraint" | "primary" | "unique" | "foreign" | "check"),
+    }
+}
+
 /// Parses `[CONSTRAINT name] PRIMARY KEY | UNIQUE (columns)` or `CHECK (condition)`.
-pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstraint, SqlError> {
+pub(super) fn table_constraint(cursor: &mut Cursor) -> Result<TableConstraint, SqlError> {
     let position = cursor.position();
     let name = if cursor.eat("constraint") { Some(cursor.name()?) } else { None };
     let mut key = KeyOptions::default();
@@ -195,11 +197,11 @@ pub(super) fn table_constraint(cursor: &mut Cursor<'_>) -> Result<TableConstrain
 /// Skips `WITH (fillfactor = …) USING INDEX TABLESPACE name [NOT DEFERRABLE]` after a key.
 /// Returns [`KeyOptions::deferred`].
 pub(super) fn index_parameters(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     is_primary: bool,
 ) -> Result<Option<bool>, SqlError> {
     if cursor.at_word("with") && cursor.peek_word_at(1).is_none() {
-        cursor.index += 1;
+        cursor.skip(1);
         // Storage parameters of an index have no effect.
         cursor.storage_options()?;
     }
@@ -218,7 +220,7 @@ pub(super) fn index_parameters(
 }
 
 /// Parses `(condition) [NO INHERIT] [NOT VALID]` after CHECK.
-fn check(cursor: &mut Cursor<'_>) -> Result<CheckClause, SqlError> {
+fn check(cursor: &mut Cursor) -> Result<CheckClause, SqlError> {
     cursor.expect_token(&Token::LParen)?;
     let condition = cursor.source_expr()?;
     cursor.expect_token(&Token::RParen)?;
@@ -235,7 +237,7 @@ fn check(cursor: &mut Cursor<'_>) -> Result<CheckClause, SqlError> {
 }
 
 /// Parses `ALWAYS` or `BY DEFAULT`. Returns whether it was ALWAYS.
-pub(super) fn always(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+pub(super) fn always(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if cursor.eat_all(&["by", "default"]) {
         return Ok(false);
     }
@@ -243,7 +245,7 @@ pub(super) fn always(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
 }
 
 /// Parses `… AS IDENTITY [(options)]` or `ALWAYS AS (…) STORED` after GENERATED.
-fn generated(cursor: &mut Cursor<'_>) -> Result<ColumnConstraintKind, SqlError> {
+fn generated(cursor: &mut Cursor) -> Result<ColumnConstraintKind, SqlError> {
     let position = cursor.position();
     let always = always(cursor)?;
     cursor.expect("as")?;
@@ -264,16 +266,13 @@ fn generated(cursor: &mut Cursor<'_>) -> Result<ColumnConstraintKind, SqlError> 
 }
 
 /// Parses the name, the type and the constraints of a column.
-pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<ColumnDefinition, SqlError> {
+pub(super) fn column(cursor: &mut Cursor) -> Result<ColumnDefinition, SqlError> {
     let name = cursor.name()?;
     column_named(cursor, name)
 }
 
 /// Parses the type and the constraints of a column or domain.
-pub(super) fn column_named(
-    cursor: &mut Cursor<'_>,
-    name: Name,
-) -> Result<ColumnDefinition, SqlError> {
+pub(super) fn column_named(cursor: &mut Cursor, name: Name) -> Result<ColumnDefinition, SqlError> {
     let ty = cursor.type_name()?;
     let mut constraints = Vec::new();
     loop {
@@ -289,7 +288,7 @@ pub(super) fn column_named(
     Ok(ColumnDefinition { name, ty, constraints })
 }
 
-fn column_constraint(cursor: &mut Cursor<'_>) -> Result<Option<ColumnConstraintKind>, SqlError> {
+fn column_constraint(cursor: &mut Cursor) -> Result<Option<ColumnConstraintKind>, SqlError> {
     if cursor.eat_all(&["not", "null"]) {
         return Ok(Some(ColumnConstraintKind::NotNull));
     }

@@ -8,7 +8,7 @@ use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 
 /// Parses the rest of `CREATE [UNIQUE] INDEX`.
-pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Statement, SqlError> {
+pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statement, SqlError> {
     let concurrently = cursor.eat("concurrently");
     let if_not_exists = cursor.if_not_exists();
     let name = if cursor.at_word("on") { None } else { Some(cursor.name()?) };
@@ -48,7 +48,7 @@ pub(super) fn create_index(cursor: &mut Cursor<'_>, unique: bool) -> Result<Stat
 }
 
 /// Parses `NULLS [NOT] DISTINCT`, if it follows.
-pub(super) fn nulls_equal(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+pub(super) fn nulls_equal(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if !cursor.eat("nulls") {
         return Ok(false);
     }
@@ -57,9 +57,9 @@ pub(super) fn nulls_equal(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
 }
 
 /// Parses a key of an index.
-pub(crate) fn element(cursor: &mut Cursor<'_>) -> Result<IndexElement, SqlError> {
+pub(crate) fn element(cursor: &mut Cursor) -> Result<IndexElement, SqlError> {
     let is_column =
-        !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index + 1), "(" | ".");
+        !cursor.peek_is_open() && !matches!(cursor.scan.raw(cursor.index() + 1), "(" | ".");
     let value = if is_column {
         let name = cursor.name()?;
         SourceExpr {
@@ -74,6 +74,9 @@ pub(crate) fn element(cursor: &mut Cursor<'_>) -> Result<IndexElement, SqlError>
     let has_class = matches!(cursor.peek(), Some(Token::Word(_)))
         && !["asc", "desc", "nulls", "with"].iter().any(|word| cursor.at_word(word));
     let class = if has_class { cursor.object_name()?.parts.pop() } else { None };
+    if has_class && cursor.peek_is_open() {
+        return Err(cursor.unsupported("a parameter of an operator class"));
+    }
     let descending = !cursor.eat("asc") && cursor.eat("desc");
     let nulls_first =
         cursor.eat_all(&["nulls", "first"]) || !cursor.eat_all(&["nulls", "last"]) && descending;
@@ -81,7 +84,7 @@ pub(crate) fn element(cursor: &mut Cursor<'_>) -> Result<IndexElement, SqlError>
 }
 
 /// Parses an exclusion constraint. The result names no table.
-pub(super) fn exclude(cursor: &mut Cursor<'_>) -> Result<CreateIndex, SqlError> {
+pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
     cursor.expect("exclude")?;
     let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
     let (columns, operators) = cursor
@@ -90,8 +93,8 @@ pub(super) fn exclude(cursor: &mut Cursor<'_>) -> Result<CreateIndex, SqlError> 
             cursor.expect("with")?;
             let mut operator = String::new();
             while !matches!(cursor.peek(), None | Some(Token::Comma | Token::RParen)) {
-                operator.push_str(cursor.scan.raw(cursor.index));
-                cursor.index += 1;
+                operator.push_str(cursor.scan.raw(cursor.index()));
+                cursor.skip(1);
             }
             Ok((key, operator))
         })?

@@ -14,7 +14,7 @@ const ALL: &[LikePart] = &[
 ];
 
 /// Parses `LIKE table [INCLUDING | EXCLUDING …]`. `before` columns of the statement come before it.
-pub(super) fn like(cursor: &mut Cursor<'_>, before: usize) -> Result<TableLike, SqlError> {
+pub(super) fn like(cursor: &mut Cursor, before: usize) -> Result<TableLike, SqlError> {
     cursor.expect("like")?;
     let source = cursor.object_name()?;
     let mut including: Vec<LikePart> = Vec::new();
@@ -35,7 +35,7 @@ pub(super) fn like(cursor: &mut Cursor<'_>, before: usize) -> Result<TableLike, 
             Some("compression" | "statistics" | "storage") => &[],
             _ => return Err(cursor.unexpected()),
         };
-        cursor.index += 1;
+        cursor.skip(1);
         including.retain(|part| !parts.contains(part));
         if adds {
             including.extend(parts);

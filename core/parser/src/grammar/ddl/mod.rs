@@ -15,7 +15,7 @@ mod sequence;
 mod statement;
 mod table_as;
 
-pub(crate) use index::element as index_element;
+pub(super) use create_table::temporary;
+pub(super) use index::element as index_element;
 pub(crate) use routine::type_reference;
-pub(crate) use statement::statement;
-pub(crate) use table_as::select_into;
+pub(super) use statement::statement;

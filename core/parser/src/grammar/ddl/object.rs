@@ -1,15 +1,16 @@
 //! Parses CREATE and ALTER for schemas, types and views.
 
-use crate::adapter;
 use crate::ast::{
     AlterObject, CreateEnum, CreateExtension, CreateSchema, CreateView, Name, ObjectChange,
     ObjectKind, ObjectName, ObjectStatement, Statement,
 };
 use crate::cursor::Cursor;
+use crate::grammar::query;
 use shardforge_base::error::SqlError;
+use sqlparser::tokenizer::Token;
 
 /// Parses the rest of a CREATE statement for one of these objects. Returns `None` and reads nothing for others.
-pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlError> {
+pub(super) fn create(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> {
     if cursor.eat("schema") {
         return schema(cursor).map(Some);
     }
@@ -19,17 +20,17 @@ pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlEr
     if cursor.eat("extension") {
         return extension(cursor).map(Some);
     }
-    let start = cursor.index;
+    let start = cursor.index();
     let or_replace = cursor.eat_all(&["or", "replace"]);
     let temporary = super::create_table::temporary(cursor);
     if cursor.eat("view") {
         return view(cursor, or_replace, temporary).map(Some);
     }
-    cursor.index = start;
+    cursor.seek(start);
     Ok(None)
 }
 
-fn schema(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn schema(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = if cursor.at_word("authorization") { None } else { Some(cursor.name()?) };
     let owner = if cursor.eat("authorization") { Some(role(cursor)?) } else { None };
@@ -40,21 +41,27 @@ fn schema(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Reads the name of a role, which may be `CURRENT_USER`.
-pub(super) fn role(cursor: &mut Cursor<'_>) -> Result<Name, SqlError> {
+pub(super) fn role(cursor: &mut Cursor) -> Result<Name, SqlError> {
     for word in ["current_user", "current_role", "session_user"] {
         if cursor.at_word(word) {
             let position = cursor.position();
-            cursor.index += 1;
+            cursor.skip(1);
             return Ok(Name { text: word.to_owned(), position });
         }
     }
-    cursor.name()
+    cursor.unreserved_name()
 }
 
-fn enumeration(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn enumeration(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let name = cursor.object_name()?;
-    if cursor.scan.raw(cursor.index + 1) == "(" && cursor.eat("as") {
-        let fields = cursor.parens(|cursor| Ok((cursor.name()?, cursor.type_name()?)))?;
+    if cursor.scan.raw(cursor.index() + 1) == "(" && cursor.eat("as") {
+        if cursor.peek_at(1) == Some(&Token::RParen) {
+            return Err(cursor.unsupported("a composite type without fields"));
+        }
+        let fields = cursor.parens(|cursor| {
+            let field = (cursor.name()?, cursor.type_name()?);
+            cursor.refuse(&["COLLATE"]).map(|()| field)
+        })?;
         return Ok(Statement::Object(Box::new(ObjectStatement::CreateComposite(name, fields))));
     }
     if !cursor.eat_all(&["as", "enum"]) {
@@ -69,7 +76,7 @@ fn enumeration(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::CreateEnum(CreateEnum { name, labels }))
 }
 
-fn extension(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.name()?;
     let mut schema = None;
@@ -86,9 +93,9 @@ fn extension(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::CreateExtension(CreateExtension { name, if_not_exists, schema }))
 }
 
-fn view(cursor: &mut Cursor<'_>, or_replace: bool, temporary: bool) -> Result<Statement, SqlError> {
+fn view(cursor: &mut Cursor, or_replace: bool, temporary: bool) -> Result<Statement, SqlError> {
     let name = cursor.object_name()?;
-    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let columns = cursor.column_names()?;
     if cursor.at_word("with") {
         return Err(cursor.unsupported("WITH in CREATE VIEW"));
     }
@@ -102,17 +109,14 @@ fn view(cursor: &mut Cursor<'_>, or_replace: bool, temporary: bool) -> Result<St
 }
 
 /// Reads a query and returns its text and its position.
-pub(super) fn query_text(cursor: &mut Cursor<'_>) -> Result<(String, u32), SqlError> {
-    let (start, position) = (cursor.index, cursor.position());
-    adapter::query(cursor)?;
-    let bytes = &cursor.scan.bytes;
-    let end = bytes.get(cursor.index.wrapping_sub(1)).map_or(0, |range| range.end);
-    let begin = bytes.get(start).map_or(0, |range| range.start);
-    Ok((cursor.scan.text.get(begin..end).unwrap_or_default().to_owned(), position))
+pub(super) fn query_text(cursor: &mut Cursor) -> Result<(String, u32), SqlError> {
+    let (start, position) = (cursor.index(), cursor.position());
+    query::query(cursor)?;
+    Ok((cursor.scan.text_of(start..cursor.index()).to_owned(), position))
 }
 
 /// Parses the rest of an ALTER statement for one of these objects. Returns `None` and reads nothing for others.
-pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlError> {
+pub(super) fn alter(cursor: &mut Cursor) -> Result<Option<Statement>, SqlError> {
     let kind = match cursor.peek_word().as_deref() {
         Some("schema") => ObjectKind::Schema,
         Some("type") => ObjectKind::Type,
@@ -120,7 +124,7 @@ pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlErr
         Some("domain") => ObjectKind::Domain,
         _ => return Ok(None),
     };
-    cursor.index += 1;
+    cursor.skip(1);
     let if_exists = kind == ObjectKind::View && cursor.if_exists();
     let name = match kind {
         ObjectKind::Schema => ObjectName { parts: vec![cursor.name()?] },
@@ -130,7 +134,7 @@ pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Option<Statement>, SqlErr
     Ok(Some(Statement::AlterObject(AlterObject { kind, name, if_exists, change })))
 }
 
-pub(super) fn change(cursor: &mut Cursor<'_>, kind: ObjectKind) -> Result<ObjectChange, SqlError> {
+pub(super) fn change(cursor: &mut Cursor, kind: ObjectKind) -> Result<ObjectChange, SqlError> {
     if cursor.eat_all(&["rename", "to"]) {
         return Ok(ObjectChange::Rename(cursor.name()?));
     }

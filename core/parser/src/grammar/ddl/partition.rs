@@ -2,21 +2,26 @@
 
 use crate::ast::{Expr, ExprKind, Name, PartitionBound};
 use crate::cursor::Cursor;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use sqlparser::tokenizer::Token;
 
 /// Parses what follows PARTITION BY.
-pub(super) fn partition_key(cursor: &mut Cursor<'_>) -> Result<(Name, bool), SqlError> {
+pub(super) fn partition_key(cursor: &mut Cursor) -> Result<(Name, bool), SqlError> {
     if cursor.at_word("hash") {
         return Err(cursor
             .unsupported("PARTITION BY HASH")
             .hint("Omit it: every table is distributed by a hash."));
     }
     let is_list = cursor.eat("list");
-    if !is_list {
-        cursor.expect("range")?;
+    if !is_list && !cursor.eat("range") {
+        let message = format!("unrecognized partitioning strategy \"{}\"", cursor.name()?);
+        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     }
-    match cursor.parens(Cursor::expr)?.as_slice() {
+    let key = |cursor: &mut Cursor| match cursor.expr()? {
+        _ if cursor.at_name() => Err(cursor.unsupported("an operator class in a partition key")),
+        key => Ok(key),
+    };
+    match cursor.parens(key)?.as_slice() {
         [Expr { kind: ExprKind::Column(names), .. }] if names.len() == 1 => {
             Ok((names[0].clone(), is_list))
         }
@@ -25,16 +30,18 @@ pub(super) fn partition_key(cursor: &mut Cursor<'_>) -> Result<(Name, bool), Sql
 }
 
 /// Parses DEFAULT or FOR VALUES at the end of a statement.
-pub(super) fn partition_bound(
-    cursor: &mut Cursor<'_>,
-) -> Result<PartitionBound<Box<Expr>>, SqlError> {
-    let value = |cursor: &mut Cursor<'_>| cursor.expr().map(Box::new);
-    let side = |cursor: &mut Cursor<'_>, word, unbounded| {
+pub(super) fn partition_bound(cursor: &mut Cursor) -> Result<PartitionBound<Box<Expr>>, SqlError> {
+    let value = |cursor: &mut Cursor| cursor.expr().map(Box::new);
+    let side = |cursor: &mut Cursor, word, unbounded| {
         cursor.expect(word)?;
         cursor.expect_token(&Token::LParen)?;
         let bound = (!cursor.eat(unbounded)).then(|| value(cursor)).transpose()?;
+        if cursor.peek() == Some(&Token::Comma) {
+            return Err(cursor.unsupported("a partition key other than one column"));
+        }
         cursor.expect_token(&Token::RParen).map(|()| bound)
     };
+    cursor.refuse(&["FOR VALUES WITH"])?;
     let bound = if cursor.eat("default") {
         PartitionBound::Default
     } else if cursor.eat_all(&["for", "values", "in"]) {

@@ -5,10 +5,10 @@ use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Parses a foreign key from the word REFERENCES on. `NOT VALID` is allowed only for a constraint of a table.
-pub(super) fn references(cursor: &mut Cursor<'_>, of_table: bool) -> Result<References, SqlError> {
+pub(super) fn references(cursor: &mut Cursor, of_table: bool) -> Result<References, SqlError> {
     cursor.expect("references")?;
     let table = cursor.object_name()?;
-    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let columns = cursor.column_names()?;
     let mut key = References {
         table,
         columns,
@@ -28,7 +28,7 @@ pub(super) fn references(cursor: &mut Cursor<'_>, of_table: bool) -> Result<Refe
         }
         key.match_full = cursor.eat_all(&["match", "full"]);
         if !key.match_full && !cursor.eat_all(&["match", "simple"]) {
-            cursor.index += 1;
+            cursor.skip(1);
             return Err(cursor.unexpected());
         }
     }
@@ -38,7 +38,7 @@ pub(super) fn references(cursor: &mut Cursor<'_>, of_table: bool) -> Result<Refe
         if std::mem::replace(&mut seen[usize::from(is_delete)], true) {
             return Err(cursor.unexpected());
         }
-        cursor.index += 1;
+        cursor.skip(1);
         if !cursor.eat("delete") {
             cursor.expect("update")?;
         }
@@ -49,6 +49,8 @@ pub(super) fn references(cursor: &mut Cursor<'_>, of_table: bool) -> Result<Refe
             if sets && cursor.peek_is_open() {
                 key.set_columns = cursor.parens(Cursor::name)?;
             }
+        } else if sets && cursor.peek_is_open() {
+            return Err(cursor.unsupported("a list of columns in ON UPDATE"));
         } else {
             key.on_update = action;
         }
@@ -57,7 +59,7 @@ pub(super) fn references(cursor: &mut Cursor<'_>, of_table: bool) -> Result<Refe
     Ok(key)
 }
 
-fn action(cursor: &mut Cursor<'_>) -> Result<ReferenceAction, SqlError> {
+fn action(cursor: &mut Cursor) -> Result<ReferenceAction, SqlError> {
     let actions: [(&[&str], ReferenceAction); 5] = [
         (&["no", "action"], ReferenceAction::NoAction),
         (&["restrict"], ReferenceAction::Restrict),
@@ -74,11 +76,7 @@ fn action(cursor: &mut Cursor<'_>) -> Result<ReferenceAction, SqlError> {
 }
 
 /// Parses `DEFERRABLE`, `INITIALLY …` and `NOT VALID` in any order.
-fn attributes(
-    cursor: &mut Cursor<'_>,
-    key: &mut References,
-    of_table: bool,
-) -> Result<(), SqlError> {
+fn attributes(cursor: &mut Cursor, key: &mut References, of_table: bool) -> Result<(), SqlError> {
     let mut deferrable = None;
     loop {
         let position = cursor.position();

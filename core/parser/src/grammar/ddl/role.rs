@@ -8,15 +8,15 @@ use shardforge_base::error::SqlError;
 /// Parses the rest of a CREATE or ALTER statement. `login` is the default of the LOGIN option; `None` for
 /// ALTER.
 pub(super) fn create_role(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     login: Option<bool>,
     position: u32,
 ) -> Result<Statement, SqlError> {
-    if cursor.at_word("mapping") {
+    if cursor.at_word("mapping") && matches!(cursor.keyword_at(1), "for" | "if") {
         return Err(cursor.unsupported("USER MAPPING"));
     }
     let mut role = CreateRole {
-        name: if login.is_none() { object::role(cursor)? } else { cursor.name()? },
+        name: if login.is_none() { object::role(cursor)? } else { cursor.unreserved_name()? },
         inherit: None,
         replication: None,
         bypasses_policies: None,
@@ -41,13 +41,14 @@ pub(super) fn create_role(
     Ok(Statement::CreateRole(Box::new(role)))
 }
 
-fn option(cursor: &mut Cursor<'_>, role: &mut CreateRole) -> Result<(), SqlError> {
+fn option(cursor: &mut Cursor, role: &mut CreateRole) -> Result<(), SqlError> {
     let grant = |roles, members, admin| MemberChange {
         is_grant: true,
         roles,
         members,
         options: [Some(admin), None, None],
     };
+    cursor.refuse(&["SYSID", "UNENCRYPTED"])?;
     let (own, is_admin) = (vec![role.name.clone()], cursor.at_word("admin"));
     if cursor.eat("password") || cursor.eat_all(&["encrypted", "password"]) {
         role.password = Some(if cursor.eat("null") { None } else { Some(cursor.string()?) });
@@ -74,7 +75,7 @@ fn option(cursor: &mut Cursor<'_>, role: &mut CreateRole) -> Result<(), SqlError
             _ => return Err(cursor.unexpected()),
         };
         *attribute = Some(!word.starts_with("no"));
-        cursor.index += 1;
+        cursor.skip(1);
     }
     Ok(())
 }

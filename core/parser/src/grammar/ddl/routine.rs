@@ -2,27 +2,26 @@
 
 use super::{create_table, object};
 use crate::ast::{
-    CreateRoutine, CreateTrigger, CreateView, DropOptions, ExprKind, FunctionTable, Name,
-    ObjectKind, ObjectStatement, ParameterDefinition, ParameterMode, Query, RoutineName,
-    RoutineOptions, SelectItem, Setting, SettingScope, Statement, TableRef, TriggerKind,
-    TypeReference,
+    CreateRoutine, CreateTrigger, CreateView, DropOptions, FunctionTable, Name, ObjectKind,
+    ObjectStatement, ParameterDefinition, ParameterMode, Query, RoutineName, RoutineOptions,
+    SelectItem, Setting, SettingScope, Statement, TableRef, TriggerKind, TypeReference,
 };
 use crate::cursor::Cursor;
-use crate::grammar::utility;
+use crate::grammar::{expr, utility};
 use shardforge_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
 /// Parses a statement. For other statements it returns `None` and does not move the cursor.
-pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Option<ObjectStatement>, SqlError> {
+pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, SqlError> {
     if cursor.eat("do") {
         return anonymous(cursor).map(Some);
     }
-    let (start, verb) = (cursor.index, cursor.peek_word().unwrap_or_default());
-    cursor.index += 1;
+    let (start, verb) = (cursor.index(), cursor.peek_word().unwrap_or_default());
+    cursor.skip(1);
     let or_replace = verb == "create" && cursor.eat_all(&["or", "replace"]);
     let kind = cursor.peek_word().unwrap_or_default();
     let is_procedure = kind == "procedure";
-    cursor.index += 1;
+    cursor.skip(1);
     Ok(Some(match (verb.as_str(), kind.as_str()) {
         ("create", "function" | "procedure") => create(cursor, or_replace, is_procedure)?,
         ("alter", "function" | "procedure") => ObjectStatement::AlterRoutine(
@@ -71,13 +70,13 @@ pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Option<ObjectStatemen
             set_default(cursor, kind == "database")?
         }
         _ => {
-            cursor.index = start;
+            cursor.seek(start);
             return Ok(None);
         }
     }))
 }
 
-fn set_default(cursor: &mut Cursor<'_>, of_database: bool) -> Result<ObjectStatement, SqlError> {
+fn set_default(cursor: &mut Cursor, of_database: bool) -> Result<ObjectStatement, SqlError> {
     let role = (!of_database && !cursor.eat("all")).then(|| object::role(cursor)).transpose()?;
     let database =
         (of_database || cursor.eat_all(&["in", "database"])).then(|| cursor.name()).transpose()?;
@@ -85,7 +84,7 @@ fn set_default(cursor: &mut Cursor<'_>, of_database: bool) -> Result<ObjectState
 }
 
 /// Parses `SET …` or `RESET …`. Returns `None` for `RESET ALL`.
-fn setting(cursor: &mut Cursor<'_>) -> Result<Option<Setting>, SqlError> {
+fn setting(cursor: &mut Cursor) -> Result<Option<Setting>, SqlError> {
     match utility::statement(cursor, if cursor.at_word("reset") { "reset" } else { "set" })? {
         Statement::Set(setting) if setting.scope == SettingScope::Session => Ok(Some(setting)),
         Statement::Reset(name) => {
@@ -95,22 +94,23 @@ fn setting(cursor: &mut Cursor<'_>) -> Result<Option<Setting>, SqlError> {
     }
 }
 
-fn with_data(cursor: &mut Cursor<'_>) -> bool {
+fn with_data(cursor: &mut Cursor) -> bool {
     cursor.eat_all(&["with", "data"]) || !cursor.eat_all(&["with", "no", "data"])
 }
 
-fn materialized(cursor: &mut Cursor<'_>) -> Result<ObjectStatement, SqlError> {
+fn materialized(cursor: &mut Cursor) -> Result<ObjectStatement, SqlError> {
     cursor.expect("view")?;
     let (if_not_exists, name) = (cursor.if_not_exists(), cursor.object_name()?);
-    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let columns = cursor.column_names()?;
+    cursor.refuse(&["USING", "WITH", "TABLESPACE"])?;
     cursor.expect("as")?;
     let (query, position) = object::query_text(cursor)?;
     let view = CreateView { name, columns, or_replace: false, temporary: false, query, position };
     Ok(ObjectStatement::CreateMaterialized { view, if_not_exists, with_data: with_data(cursor) })
 }
 
-fn anonymous(cursor: &mut Cursor<'_>) -> Result<ObjectStatement, SqlError> {
-    let language = |cursor: &mut Cursor<'_>| match cursor.eat("language") && !is_plpgsql(cursor)? {
+fn anonymous(cursor: &mut Cursor) -> Result<ObjectStatement, SqlError> {
+    let language = |cursor: &mut Cursor| match cursor.eat("language") && !is_plpgsql(cursor)? {
         true => Err(cursor.unsupported("DO in the language SQL")),
         false => Ok(()),
     };
@@ -120,7 +120,7 @@ fn anonymous(cursor: &mut Cursor<'_>) -> Result<ObjectStatement, SqlError> {
     Ok(ObjectStatement::Do(code))
 }
 
-fn is_plpgsql(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+fn is_plpgsql(cursor: &mut Cursor) -> Result<bool, SqlError> {
     match cursor.option_value()?.to_ascii_lowercase().as_str() {
         "plpgsql" => Ok(true),
         "sql" => Ok(false),
@@ -130,8 +130,8 @@ fn is_plpgsql(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
     }
 }
 
-pub(super) fn call(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
-    let ExprKind::Function(call) = cursor.expr()?.kind else { return Err(cursor.unexpected()) };
+pub(super) fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let call = expr::table_call(cursor)?;
     let from = TableRef::Function(FunctionTable {
         calls: vec![call],
         ordinality: false,
@@ -144,15 +144,15 @@ pub(super) fn call(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     ))))
 }
 
-pub(super) fn name(cursor: &mut Cursor<'_>, is_procedure: bool) -> Result<RoutineName, SqlError> {
-    let name = cursor.object_name()?;
+pub(super) fn name(cursor: &mut Cursor, is_procedure: bool) -> Result<RoutineName, SqlError> {
+    let name = cursor.function_name()?;
     let parameters =
         cursor.peek_is_open().then(|| cursor.parens_or_empty(parameter)).transpose()?;
     Ok(RoutineName { is_procedure, name, parameters })
 }
 
 /// Parses the type of a parameter or variable.
-pub(crate) fn type_reference(cursor: &mut Cursor<'_>) -> Result<TypeReference, SqlError> {
+pub(crate) fn type_reference(cursor: &mut Cursor) -> Result<TypeReference, SqlError> {
     let ty = cursor.type_name()?;
     if !cursor.eat_token(&Token::Mod) || cursor.eat("rowtype") {
         return Ok(TypeReference::Named(ty));
@@ -160,7 +160,7 @@ pub(crate) fn type_reference(cursor: &mut Cursor<'_>) -> Result<TypeReference, S
     cursor.expect("type").map(|()| TypeReference::Of(ty.name))
 }
 
-fn mode(cursor: &mut Cursor<'_>) -> Option<ParameterMode> {
+fn mode(cursor: &mut Cursor) -> Option<ParameterMode> {
     if cursor.eat_all(&["in", "out"]) {
         return Some(ParameterMode::InOut);
     }
@@ -175,14 +175,14 @@ fn mode(cursor: &mut Cursor<'_>) -> Option<ParameterMode> {
     .map(|(_, mode)| mode)
 }
 
-fn parameter(cursor: &mut Cursor<'_>) -> Result<ParameterDefinition, SqlError> {
+fn parameter(cursor: &mut Cursor) -> Result<ParameterDefinition, SqlError> {
     let first_mode = mode(cursor);
-    let start = cursor.index;
+    let start = cursor.index();
     let is_unnamed = type_reference(cursor).is_ok()
         && (matches!(cursor.peek(), Some(Token::Comma | Token::RParen | Token::Eq))
             || cursor.at_word("default"));
-    cursor.index = start;
-    let name = if is_unnamed { String::new() } else { cursor.name()?.text };
+    cursor.seek(start);
+    let name = if is_unnamed { String::new() } else { cursor.unreserved_name()?.text };
     let mode = first_mode.or_else(|| mode(cursor)).unwrap_or(ParameterMode::In);
     let ty = type_reference(cursor)?;
     let default = (cursor.eat("default") || cursor.eat_token(&Token::Eq))
@@ -192,12 +192,12 @@ fn parameter(cursor: &mut Cursor<'_>) -> Result<ParameterDefinition, SqlError> {
 }
 
 fn create(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     or_replace: bool,
     is_procedure: bool,
 ) -> Result<ObjectStatement, SqlError> {
     let (name, mut parameters, mut returns) =
-        (cursor.object_name()?, cursor.parens_or_empty(parameter)?, None);
+        (cursor.function_name()?, cursor.parens_or_empty(parameter)?, None);
     let mut options = RoutineOptions {
         is_procedure,
         volatility: 'v',
@@ -231,7 +231,7 @@ fn create(
     }))
 }
 
-fn option(cursor: &mut Cursor<'_>, options: &mut RoutineOptions) -> Result<(), SqlError> {
+fn option(cursor: &mut Cursor, options: &mut RoutineOptions) -> Result<(), SqlError> {
     if cursor.at_word("set") {
         return match utility::statement(cursor, "set")? {
             Statement::Set(setting) if setting.name == "search_path" => {
@@ -241,10 +241,14 @@ fn option(cursor: &mut Cursor<'_>, options: &mut RoutineOptions) -> Result<(), S
             _ => Err(cursor.unsupported("a routine's setting other than search_path")),
         };
     }
+    cursor.refuse(&["WINDOW", "SUPPORT", "TRANSFORM", "EXTERNAL", "RESET"])?;
     let (word, unexpected) = (cursor.peek_word().unwrap_or_default(), cursor.unexpected());
-    cursor.index += 1;
+    cursor.skip(1);
     match word.as_str() {
         "language" => options.is_plpgsql = is_plpgsql(cursor)?,
+        "as" if cursor.peek_at(1) == Some(&Token::Comma) => {
+            return Err(cursor.unsupported("a routine in a library"));
+        }
         "as" => options.body = cursor.string()?,
         "return" => options.body = format!("SELECT {}", cursor.source_expr()?.text),
         "immutable" => options.volatility = 'i',
@@ -272,7 +276,7 @@ fn option(cursor: &mut Cursor<'_>, options: &mut RoutineOptions) -> Result<(), S
     Ok(())
 }
 
-fn trigger(cursor: &mut Cursor<'_>, or_replace: bool) -> Result<ObjectStatement, SqlError> {
+fn trigger(cursor: &mut Cursor, or_replace: bool) -> Result<ObjectStatement, SqlError> {
     let name = cursor.name()?;
     if cursor.at_word("instead") {
         return Err(cursor.unsupported("INSTEAD OF"));
@@ -315,7 +319,7 @@ fn trigger(cursor: &mut Cursor<'_>, or_replace: bool) -> Result<ObjectStatement,
         cursor.expect("function")?;
     }
     let (function, arguments) =
-        (cursor.object_name()?, cursor.parens_or_empty(Cursor::option_value)?);
+        (cursor.function_name()?, cursor.parens_or_empty(Cursor::option_value)?);
     Ok(ObjectStatement::CreateTrigger(CreateTrigger {
         name,
         or_replace,

@@ -13,11 +13,12 @@ use shardforge_base::auth::privilege::{Rights, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Returns nothing, and consumes nothing, for other statements.
-pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Option<SecurityStatement>, SqlError> {
-    let (start, verb) = (cursor.index, cursor.peek_word().unwrap_or_default());
+pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<SecurityStatement>, SqlError> {
+    let (start, verb) = (cursor.index(), cursor.peek_word().unwrap_or_default());
     let found = if matches!(verb.as_str(), "grant" | "revoke") {
-        let has_objects = (0..cursor.rest().len())
-            .any(|ahead| cursor.peek_word_at(ahead).as_deref() == Some("on"));
+        let has_objects = (0..)
+            .take_while(|ahead| cursor.peek_at(*ahead).is_some())
+            .any(|ahead| cursor.keyword_at(ahead) == "on");
         Some(if has_objects { privileges(cursor, None)? } else { members(cursor)? })
     } else if cursor.eat_all(&["alter", "default", "privileges"]) {
         let (mut roles, mut schemas) = (Vec::new(), Vec::new());
@@ -51,15 +52,15 @@ pub(super) fn statement(cursor: &mut Cursor<'_>) -> Result<Option<SecurityStatem
         None
     };
     if found.is_none() {
-        cursor.index = start;
+        cursor.seek(start);
     }
     Ok(found)
 }
 
-fn switches(cursor: &mut Cursor<'_>) -> Result<SecurityStatement, SqlError> {
+fn switches(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {
     cursor.if_exists();
     cursor.eat("only");
-    let switch = |cursor: &mut Cursor<'_>| {
+    let switch = |cursor: &mut Cursor| {
         let change = if cursor.eat("enable") {
             PolicyChange::Enable(true)
         } else if cursor.eat("disable") {
@@ -77,19 +78,19 @@ fn switches(cursor: &mut Cursor<'_>) -> Result<SecurityStatement, SqlError> {
     Ok(SecurityStatement::Policies(cursor.object_name()?, cursor.list(switch)?))
 }
 
-fn right(cursor: &mut Cursor<'_>) -> Result<Option<Rights>, SqlError> {
+fn right(cursor: &mut Cursor) -> Result<Option<Rights>, SqlError> {
     if cursor.eat("all") {
         cursor.eat("privileges");
         return Ok(None);
     }
     let word = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
-    cursor.index += 1;
+    cursor.skip(1);
     privilege::named(&word).map(Some).ok_or_else(|| {
         SqlError::new(sqlstate::SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""))
     })
 }
 
-fn grantees(cursor: &mut Cursor<'_>, is_grant: bool) -> Result<Vec<Name>, SqlError> {
+fn grantees(cursor: &mut Cursor, is_grant: bool) -> Result<Vec<Name>, SqlError> {
     cursor.expect(if is_grant { "to" } else { "from" })?;
     cursor.list(|cursor| {
         cursor.eat("group");
@@ -98,7 +99,7 @@ fn grantees(cursor: &mut Cursor<'_>, is_grant: bool) -> Result<Vec<Name>, SqlErr
 }
 
 /// The grantor is always the current role.
-fn granted_by(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
+fn granted_by(cursor: &mut Cursor) -> Result<(), SqlError> {
     if cursor.eat_all(&["granted", "by"]) {
         role(cursor)?;
     }
@@ -106,20 +107,17 @@ fn granted_by(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
 }
 
 fn privileges(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     defaults: Option<GrantTarget>,
 ) -> Result<SecurityStatement, SqlError> {
     let is_grant = cursor.eat("grant") || cursor.expect("revoke").map(|()| false)?;
     let only_option = !is_grant && cursor.eat_all(&["grant", "option", "for"]);
-    let rights = cursor.list(|cursor| {
-        Ok((
-            right(cursor)?,
-            if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() },
-        ))
-    })?;
+    let rights = cursor.list(|cursor| Ok((right(cursor)?, cursor.column_names()?)))?;
     cursor.expect("on")?;
     let is_plural = defaults.is_some() || cursor.eat("all");
-    let is_name = !is_plural && matches!(cursor.peek_word_at(1).as_deref(), Some("to" | "from"));
+    let is_name = !is_plural
+        && (matches!(cursor.peek_word_at(1).as_deref(), Some("to" | "from"))
+            || matches!(cursor.peek_at(1), Some(Token::Period | Token::Comma)));
     let word = cursor.peek_word().filter(|_| !is_name).unwrap_or_default();
     let word = if is_plural { word.strip_suffix('s').unwrap_or_default() } else { &word };
     let named = match word {
@@ -135,7 +133,7 @@ fn privileges(
         }
         _ => None,
     };
-    cursor.index += usize::from(named.is_some());
+    cursor.skip(usize::from(named.is_some()));
     let kind = named.unwrap_or(SecuredKind::Table);
     let target = match defaults {
         Some(defaults) => defaults,
@@ -163,7 +161,7 @@ fn privileges(
     }))
 }
 
-fn members(cursor: &mut Cursor<'_>) -> Result<SecurityStatement, SqlError> {
+fn members(cursor: &mut Cursor) -> Result<SecurityStatement, SqlError> {
     const OPTIONS: [&str; 3] = ["admin", "inherit", "set"];
     let is_grant = cursor.eat("grant") || !cursor.eat("revoke");
     let mut options = OPTIONS
@@ -188,7 +186,7 @@ fn members(cursor: &mut Cursor<'_>) -> Result<SecurityStatement, SqlError> {
     Ok(SecurityStatement::Members(MemberChange { is_grant, roles, members, options }))
 }
 
-fn policy(cursor: &mut Cursor<'_>, verb: &str) -> Result<SecurityStatement, SqlError> {
+fn policy(cursor: &mut Cursor, verb: &str) -> Result<SecurityStatement, SqlError> {
     let (if_exists, name) = (verb == "drop" && cursor.if_exists(), cursor.name()?);
     let table = cursor.expect("on").and_then(|()| cursor.object_name())?;
     if verb == "drop" {

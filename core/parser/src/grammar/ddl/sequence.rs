@@ -7,7 +7,7 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses the rest of `CREATE SEQUENCE`.
-pub(super) fn create_sequence(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
     let options = options(cursor, |cursor| cursor.at_end())?;
@@ -16,8 +16,8 @@ pub(super) fn create_sequence(cursor: &mut Cursor<'_>) -> Result<Statement, SqlE
 
 /// Parses options until `is_end` returns true.
 pub(super) fn options(
-    cursor: &mut Cursor<'_>,
-    is_end: impl Fn(&Cursor<'_>) -> bool,
+    cursor: &mut Cursor,
+    is_end: impl Fn(&Cursor) -> bool,
 ) -> Result<SequenceOptions, SqlError> {
     let mut options = SequenceOptions::default();
     while !is_end(cursor) {
@@ -28,7 +28,7 @@ pub(super) fn options(
 
 /// Parses `(options)` after `AS IDENTITY`. The parentheses may be missing.
 pub(super) fn options_in_parentheses(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
 ) -> Result<Box<SequenceOptions>, SqlError> {
     if !cursor.eat_token(&Token::LParen) {
         return Ok(Box::default());
@@ -39,10 +39,7 @@ pub(super) fn options_in_parentheses(
 }
 
 /// Parses one option.
-pub(super) fn option(
-    cursor: &mut Cursor<'_>,
-    options: &mut SequenceOptions,
-) -> Result<(), SqlError> {
+pub(super) fn option(cursor: &mut Cursor, options: &mut SequenceOptions) -> Result<(), SqlError> {
     if cursor.eat("as") {
         options.ty = Some(cursor.type_name()?);
     } else if cursor.eat("increment") {

@@ -10,7 +10,7 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses a statement that begins with CREATE, DROP, ALTER, COMMENT or TRUNCATE.
-pub(crate) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(crate) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat("call") {
         routine::call(cursor)
     } else if let Some(statement) = super::security::statement(cursor)? {
@@ -31,14 +31,14 @@ pub(crate) fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> 
     }
 }
 
-fn create(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let position = cursor.position();
-    let start = cursor.index;
+    let start = cursor.index();
     let temporary = create_table::temporary(cursor);
     if cursor.eat("table") {
         return create_table::create_table(cursor, temporary);
     }
-    cursor.index = start;
+    cursor.seek(start);
     if cursor.eat_all(&["unlogged", "table"]) {
         return create_table::create_table(cursor, false);
     }
@@ -68,7 +68,7 @@ fn create(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 
 /// Returns 0A000 for an object that PostgreSQL supports and ShardForge does not. Returns a syntax error for
 /// any other word.
-fn unknown_object(cursor: &Cursor<'_>, verb: &str) -> SqlError {
+fn unknown_object(cursor: &Cursor, verb: &str) -> SqlError {
     const KNOWN: &[&str] = &[
         "access",
         "aggregate",
@@ -119,7 +119,7 @@ fn unknown_object(cursor: &Cursor<'_>, verb: &str) -> SqlError {
     }
 }
 
-fn create_database(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn create_database(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.name()?;
     cursor.eat("with");
@@ -133,7 +133,8 @@ fn create_database(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::CreateDatabase(CreateDatabase { name, if_not_exists, options }))
 }
 
-fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn drop_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.refuse(&["USER MAPPING FOR", "USER MAPPING IF"])?;
     let kind = match cursor.peek_word().as_deref() {
         Some("table") => ObjectKind::Table,
         Some("index") => ObjectKind::Index,
@@ -145,13 +146,13 @@ fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         Some("view") => ObjectKind::View,
         Some("domain") => ObjectKind::Domain,
         Some("materialized") if cursor.peek_word_at(1).as_deref() == Some("view") => {
-            cursor.index += 1;
+            cursor.skip(1);
             ObjectKind::MaterializedView
         }
         Some("extension") => ObjectKind::Extension,
         _ => return Err(unknown_object(cursor, "DROP")),
     };
-    cursor.index += 1;
+    cursor.skip(1);
     if kind == ObjectKind::Index {
         cursor.eat("concurrently");
     }
@@ -184,7 +185,8 @@ fn drop_object(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::Drop(Drop { kind, names, if_exists, cascade }))
 }
 
-fn alter(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.refuse(&["TABLE ALL", "INDEX ALL", "MATERIALIZED VIEW ALL"])?;
     let position = cursor.position();
     if cursor.eat("user") || cursor.eat("role") {
         return role::create_role(cursor, None, position);
@@ -210,7 +212,7 @@ fn alter(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     }
 }
 
-fn truncate(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.eat("table");
     let tables = cursor.list(|cursor| {
         let only = cursor.eat("only");

@@ -2,9 +2,9 @@
 
 use sqlparser::tokenizer::Token;
 
-use crate::adapter;
 use crate::ast::{Copy, CopyFormat, CopyOptions, CopySource, Statement};
 use crate::cursor::Cursor;
+use crate::grammar::query;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// The options in the text. Their defaults depend on the format.
@@ -21,11 +21,11 @@ struct Written {
 }
 
 /// Parses `COPY …`.
-pub(super) fn copy(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("copy")?;
     let is_binary = cursor.at_word("binary") && cursor.peek_word_at(1).is_some();
     if is_binary {
-        cursor.index += 1;
+        cursor.skip(1);
     }
     let source = source(cursor)?;
     let from_stdin = if cursor.eat("from") {
@@ -45,7 +45,7 @@ pub(super) fn copy(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         let old_delimiters = matches!(first, Token::Word(word)
             if word.value.eq_ignore_ascii_case("using"));
         if old_delimiters {
-            cursor.index += 1;
+            cursor.skip(1);
             cursor.expect("delimiters")?;
             written.delimiter = Some(cursor.string()?);
         }
@@ -65,18 +65,18 @@ pub(super) fn copy(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::Copy(Box::new(Copy { source, from_stdin, options })))
 }
 
-fn source(cursor: &mut Cursor<'_>) -> Result<CopySource, SqlError> {
+fn source(cursor: &mut Cursor) -> Result<CopySource, SqlError> {
     if cursor.eat_token(&Token::LParen) {
-        let query = adapter::query(cursor)?;
+        let query = query::query_or_change(cursor)?;
         cursor.expect_token(&Token::RParen)?;
         return Ok(CopySource::Query(Box::new(query)));
     }
     let name = cursor.object_name()?;
-    let columns = if cursor.peek_is_open() { cursor.parens(Cursor::name)? } else { Vec::new() };
+    let columns = cursor.column_names()?;
     Ok(CopySource::Table { name, columns })
 }
 
-fn endpoint(cursor: &mut Cursor<'_>, wanted: &str) -> Result<(), SqlError> {
+fn endpoint(cursor: &mut Cursor, wanted: &str) -> Result<(), SqlError> {
     if cursor.eat("stdin") || cursor.eat("stdout") {
         return Ok(());
     }
@@ -93,10 +93,10 @@ fn endpoint(cursor: &mut Cursor<'_>, wanted: &str) -> Result<(), SqlError> {
 }
 
 /// Parses an option in `WITH (…)`.
-fn new_option(cursor: &mut Cursor<'_>, written: &mut Written) -> Result<(), SqlError> {
+fn new_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError> {
     let position = cursor.position();
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
-    cursor.index += 1;
+    cursor.skip(1);
     match name.as_str() {
         "format" => {
             let format = cursor.option_value()?;
@@ -140,7 +140,7 @@ fn new_option(cursor: &mut Cursor<'_>, written: &mut Written) -> Result<(), SqlE
 }
 
 /// Reads the ENCODING option. Returns an error unless it is UTF-8.
-fn encoding(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
+fn encoding(cursor: &mut Cursor) -> Result<(), SqlError> {
     let position = cursor.position();
     let name = cursor.string()?;
     let letters = name.chars().filter(char::is_ascii_alphanumeric);
@@ -152,7 +152,7 @@ fn encoding(cursor: &mut Cursor<'_>) -> Result<(), SqlError> {
 }
 
 /// Reads `[true | false | on | off | 1 | 0]`. No value means true.
-fn boolean(cursor: &mut Cursor<'_>, option: &str) -> Result<bool, SqlError> {
+fn boolean(cursor: &mut Cursor, option: &str) -> Result<bool, SqlError> {
     if matches!(cursor.peek(), Some(Token::Comma | Token::RParen) | None) {
         return Ok(true);
     }
@@ -169,14 +169,14 @@ fn boolean(cursor: &mut Cursor<'_>, option: &str) -> Result<bool, SqlError> {
 }
 
 /// Parses an option in the syntax of PostgreSQL versions before 9.0.
-fn old_option(cursor: &mut Cursor<'_>, written: &mut Written) -> Result<(), SqlError> {
+fn old_option(cursor: &mut Cursor, written: &mut Written) -> Result<(), SqlError> {
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
     match name.as_str() {
         "csv" => written.format = Some(CopyFormat::Csv),
         "freeze" => written.freeze = true,
         "header" => written.header = true,
         "delimiter" | "null" | "quote" | "escape" => {
-            cursor.index += 1;
+            cursor.skip(1);
             cursor.eat("as");
             let value = Some(cursor.string()?);
             match name.as_str() {
@@ -188,14 +188,14 @@ fn old_option(cursor: &mut Cursor<'_>, written: &mut Written) -> Result<(), SqlE
             return Ok(());
         }
         "encoding" => {
-            cursor.index += 1;
+            cursor.skip(1);
             return encoding(cursor);
         }
         "binary" => written.format = Some(CopyFormat::Binary),
         "force" => return Err(cursor.unsupported("COPY … FORCE")),
         _ => return Err(cursor.unexpected()),
     }
-    cursor.index += 1;
+    cursor.skip(1);
     Ok(())
 }
 

@@ -2,11 +2,11 @@
 
 use crate::ast::{Explain, Statement};
 use crate::cursor::Cursor;
-use crate::script;
+use crate::grammar;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Parses `EXPLAIN [ANALYZE] [VERBOSE] | (options) statement`.
-pub(super) fn explain(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("explain")?;
     let mut explain = Explain {
         analyze: false,
@@ -34,7 +34,7 @@ pub(super) fn explain(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         }
         _ => return Err(cursor.unexpected()),
     }
-    explain.statement = script::statement(cursor)?;
+    explain.statement = grammar::statement(cursor)?;
     Ok(Statement::Explain(Box::new(explain)))
 }
 
@@ -42,10 +42,10 @@ fn is_query_word(word: &str) -> bool {
     matches!(word, "select" | "with" | "values" | "table")
 }
 
-fn option(cursor: &mut Cursor<'_>, explain: &mut Explain) -> Result<(), SqlError> {
+fn option(cursor: &mut Cursor, explain: &mut Explain) -> Result<(), SqlError> {
     let position = cursor.position();
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
-    cursor.index += 1;
+    cursor.skip(1);
     let value = match cursor.peek() {
         Some(sqlparser::tokenizer::Token::Comma | sqlparser::tokenizer::Token::RParen) | None => {
             String::new()

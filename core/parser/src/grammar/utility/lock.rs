@@ -19,7 +19,7 @@ const MODES: [(&[&str], TableLockMode); 8] = [
 ];
 
 /// Parses `LOCK [TABLE] [ONLY] name [*], … [IN mode MODE] [NOWAIT]`.
-pub(super) fn lock(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("lock")?;
     cursor.eat("table");
     let tables = cursor.list(|cursor| {

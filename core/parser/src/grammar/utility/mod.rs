@@ -11,4 +11,4 @@ mod statement;
 mod transaction;
 mod vacuum;
 
-pub(crate) use statement::statement;
+pub(super) use statement::statement;

@@ -7,8 +7,8 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses a statement that begins with one of these words.
-pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement, SqlError> {
-    cursor.index += 1;
+pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
     match word {
         "listen" => Ok(Statement::Listen(cursor.name()?)),
         "unlisten" if cursor.eat_token(&Token::Mul) => Ok(Statement::Unlisten(None)),

@@ -4,15 +4,16 @@ use sqlparser::tokenizer::Token;
 
 use crate::ast::{Prepare, Statement};
 use crate::cursor::Cursor;
-use crate::script;
+use crate::grammar;
 use shardforge_base::error::SqlError;
 
 /// Parses a statement that begins with one of these words.
-pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement, SqlError> {
-    cursor.index += 1;
+pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
     match word {
         "prepare" => {
-            if cursor.eat("transaction") {
+            if cursor.keyword_at(1) != "as" && !cursor.second_is_open() && cursor.eat("transaction")
+            {
                 return Ok(Statement::PrepareTransaction(cursor.string()?));
             }
             let name = cursor.name()?;
@@ -27,7 +28,7 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
                 None if cursor.peek_is_open() => {}
                 _ => return Err(cursor.unexpected()),
             }
-            let statement = script::statement(cursor)?;
+            let statement = grammar::statement(cursor)?;
             Ok(Statement::Prepare(Box::new(Prepare { name, types, statement })))
         }
         "execute" => {
@@ -40,7 +41,9 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
             Ok(Statement::Execute { name, args })
         }
         _ => {
-            cursor.eat("prepare");
+            if cursor.peek_at(1).is_some() {
+                cursor.eat("prepare");
+            }
             if cursor.eat("all") {
                 return Ok(Statement::Deallocate(None));
             }

@@ -9,7 +9,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
 
 /// Parses the rest of `SET TRANSACTION …`.
-fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn set_transaction(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let source = match cursor.eat("snapshot") {
         true => Some(EarlierState::Exported(cursor.string()?)),
         false => transaction::as_of(cursor)?,
@@ -21,7 +21,7 @@ fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Parses `SET …`.
-pub(super) fn set(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("set")?;
     if cursor.eat("transaction") {
         return set_transaction(cursor);
@@ -52,11 +52,11 @@ pub(super) fn set(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     }
     for (word, name) in [("names", "client_encoding"), ("schema", "search_path")] {
         let quoted = matches!(
-            cursor.rest().get(1).map(|t| &t.token),
+            cursor.peek_at(1),
             Some(Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_))
         );
-        if cursor.at_word(word) && (quoted || (word == "names" && 1 == cursor.rest().len())) {
-            cursor.index += 1;
+        if cursor.at_word(word) && (quoted || (word == "names" && cursor.peek_at(1).is_none())) {
+            cursor.skip(1);
             let value = match (cursor.at_end(), name) {
                 (true, _) => None,
                 (false, "search_path") => Some(quote_ident(&cursor.string()?)),
@@ -76,7 +76,9 @@ pub(super) fn set(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         let name = if is_session { "session_authorization" } else { "role" }.to_owned();
         return Ok(Statement::Set(Setting { name, value, scope }));
     }
+    cursor.refuse(&["XML OPTION"])?;
     let name = parameter(cursor)?;
+    cursor.refuse(&["FROM CURRENT"])?;
     if !cursor.eat_token(&Token::Eq) {
         cursor.expect("to")?;
     }
@@ -91,14 +93,14 @@ pub(super) fn set(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Reads a schema of `SET search_path` and returns it with quotes if it needs them.
-fn schema(cursor: &mut Cursor<'_>) -> Result<String, SqlError> {
+fn schema(cursor: &mut Cursor) -> Result<String, SqlError> {
     let is_word = cursor.peek_word().is_some();
     let name = cursor.option_value()?;
     Ok(quote_ident(&if is_word { name.to_lowercase() } else { name }))
 }
 
 /// Parses the rest of `SET CONSTRAINTS { ALL | names } { DEFERRED | IMMEDIATE }`.
-fn constraints(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn constraints(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let names = if cursor.eat("all") { Vec::new() } else { cursor.list(Cursor::object_name)? };
     let deferred = cursor.eat("deferred");
     if !deferred {
@@ -108,7 +110,7 @@ fn constraints(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Parses the rest of `SET TIME ZONE INTERVAL '+05:30' HOUR TO MINUTE`. Returns the text from `INTERVAL` on.
-fn interval(cursor: &mut Cursor<'_>) -> Result<String, SqlError> {
+fn interval(cursor: &mut Cursor) -> Result<String, SqlError> {
     if cursor.peek_is_open() {
         return Err(cursor.unsupported("the precision of an interval literal"));
     }
@@ -126,12 +128,16 @@ fn interval(cursor: &mut Cursor<'_>) -> Result<String, SqlError> {
 }
 
 /// Reads the name of a parameter, possibly with a prefix as in `myapp.user`.
-fn parameter(cursor: &mut Cursor<'_>) -> Result<String, SqlError> {
-    Ok(cursor.object_name()?.to_string().to_ascii_lowercase())
+fn parameter(cursor: &mut Cursor) -> Result<String, SqlError> {
+    let mut name = cursor.name()?.text;
+    while cursor.eat_token(&Token::Period) {
+        name.extend([".", &cursor.label()?.text]);
+    }
+    Ok(name.to_ascii_lowercase())
 }
 
 /// Parses `RESET name` and `RESET ALL`.
-pub(super) fn reset(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn reset(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("reset")?;
     if cursor.eat("all") {
         return Ok(Statement::Reset(None));
@@ -140,7 +146,7 @@ pub(super) fn reset(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Parses `SHOW name` and `SHOW ALL`.
-pub(super) fn show(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn show(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("show")?;
     if cursor.eat("all") {
         return Ok(Statement::Show("all".to_owned()));
@@ -149,7 +155,7 @@ pub(super) fn show(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Reads the name of a parameter, or a phrase such as `TIME ZONE` that stands for one.
-fn named(cursor: &mut Cursor<'_>) -> Result<String, SqlError> {
+fn named(cursor: &mut Cursor) -> Result<String, SqlError> {
     if cursor.eat_all(&["time", "zone"]) {
         return Ok("timezone".to_owned());
     }

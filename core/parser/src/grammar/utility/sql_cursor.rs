@@ -8,12 +8,12 @@ use sqlparser::tokenizer::Token;
 
 use crate::ast::{DeclareCursor, Fetch, FetchDirection, Scroll, Statement};
 use crate::cursor::Cursor;
-use crate::script;
+use crate::grammar;
 use shardforge_base::error::{SqlError, SqlState};
 
 /// Parses a statement that begins with one of these words.
-pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement, SqlError> {
-    cursor.index += 1;
+pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
     match word {
         "declare" => declare(cursor),
         "close" if cursor.eat("all") => Ok(Statement::CloseCursor(None)),
@@ -26,7 +26,7 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
     }
 }
 
-fn declare(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let name = cursor.name()?;
     let (mut binary, mut scroll) = (false, Scroll::Unspecified);
     while !cursor.eat("cursor") {
@@ -59,16 +59,16 @@ fn declare(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
         None if cursor.peek_is_open() => {}
         _ => return Err(cursor.unexpected()),
     }
-    let Statement::Query(query) = script::statement(cursor)? else {
+    let Statement::Query(query) = grammar::statement(cursor)? else {
         return Err(cursor.unsupported("DECLARE CURSOR with a statement that writes"));
     };
     Ok(Statement::DeclareCursor(Box::new(DeclareCursor { name, binary, scroll, hold, query })))
 }
 
 /// Parses the part between FETCH and the name of the cursor.
-fn direction(cursor: &mut Cursor<'_>) -> Result<FetchDirection, SqlError> {
+fn direction(cursor: &mut Cursor) -> Result<FetchDirection, SqlError> {
     // A word alone is the name of a cursor.
-    let word = if 1 < cursor.rest().len() { cursor.peek_word() } else { None };
+    let word = if cursor.peek_at(1).is_some() { cursor.peek_word() } else { None };
     let direction = match word.as_deref() {
         Some("next") => FetchDirection::Forward(1),
         Some("prior") => FetchDirection::Forward(-1),
@@ -76,15 +76,15 @@ fn direction(cursor: &mut Cursor<'_>) -> Result<FetchDirection, SqlError> {
         Some("last") => FetchDirection::Absolute(-1),
         Some("all") => FetchDirection::Forward(i64::MAX),
         Some("absolute") => {
-            cursor.index += 1;
+            cursor.skip(1);
             return finish(cursor, FetchDirection::Absolute);
         }
         Some("relative") => {
-            cursor.index += 1;
+            cursor.skip(1);
             return finish(cursor, FetchDirection::Relative);
         }
         Some(word @ ("forward" | "backward")) => {
-            cursor.index += 1;
+            cursor.skip(1);
             let sign = if word == "forward" { 1 } else { -1 };
             let count = if cursor.eat("all") { i64::MAX } else { count(cursor)?.unwrap_or(1) };
             skip_from(cursor);
@@ -96,13 +96,13 @@ fn direction(cursor: &mut Cursor<'_>) -> Result<FetchDirection, SqlError> {
             return Ok(FetchDirection::Forward(count));
         }
     };
-    cursor.index += 1;
+    cursor.skip(1);
     skip_from(cursor);
     Ok(direction)
 }
 
 fn finish(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut Cursor,
     direction: fn(i64) -> FetchDirection,
 ) -> Result<FetchDirection, SqlError> {
     let Some(count) = count(cursor)? else { return Err(cursor.unexpected()) };
@@ -110,14 +110,14 @@ fn finish(
     Ok(direction(count))
 }
 
-fn skip_from(cursor: &mut Cursor<'_>) {
+fn skip_from(cursor: &mut Cursor) {
     if !cursor.eat("from") {
         cursor.eat("in");
     }
 }
 
 /// Reads an integer with an optional sign. Returns `None` if there is no number.
-fn count(cursor: &mut Cursor<'_>) -> Result<Option<i64>, SqlError> {
+fn count(cursor: &mut Cursor) -> Result<Option<i64>, SqlError> {
     if !matches!(cursor.peek(), Some(Token::Number(..) | Token::Minus | Token::Plus)) {
         return Ok(None);
     }

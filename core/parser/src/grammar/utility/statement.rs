@@ -6,7 +6,7 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses the statement that begins with `word`.
-pub(crate) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement, SqlError> {
+pub(crate) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     match word {
         "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint" | "release" => {
             transaction::statement(cursor, word)
@@ -21,7 +21,7 @@ pub(crate) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
         "prepare" | "execute" | "deallocate" => prepared::statement(cursor, word),
         "declare" | "fetch" | "move" | "close" => sql_cursor::statement(cursor, word),
         "discard" => {
-            cursor.index += 1;
+            cursor.skip(1);
             if cursor.eat("all") {
                 Ok(Statement::DiscardAll)
             } else if cursor.eat("temp") || cursor.eat("temporary") {
@@ -35,7 +35,7 @@ pub(crate) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
         }
         "lock" => lock::lock(cursor),
         "checkpoint" => {
-            cursor.index += 1;
+            cursor.skip(1);
             Ok(Statement::Checkpoint)
         }
         "listen" | "unlisten" | "notify" => notify::statement(cursor, word),

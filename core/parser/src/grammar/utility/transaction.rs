@@ -7,8 +7,8 @@ use crate::cursor::Cursor;
 use shardforge_base::error::SqlError;
 
 /// Parses a statement that begins or ends a transaction, or concerns a savepoint.
-pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement, SqlError> {
-    cursor.index += 1;
+pub(super) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+    cursor.skip(1);
     match word {
         "start" => {
             cursor.expect("transaction")?;
@@ -40,7 +40,7 @@ pub(super) fn statement(cursor: &mut Cursor<'_>, word: &str) -> Result<Statement
     }
 }
 
-fn begin(cursor: &mut Cursor<'_>, start: bool) -> Result<Statement, SqlError> {
+fn begin(cursor: &mut Cursor, start: bool) -> Result<Statement, SqlError> {
     let modes = modes(cursor, true)?;
     Ok(match as_of(cursor)? {
         Some(source) => Statement::SetSnapshot { source, begin: Some(modes) },
@@ -49,27 +49,27 @@ fn begin(cursor: &mut Cursor<'_>, start: bool) -> Result<Statement, SqlError> {
 }
 
 /// Parses `[AS OF SYSTEM TIME 'time']`.
-pub(super) fn as_of(cursor: &mut Cursor<'_>) -> Result<Option<EarlierState>, SqlError> {
+pub(super) fn as_of(cursor: &mut Cursor) -> Result<Option<EarlierState>, SqlError> {
     let is_present = cursor.eat_all(&["as", "of", "system", "time"]);
     is_present.then(|| cursor.string().map(EarlierState::Time)).transpose()
 }
 
 /// Reads `[SAVEPOINT] name`.
-fn savepoint(cursor: &mut Cursor<'_>) -> Result<Name, SqlError> {
-    if 1 < cursor.rest().len() {
+fn savepoint(cursor: &mut Cursor) -> Result<Name, SqlError> {
+    if cursor.peek_at(1).is_some() {
         cursor.eat("savepoint");
     }
     cursor.name()
 }
 
-fn block_word(cursor: &mut Cursor<'_>) {
+fn block_word(cursor: &mut Cursor) {
     if !cursor.eat("work") {
         cursor.eat("transaction");
     }
 }
 
 /// Parses `[AND [NO] CHAIN]`.
-fn chain(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
+fn chain(cursor: &mut Cursor) -> Result<bool, SqlError> {
     if !cursor.eat("and") {
         return Ok(false);
     }
@@ -80,7 +80,7 @@ fn chain(cursor: &mut Cursor<'_>) -> Result<bool, SqlError> {
 
 /// Parses transaction modes such as `ISOLATION LEVEL …, READ ONLY, DEFERRABLE`. The commas are optional. At
 /// least one mode is required unless `optional` is true.
-pub(super) fn modes(cursor: &mut Cursor<'_>, optional: bool) -> Result<TransactionModes, SqlError> {
+pub(super) fn modes(cursor: &mut Cursor, optional: bool) -> Result<TransactionModes, SqlError> {
     let mut modes = TransactionModes::default();
     if optional && (cursor.at_end() || cursor.at_word("as")) {
         return Ok(modes);
@@ -105,7 +105,7 @@ pub(super) fn modes(cursor: &mut Cursor<'_>, optional: bool) -> Result<Transacti
     }
 }
 
-fn level(cursor: &mut Cursor<'_>) -> Result<IsolationLevel, SqlError> {
+fn level(cursor: &mut Cursor) -> Result<IsolationLevel, SqlError> {
     if cursor.eat("serializable") {
         Ok(IsolationLevel::Serializable)
     } else if cursor.eat_all(&["repeatable", "read"]) {

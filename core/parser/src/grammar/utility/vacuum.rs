@@ -7,7 +7,7 @@ use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
 /// Parses `VACUUM [FULL] [FREEZE] [VERBOSE] [ANALYZE] | (options) [tables]`.
-pub(super) fn vacuum(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
+pub(super) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect("vacuum")?;
     let mut vacuum = Vacuum::default();
     if cursor.peek_is_open() {
@@ -23,8 +23,8 @@ pub(super) fn vacuum(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
 }
 
 /// Parses `ANALYZE [VERBOSE] | (options) [tables]`.
-pub(super) fn analyze(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
-    cursor.index += 1;
+pub(super) fn analyze(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
     let mut vacuum = Vacuum { analyze: true, ..Vacuum::default() };
     if cursor.peek_is_open() {
         cursor.parens(|cursor| option(cursor, &mut vacuum, false))?;
@@ -35,7 +35,7 @@ pub(super) fn analyze(cursor: &mut Cursor<'_>) -> Result<Statement, SqlError> {
     Ok(Statement::Analyze(vacuum))
 }
 
-fn tables(cursor: &mut Cursor<'_>) -> Result<Vec<crate::ast::ObjectName>, SqlError> {
+fn tables(cursor: &mut Cursor) -> Result<Vec<crate::ast::ObjectName>, SqlError> {
     if cursor.at_end() {
         return Ok(Vec::new());
     }
@@ -49,10 +49,10 @@ fn tables(cursor: &mut Cursor<'_>) -> Result<Vec<crate::ast::ObjectName>, SqlErr
     })
 }
 
-fn option(cursor: &mut Cursor<'_>, vacuum: &mut Vacuum, full: bool) -> Result<(), SqlError> {
+fn option(cursor: &mut Cursor, vacuum: &mut Vacuum, full: bool) -> Result<(), SqlError> {
     let position = cursor.position();
     let name = cursor.peek_word().ok_or_else(|| cursor.unexpected())?;
-    cursor.index += 1;
+    cursor.skip(1);
     let on = match cursor.peek() {
         Some(Token::Comma | Token::RParen) | None => true,
         Some(_) => {

@@ -1,0 +1,108 @@
+//! Parses INSERT, UPDATE and DELETE.
+
+use shardforge_base::error::SqlError;
+use sqlparser::tokenizer::Token;
+
+use super::assignment::{assignments, whole_column};
+use super::{ddl, query};
+use crate::ast::{
+    ConflictTarget, ConflictUpdate, Delete, Expr, Insert, InsertSource, OnConflict, Overriding,
+    Statement, TableAlias, Update,
+};
+use crate::cursor::Cursor;
+
+/// Parses a statement that begins with one of these words.
+pub(super) fn statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    Ok(if cursor.eat("insert") {
+        Statement::Insert(Box::new(insert(cursor)?))
+    } else if cursor.eat("update") {
+        Statement::Update(Box::new(update(cursor)?))
+    } else {
+        cursor.expect("delete")?;
+        Statement::Delete(Box::new(delete(cursor)?))
+    })
+}
+
+fn insert(cursor: &mut Cursor) -> Result<Insert, SqlError> {
+    cursor.expect("into")?;
+    let table = cursor.object_name()?;
+    let alias = cursor.eat("as").then(|| cursor.name()).transpose()?;
+    let has_columns =
+        cursor.peek_is_open() && !cursor.second_is_open() && !query::begins(cursor, 1);
+    let columns = if has_columns { cursor.parens(whole_column)? } else { Vec::new() };
+    let overriding = overriding(cursor)?;
+    let source = match !has_columns && cursor.eat("default") {
+        true => cursor.expect("values").map(|()| InsertSource::Defaults)?,
+        false => InsertSource::Query(query::query(cursor)?),
+    };
+    let conflict = cursor.at_word("on").then(|| on_conflict(cursor)).transpose()?;
+    let returning = query::returning(cursor)?;
+    Ok(Insert { table, alias, columns, overriding, source, conflict, returning })
+}
+
+/// Parses `OVERRIDING SYSTEM | USER VALUE`, if it is next.
+pub(super) fn overriding(cursor: &mut Cursor) -> Result<Option<Overriding>, SqlError> {
+    if !cursor.eat("overriding") {
+        return Ok(None);
+    }
+    let kind = cursor.choose(&[("system", Overriding::System), ("user", Overriding::User)])?;
+    cursor.expect("value").map(|()| Some(kind))
+}
+
+fn on_conflict(cursor: &mut Cursor) -> Result<OnConflict, SqlError> {
+    let position = cursor.position();
+    cursor.expect("on")?;
+    cursor.expect("conflict")?;
+    let target = if cursor.eat_all(&["on", "constraint"]) {
+        ConflictTarget::Constraint(cursor.name()?)
+    } else if cursor.peek() == Some(&Token::LParen) {
+        let keys = cursor.parens(|cursor| Ok(ddl::index_element(cursor)?.value.expr))?;
+        ConflictTarget::Keys(keys, cursor.expr_after("where")?.map(Box::new))
+    } else {
+        ConflictTarget::Any
+    };
+    cursor.refuse(&["DO SELECT"])?;
+    cursor.expect("do")?;
+    let mut update = None;
+    if !cursor.eat("nothing") {
+        cursor.expect("update")?;
+        update = Some(ConflictUpdate {
+            assignments: assignments(cursor)?,
+            filter: cursor.expr_after("where")?,
+        });
+    }
+    Ok(OnConflict { target, update, position })
+}
+
+fn update(cursor: &mut Cursor) -> Result<Update, SqlError> {
+    let ((table, only), alias) = (query::relation(cursor)?, alias(cursor)?);
+    let assignments = assignments(cursor)?;
+    let (from, filter) = (cursor.list_after(&["from"], query::table)?, filter(cursor)?);
+    Ok(Update {
+        only,
+        table,
+        alias,
+        assignments,
+        from,
+        filter,
+        returning: query::returning(cursor)?,
+    })
+}
+
+fn delete(cursor: &mut Cursor) -> Result<Delete, SqlError> {
+    cursor.expect("from")?;
+    let ((table, only), alias) = (query::relation(cursor)?, alias(cursor)?);
+    let (using, filter) = (cursor.list_after(&["using"], query::table)?, filter(cursor)?);
+    Ok(Delete { only, table, alias, using, filter, returning: query::returning(cursor)? })
+}
+
+/// Parses the alias of the table that a statement changes, if it is next. SET is an alias only after AS.
+pub(super) fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError> {
+    let has_alias = cursor.eat("as") || cursor.at_name() && !cursor.at_word("set");
+    has_alias.then(|| Ok(TableAlias { name: cursor.name()?, columns: Vec::new() })).transpose()
+}
+
+fn filter(cursor: &mut Cursor) -> Result<Option<Expr>, SqlError> {
+    cursor.refuse(&["WHERE CURRENT OF"])?;
+    cursor.expr_after("where")
+}

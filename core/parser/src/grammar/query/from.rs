@@ -1,0 +1,192 @@
+//! Parses the items of FROM: tables, subqueries, functions and joins.
+
+use shardforge_base::error::SqlError;
+use sqlparser::tokenizer::Token;
+
+use super::compound::{begins, continued, continues, query};
+use crate::ast::{
+    FunctionCall, FunctionTable, Join, JoinConstraint, JoinKind, ObjectName, Query, SelectItem,
+    SetBody, TableAlias, TableRef,
+};
+use crate::cursor::Cursor;
+use crate::error::unsupported;
+use crate::grammar::expr::{binary, named_call, number, table_call};
+
+/// Parses an item with the joins that follow it.
+pub(crate) fn table(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
+    cursor.subtree(|cursor| {
+        let mut left = item(cursor)?;
+        while matches!(
+            cursor.keyword(),
+            "join" | "inner" | "left" | "right" | "full" | "cross" | "natural"
+        ) {
+            cursor.count_relation()?;
+            left = TableRef::Join(Box::new(join(cursor, left)?));
+        }
+        Ok(left)
+    })
+}
+
+/// Parses `name [*]`, `ONLY name` or `ONLY (name)`. Returns the name, and whether ONLY precedes it.
+pub(crate) fn relation(cursor: &mut Cursor) -> Result<(ObjectName, bool), SqlError> {
+    let only = cursor.eat("only");
+    let is_enclosed = only && cursor.peek_is_open();
+    let name =
+        if is_enclosed { cursor.enclosed(Cursor::object_name)? } else { cursor.object_name()? };
+    if !only {
+        cursor.eat_token(&Token::Mul);
+    }
+    Ok((name, only))
+}
+
+fn join(cursor: &mut Cursor, left: TableRef) -> Result<Join, SqlError> {
+    let is_natural = cursor.eat("natural");
+    let kind = if !is_natural && cursor.eat("cross") {
+        JoinKind::Cross
+    } else if cursor.eat("inner") || cursor.at_word("join") {
+        JoinKind::Inner
+    } else {
+        let sides =
+            [("left", JoinKind::Left), ("right", JoinKind::Right), ("full", JoinKind::Full)];
+        let kind = cursor.choose(&sides)?;
+        cursor.eat("outer");
+        kind
+    };
+    cursor.expect("join")?;
+    if is_natural || kind == JoinKind::Cross {
+        let constraint = if is_natural { JoinConstraint::Natural } else { JoinConstraint::None };
+        return Ok(Join { kind, left, right: item(cursor)?, constraint });
+    }
+    // Joins before the condition belong to the right side: `a JOIN b JOIN c ON … ON …`.
+    let right = table(cursor)?;
+    let constraint = match cursor.expr_after("on")? {
+        Some(condition) => JoinConstraint::On(condition),
+        None => {
+            cursor.expect("using")?;
+            let columns = cursor.parens(Cursor::name)?;
+            cursor.refuse(&["AS"])?;
+            JoinConstraint::Using(columns)
+        }
+    };
+    Ok(Join { kind, left, right, constraint })
+}
+
+fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
+    // A function can read the columns to its left even without LATERAL.
+    let lateral = cursor.eat("lateral");
+    if cursor.peek_is_open() {
+        return parentheses(cursor, lateral);
+    }
+    if cursor.eat_all(&["rows", "from"]) {
+        let calls = cursor.parens(|cursor| {
+            let call = table_call(cursor)?;
+            cursor.refuse(&["AS"]).map(|()| call)
+        })?;
+        return functions(cursor, calls);
+    }
+    if at_call(cursor) {
+        let call = table_call(cursor)?;
+        return functions(cursor, vec![call]);
+    }
+    let (name, only) = relation(cursor)?;
+    if lateral {
+        return Err(cursor.unexpected());
+    }
+    let alias = alias(cursor)?;
+    match cursor.eat("tablesample") {
+        true => sampled(cursor, name, only, alias),
+        false => Ok(TableRef::Table { only, name, alias }),
+    }
+}
+
+/// Whether the call of a function is next.
+fn at_call(cursor: &Cursor) -> bool {
+    let word = cursor.keyword();
+    let mut after_parts = [1, 3, 5].into_iter().map(|ahead| cursor.peek_at(ahead));
+    let after_name = after_parts.find(|token| !matches!(token, Some(Token::Period))).flatten();
+    cursor.category().is_some() && word != "only" && matches!(after_name, Some(Token::LParen))
+        || word.starts_with("current_")
+        || matches!(word, "localtime" | "localtimestamp" | "session_user" | "user")
+        || word == "collation" && cursor.keyword_at(1) == "for"
+}
+
+/// Parses a subquery or a join in parentheses. Both can begin with a subquery, and the token after it decides.
+fn parentheses(cursor: &mut Cursor, lateral: bool) -> Result<TableRef, SqlError> {
+    let position = cursor.position();
+    let derived = |query| TableRef::Query { lateral, query, alias: None, position };
+    let mut item = cursor.enclosed(|cursor| {
+        if begins(cursor, 0) {
+            return query(cursor).map(Box::new).map(derived);
+        }
+        match table(cursor)? {
+            TableRef::Query { query, alias: None, lateral: false, .. } => {
+                Ok(derived(if continues(cursor) { continued(cursor, query)? } else { query }))
+            }
+            join @ TableRef::Join(_) if !lateral => Ok(join),
+            _ => Err(cursor.unexpected()), // other items cannot have parentheses
+        }
+    })?;
+    match (&mut item, alias(cursor)?) {
+        (TableRef::Query { alias, .. }, given) => *alias = given,
+        (_, Some(_)) => return Err(unsupported("an alias of a join", position)),
+        (_, None) => {}
+    }
+    Ok(item)
+}
+
+/// Parses `[AS] name [(columns)]`, if it is next.
+fn alias(cursor: &mut Cursor) -> Result<Option<TableAlias>, SqlError> {
+    if !cursor.eat("as") && !cursor.at_name() {
+        return Ok(None);
+    }
+    Ok(Some(TableAlias { name: cursor.name()?, columns: cursor.column_names()? }))
+}
+
+/// Parses `[WITH ORDINALITY] [[AS] [name] [(column [type], …)]]` after one or more calls.
+fn functions(cursor: &mut Cursor, calls: Vec<FunctionCall>) -> Result<TableRef, SqlError> {
+    let ordinality = cursor.eat_all(&["with", "ordinality"]);
+    let (mut alias, mut types) = (None, Vec::new());
+    if cursor.eat("as") || cursor.at_name() {
+        let is_unnamed = cursor.peek_is_open();
+        let name = if is_unnamed { calls[0].name.name().clone() } else { cursor.name()? };
+        let has_types = is_unnamed || matches!(cursor.peek_at(2), Some(Token::Word(_)));
+        let column = |cursor: &mut Cursor| {
+            let name = cursor.name()?;
+            if has_types {
+                types.push(cursor.type_name()?);
+                cursor.collation()?;
+            }
+            Ok(name)
+        };
+        let columns = if cursor.peek_is_open() { cursor.parens(column)? } else { Vec::new() };
+        alias = Some(TableAlias { name, columns });
+    }
+    Ok(TableRef::Function(FunctionTable { calls, ordinality, alias, types }))
+}
+
+/// Parses the rest of TABLESAMPLE. Returns a subquery that keeps each row with the given probability.
+fn sampled(
+    cursor: &mut Cursor,
+    name: ObjectName,
+    only: bool,
+    alias: Option<TableAlias>,
+) -> Result<TableRef, SqlError> {
+    let position = name.position();
+    let (method, percent) = (cursor.name()?, cursor.enclosed(Cursor::expr)?);
+    if !matches!(&*method.text, "system" | "bernoulli") || cursor.at_word("repeatable") {
+        return Err(unsupported("this kind of TABLESAMPLE", position));
+    }
+    if !percent.column_references().is_empty() {
+        return Err(unsupported("a column in TABLESAMPLE", position));
+    }
+    let drawn =
+        binary("*", named_call("random", position, Vec::new()), number(100, position), position);
+    let alias =
+        alias.or_else(|| Some(TableAlias { name: name.name().clone(), columns: Vec::new() }));
+    let star = SelectItem::Star { table: None, position };
+    let mut query = Query::selecting(star, vec![TableRef::Table { only, name, alias: None }]);
+    if let SetBody::Select(select) = &mut query.body {
+        select.filter = Some(binary("<", drawn, percent, position));
+    }
+    Ok(TableRef::Query { lateral: false, query: Box::new(query), alias, position })
+}

@@ -1,0 +1,120 @@
+//! Parses SELECT, from its list to WINDOW.
+
+use shardforge_base::error::SqlError;
+use shardforge_base::keyword::SqlKeyword;
+use sqlparser::tokenizer::Token;
+
+use super::compound::continues;
+use super::from::{relation, table};
+use crate::ast::{
+    Distinct, Expr, ExprKind, GroupingKind, ObjectName, OnCommit, Query, Select, SelectItem,
+    SetBody, TableRef,
+};
+use crate::cursor::Cursor;
+use crate::grammar::ddl::temporary;
+use crate::grammar::expr::window;
+
+/// The state of `INTO table`, which only the first SELECT of a statement can have.
+pub(super) enum IntoClause {
+    Refused,
+    Allowed,
+    Found(ObjectName, Option<OnCommit>),
+}
+
+/// Parses what follows the word SELECT.
+pub(super) fn select(cursor: &mut Cursor, into: &mut IntoClause) -> Result<SetBody, SqlError> {
+    let distinct = match !cursor.eat("all") && cursor.eat("distinct") {
+        true if cursor.eat("on") => Distinct::On(cursor.parens(Cursor::expr)?),
+        true => Distinct::All,
+        false => Distinct::No,
+    };
+    let is_empty = matches!(distinct, Distinct::No) && at_end_of_list(cursor);
+    let items = if is_empty { Vec::new() } else { cursor.list(item)? };
+    if cursor.at_word("into") {
+        let IntoClause::Allowed = into else { return Err(cursor.unsupported("SELECT INTO")) };
+        *into = target(cursor)?;
+    }
+    let (from, filter) = (cursor.list_after(&["from"], table)?, cursor.expr_after("where")?);
+    cursor.refuse(&["GROUP BY DISTINCT", "GROUP BY ALL"])?;
+    let group_by = cursor.list_after(&["group", "by"], group_key)?;
+    let having = cursor.expr_after("having")?;
+    let windows = cursor.list_after(&["window"], |cursor| {
+        let name = cursor.name()?;
+        cursor.expect("as")?;
+        Ok((name, window(cursor)?))
+    })?;
+    let select = Select { distinct, items, from, filter, group_by, having, windows };
+    Ok(SetBody::Select(Box::new(select)))
+}
+
+/// Parses `TABLE name`, which has the tree of `SELECT * FROM name`.
+pub(super) fn whole_table(cursor: &mut Cursor) -> Result<SetBody, SqlError> {
+    let star = SelectItem::Star { table: None, position: cursor.position() };
+    cursor.expect("table")?;
+    let (name, only) = relation(cursor)?;
+    Ok(Query::selecting(star, vec![TableRef::Table { only, name, alias: None }]).body)
+}
+
+/// Parses `RETURNING …`, if it is next.
+pub(crate) fn returning(cursor: &mut Cursor) -> Result<Vec<SelectItem>, SqlError> {
+    cursor.list_after(&["returning"], item)
+}
+
+fn at_end_of_list(cursor: &Cursor) -> bool {
+    let clauses = ["from", "into", "where", "group", "having", "window", "on", "returning"];
+    matches!(cursor.peek(), None | Some(Token::RParen))
+        || clauses.contains(&cursor.keyword())
+        || continues(cursor)
+}
+
+fn item(cursor: &mut Cursor) -> Result<SelectItem, SqlError> {
+    let (position, is_name) = (cursor.position(), !cursor.peek_is_open());
+    if cursor.eat_token(&Token::Mul) {
+        return Ok(SelectItem::Star { table: None, position });
+    }
+    let expr = cursor.expr()?;
+    let is_bare = cursor.category().is_some()
+        && (!SqlKeyword::needs_as(cursor.keyword()) || cursor.is_stored() && cursor.at_name());
+    let alias = (cursor.eat("as") || is_bare).then(|| cursor.label()).transpose()?;
+    if is_name
+        && expr.is_all_fields()
+        && let ExprKind::Field { operand, .. } = &expr.kind
+        && let ExprKind::Column(parts) = &operand.kind
+        && parts.len() <= 3
+    {
+        // As in PostgreSQL, the columns keep their names if an alias follows.
+        return Ok(SelectItem::Star { table: Some(ObjectName { parts: parts.clone() }), position });
+    }
+    Ok(SelectItem::Expr { expr, alias })
+}
+
+/// Parses `INTO [TEMPORARY | UNLOGGED] [TABLE] name`.
+fn target(cursor: &mut Cursor) -> Result<IntoClause, SqlError> {
+    cursor.expect("into")?;
+    let start = cursor.index();
+    let mut is_temporary = !cursor.eat("unlogged") && temporary(cursor);
+    if !cursor.eat("table") && !cursor.at_name() {
+        // The word was the name of the table.
+        cursor.seek(start);
+        is_temporary = false;
+    }
+    Ok(IntoClause::Found(cursor.object_name()?, is_temporary.then_some(OnCommit::PreserveRows)))
+}
+
+fn group_key(cursor: &mut Cursor) -> Result<Expr, SqlError> {
+    let position = cursor.position();
+    if cursor.peek_is_open() && cursor.peek_at(1) == Some(&Token::RParen) {
+        cursor.skip(2);
+        return Ok(Expr { kind: ExprKind::Row(Vec::new()), position });
+    }
+    let (kind, items) = if cursor.eat_all(&["grouping", "sets"]) {
+        (GroupingKind::Sets, cursor.subtree(|cursor| cursor.parens(group_key))?)
+    } else if cursor.second_is_open() && cursor.eat("rollup") {
+        (GroupingKind::Rollup, cursor.parens(Cursor::expr)?)
+    } else if cursor.second_is_open() && cursor.eat("cube") {
+        (GroupingKind::Cube, cursor.parens(Cursor::expr)?)
+    } else {
+        return cursor.expr();
+    };
+    Ok(Expr { kind: ExprKind::GroupingSets { kind, items }, position })
+}

@@ -106,7 +106,7 @@ impl Session {
     }
 
     /// Adds a statement to the cache, after it was run from its text.
-    pub(super) fn remember_statement(&self, sql: &str) {
+    pub(super) fn remember_statement(&self, sql: &str, original: &Prepared) {
         let mut scratch = NormalizedText::default();
         if !shardforge_parser::normalize(sql, &mut scratch) {
             return;
@@ -116,7 +116,7 @@ impl Session {
         if self.instance.plans.borrow().entries.get(scratch.key()).is_some_and(known) {
             return;
         }
-        let prepared = self.prepare_normalized(sql, &scratch);
+        let prepared = self.prepare_normalized(sql, &scratch, original);
         let entry = Entry { database: self.database.oid, path, prepared };
         self.instance.plans.borrow_mut().put(
             scratch.key().to_owned(),
@@ -154,9 +154,16 @@ impl Session {
         Ok(prepared)
     }
 
-    fn prepare_normalized(&self, sql: &str, text: &NormalizedText) -> Option<Rc<Prepared>> {
-        let parsed = shardforge_parser::parse_one(text.statement()).ok().flatten()?;
-        let statement = Rc::new(parsed.statement);
+    fn prepare_normalized(
+        &self,
+        sql: &str,
+        text: &NormalizedText,
+        original: &Prepared,
+    ) -> Option<Rc<Prepared>> {
+        let statement = match text.literals().is_empty() {
+            true => original.statement.clone()?,
+            false => Rc::new(shardforge_parser::parse_one(text.statement()).ok()??.statement),
+        };
         let mut prepared = Prepared::raw(Rc::from(text.statement()), Rc::clone(&statement));
         // BEGIN, COMMIT and ROLLBACK need no plan. They are half of the statements of a client with transactions.
         if statement.properties().runner == Runner::Block {

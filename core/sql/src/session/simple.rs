@@ -131,7 +131,7 @@ impl Session {
             && !request.prepared.needs_literals()
             && matches!(runner, Runner::Block | Runner::Plan)
         {
-            self.remember_statement(uncommented(sql));
+            self.remember_statement(uncommented(sql), &request.prepared);
         }
         self.complete(&request.prepared, completion);
         Ok(())

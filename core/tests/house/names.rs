@@ -24,7 +24,6 @@ const SHARED: &[&str] = &[
     "Row",
     "Scope",
     "Sender",
-    "Subqueries",
     "Versions",
 ];
 

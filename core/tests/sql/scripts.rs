@@ -310,6 +310,11 @@ fn indexes() {
 }
 
 #[test]
+fn waiting_calls() {
+    run(include_str!("../slt/waiting_calls.slt"));
+}
+
+#[test]
 fn domains() {
     run(include_str!("../slt/domains.slt"));
 }

@@ -90,6 +90,7 @@ impl Printer<'_> {
             Expr::Local(_)
             | Expr::Param(_)
             | Expr::Subquery(_)
+            | Expr::Error(_)
             | Expr::Row { .. }
             | Expr::Field { .. } => {
                 return Err(SqlError::unsupported("this kind of expression in the catalog"));
@@ -469,6 +470,7 @@ fn is_simple(expr: &Expr, around: Around) -> bool {
         | Expr::Column(_)
         | Expr::Param(_)
         | Expr::Subquery(_)
+        | Expr::Error(_)
         | Expr::Row { .. }
         | Expr::Field { .. }
         | Expr::Case { .. }

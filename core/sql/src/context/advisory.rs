@@ -1,49 +1,54 @@
 //! Performs the calls of advisory lock functions, which may have to wait.
+//!
+//! # Source
+//!
+//! PostgreSQL 15: `lockfuncs.c`, and the manual's page on explicit locking.
 
 use super::execution::ExecContext;
 use super::transaction::write_without_majority;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
+use shardforge_kv::replica::advisory::ADVISORY_PREFIX;
 use shardforge_kv::txn::advisory::AdvisoryKind;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{Isolation, LockWait};
+use shardforge_value::datum::Datum;
 
 /// A call of an advisory lock function.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum AdvisoryCall {
     /// Takes a lock.
-    Lock {
-        /// The key in the lock table.
-        key: Key,
-        /// How to take it.
-        kind: AdvisoryKind,
-        /// Whether to return at once if another session holds it.
-        is_try: bool,
-    },
+    Lock(AdvisoryKind),
+    /// Takes a lock unless another session holds it.
+    TryLock(AdvisoryKind),
     /// Releases a lock once.
-    Unlock {
-        /// The key in the lock table.
-        key: Key,
-        /// Whether it was taken as a shared lock.
-        shared: bool,
-    },
+    Unlock { shared: bool },
     /// Releases all locks that do not belong to the transaction.
     UnlockAll,
 }
 
-/// Performs a call and returns its result. The result of a function without one is `true`.
-pub(super) async fn perform(context: &ExecContext, call: AdvisoryCall) -> Result<bool, SqlError> {
+/// Performs a call and returns its result.
+pub(crate) async fn perform(
+    context: &ExecContext,
+    call: AdvisoryCall,
+    args: &[Datum],
+) -> Result<Datum, SqlError> {
+    context.begin_unrepeatable_wait().await;
+    let key = key_of(context.facts.database.oid, args);
     let (locks, open) = (&context.facts.advisory, &context.open);
     match call {
-        AdvisoryCall::Lock { .. } if context.services.source.lacks_majority() => {
+        AdvisoryCall::Lock(_) | AdvisoryCall::TryLock(_)
+            if context.services.source.lacks_majority() =>
+        {
             Err(write_without_majority("a request for an advisory lock"))
         }
-        AdvisoryCall::Lock { key, kind, is_try } => {
+        AdvisoryCall::Lock(kind) | AdvisoryCall::TryLock(kind) => {
+            let is_try = matches!(call, AdvisoryCall::TryLock(_));
             let wait = if is_try { LockWait::No } else { context.facts.wait };
             match locks.lock(&open.txn, key, kind, wait).await {
                 Ok(()) => {}
-                Err(TxnError::LockTimeout) if is_try => return Ok(false),
+                Err(TxnError::LockTimeout) if is_try => return Ok(Datum::Bool(false)),
                 Err(error) => return Err(error.into()),
             }
             open.txn.belongs_to(locks.holder());
@@ -53,9 +58,9 @@ pub(super) async fn perform(context: &ExecContext, call: AdvisoryCall) -> Result
                 let now = open.txn.mark_reads();
                 let _ = open.txn.look_again(now).await;
             }
-            Ok(true)
+            Ok(if is_try { Datum::Bool(true) } else { Datum::text("") })
         }
-        AdvisoryCall::Unlock { key, shared } => {
+        AdvisoryCall::Unlock { shared } => {
             let was_held = locks.unlock(&key, shared).await;
             if !was_held {
                 let mode = if shared { "ShareLock" } else { "ExclusiveLock" };
@@ -63,11 +68,24 @@ pub(super) async fn perform(context: &ExecContext, call: AdvisoryCall) -> Result
                 let warning = SqlError::new(sqlstate::WARNING, message);
                 context.notice(NoticeSeverity::Warning, warning);
             }
-            Ok(was_held)
+            Ok(Datum::Bool(was_held))
         }
         AdvisoryCall::UnlockAll => {
             locks.unlock_all().await;
-            Ok(true)
+            Ok(Datum::text(""))
         }
     }
+}
+
+/// Returns the lock's key: the database, then one number or two.
+fn key_of(database: u32, args: &[Datum]) -> Key {
+    let mut key = [ADVISORY_PREFIX, &database.to_be_bytes()].concat();
+    for arg in args {
+        match arg {
+            Datum::Int4(number) => key.extend(number.to_be_bytes()),
+            other => key.extend(other.as_i64().unwrap_or_default().to_be_bytes()),
+        }
+    }
+    key.push(u8::try_from(args.len()).unwrap_or(u8::MAX));
+    key.into()
 }

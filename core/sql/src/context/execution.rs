@@ -1,11 +1,9 @@
-//! Execution context of a statement: session data, memory accounting, notices, and data that expressions need.
+//! Execution context of a statement: session data, memory accounting, notices and settings.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use super::activity::SessionView;
-use super::advisory::{self, AdvisoryCall};
 use super::nesting::Nesting;
 use super::objects::SessionObjects;
 use super::references::PendingReferences;
@@ -26,19 +24,17 @@ use shardforge_kv::txn::notify::Listener;
 use shardforge_kv::txn::types::LockWait;
 use shardforge_parser::ast::Setting;
 use shardforge_planner::catalog::authorize::Reach;
-use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, SequenceDescriptor};
+use shardforge_planner::catalog::descriptor::DatabaseDescriptor;
 use shardforge_planner::catalog::security::SIGNAL_BACKEND;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::optimize::DisabledMethods;
 use shardforge_value::codec::style::TextStyle;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{EvalProgress, SessionInfo};
-use shardforge_value::types::DataType;
+use shardforge_value::expr::SessionInfo;
 use shardforge_value::types::datetime::Zone;
-use shardforge_value::types::record::{Record, RowType};
 
-/// The least work of providing a [`Need`], in rows.
-const NEED_ROWS: usize = 10;
+/// The least work of a function that waits, in rows.
+const WAIT_ROWS: usize = 10;
 /// Maximum number of notices of one statement.
 const NOTICES_MAX: usize = 1_000;
 /// Size of their texts above which large ones are dropped, in bytes. All are sent at once.
@@ -67,27 +63,6 @@ pub(crate) struct SessionFacts {
     pub(crate) work_bytes: Option<usize>,
 }
 
-/// Something that an expression needs and that requires waiting.
-#[derive(Clone, Debug)]
-pub(crate) enum Need {
-    /// The next values of a sequence.
-    Values(Rc<SequenceDescriptor>),
-    /// A new value for a sequence.
-    Set(Rc<SequenceDescriptor>, i64, bool),
-    /// The next time slice.
-    Pause,
-    /// A pause of this duration.
-    Sleep(std::time::Duration),
-    /// A change of advisory locks.
-    Advisory(AdvisoryCall),
-    /// The last value of a sequence.
-    State(Rc<SequenceDescriptor>),
-    /// The result of a routine or of a domain's checks, which the executor computes.
-    Routine(u32, Vec<Datum>),
-    /// The result of a function for backups or checks, by its name and its argument.
-    Maintenance(String, Datum),
-}
-
 /// The execution context of one statement.
 pub(crate) struct ExecContext {
     pub(crate) services: Rc<Services>,
@@ -106,11 +81,8 @@ pub(crate) struct ExecContext {
     /// These calls, which the session repeats at the end of the statement.
     setting_changes: RefCell<Vec<Setting>>,
     memory_bytes: Cell<usize>,
-    need: RefCell<Option<Need>>,
-    /// What the current evaluation has completed.
-    pub(crate) progress: EvalProgress,
-    /// The result of the need that was met last.
-    met: RefCell<Option<Datum>>,
+    /// Whether the expressions for a row have taken more than a slice. Later ones are evaluated stepwise at once.
+    pub(crate) has_long_expressions: Cell<bool>,
     pub(crate) nesting: Nesting,
     /// Memory that operators which can spill have reserved, in bytes.
     pub(crate) reserved_bytes: Cell<usize>,
@@ -153,9 +125,7 @@ impl ExecContext {
             temporary_bytes: Cell::new(0),
             removed_bytes: Cell::new(0),
             first_file: Cell::new(u64::MAX),
-            need: RefCell::default(),
-            progress: EvalProgress::default(),
-            met: RefCell::default(),
+            has_long_expressions: Cell::new(false),
             nesting: Nesting::default(),
         }
     }
@@ -319,90 +289,17 @@ impl ExecContext {
             .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "the catalog is not loaded"))
     }
 
-    /// Returns what an expression needs, if this was the reason for its failure.
-    pub(crate) fn take_need(&self) -> Option<Need> {
-        self.need.take().or_else(|| self.progress.take_pause().then_some(Need::Pause))
-    }
-
-    /// Provides what an expression needs.
-    pub(crate) async fn fetch(&self, need: Need) -> Result<(), SqlError> {
-        let source = &self.services.source;
-        self.tick(NEED_ROWS).await;
+    /// Charges the work of a function that is about to wait.
+    pub(crate) async fn begin_wait(&self) {
+        self.tick(WAIT_ROWS).await;
         // A sequence's values are taken in a separate transaction, whose commit holds a latch.
         self.services.clock.continue_in_foreground();
-        if !matches!(need, Need::Values(_)) {
-            self.open.volatile.forbid_repeat();
-        }
-        match need {
-            Need::Values(sequence) => {
-                let version = self.catalog()?.version();
-                self.services.numbers.refill(source, &sequence, version).await
-            }
-            Need::Set(sequence, value, called) => {
-                // The value then takes effect with the commit of this transaction.
-                if self.open.restart_if_altered(&self.services, &sequence, self.facts.wait).await? {
-                    return Ok(());
-                }
-                let numbers = &self.services.numbers;
-                let is_new = self.open.is_new_sequence(sequence.oid);
-                numbers.set_sequence(source, &sequence, (value, called), is_new).await?;
-                self.meet(Datum::Bool(true));
-                Ok(())
-            }
-            Need::State(sequence) => {
-                let (last, is_called) =
-                    self.services.numbers.state(source, &self.open.txn, &sequence).await?;
-                let ty = RowType::new(vec![
-                    (String::new(), DataType::Int8),
-                    (String::new(), DataType::Bool),
-                ]);
-                self.meet(Record::datum(
-                    &Arc::new(ty),
-                    vec![Datum::Int8(last), Datum::Bool(is_called)],
-                ));
-                Ok(())
-            }
-            Need::Routine(..) | Need::Maintenance(..) | Need::Pause => {
-                Err(SqlError::unsupported("a routine in this place"))
-            }
-            Need::Sleep(time) => {
-                let clock = &self.services.clock;
-                clock.sleep_until(clock.now().mono + time).await;
-                self.meet(Datum::Bool(true));
-                Ok(())
-            }
-            Need::Advisory(call) => {
-                let result = Box::pin(advisory::perform(self, call)).await?;
-                self.meet(Datum::Bool(result));
-                Ok(())
-            }
-        }
     }
 
-    /// Records what an expression needs. Returns the error with which it must fail, so that it is evaluated again.
-    pub(crate) fn ask(&self, need: Need) -> SqlError {
-        *self.need.borrow_mut() = Some(need);
-        SqlError::unsupported("a function with side effects in this place")
-    }
-
-    /// Ends an evaluation. The side effects of the next one are counted anew.
-    pub(crate) fn end_evaluation(&self) {
-        self.progress.end_pass(self.need.borrow().is_some());
-    }
-
-    /// Returns the result of the need that the calling function has asked for, once it is met.
-    pub(crate) fn take_met(&self) -> Option<bool> {
-        self.met.take()?.as_bool()
-    }
-
-    /// Stores the result of a need.
-    pub(crate) fn meet(&self, result: Datum) {
-        *self.met.borrow_mut() = Some(result);
-    }
-
-    /// Returns the result of a need if it is met, and otherwise asks for it.
-    pub(crate) fn result_of(&self, need: impl FnOnce() -> Need) -> Result<Datum, SqlError> {
-        self.met.take().ok_or_else(|| self.ask(need()))
+    /// As [`Self::begin_wait`], for a function after which the transaction must not be repeated.
+    pub(crate) async fn begin_unrepeatable_wait(&self) {
+        self.begin_wait().await;
+        self.open.volatile.forbid_repeat();
     }
 
     /// Creates the context of a routine that this statement calls, or of a statement of this routine.

@@ -18,6 +18,7 @@ pub(crate) mod objects;
 pub(crate) mod references;
 pub(crate) mod routines;
 mod search_path;
+pub(crate) mod sequence;
 pub mod server;
 pub mod services;
 mod setting_table;

@@ -12,15 +12,28 @@ use shardforge_value::datum::Datum;
 
 type Pending<'a, T> = LocalBoxFuture<'a, Result<T, SqlError>>;
 
+/// A function for backups, checks or signals.
+#[derive(Clone, Copy)]
+pub(crate) enum Maintenance {
+    Interrupt { terminates: bool },
+    Reload,
+    ResetCounters,
+    ResetStatements,
+    Export,
+    Import,
+    CheckTable,
+    CheckReplicas,
+}
+
 /// Runs routines for a statement. Each call fails with the errors of the code that it runs.
 pub(crate) trait Routines {
     /// Returns the result of a routine, or checks a value of a domain.
     fn call<'a>(&self, oid: u32, args: Vec<Datum>, context: &'a ExecContext) -> Pending<'a, Datum>;
 
-    /// Returns the result of a function for backups, checks or signals.
+    /// Returns the result of a function for backups, checks or signals. Its name is for messages.
     fn call_maintenance<'a>(
         &self,
-        name: &'a str,
+        function: (Maintenance, &'a str),
         argument: Datum,
         context: &'a ExecContext,
     ) -> Pending<'a, Datum>;

@@ -17,8 +17,8 @@ use super::fill::{self, Filling};
 use super::foreign_key::{self, ReferenceDraft};
 use super::{alter, depend, drop, lock, names};
 use crate::context::execution::ExecContext;
+use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::PlanFacts;
-use crate::execute::run::evaluated;
 use crate::execute::{constraints, foreign_key::settle_table};
 use crate::store::rows::Locked;
 use crate::store::table_access::TableAccess;
@@ -32,7 +32,7 @@ use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
 use shardforge_planner::catalog::snapshot::{Catalog, Reference, Relation};
 use shardforge_value::codec::encode_field;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{Expr, eval};
+use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
 /// A changed table.
@@ -136,8 +136,7 @@ impl<'a> TableChange<'a> {
                     self.converts = true;
                     value
                 } else {
-                    let datum =
-                        evaluated(self.context, |context| eval(&value, &[], context)).await?;
+                    let datum = Evaluator::of(self.context).value(&value, &[]).await?;
                     let mut bytes = Vec::new();
                     if !datum.is_null() && encode_field(&mut bytes, &column.ty, &datum) {
                         self.new.columns[ordinal].missing = Some(bytes);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use crate::context::execution::ExecContext;
 use crate::execute::constraints;
+use crate::execute::evaluator::Evaluator;
 use crate::execute::exclusion::check_entries;
-use crate::execute::run::evaluated;
 use crate::execute::write::TableWriter;
 use crate::execute::write::encode::BatchEncoder;
 use crate::store::table_access::TableAccess;
@@ -23,7 +23,7 @@ use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::types::{CommandNumber, Found, ScanRequest};
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::{Expr, eval};
+use shardforge_value::expr::Expr;
 
 /// What to do with the rows of a table.
 #[derive(Debug, Default)]
@@ -127,10 +127,7 @@ async fn converted(
     values: &[Expr],
     old: &[Datum],
 ) -> Result<Row, SqlError> {
-    let convert = |context: &shardforge_value::expr::EvalContext<'_>| {
-        values.iter().map(|value| eval(value, old, context)).collect::<Result<Row, _>>()
-    };
-    let mut row = evaluated(context, convert).await?;
+    let mut row = Evaluator::of(context).values(values.iter(), old).await?;
     constraints::compute(target, context, &mut row).await?;
     Ok(row)
 }

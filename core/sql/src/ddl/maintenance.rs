@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::fill::Rows;
 use crate::context::activity::SessionView;
 use crate::context::execution::ExecContext;
+use crate::context::routines::Maintenance;
 use crate::context::telemetry::DatabaseCounters;
 use crate::execute::constraints;
 use crate::store::restore;
@@ -28,31 +29,31 @@ use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 
-/// Calls a function by its name.
+/// Returns the result of a function.
 pub(crate) async fn call(
-    name: &str,
+    (function, name): (Maintenance, &str),
     argument: Datum,
     context: &ExecContext,
 ) -> Result<Datum, SqlError> {
-    if let "pg_cancel_backend" | "pg_terminate_backend" = name {
+    if let Maintenance::Interrupt { terminates } = function {
         let is_chosen = |session: &SessionView| argument.as_i64() == Some(session.process.into());
-        return context.interrupt(is_chosen, name == "pg_terminate_backend").await.map(Datum::Bool);
+        return context.interrupt(is_chosen, terminates).await.map(Datum::Bool);
     }
     if !context.authority(&*context.catalog()?).is_superuser() {
         return Err(context.denied(format!("permission denied for function {name}")));
     }
     let detail = |text: &str| AuditRecord { detail: text.to_owned(), ..AuditRecord::default() };
-    match (name, &argument) {
-        ("shardforge_export", Datum::Bytea(_)) => context.audit("backup", detail("one block")),
-        ("shardforge_import", _) if !context.open.txn.has_writes() => {
+    match (function, &argument) {
+        (Maintenance::Export, Datum::Bytea(_)) => context.audit("backup", detail("one block")),
+        (Maintenance::Import, _) if !context.open.txn.has_writes() => {
             context.audit("restore", detail(""))
         }
-        ("shardforge_check_replicas", _) => context.audit("check", detail("replicas")),
+        (Maintenance::CheckReplicas, _) => context.audit("check", detail("replicas")),
         _ => {}
     }
     context.open.volatile.forbid_repeat();
-    let problems = match (name, argument) {
-        ("shardforge_export", Datum::Bytea(after)) => {
+    let problems = match (function, argument) {
+        (Maintenance::Export, Datum::Bytea(after)) => {
             let block = context
                 .open
                 .txn
@@ -60,20 +61,22 @@ pub(crate) async fn call(
                 .await?;
             return Ok(if block.is_empty() { Datum::Null } else { Datum::Bytea(block.0.into()) });
         }
-        ("shardforge_import", Datum::Bytea(block)) => {
+        (Maintenance::Import, Datum::Bytea(block)) => {
             return import(&Bytes::copy_from_slice(&block), context).await.map(Datum::Int8);
         }
-        ("pg_stat_statements_reset", _) => {
+        (Maintenance::ResetStatements, _) => {
             context.services.telemetry.statements.take();
             return Ok(Datum::text(""));
         }
-        ("pg_stat_reset", _) => return reset_counters(context).map(|()| Datum::text("")),
-        ("pg_reload_conf", _) => {
+        (Maintenance::ResetCounters, _) => {
+            return reset_counters(context).map(|()| Datum::text(""));
+        }
+        (Maintenance::Reload, _) => {
             let services = &context.services;
             services.adopt_overrides(&*services.catalog.refresh(&services.source).await?);
             return Ok(Datum::Bool(true));
         }
-        ("shardforge_check_table", oid) => {
+        (Maintenance::CheckTable, oid) => {
             check_table(oid.as_i64().and_then(|oid| oid.try_into().ok()).unwrap_or(0), context)
                 .await?
         }

@@ -10,10 +10,10 @@ use super::fill::Rows;
 use super::{alter, attachable, comment, foreign_key, lock, names};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
+use crate::execute::evaluator::Evaluator;
 use crate::execute::foreign_key::{settle, settle_table};
 use crate::execute::planned::PlanFacts;
 use crate::execute::row_id::OldRow;
-use crate::execute::run::evaluated;
 use crate::execute::write::TableWriter;
 use crate::store::rows::Locked;
 use crate::store::table_access::TableAccess;
@@ -28,7 +28,6 @@ use shardforge_planner::catalog::descriptor::{CheckDescriptor, ColumnDescriptor,
 use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::partition::{Partitioning, TablePartition, overlap_test};
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::eval;
 use shardforge_value::types::DataType;
 
 /// Maximum number of partitions of a table. A row is compared with their bounds one by one.
@@ -73,7 +72,7 @@ async fn new_bound(
             let (value, _) =
                 bind_written(expr, StoredKind::Default(&column.ty, &column.name), &facts)?;
             let value = restricted(value, &column.ty, TypeRules { domain: None, ..column.rules });
-            all.push(evaluated(context, |context| eval(&value, &[], context)).await?);
+            all.push(Evaluator::of(context).value(&value, &[]).await?);
         }
         Ok::<_, SqlError>(all)
     };

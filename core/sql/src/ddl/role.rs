@@ -2,7 +2,7 @@
 
 use super::{lock, names};
 use crate::context::execution::ExecContext;
-use crate::execute::run::evaluated;
+use crate::execute::evaluator::Evaluator;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use crate::store::rows::Locked;
@@ -100,10 +100,8 @@ async fn apply(
         options.connection_limit = limit.try_into().ok();
     }
     if let Some(text) = &role.valid_until
-        && let Datum::Timestamptz(end) = evaluated(context, |context| {
-            parse_text(&DataType::Timestamptz, text, &context.moment())
-        })
-        .await?
+        && let Datum::Timestamptz(end) = Evaluator::of(context)
+            .with(|context| parse_text(&DataType::Timestamptz, text, &context.moment()))?
     {
         options.valid_until = Some(end);
     }

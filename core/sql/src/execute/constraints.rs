@@ -1,7 +1,8 @@
 //! Computed columns and constraints of the rows that a statement writes.
 
+use super::evaluator::Evaluator;
 use super::planned::PlanFacts;
-use super::run::{RowMemory, evaluated};
+use super::run::RowMemory;
 use crate::context::detail::shortened;
 use crate::context::execution::ExecContext;
 use crate::store::table_access::{IndexEntry, RowRules, TableAccess};
@@ -13,7 +14,7 @@ use shardforge_planner::bind::{StoredKind, bind_index, bind_stored, restricted};
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::{Expr, eval, eval_filter};
+use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
 
 /// Returns the bound expressions of a table's computed columns and CHECK constraints. They are bound once.
@@ -91,7 +92,7 @@ pub(crate) async fn compute(
     let rules = rules(access, context)?;
     let mut memory = RowMemory::default();
     for (at, expr) in rules.restricted.iter().chain(&rules.computed) {
-        let value = evaluated(context, |context| eval(expr, row, context)).await?;
+        let value = Evaluator::of(context).value(expr, row).await?;
         memory.add(std::slice::from_ref(&value))?;
         row[*at] = value;
     }
@@ -146,7 +147,7 @@ pub(crate) async fn passes(
     row: &[Datum],
 ) -> Result<bool, SqlError> {
     let condition = &rules(access, context)?.checks[at];
-    let value = evaluated(context, |context| eval(condition, row, context)).await?;
+    let value = Evaluator::of(context).value(condition, row).await?;
     Ok(value != Datum::Bool(false))
 }
 
@@ -166,19 +167,18 @@ pub(super) async fn keys(
         return Ok(None);
     }
     let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
-    evaluated(context, |context| {
-        if let Some(predicate) = &bound.predicate
-            && !eval_filter(predicate, row, context)?
-        {
-            return Ok(None);
-        }
-        let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
-            Some(at) => eval(&bound.expressions[usize::from(at)], row, context),
-            None => Ok(row[usize::from(key.column)].clone()),
-        };
-        index.columns.iter().map(value).collect::<Result<_, SqlError>>().map(Some)
-    })
-    .await
+    let evaluator = Evaluator::of(context);
+    if let Some(predicate) = &bound.predicate
+        && evaluator.value(predicate, row).await? != Datum::Bool(true)
+    {
+        return Ok(None);
+    }
+    let computed = evaluator.values(bound.expressions.iter(), row).await?;
+    let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
+        Some(at) => computed[usize::from(at)].clone(),
+        None => row[usize::from(key.column)].clone(),
+    };
+    Ok(Some(index.columns.iter().map(value).collect()))
 }
 
 /// Returns the entry of an index for a row with its key, if it has one.
@@ -239,9 +239,7 @@ pub(super) async fn check_policies(
         .iter()
         .filter(|check| (check.table, check.command, check.is_new) == (table.oid, command, is_new))
     {
-        if !Box::pin(evaluated(context, |context| eval_filter(&check.condition, row, context)))
-            .await?
-        {
+        if Evaluator::of(context).value(&check.condition, row).await? != Datum::Bool(true) {
             let which = if is_new { "" } else { " (USING expression)" };
             return Err(context.denied(format!(
                 "new row violates row-level security policy{which} for table \"{}\"",

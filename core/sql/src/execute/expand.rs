@@ -6,7 +6,6 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_planner::plan::SetCall;
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::eval;
 use shardforge_value::functions;
 use shardforge_value::functions::SetRows;
 
@@ -31,23 +30,18 @@ impl ExpandOp {
     async fn begin(&self, row: &Row, run: &Run) -> Result<Vec<Option<SetRows>>, SqlError> {
         let (mut all, mut memory) = (Vec::with_capacity(self.calls.len()), RowMemory::default());
         for call in &self.calls {
-            let (rows, args) = run
-                .with_catalog(|context| {
-                    let args = call.args.iter().map(|arg| eval(arg, row, context));
-                    let args = args.collect::<Result<Row, _>>()?;
-                    let Some(id) = call.function else {
-                        return Ok((Box::new(std::iter::once(Ok(args.clone()))) as SetRows, args));
-                    };
-                    let def = functions::by_id(id).ok_or_else(|| {
-                        let message = format!("function with OID {} does not exist", id.0);
-                        SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
-                    })?;
-                    Ok((functions::call_set(def, &args, context)?, args))
-                })
-                .await?;
+            let args = run.values(&call.args, row).await?;
             // The function keeps its arguments, or the rows that it has made of them.
             memory.add(&args)?;
-            all.push(Some(rows));
+            let Some(id) = call.function else {
+                all.push(Some(Box::new(std::iter::once(Ok(args))) as SetRows));
+                continue;
+            };
+            let def = functions::by_id(id).ok_or_else(|| {
+                let message = format!("function with OID {} does not exist", id.0);
+                SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
+            })?;
+            all.push(Some(run.with(|context| functions::call_set(def, &args, context))?));
         }
         Ok(all)
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::coverage;
+use super::evaluator::Evaluator;
 use super::point::RowQuery;
 use super::run::Run;
 use crate::context::authority::PlanAccess;
@@ -211,7 +212,7 @@ impl Names for PlanFacts {
 
 impl bind::LiteralReader for ExecContext {
     fn read(&self, cast: &Expr) -> Result<Option<Datum>, SqlError> {
-        super::run::evaluated_once(self, &[], |context| eval(cast, &[], context)).map(Some)
+        Evaluator::of(self).with(|context| eval(cast, &[], context)).map(Some)
     }
 }
 
@@ -535,7 +536,7 @@ pub(crate) fn assign(
     to: &DataType,
     context: &Rc<ExecContext>,
 ) -> Result<Datum, SqlError> {
-    Run::bare(context).with(|context| cast(value, from, to, false, context))
+    Evaluator::of(context).with(|context| cast(value, from, to, false, context))
 }
 
 /// Defaults of the columns that a COPY does not name.

@@ -13,7 +13,7 @@ use shardforge_base::routing::{IndexRef, Route};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::plan::{Access, ChangeSource, PhysicalPlan, Plan, PlanRoot, TableScan};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::{Expr, eval};
+use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
 /// A query that reads one row by its whole primary key and returns columns without changes.
@@ -176,14 +176,10 @@ pub(super) async fn rows(
     for row in found {
         out.push(match exprs {
             None => row.values,
-            Some(exprs) => project(exprs, &row.values, run).await?,
+            Some(exprs) => run.values(exprs, &row.values).await?,
         });
     }
     Ok(Some(out))
-}
-
-async fn project(exprs: &[Expr], row: &[Datum], run: &Run) -> Result<Row, SqlError> {
-    run.with_catalog(|context| exprs.iter().map(|expr| eval(expr, row, context)).collect()).await
 }
 
 /// Returns the primary key that a scan reads, if it is exactly one.

@@ -7,7 +7,7 @@ use super::paced::paced;
 use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
 use shardforge_base::budget;
 use shardforge_value::datum::Row;
-use shardforge_value::expr::{Expr, eval};
+use shardforge_value::expr::Expr;
 use shardforge_value::vector::fragment::Stage;
 
 /// Keeps the rows for which a condition is TRUE.
@@ -32,8 +32,7 @@ pub(super) fn selection(mut input: BoxOperator, predicate: Expr) -> BoxOperator 
             );
         }
     }
-    let volatile = predicate.is_volatile();
-    Box::new(FilterOp { volatile, input: paced(input, volatile), predicate })
+    Box::new(FilterOp { input: paced(input, predicate.is_volatile()), predicate })
 }
 
 /// Computes new columns.
@@ -48,9 +47,6 @@ pub(super) fn projection(mut input: BoxOperator, exprs: Vec<Expr>) -> BoxOperato
 struct FilterOp {
     input: BoxOperator,
     predicate: Expr,
-    /// Whether the predicate is volatile. Rows are then evaluated one by one, because each may need data that is not
-    /// cached.
-    volatile: bool,
 }
 
 impl Operator for FilterOp {
@@ -60,17 +56,8 @@ impl Operator for FilterOp {
                 return Ok(None);
             };
             run.context.tick(rows.len()).await;
-            if !self.volatile {
-                run.retain(&self.predicate, &mut rows).await?;
-                return Ok(Some(rows));
-            }
-            let mut passed = Vec::new();
-            for row in rows {
-                if run.passes(Some(&self.predicate), &row).await? {
-                    passed.push(row);
-                }
-            }
-            Ok(Some(passed))
+            run.retain(&self.predicate, &mut rows).await?;
+            Ok(Some(rows))
         })
     }
 }
@@ -98,14 +85,10 @@ impl Operator for ProjectOp {
             {
                 return Ok(Some(rows));
             }
-            let exprs = &self.exprs;
-            let project = |context: &shardforge_value::expr::EvalContext<'_>, row: &Row| {
-                exprs.iter().map(|expr| eval(expr, row, context)).collect::<Result<Row, _>>()
-            };
             let (mut out, mut bytes) = (Vec::with_capacity(rows.len()), 0);
             while out.len() < rows.len() && bytes < BATCH_BYTES_MAX {
                 let row = &rows[out.len()];
-                let values = run.with_catalog(|context| project(context, row)).await?;
+                let values = run.values(&self.exprs, row).await?;
                 bytes += row_bytes(&values);
                 out.push(values);
             }

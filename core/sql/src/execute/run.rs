@@ -7,16 +7,16 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use super::cte_rows::Ctes;
-use crate::context::execution::{ExecContext, Need};
+use super::evaluator::Evaluator;
+use crate::context::execution::ExecContext;
 use crate::context::held::HeldMemory;
-use crate::context::wire::moment_micros;
 use shardforge_base::error::SqlError;
 use shardforge_base::{budget, stack, work};
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, ReadMark};
 use shardforge_planner::plan::{PhysicalPlan, Plan, PlanRoot};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::{EvalContext, Expr, eval, eval_filter};
+use shardforge_value::expr::{EvalContext, Expr, try_filter};
 
 /// The result of an operator's asynchronous call.
 pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, SqlError>> + 'a>>;
@@ -71,7 +71,7 @@ pub(crate) struct Run {
     /// The command as of which its scans read.
     pub(super) command: CommandNumber,
     /// The client's parameters, followed by the values that subqueries read from outer rows.
-    params: RefCell<Vec<Datum>>,
+    pub(super) params: RefCell<Vec<Datum>>,
     /// Rows of common table expressions. Their memory stays charged until the plan ends or runs again.
     pub(super) ctes: Ctes,
 }
@@ -162,22 +162,20 @@ impl Run {
         &self,
         evaluate: impl FnOnce(&EvalContext<'_>) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        evaluated_once(&self.context, &self.params.borrow(), evaluate)
+        self.evaluator().with(evaluate)
     }
 
-    /// As [`Run::with`]. If an expression needs data that is not cached, such as the next values of a sequence, loads
-    /// it and evaluates again. Pauses first if the statement has used up its time slice.
-    pub(crate) async fn with_catalog<T>(
-        &self,
-        evaluate: impl Fn(&EvalContext<'_>) -> Result<T, SqlError>,
-    ) -> Result<T, SqlError> {
-        with_needs(&self.context, || self.with(&evaluate)).await
+    fn evaluator(&self) -> Evaluator<'_> {
+        Evaluator { context: &self.context, run: Some(self) }
     }
 
     /// Returns the values of expressions for a row.
-    pub(crate) async fn values(&self, exprs: &[Expr], row: &[Datum]) -> Result<Row, SqlError> {
-        self.with_catalog(|context| exprs.iter().map(|expr| eval(expr, row, context)).collect())
-            .await
+    pub(crate) fn values<'a>(
+        &'a self,
+        exprs: &'a [Expr],
+        row: &'a [Datum],
+    ) -> impl Future<Output = Result<Row, SqlError>> {
+        self.evaluator().values(exprs.iter(), row)
     }
 
     /// Computes expressions over `row`, and stores them in these columns of `new`. They share one limit of memory.
@@ -187,21 +185,19 @@ impl Run {
         row: &[Datum],
         new: &mut [Datum],
     ) -> Result<(), SqlError> {
-        let mut pass = |context: &EvalContext<'_>| {
-            for (at, expr) in assignments {
-                new[*at] = eval(expr, row, context)?;
-            }
-            Ok(())
-        };
-        with_needs(&self.context, || self.with(&mut pass)).await
+        let exprs = assignments.iter().map(|(_, expr)| expr);
+        self.evaluator().each(exprs, row, |at, value| new[assignments[at].0] = value).await
     }
 
     /// Returns the value of an expression without columns.
-    pub(crate) async fn value(&self, expr: &Expr) -> Result<Datum, SqlError> {
-        self.with_catalog(|context| eval(expr, &[], context)).await
+    pub(crate) fn value<'a>(
+        &'a self,
+        expr: &'a Expr,
+    ) -> impl Future<Output = Result<Datum, SqlError>> {
+        self.evaluator().value(expr, &[])
     }
 
-    /// Whether a row satisfies a filter. Loads missing data as [`Run::with_catalog`] does.
+    /// Whether a row satisfies a filter.
     pub(crate) async fn passes(
         &self,
         filter: Option<&Expr>,
@@ -209,107 +205,43 @@ impl Run {
     ) -> Result<bool, SqlError> {
         let Some(filter) = filter else { return Ok(true) };
         self.context.pause_if_spent().await;
-        let passes = |context: &EvalContext<'_>| eval_filter(filter, row, context);
-        let result = self.with(passes);
-        if result.is_err()
-            && let Some(need) = self.context.take_need()
+        if let Some(passes) =
+            self.evaluator().attempt(|context| try_filter(filter, row, context))?
         {
-            let fetched = async {
-                fetch(&self.context, need).await?;
-                self.with_catalog(passes).await
-            };
-            // Boxed because it is rare, so that the futures of scans stay small.
-            return Box::pin(fetched).await;
+            return Ok(passes);
         }
-        result
+        Ok(self.evaluator().stepwise(vec![filter], row).await? == [Datum::Bool(true)])
     }
 
-    /// Keeps the rows that satisfy a filter, which must not be volatile. Pauses when the statement has used up its
-    /// time slice.
+    /// Keeps the rows that satisfy a filter.
     pub(crate) async fn retain(&self, filter: &Expr, rows: &mut Vec<Row>) -> Result<(), SqlError> {
         let (mut seen, mut kept) = (0, 0);
         while seen < rows.len() {
             self.context.pause_if_spent().await;
-            self.with_needs_mut(|context| {
+            let attempt = self.evaluator().attempt(|context| {
                 while seen < rows.len() {
-                    if eval_filter(filter, &rows[seen], context)? {
+                    if try_filter(filter, &rows[seen], context)? {
                         rows.swap(kept, seen);
                         kept += 1;
                     }
                     seen += 1;
-                    self.context.end_evaluation();
-                    self.context.progress.begin_pass();
                     work::charge(work::EXPRESSION);
                     if work::is_slice_spent() {
                         break;
                     }
                 }
                 Ok(())
-            })
-            .await?;
+            })?;
+            if attempt.is_none() {
+                let value = self.evaluator().stepwise(vec![filter], &rows[seen]).await?;
+                rows.swap(kept, seen);
+                kept += usize::from(value == [Datum::Bool(true)]);
+                seen += 1;
+            }
         }
         rows.truncate(kept);
         Ok(())
     }
-
-    async fn with_needs_mut(
-        &self,
-        mut evaluate: impl FnMut(&EvalContext<'_>) -> Result<(), SqlError>,
-    ) -> Result<(), SqlError> {
-        with_needs(&self.context, || self.with(&mut evaluate)).await
-    }
-}
-
-pub(crate) fn evaluated_once<T>(
-    context: &ExecContext,
-    params: &[Datum],
-    evaluate: impl FnOnce(&EvalContext<'_>) -> Result<T, SqlError>,
-) -> Result<T, SqlError> {
-    let now = moment_micros(context.open.began);
-    let clock = moment_micros(context.services.clock.now().wall);
-    work::charge(work::EXPRESSION);
-    context.progress.begin_pass();
-    let result = evaluate(&EvalContext {
-        params,
-        transaction_time: now,
-        statement_time: moment_micros(context.began),
-        clock_time: clock,
-        zone: &context.facts.zone,
-        style: context.facts.style,
-        rng: Some(&context.services.rng),
-        session: Some(&context.facts.info),
-        catalog: Some(context),
-        subqueries: None,
-        progress: Some(&context.progress),
-    });
-    context.end_evaluation();
-    result
-}
-
-/// Repeats an evaluation until it has all data that it needs.
-async fn with_needs<T>(
-    context: &ExecContext,
-    mut attempt: impl FnMut() -> Result<T, SqlError>,
-) -> Result<T, SqlError> {
-    loop {
-        context.pause_if_spent().await;
-        let result = attempt();
-        if result.is_err()
-            && let Some(need) = context.take_need()
-        {
-            fetch(context, need).await?;
-            continue;
-        }
-        return result;
-    }
-}
-
-/// As [`Run::with_catalog`], for an expression without parameters that does not belong to a plan.
-pub(crate) async fn evaluated<T>(
-    context: &ExecContext,
-    evaluate: impl Fn(&EvalContext<'_>) -> Result<T, SqlError>,
-) -> Result<T, SqlError> {
-    with_needs(context, || evaluated_once(context, &[], &evaluate)).await
 }
 
 /// The memory of the values that an operator computes one after the other for the same row, in bytes.
@@ -332,26 +264,4 @@ pub(crate) fn bytes_of(rows: &[Row]) -> usize {
 /// Returns the estimated memory of a row in bytes.
 pub(crate) fn row_bytes(row: &[Datum]) -> usize {
     24 + row.iter().map(Datum::size_bytes).sum::<usize>()
-}
-
-fn fetch(context: &ExecContext, need: Need) -> Pending<'_, ()> {
-    // The values that the caller holds count towards the memory of a routine.
-    let held_bytes = context.progress.bytes();
-    Box::pin(context.progress.between_passes(async move {
-        match need {
-            Need::Routine(oid, args) => {
-                let call = context.services.routines.call(oid, args, context);
-                context.holding(held_bytes, call).await.map(|result| context.meet(result))
-            }
-            Need::Pause => {
-                context.services.clock.pause().await;
-                Ok(())
-            }
-            Need::Maintenance(name, argument) => {
-                let call = context.services.routines.call_maintenance(&name, argument, context);
-                call.await.map(|result| context.meet(result))
-            }
-            other => context.fetch(other).await,
-        }
-    }))
 }

@@ -1,18 +1,17 @@
-//! SQL functions that need the catalog, a sequence or the session.
+//! SQL functions that need the catalog or the session, and never wait.
 
 use std::rc::Rc;
 
 use super::cluster::UTF8;
 use super::partitions::partition_key_text;
 use super::statistics::relation_size;
-use super::{advisory, comments, definition, names, paths, properties, references, views};
+use super::{comments, definition, names, paths, properties, references, views};
 use crate::context::SERVER_VERSION;
-use crate::context::execution::{ExecContext, Need};
+use crate::context::execution::ExecContext;
 use crate::context::transaction::write_without_majority;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::map::stable_hash;
 use shardforge_planner::bind::deparse::identifier;
-use shardforge_planner::catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::{PG_CATALOG, Relation};
 use shardforge_value::codec::text::OidNames;
@@ -21,18 +20,6 @@ use shardforge_value::expr::EvalContext;
 use shardforge_value::types::DataType;
 
 type Outcome = Result<Datum, SqlError>;
-
-/// Maximum duration of `pg_sleep`.
-const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
-
-/// The functions of PostgreSQL that the executor runs, because they wait or need a superuser.
-const MAINTENANCE: [&str; 5] = [
-    "pg_cancel_backend",
-    "pg_reload_conf",
-    "pg_stat_reset",
-    "pg_stat_statements_reset",
-    "pg_terminate_backend",
-];
 
 /// Calls a function by name.
 pub(crate) fn call(
@@ -44,14 +31,6 @@ pub(crate) fn call(
     let oid = |at: usize| args.get(at).and_then(Datum::as_i64).and_then(|n| u32::try_from(n).ok());
     let text = |at: usize| args.get(at).and_then(Datum::as_str).unwrap_or_default();
     Ok(match name {
-        "\0routine" | "\0domain" => return routine(context, oid(0).unwrap_or(0), &args[1..]),
-        "\0sequence" | "nextval" | "currval" | "lastval" | "setval" | "pg_sequence_last_value" => {
-            return sequence_call(context, name, args);
-        }
-        _ if name.starts_with("shardforge_") || MAINTENANCE.contains(&name) => {
-            let argument = args.first().cloned().unwrap_or(Datum::Null);
-            return context.result_of(|| Need::Maintenance(name.to_owned(), argument));
-        }
         "pg_notify" => notify(context, text(0), text(1))?,
         "version" => Datum::text(&format!("PostgreSQL {SERVER_VERSION}, compatible")),
         "obj_description" | "col_description" | "shobj_description" => {
@@ -81,7 +60,6 @@ pub(crate) fn call(
             return super::counters::call(context, name, oid(0).unwrap_or(0));
         }
         "pg_ls_waldir" => return super::telemetry::log_segments(context),
-        "pg_sleep" => return sleep(context, args),
         "pg_get_partkeydef" => of_table(context, oid(0), partition_key_text)?,
         "pg_partition_ancestors" => of_table(context, oid(0), super::partitions::ancestors)?,
 
@@ -94,7 +72,6 @@ pub(crate) fn call(
         "pg_char_to_encoding" => Datum::Int4(-1),
         other => match of_server(context, other) {
             Some(value) => value,
-            None if name.contains("advisory") => return advisory::call(context, name, args),
             None if let Some(value) = properties::call(context, name, args)? => value,
             None if name.starts_with("pg_get_function") || name == "pg_get_triggerdef" => {
                 return super::routines::definition(context, name, args);
@@ -283,109 +260,9 @@ fn serial_sequence(context: &ExecContext, table: &str, column: &str) -> Outcome 
     Ok(owned.unwrap_or(Datum::Null))
 }
 
-fn sleep(context: &ExecContext, args: &[Datum]) -> Outcome {
-    if context.take_met().is_some() {
-        return Ok(Datum::text(""));
-    }
-    match args.first() {
-        Some(Datum::Float8(seconds)) if 0.0 < *seconds => {
-            let time = std::time::Duration::from_secs_f64(seconds.min(SLEEP_SECONDS_MAX));
-            Err(context.ask(Need::Sleep(time)))
-        }
-        _ => Ok(Datum::text("")), // no pause
-    }
-}
-
-fn sequence_of(context: &ExecContext, args: &[Datum]) -> Result<Rc<SequenceDescriptor>, SqlError> {
-    let oid = args.first().and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok());
-    let catalog = context.catalog()?;
-    match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
-        Some(Relation::Sequence(sequence)) => Ok(Rc::clone(sequence)),
-        Some(other) => {
-            let message = format!("\"{}\" is not a sequence", other.name());
-            Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
-        }
-        None => {
-            let message = format!("could not open relation with OID {}", oid.unwrap_or(0));
-            Err(SqlError::new(sqlstate::UNDEFINED_TABLE, message))
-        }
-    }
-}
-
-fn sequence_call(context: &ExecContext, name: &str, args: &[Datum]) -> Outcome {
-    let memory = &context.facts.sequences;
-    let not_yet =
-        |message: String| Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-    if name == "lastval" {
-        let (catalog, last) = (context.catalog()?, memory.last.get());
-        let last = last.and_then(|(oid, value)| Some((catalog.sequence_by_oid(oid)?, value)));
-        let Some((sequence, value)) = last else {
-            return not_yet("lastval is not yet defined in this session".to_owned());
-        };
-        return super::privileges::authorize_sequence(context, name, sequence)
-            .map(|()| Datum::Int8(value));
-    }
-    let sequence = sequence_of(context, args)?;
-    super::privileges::authorize_sequence(context, name, &sequence)?;
-    match name {
-        "nextval" => {
-            context.open.check_writable("nextval()")?;
-            let drawn = match context.open.draw_restarted(sequence.oid) {
-                Some(drawn) => Some(drawn?),
-                None => context
-                    .open
-                    .volatile
-                    .draw_again(sequence.oid)
-                    .or_else(|| context.services.numbers.try_sequence(&sequence)),
-            };
-            match drawn {
-                Some(value) => {
-                    context.open.volatile.drawn(memory, sequence.oid, value);
-                    Ok(Datum::Int8(value))
-                }
-                None => Err(context.ask(Need::Values(sequence))),
-            }
-        }
-        "currval" => match memory.values.borrow().get(&sequence.oid) {
-            Some(value) => Ok(Datum::Int8(*value)),
-            None => not_yet(format!(
-                "currval of sequence \"{}\" is not yet defined in this session",
-                sequence.name
-            )),
-        },
-        "setval" => {
-            context.open.check_writable("setval()")?;
-            let value = args.get(1).and_then(Datum::as_i64).unwrap_or(0);
-            let called = args.get(2).and_then(Datum::as_bool).unwrap_or(true);
-            if !(sequence.min..=sequence.max).contains(&value) {
-                let message = format!(
-                    "setval: value {value} is out of bounds for sequence \"{}\" ({}..{})",
-                    sequence.name, sequence.min, sequence.max
-                );
-                return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
-            }
-            if !context.open.set_restarted(sequence.oid, value, called)
-                && context.take_met().is_none()
-            {
-                return Err(context.ask(Need::Set(sequence, value, called)));
-            }
-            if called {
-                memory.values.borrow_mut().insert(sequence.oid, value);
-                let last = memory.last.get();
-                memory.last.set(
-                    last.map(|(oid, old)| (oid, if oid == sequence.oid { value } else { old })),
-                );
-            }
-            Ok(Datum::Int8(value))
-        }
-        _ => sequence_state(context, name, sequence),
-    }
-}
-
 impl OidNames for ExecContext {
     fn name_of(&self, ty: &DataType, oid: u32) -> Option<String> {
-        let name = || names::name_of(self, ty, oid).map_or(Datum::Null, |name| Datum::text(&name));
-        self.progress.once(oid.into(), || Ok(name())).ok()?.as_str().map(str::to_owned)
+        names::name_of(self, ty, oid)
     }
 }
 
@@ -396,20 +273,8 @@ impl shardforge_value::expr::Catalog for ExecContext {
         args: &[Datum],
         context: &EvalContext<'_>,
     ) -> Result<Datum, SqlError> {
-        // The first argument distinguishes routines, domains and policies.
-        let object = if let Some(Datum::Oid(oid)) = args.first() { *oid } else { 0 };
-        let function = stable_hash(name.as_bytes()) ^ u64::from(object);
-        self.progress.once(function, || call(self, name, args, context))
+        call(self, name, args, context)
     }
-}
-
-fn sequence_state(context: &ExecContext, name: &str, sequence: Rc<SequenceDescriptor>) -> Outcome {
-    Ok(match context.result_of(|| Need::State(sequence))? {
-        Datum::Record(state) if name == "pg_sequence_last_value" => {
-            if state.values[1] == Datum::Bool(true) { state.values[0].clone() } else { Datum::Null }
-        }
-        state => state,
-    })
 }
 
 /// The functions that find an object by its name.
@@ -439,10 +304,6 @@ fn of_table(
         .table_by_oid(oid.unwrap_or(0))
         .and_then(|table| value(table))
         .unwrap_or(Datum::Null))
-}
-
-fn routine(context: &ExecContext, oid: u32, args: &[Datum]) -> Outcome {
-    context.result_of(|| Need::Routine(oid, args.to_vec()))
 }
 
 fn is_size(name: &str) -> bool {

@@ -4,7 +4,6 @@
 //! view of a feature that is not supported is empty.
 
 mod activity;
-mod advisory;
 mod cluster;
 mod comments;
 mod counters;

@@ -6,8 +6,8 @@ use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, SecuredKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::identifier::quote_ident;
-use shardforge_planner::catalog::authorize::{Operation, Reach, Requirement};
-use shardforge_planner::catalog::descriptor::{FIRST_USER_OID, SequenceDescriptor};
+use shardforge_planner::catalog::authorize::{Operation, Reach};
+use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -132,56 +132,6 @@ pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<
         };
     }
     Ok(Datum::Bool(holds))
-}
-
-/// Authorizes a function of a sequence. That of an identity column serves each statement that may write its table.
-pub(super) fn authorize_sequence(
-    context: &ExecContext,
-    function: &str,
-    sequence: &SequenceDescriptor,
-) -> Result<(), SqlError> {
-    let catalog = context.catalog()?;
-    let is_written = |(table, column): (u32, u16)| {
-        let writes = |needed: &Requirement| {
-            needed.object == table && needed.operation == Operation::Whole(privilege::INSERT)
-        };
-        catalog
-            .table_by_oid(table)
-            .and_then(|table| table.column_by_id(column))
-            .is_some_and(|column| column.generated.is_some())
-            && (context
-                .authority(&catalog)
-                .authorize(Operation::AnyColumn(privilege::INSERT | privilege::UPDATE), table)
-                .is_ok()
-                || context
-                    .nesting
-                    .access
-                    .borrow()
-                    .as_ref()
-                    .is_some_and(|needs| needs.requirements.iter().any(writes)))
-    };
-    // A view reads the sequence with the privileges of its owner.
-    let is_read = || {
-        let reads = |needed: &Requirement| {
-            (needed.object, needed.operation)
-                == (sequence.oid, Operation::AnyColumn(privilege::SELECT))
-        };
-        context
-            .nesting
-            .access
-            .borrow()
-            .as_ref()
-            .is_some_and(|needs| needs.requirements.iter().any(reads))
-    };
-    let rights = match function {
-        "\0sequence" if is_read() => return Ok(()),
-        "\0sequence" => privilege::SELECT,
-        "nextval" if sequence.owned_by.is_some_and(is_written) => return Ok(()),
-        "nextval" => privilege::USAGE | privilege::UPDATE,
-        "setval" => privilege::UPDATE,
-        _ => privilege::USAGE | privilege::SELECT,
-    };
-    context.authorize(&catalog, Operation::Whole(rights), sequence.oid)
 }
 
 fn default_acl(

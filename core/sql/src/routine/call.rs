@@ -2,7 +2,8 @@
 
 use super::frame::{CallFrame, CompiledCode};
 use crate::context::execution::ExecContext;
-use crate::execute::run::{StackChecked, evaluated, evaluated_once};
+use crate::execute::evaluator::Evaluator;
+use crate::execute::run::StackChecked;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Query, Statement};
@@ -17,7 +18,7 @@ use shardforge_planner::catalog::objects::{
 use shardforge_planner::catalog::routine::{RoutineDescriptor, RoutineParameter};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::{Expr, cast, eval};
+use shardforge_value::expr::{Expr, cast};
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::Record;
 use std::rc::Rc;
@@ -195,8 +196,7 @@ pub(super) async fn condition(
     };
     let (context, writes) = (caller.child(Rc::from([])), caller.open.txn.write_count());
     context.nesting.allows_writes.set(true);
-    let value =
-        StackChecked(Box::pin(evaluated(&context, |context| eval(&bound, row, context)))).await;
+    let value = StackChecked(Box::pin(Evaluator::of(&context).value(&bound, row))).await;
     if writes != caller.open.txn.write_count() {
         caller.nesting.has_nested_writes.set(true);
     }
@@ -216,7 +216,7 @@ pub(crate) async fn restrict_value(
     }
     let value = restricted(Expr::Const(value, ty.clone()), ty, rules);
     let child = context.child(Rc::from([]));
-    let value = evaluated(&child, |context| eval(&value, &[], context)).await;
+    let value = Evaluator::of(&child).value(&value, &[]).await;
     context.absorb(&child).and(value)
 }
 
@@ -246,7 +246,7 @@ async fn restrict(
     // Parameters and results have the base type without its modifier.
     let value = match domain.base.typmod() {
         -1 => value,
-        _ => evaluated_once(context, &[], |context| {
+        _ => Evaluator::of(context).with(|context| {
             cast(&value, &domain.base.without_modifier(), &domain.base, false, context)
         })?,
     };

@@ -4,8 +4,8 @@ use super::call::{restrict_result, restrict_value};
 use super::step::CodeFlow;
 use crate::context::execution::ExecContext;
 use crate::context::settings::search_path_of;
+use crate::execute::evaluator::Evaluator;
 use crate::execute::planned::Planned;
-use crate::execute::run::{evaluated, evaluated_once};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_parser::plpgsql::program::{AssignTarget, RoutineCode, SiteId};
@@ -14,7 +14,7 @@ use shardforge_planner::catalog::objects::TypeRules;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::{Array, Datum, Row};
-use shardforge_value::expr::{EvalContext, Expr, cast, eval};
+use shardforge_value::expr::{EvalContext, Expr, cast};
 use shardforge_value::types::record::{Record, RowType, check_nesting};
 use shardforge_value::types::{CastContext, DataType, can_cast};
 use std::cell::RefCell;
@@ -225,8 +225,8 @@ impl CallFrame {
         convert: impl FnOnce(&EvalContext<'_>) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         match self.context.has_changed_settings() {
-            true => evaluated_once(&self.context.child(Rc::from([])), &[], convert),
-            false => evaluated_once(&self.context, &[], convert),
+            true => Evaluator::of(&self.context.child(Rc::from([]))).with(convert),
+            false => Evaluator::of(&self.context).with(convert),
         }
     }
 
@@ -263,7 +263,7 @@ impl CallFrame {
     ) -> Result<(), SqlError> {
         if slot.rules != TypeRules::default() {
             let value = restricted(Expr::Const(slot.value, slot.ty.clone()), &slot.ty, slot.rules);
-            slot.value = evaluated(&self.context, |context| eval(&value, &[], context)).await?;
+            slot.value = Evaluator::of(&self.context).value(&value, &[]).await?;
         }
         let own = &self.compiled.code.variables[variable];
         if own.not_null && slot.value.is_null() {

@@ -3,7 +3,7 @@
 use super::{call, trigger};
 use crate::context::execution::ExecContext;
 use crate::context::nesting::TriggerEvent;
-use crate::context::routines::Routines;
+use crate::context::routines::{Maintenance, Routines};
 use crate::ddl::maintenance;
 use crate::execute::run::Pending;
 use shardforge_planner::catalog::routine::RoutineDescriptor;
@@ -19,11 +19,11 @@ impl Routines for Interpreter {
 
     fn call_maintenance<'a>(
         &self,
-        name: &'a str,
+        function: (Maintenance, &'a str),
         argument: Datum,
         context: &'a ExecContext,
     ) -> Pending<'a, Datum> {
-        Box::pin(maintenance::call(name, argument, context))
+        Box::pin(maintenance::call(function, argument, context))
     }
 
     fn trigger_applies<'a>(

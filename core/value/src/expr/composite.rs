@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::run::{Evaluation, Value};
+use super::evaluation::Evaluation;
+use super::run::Value;
 use super::tree::Expr;
 use crate::datum::Datum;
 use crate::types::bounds::{ArrayBuilder, check_array};

@@ -1,8 +1,7 @@
-//! Context of an evaluation: parameters, session, time, catalog functions and subqueries.
+//! Context of an evaluation: parameters, session, time and catalog functions.
 
 use std::cell::RefCell;
 
-use super::progress::EvalProgress;
 use crate::codec::style::TextStyle;
 use crate::codec::text::{OidNames, RenderOptions};
 use crate::datum::Datum;
@@ -10,10 +9,10 @@ use crate::types::datetime::{Moment, Zone};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::rng::SecretRng;
 
-/// Functions that need the catalog, a sequence or a session. `sql` implements them.
+/// Functions that need the catalog or a session. `sql` implements them.
 pub trait Catalog: OidNames {
-    /// Calls a function by name. It is a function without an implementation in the registry (`nextval`,
-    /// `format_type`, `pg_get_indexdef`), or `regclassin` or a similar function that converts a name to an
+    /// Calls a function by name. It is a function without an implementation in the registry
+    /// (`format_type`, `pg_get_indexdef`), or `regclassin` or a similar function that converts a name to an
     /// OID.
     ///
     /// # Errors
@@ -25,16 +24,6 @@ pub trait Catalog: OidNames {
         args: &[Datum],
         context: &EvalContext<'_>,
     ) -> Result<Datum, SqlError>;
-}
-
-/// Results of subqueries. A subquery is identified by its number in the plan.
-pub trait Subqueries {
-    /// Returns the result of a subquery for one row of the outer query.
-    ///
-    /// # Errors
-    ///
-    /// Those of the subquery; 21000 if it returns more than one row.
-    fn value(&self, number: usize, row: &[Datum]) -> Result<Datum, SqlError>;
 }
 
 /// The user and the database of the session.
@@ -71,10 +60,6 @@ pub struct EvalContext<'a> {
     pub session: Option<&'a SessionInfo>,
     /// The functions of [`Catalog`].
     pub catalog: Option<&'a dyn Catalog>,
-    /// Subqueries.
-    pub subqueries: Option<&'a dyn Subqueries>,
-    /// What earlier passes have completed, if the caller can wait and evaluate again.
-    pub progress: Option<&'a EvalProgress>,
 }
 
 impl<'a> EvalContext<'a> {
@@ -90,8 +75,6 @@ impl<'a> EvalContext<'a> {
             rng: None,
             session: None,
             catalog: None,
-            subqueries: None,
-            progress: None,
         }
     }
 

@@ -14,6 +14,7 @@ impl Clone for Expr {
             Self::Column(at) => Self::Column(*at),
             Self::Param(at) => Self::Param(*at),
             Self::Subquery(number) => Self::Subquery(*number),
+            Self::Error(error) => Self::Error(error.clone()),
             Self::Local(at) => Self::Local(*at),
             Self::Let { values, body } => Self::Let { values: values.clone(), body: body.clone() },
             Self::Call { function, args, ty } => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::context::EvalContext;
-use super::run::eval;
+use super::evaluation::eval;
 use super::tree::Expr;
 use crate::datum::Datum;
 use crate::functions::{self, Volatility};
@@ -36,9 +36,8 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
         fold(child, context);
     }
     simplify(expr);
-    let constant = |expr: &&Expr| matches!(expr, Expr::Const(..));
-    let children = expr.children();
-    if children.is_empty() || !children.iter().all(constant) || !is_immutable(expr) {
+    let is_constant = expr.each_child().all(|child| matches!(child, Expr::Const(..)));
+    if !is_constant || expr.child(0).is_none() || !is_immutable(expr) {
         return;
     }
     // The work and the result of converting a literal are proportional to its text.
@@ -47,11 +46,11 @@ fn fold(expr: &mut Expr, context: &EvalContext<'_>) {
     if !is_literal && !budget::may_fold() {
         return;
     }
-    let size = |operand: &&Expr| match operand {
+    let size = |operand: &Expr| match operand {
         Expr::Const(value, _) => value.size_bytes(),
         _ => 0, // excluded above
     };
-    let (given, began) = (children.iter().map(size).sum::<usize>(), work::total());
+    let (given, began) = (expr.each_child().map(size).sum::<usize>(), work::total());
     let result = eval(expr, &[], context);
     let least = match (&result, &*expr) {
         (Err(_), _) => FAILED_UNITS,
@@ -140,7 +139,7 @@ impl Expr {
             {
                 true
             }
-            _ => self.children().into_iter().any(|child| child.varies(is_in_body)),
+            _ => self.each_child().any(|child| child.varies(is_in_body)),
         }
     }
 }
@@ -243,6 +242,7 @@ fn result_type(expr: &Expr) -> Option<DataType> {
         | Expr::Column(_)
         | Expr::Param(_)
         | Expr::Subquery(_)
+        | Expr::Error(_)
         | Expr::Local(_)
         | Expr::Let { .. } => None,
     }
@@ -279,7 +279,7 @@ impl Expr {
                 ) && expr.is_indexable()
             }
             Self::Call { .. } if !is_immutable(self) => false,
-            _ => self.children().into_iter().all(Self::is_indexable),
+            _ => self.each_child().all(Self::is_indexable),
         }
     }
 }

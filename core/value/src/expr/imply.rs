@@ -1,8 +1,8 @@
 //! Compares expressions, to decide whether a partial or expression index applies.
 
 use super::context::EvalContext;
+use super::evaluation::eval;
 use super::fold::const_fold;
-use super::run::eval;
 use super::tree::{CompareOp, Expr};
 use crate::datum::Datum;
 use crate::types::DataType;

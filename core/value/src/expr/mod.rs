@@ -3,34 +3,34 @@
 //! An [`Expr`] contains no names. Columns and parameters are numbers, functions are OIDs of
 //! [`crate::functions`], all types are determined, and all casts are explicit nodes.
 //!
-//! Subqueries, sequences and catalog functions belong to higher layers. These pass them in through the traits
-//! in [`EvalContext`].
+//! Catalog functions belong to higher layers, which pass them in through [`EvalContext`]. Nothing here waits. A caller
+//! that can wait uses [`try_eval`], and [`Stepwise`] if that stops.
 
 mod cast;
 mod classes;
 mod composite;
 mod context;
 mod copy;
+mod evaluation;
 mod fold;
 mod imply;
 mod pattern;
-mod progress;
 mod regex;
 mod run;
 mod same;
+mod stepwise;
 mod tree;
 
 #[cfg(test)]
 mod tests;
 
 pub use cast::cast;
-pub use context::{Catalog, EvalContext, SessionInfo, Subqueries};
+pub use context::{Catalog, EvalContext, SessionInfo};
+pub use evaluation::{Stop, eval, try_eval, try_filter};
 pub use fold::const_fold;
 pub use pattern::like_matches;
-pub use progress::EvalProgress;
 pub use regex::clear_regex_cache;
 pub use regex::{Matches, Search, with_regex};
-pub(crate) use run::check_row_work;
-pub use run::{eval, eval_filter};
 pub use same::{are_identical, is_identical};
+pub use stepwise::{EvalStep, Stepwise};
 pub use tree::{CompareOp, Expr};

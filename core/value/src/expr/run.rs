@@ -1,4 +1,4 @@
-//! Evaluates expressions.
+//! The recursive evaluator: computes the value of each kind of node.
 //!
 //! Operands that are columns, constants or parameters are borrowed instead of copied.
 
@@ -8,9 +8,8 @@ use std::cell::Cell;
 use smallvec::SmallVec;
 
 use super::cast::cast;
-use super::context::EvalContext;
+use super::evaluation::{Evaluation, Operands, Stop, has_effect};
 use super::pattern;
-use super::progress::{EvalProgress, SMALL_BYTES, check_held};
 use super::regex::with_regex;
 use super::tree::{CompareOp, Expr};
 use crate::datum::{Array, Datum};
@@ -18,65 +17,33 @@ use crate::functions::{self, FunctionId};
 use crate::types::DataType;
 use crate::types::record::compare;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::{limit, stack, work};
 
-pub(super) type Value<'a> = Result<Cow<'a, Datum>, SqlError>;
+pub(super) type Value<'a> = Result<Cow<'a, Datum>, Stop>;
 /// The result of a condition. `None` is SQL's unknown.
-type Truth = Result<Option<bool>, SqlError>;
+type Truth = Result<Option<bool>, Stop>;
 
-/// Evaluates an expression for a row.
-///
-/// # Errors
-///
-/// Those of the functions in the expression; 54001 if it nests too deeply, 54000 if it takes too long without a
-/// pause. With [`EvalContext::progress`] it also fails to let its caller pause, and continues in the next call.
-pub fn eval(expr: &Expr, row: &[Datum], context: &EvalContext<'_>) -> Result<Datum, SqlError> {
-    let run = Evaluation::new(row, context);
-    let value = run.value(expr, 0).map(Cow::into_owned);
-    run.charge();
-    value
-}
-
-/// Whether a row passes a filter. A row for which the filter is null does not pass.
-///
-/// # Errors
-///
-/// Those of [`eval`].
-pub fn eval_filter(
-    filter: &Expr,
-    row: &[Datum],
-    context: &EvalContext<'_>,
-) -> Result<bool, SqlError> {
-    let run = Evaluation::new(row, context);
-    let truth = run.truth(filter, 0);
-    run.charge();
-    Ok(truth? == Some(true))
-}
-
-/// Number of evaluation steps for one unit of work. A comparison is one step.
-const STEPS_PER_UNIT: u64 = 8;
 /// Number of steps for a function call.
 const CALL_STEPS: usize = 3;
-/// The stack is checked at every so many levels.
-const CHECKED_LEVELS: usize = 8;
 
-pub(super) struct Evaluation<'a> {
-    row: &'a [Datum],
-    context: &'a EvalContext<'a>,
-    /// The values of the innermost `Let`.
-    locals: &'a [Datum],
-    /// The value of [`work::total`] at which the pass began.
-    began: u64,
-    /// Set if the pass keeps the values of completed nodes.
-    kept: Option<&'a EvalProgress>,
-    /// Steps of the evaluation so far.
-    steps: Cell<u64>,
-    /// Total size in bytes of the arguments whose call has not been executed yet.
-    held_bytes: Cell<usize>,
+#[cold]
+fn missing(what: &str, index: usize) -> Stop {
+    SqlError::new(sqlstate::INTERNAL_ERROR, format!("{what} {index} does not exist")).into()
 }
 
-fn missing(what: &str, index: usize) -> SqlError {
-    SqlError::new(sqlstate::INTERNAL_ERROR, format!("{what} {index} does not exist"))
+/// Returns the value of an operand, and drops it and the operands before it.
+#[inline(never)]
+fn given_value<'a>(given: &Cell<Operands<'a>>, operand: &Expr) -> Value<'a> {
+    let (operands, values) = given.get();
+    let at = operands.iter().position(|own| std::ptr::eq(*own, operand));
+    let at = at.ok_or_else(|| missing("operand", operands.len()))?;
+    given.set((&operands[at + 1..], &values[at + 1..]));
+    Ok(Cow::Borrowed(&values[at]))
+}
+
+#[cold]
+#[inline(never)]
+fn failed(error: &SqlError) -> Stop {
+    error.clone().into()
 }
 
 fn boolean(value: Option<bool>) -> Datum {
@@ -84,81 +51,6 @@ fn boolean(value: Option<bool>) -> Datum {
 }
 
 impl<'a> Evaluation<'a> {
-    fn new(row: &'a [Datum], context: &'a EvalContext<'a>) -> Self {
-        let (began, keeps) =
-            context.progress.map_or_else(|| (work::total(), false), EvalProgress::pass);
-        let kept = context.progress.filter(|_| keeps);
-        Self {
-            row,
-            context,
-            locals: &[],
-            began,
-            kept,
-            steps: Cell::new(0),
-            held_bytes: Cell::new(0),
-        }
-    }
-
-    /// Ends the pass if it has used up a slice. Call this before work that may take long.
-    #[inline]
-    fn check_slice(&self) -> Result<(), SqlError> {
-        if work::total().wrapping_sub(self.began) <= work::SLICE_UNITS {
-            return Ok(());
-        }
-        self.interrupt()
-    }
-
-    #[cold]
-    fn interrupt(&self) -> Result<(), SqlError> {
-        match self.context.progress {
-            Some(progress) => progress.interrupt(),
-            None => check_row_work(work::total().wrapping_sub(self.began), limit::ROW_UNITS_MAX),
-        }
-    }
-
-    /// Counts one comparison of a list. The next pass would repeat it, so a long list fails instead of pausing.
-    #[inline]
-    fn step_in_list(&self) -> Result<(), SqlError> {
-        self.step(1);
-        let units_max = match self.context.progress {
-            Some(_) => 2 * limit::CALL_UNITS_MAX,
-            None => limit::ROW_UNITS_MAX,
-        };
-        check_row_work(work::total().wrapping_sub(self.began), units_max)
-    }
-
-    /// Charges the work for the whole expression. This costs less than charging each part.
-    fn charge(&self) {
-        work::charge(work::EXPRESSION + self.steps.get() / STEPS_PER_UNIT);
-    }
-
-    pub(super) fn step(&self, count: usize) {
-        self.steps.set(self.steps.get() + count as u64);
-    }
-
-    /// Adds an argument to the memory of open calls. Returns its size in bytes, or 0 if it is small.
-    ///
-    /// # Errors
-    ///
-    /// 53200 if the arguments of all open calls take too much memory.
-    fn hold(&self, datum: &Datum) -> Result<usize, SqlError> {
-        let bytes = match datum {
-            Datum::Text(_)
-            | Datum::Json(_)
-            | Datum::Bytea(_)
-            | Datum::Array(_)
-            | Datum::Compound(_)
-            | Datum::Record(_) => datum.size_bytes(),
-            _ => return Ok(0), // always small
-        };
-        if bytes < SMALL_BYTES {
-            return Ok(0);
-        }
-        self.held_bytes.set(self.held_bytes.get() + bytes);
-        check_held(self.held_bytes.get())?;
-        Ok(bytes)
-    }
-
     /// Evaluates an expression. Columns, constants and parameters are borrowed.
     ///
     /// All recursion passes through this function and `truth`. Each of their arms is a single call, which
@@ -168,28 +60,15 @@ impl<'a> Evaluation<'a> {
             Expr::Const(datum, _) => Ok(Cow::Borrowed(datum)),
             Expr::Column(index) => self.column(*index),
             Expr::Param(index) => self.param(*index),
-            _ => match self.kept {
+            _ => match self.given {
                 None => self.computed(expr, depth),
-                Some(progress) => self.kept_value(progress, expr, depth),
+                Some(given) => given_value(given, expr),
             },
         }
     }
 
-    /// Returns the value from an earlier pass, or computes it and keeps it for a later one.
-    #[inline(never)]
-    fn kept_value(&self, progress: &EvalProgress, expr: &'a Expr, depth: usize) -> Value<'a> {
-        let start = match progress.visit() {
-            Ok(value) => return Ok(Cow::Owned(value)),
-            Err(start) => start,
-        };
-        let value = self.computed(expr, depth)?;
-        let bytes = if let Cow::Owned(datum) = &value { datum.size_bytes() } else { 0 };
-        progress.complete(start, Datum::clone(&value), bytes)?;
-        Ok(value)
-    }
-
     #[inline(always)]
-    fn computed(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
+    pub(super) fn computed(&self, expr: &'a Expr, depth: usize) -> Value<'a> {
         match expr {
             Expr::Const(datum, _) => Ok(Cow::Borrowed(datum)),
             Expr::Column(index) => self.column(*index),
@@ -217,7 +96,8 @@ impl<'a> Evaluation<'a> {
             | Expr::Slice { .. }
             | Expr::Row { .. }
             | Expr::Field { .. } => self.array(expr, depth),
-            Expr::Subquery(number) => self.subquery(*number),
+            Expr::Subquery(number) => Err(missing("subquery", *number)),
+            Expr::Error(error) => Err(failed(error)),
         }
     }
 
@@ -243,19 +123,11 @@ impl<'a> Evaluation<'a> {
             self.hold(&value)?;
             locals.push(value);
         }
-        let (steps, held_bytes) = (self.steps.clone(), self.held_bytes.clone());
-        let inner = Evaluation { locals: &locals, steps, held_bytes, ..*self };
+        let inner = self.in_let(&locals);
         let result = inner.value(body, depth)?.into_owned();
         self.steps.set(inner.steps.get());
         self.held_bytes.set(held_before);
         Ok(Cow::Owned(result))
-    }
-
-    fn subquery(&self, number: usize) -> Value<'a> {
-        match self.context.subqueries {
-            Some(subqueries) => subqueries.value(number, self.row).map(Cow::Owned),
-            None => Err(missing("subquery", number)),
-        }
     }
 
     #[inline(never)]
@@ -275,15 +147,7 @@ impl<'a> Evaluation<'a> {
         self.step(CALL_STEPS);
         let value = self.value(expr, self.deeper(depth)?)?;
         self.check_slice()?;
-        cast(&value, from, to, explicit, self.context).map(Cow::Owned)
-    }
-
-    pub(super) fn deeper(&self, depth: usize) -> Result<usize, SqlError> {
-        if depth % CHECKED_LEVELS == CHECKED_LEVELS - 1 {
-            stack::check()?;
-        }
-        self.check_slice()?;
-        Ok(depth + 1)
+        Ok(Cow::Owned(cast(&value, from, to, explicit, self.context)?))
     }
 
     #[inline(never)]
@@ -293,6 +157,9 @@ impl<'a> Evaluation<'a> {
             let message = format!("function with OID {} does not exist", function.0);
             SqlError::new(sqlstate::UNDEFINED_FUNCTION, message)
         })?;
+        if !self.allows_effects && has_effect(def) {
+            return Err(Stop::Effect);
+        }
         self.step(CALL_STEPS);
         let mut values: SmallVec<[Datum; 3]> = SmallVec::new();
         let mut held_bytes = 0;
@@ -308,14 +175,13 @@ impl<'a> Evaluation<'a> {
             values.push(value.into_owned());
         }
         self.check_slice()?;
-        let result = functions::call(def, &values, self.context).map(Cow::Owned);
         self.held_bytes.set(self.held_bytes.get() - held_bytes);
-        result
+        Ok(Cow::Owned(functions::call(def, &values, self.context)?))
     }
 
     /// Evaluates a boolean expression.
-    fn truth(&self, expr: &'a Expr, depth: usize) -> Truth {
-        match self.kept {
+    pub(super) fn truth(&self, expr: &'a Expr, depth: usize) -> Truth {
+        match self.given {
             None => self.decided(expr, depth),
             Some(_) => self.datum_truth(expr, depth),
         }
@@ -392,7 +258,8 @@ impl<'a> Evaluation<'a> {
             other => Err(SqlError::new(
                 sqlstate::INTERNAL_ERROR,
                 format!("a boolean was expected, not {other:?}"),
-            )),
+            )
+            .into()),
         }
     }
 
@@ -419,7 +286,8 @@ impl<'a> Evaluation<'a> {
         let value = self.value(expr, depth)?;
         let mut unknown = value.is_null() && !list.is_empty();
         for item in list {
-            self.step_in_list()?;
+            self.step(1);
+            self.check_slice()?;
             match compare(CompareOp::Eq, &value, &*self.value(item, depth)?) {
                 Some(true) => return Ok(Some(!negated)),
                 Some(false) => {}
@@ -510,7 +378,8 @@ impl<'a> Evaluation<'a> {
             Expr::MinMax { greatest, args } => {
                 let mut best: Option<Cow<'a, Datum>> = None;
                 for arg in args {
-                    self.step_in_list()?;
+                    self.step(1);
+                    self.check_slice()?;
                     let value = self.value(arg, depth)?;
                     let better = best.as_ref().is_none_or(|best| {
                         let order = value.compare(best);
@@ -527,25 +396,13 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// Fails with 54000 if a row has taken more work than it may take without a pause.
-#[inline]
-pub(crate) fn check_row_work(units: u64, units_max: u64) -> Result<(), SqlError> {
-    if units <= units_max {
-        return Ok(());
-    }
-    Err(SqlError::new(
-        sqlstate::PROGRAM_LIMIT_EXCEEDED,
-        "the values of one row take too long to compute",
-    ))
-}
-
 fn any_all(op: CompareOp, left: &Datum, array: &Datum, all: bool) -> Truth {
     let items: &Array = match array {
         Datum::Array(array) => array,
         Datum::Null => return Ok(None),
         _ => {
             let message = "op ANY/ALL (array) requires array on right side";
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).into());
         }
     };
     let mut unknown = false;

@@ -7,7 +7,7 @@ use crate::datum::Datum;
 
 impl PartialEq for Expr {
     fn eq(&self, other: &Self) -> bool {
-        has_same_root(self, other) && self.children() == other.children()
+        has_same_root(self, other) && self.each_child().eq(other.each_child())
     }
 }
 
@@ -25,6 +25,7 @@ fn has_same_root(one: &Expr, other: &Expr) -> bool {
         Expr::Column(at) => same!(Expr::Column(a) if a == at),
         Expr::Param(at) => same!(Expr::Param(a) if a == at),
         Expr::Local(at) => same!(Expr::Local(a) if a == at),
+        Expr::Error(error) => same!(Expr::Error(e) if e == error),
         Expr::Let { .. } => same!(Expr::Let { .. }),
         Expr::Subquery(at) => same!(Expr::Subquery(a) if a == at),
         Expr::Call { function, ty, args: _ } => {

@@ -10,6 +10,7 @@ use crate::functions::{FunctionDef, FunctionId, Implementation};
 use crate::types::DataType;
 use crate::types::record::RowType;
 use shardforge_base::budget;
+use shardforge_base::error::SqlError;
 
 /// A comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Hash, Serialize, Deserialize)]
@@ -98,8 +99,10 @@ pub enum Expr {
     Column(usize),
     /// A parameter of the statement. The first has number 0.
     Param(usize),
-    /// The result of a subquery for the current row; see [`super::Subqueries`].
+    /// A subquery that the binder has not placed in the plan yet, by its number in the query.
     Subquery(usize),
+    /// An operand that was evaluated in advance and has failed. A row that needs its value gets the error.
+    Error(SqlError),
     /// A call of a function or operator. A strict function returns null if an argument is null.
     Call {
         /// The function.
@@ -308,46 +311,55 @@ impl Expr {
 
     /// Returns the direct operands in the order of evaluation.
     pub fn children(&self) -> Vec<&Self> {
+        self.each_child().collect()
+    }
+
+    pub(super) fn each_child(&self) -> impl Iterator<Item = &Self> {
         budget::step();
+        (0..).map_while(|at| self.child(at))
+    }
+
+    /// Returns the direct operand at a position in the order of evaluation, or `None` after the last one.
+    #[inline]
+    pub(super) fn child(&self, at: usize) -> Option<&Self> {
         match self {
             Self::Const(..)
             | Self::Column(_)
             | Self::Param(_)
             | Self::Subquery(_)
-            | Self::Local(_) => Vec::new(),
-            Self::Let { values, body } => values.iter().chain([&**body]).collect(),
+            | Self::Error(_)
+            | Self::Local(_) => None,
+            Self::Let { values, body } => values.iter().chain([&**body]).nth(at),
             Self::Call { args, .. }
             | Self::And(args)
             | Self::Or(args)
             | Self::Coalesce(args)
             | Self::MinMax { args, .. }
             | Self::Row { items: args, .. }
-            | Self::Array { items: args, .. } => args.iter().collect(),
+            | Self::Array { items: args, .. } => args.get(at),
             Self::Compare { left, right, .. }
             | Self::NullIf(left, right)
             | Self::IsDistinct { left, right, .. }
             | Self::AnyAll { left, array: right, .. }
             | Self::Subscript { array: left, index: right, .. }
-            | Self::Regex { expr: left, pattern: right, .. } => vec![left, right],
+            | Self::Regex { expr: left, pattern: right, .. } => [&**left, right].get(at).copied(),
             Self::Not(expr)
             | Self::Field { record: expr, .. }
             | Self::Cast { expr, .. }
             | Self::IsNull { expr, .. }
-            | Self::IsBool { expr, .. } => vec![expr],
-            Self::Case { operand, branches, otherwise } => operand
-                .as_deref()
-                .into_iter()
-                .chain(branches.iter().flat_map(|(when, then)| [when, then]))
-                .chain(otherwise.as_deref())
-                .collect(),
-            Self::InList { expr, list, .. } => {
-                std::iter::once(&**expr).chain(list.iter()).collect()
+            | Self::IsBool { expr, .. } => (at == 0).then_some(expr),
+            Self::Case { operand: Some(operand), .. } if at == 0 => Some(operand),
+            Self::Case { operand, branches, otherwise } => {
+                let at = at - usize::from(operand.is_some());
+                let in_branch = branches.get(at / 2).map(|(when, then)| [when, then][at % 2]);
+                in_branch.or(otherwise.as_deref().filter(|_| at == 2 * branches.len()))
             }
+            Self::InList { expr, list, .. } => std::iter::once(&**expr).chain(list).nth(at),
             Self::Like { expr, pattern, escape, .. } => {
-                [&**expr, &**pattern].into_iter().chain(escape.as_deref()).collect()
+                [&**expr, &**pattern].into_iter().chain(escape.as_deref()).nth(at)
             }
             Self::Slice { array, low, high } => {
-                std::iter::once(&**array).chain(low.as_deref()).chain(high.as_deref()).collect()
+                std::iter::once(&**array).chain(low.as_deref()).chain(high.as_deref()).nth(at)
             }
         }
     }
@@ -360,6 +372,7 @@ impl Expr {
             | Self::Column(_)
             | Self::Param(_)
             | Self::Subquery(_)
+            | Self::Error(_)
             | Self::Local(_) => Vec::new(),
             Self::Let { values, body } => values.iter_mut().chain([&mut **body]).collect(),
             Self::Call { args, .. }
@@ -402,7 +415,7 @@ impl Expr {
     /// Calls `visit` for this expression and then for all of its descendants.
     pub fn walk(&self, visit: &mut impl FnMut(&Self)) {
         visit(self);
-        for child in self.children() {
+        for child in self.each_child() {
             child.walk(visit);
         }
     }

@@ -72,10 +72,6 @@ pub(super) fn oidvectortypes(args: Args<'_>, context: &EvalContext<'_>) -> Outco
     text(names.collect::<Vec<_>>().join(", "))
 }
 
-pub(super) fn sleep_for(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    context.call_catalog("pg_sleep", &[Datum::Float8(args.interval(0)?.span() as f64 / 1e6)])
-}
-
 /// The arguments are the old value, an empty array of the elements' type, and whether the value is `jsonb`. Each change follows
 /// as the number of its arguments, the new element and its subscripts.
 pub(super) fn assign(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {

@@ -211,19 +211,6 @@ pub fn call(
     context: &EvalContext<'_>,
 ) -> Result<Datum, SqlError> {
     PanicSite::Function.pass();
-    match context.progress {
-        // The catalog records its own calls.
-        Some(progress)
-            if def.volatility == Volatility::Volatile
-                && !matches!(def.implementation, Implementation::Catalog) =>
-        {
-            progress.once(def.oid.into(), || compute(def, args, context))
-        }
-        _ => compute(def, args, context),
-    }
-}
-
-fn compute(def: &FunctionDef, args: &[Datum], context: &EvalContext<'_>) -> Outcome {
     match def.implementation {
         Implementation::Native(native) if def.sized => {
             work::charge_bytes(args.iter().map(value_bytes).sum());

@@ -81,7 +81,7 @@ pub(super) const FUNCTIONS: &[FunctionDef] = &[
     def(3754, "ts_headline", &[25, 3615, 25], 25, S, STRICT, Do(search::headline)),
     def(3755, "ts_headline", &[25, 3615], 25, S, STRICT, Do(search::headline)),
     def(3847, "make_time", &[23, 23, 701], 1083, I, STRICT, Do(moment_make::make_time)),
-    def(3935, "pg_sleep_for", &[1186], 2278, V, STRICT, Do(other::sleep_for)),
+    def(3935, "pg_sleep_for", &[1186], 2278, V, STRICT, super::Implementation::Catalog),
     def(3960, "json_populate_record", &[2283, 114], 2283, S, LAX, Do(json_more::populate)),
     def(3961, "json_populate_recordset", &[2283, 114], 2283, S, LAX, Set(json_more::populate_rows)),
     def(4005, "jsonb_path_exists", &[3802, 25, 3802, 16], 16, I, STRICT, Do(path::exists)),

@@ -9,7 +9,7 @@ use super::batch::{BatchColumn, ColumnBatch};
 use super::column::{NullBitmap, Vector, VectorData};
 use super::word::{WordKind, arithmetic, cast_words, compare_words};
 use crate::datum::Datum;
-use crate::expr::{CompareOp, EvalContext, Expr, check_row_work, eval, like_matches};
+use crate::expr::{CompareOp, EvalContext, Expr, Stop, eval, like_matches};
 use crate::functions;
 use crate::functions::FunctionId;
 use crate::types::DataType;
@@ -61,7 +61,9 @@ impl<'a> BatchEvaluator<'a> {
 
     fn check(&self, batch: &ColumnBatch) -> Result<(), Interruption> {
         if batch.len == 1 {
-            check_row_work(work::total() - self.began, limit::ROW_UNITS_MAX)?;
+            if limit::ROW_UNITS_MAX < work::total() - self.began {
+                return Err(Stop::Slice.into_error().into());
+            }
             budget::check_memory(self.bytes.get())?;
         }
         let is_spent =

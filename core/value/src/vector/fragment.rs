@@ -15,8 +15,7 @@ use super::group::{BatchAggregate, GroupTable, RefusedRows};
 use super::join::{JoinTable, ProbeState};
 use super::sort::{SortColumn, sort_batch};
 use crate::codec::style::TextStyle;
-use crate::datum::Datum;
-use crate::expr::{EvalContext, Expr, Subqueries};
+use crate::expr::{EvalContext, Expr};
 use crate::types::datetime::Zone;
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
@@ -56,14 +55,6 @@ pub struct Fragment {
     pub style: TextStyle,
     /// The start of the transaction, in microseconds since 2000.
     pub transaction_time: i64,
-    /// Errors of operands that were evaluated in advance. `Expr::Subquery` raises one if a row needs that operand.
-    pub errors: Vec<SqlError>,
-}
-
-impl Subqueries for Fragment {
-    fn value(&self, number: usize, _: &[Datum]) -> Result<Datum, SqlError> {
-        Err(self.errors[number].clone())
-    }
 }
 
 /// The thread that runs stages. It evaluates their expressions, and limits the work of one job.
@@ -145,7 +136,6 @@ impl Morsel {
         let context = EvalContext {
             style: fragment.style,
             transaction_time: fragment.transaction_time,
-            subqueries: Some(fragment),
             ..EvalContext::new(&fragment.zone)
         };
         let mut worker = Worker { context, end: work::total() + JOB_UNITS };

@@ -349,7 +349,6 @@ impl Operator for Pipeline {
 
 /// Returns stages in the form that needs no session.
 async fn worker_fragment(mut stages: Vec<Stage>, run: &Run) -> Arc<Fragment> {
-    let mut fragment = Fragment::default();
     for stage in &mut stages {
         let exprs = match stage {
             Stage::Filter(condition) => std::slice::from_mut(condition),
@@ -358,7 +357,7 @@ async fn worker_fragment(mut stages: Vec<Stage>, run: &Run) -> Arc<Fragment> {
             Stage::Top(..) | Stage::Group(..) | Stage::Count(_) => &mut [],
         };
         for expr in exprs {
-            specialize(expr, &mut fragment, run).await;
+            specialize(expr, run).await;
         }
     }
     let context = &run.context;
@@ -367,6 +366,5 @@ async fn worker_fragment(mut stages: Vec<Stage>, run: &Run) -> Arc<Fragment> {
         zone: Zone::clone(&context.facts.zone),
         style: context.facts.style,
         transaction_time: moment_micros(context.open.began),
-        ..fragment
     })
 }

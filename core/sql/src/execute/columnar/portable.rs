@@ -4,7 +4,6 @@ use crate::execute::run::Run;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, Implementation, Volatility};
 use shardforge_value::types::DataType;
-use shardforge_value::vector::fragment::Fragment;
 
 /// Deeper expressions are evaluated row by row.
 const DEPTH_MAX: usize = 48;
@@ -62,7 +61,7 @@ pub(in super::super) fn is_portable(expr: &Expr) -> bool {
 }
 
 /// Replaces parameters and other operands that are the same for all rows by their values.
-pub(super) async fn specialize(expr: &mut Expr, fragment: &mut Fragment, run: &Run) {
+pub(super) async fn specialize(expr: &mut Expr, run: &Run) {
     let mut open = vec![expr];
     while let Some(part) = open.pop() {
         if matches!(part, Expr::Const(..))
@@ -71,12 +70,6 @@ pub(super) async fn specialize(expr: &mut Expr, fragment: &mut Fragment, run: &R
             open.extend(part.children_mut());
             continue;
         }
-        *part = match run.value(part).await {
-            Ok(value) => Expr::constant(value),
-            Err(error) => {
-                fragment.errors.push(error);
-                Expr::Subquery(fragment.errors.len() - 1)
-            }
-        };
+        *part = run.value(part).await.map_or_else(Expr::Error, Expr::constant);
     }
 }

@@ -1,0 +1,130 @@
+//! Evaluates expressions for a statement. This is the only place where an expression waits.
+//!
+//! The recursive evaluator comes first. It allocates nothing, and stops before the first effect or after one slice. An
+//! expression that has stopped is evaluated stepwise. See `docs/decisions/0730-stepwise-evaluation.md`.
+
+use super::run::{Pending, Run};
+use super::waiting;
+use crate::context::execution::ExecContext;
+use crate::context::wire::moment_micros;
+use shardforge_base::error::SqlError;
+use shardforge_base::work;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::{EvalContext, EvalStep, Expr, Stepwise, Stop, try_eval};
+use shardforge_value::functions;
+
+/// A statement, and the plan to which its expressions belong. Each evaluation pauses first if the slice is used up.
+#[derive(Clone, Copy)]
+pub(crate) struct Evaluator<'a> {
+    pub(super) context: &'a ExecContext,
+    pub(super) run: Option<&'a Run>,
+}
+
+impl<'a> Evaluator<'a> {
+    /// Returns the evaluator for expressions without parameters that belong to no plan.
+    pub(crate) fn of(context: &'a ExecContext) -> Self {
+        Self { context, run: None }
+    }
+
+    /// Returns the value of an expression for a row.
+    pub(crate) async fn value(self, expr: &'a Expr, row: &'a [Datum]) -> Result<Datum, SqlError> {
+        self.context.pause_if_spent().await;
+        if let Some(value) = self.attempt(|context| try_eval(expr, row, context, work::total()))? {
+            return Ok(value);
+        }
+        Ok(self.stepwise(vec![expr], row).await?.swap_remove(0))
+    }
+
+    /// Returns the values of expressions for a row. They share one limit of memory.
+    pub(crate) async fn values(
+        self,
+        exprs: impl ExactSizeIterator<Item = &'a Expr> + Clone,
+        row: &'a [Datum],
+    ) -> Result<Row, SqlError> {
+        let mut values = Vec::with_capacity(exprs.len());
+        self.each(exprs, row, |_, value| values.push(value)).await?;
+        Ok(values)
+    }
+
+    /// Passes the position and the value of each expression to `store`.
+    pub(super) async fn each(
+        self,
+        exprs: impl Iterator<Item = &'a Expr> + Clone,
+        row: &'a [Datum],
+        mut store: impl FnMut(usize, Datum),
+    ) -> Result<(), SqlError> {
+        self.context.pause_if_spent().await;
+        let (began, mut done) = (work::total(), 0);
+        let attempt = self.attempt(|context| {
+            for expr in exprs.clone() {
+                store(done, try_eval(expr, row, context, began)?);
+                done += 1;
+            }
+            Ok(())
+        })?;
+        if attempt.is_none() {
+            let rest = self.stepwise(exprs.skip(done).collect(), row).await?;
+            (done..).zip(rest).for_each(|(at, value)| store(at, value));
+        }
+        Ok(())
+    }
+
+    /// Runs the recursive evaluator. Returns `None` if the expression must be evaluated stepwise.
+    #[inline]
+    pub(super) fn attempt<T>(
+        self,
+        evaluate: impl FnOnce(&EvalContext<'_>) -> Result<T, Stop>,
+    ) -> Result<Option<T>, SqlError> {
+        if self.context.has_long_expressions.get() {
+            return Ok(None);
+        }
+        match self.with(evaluate) {
+            Ok(value) => return Ok(Some(value)),
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::Slice) => self.context.has_long_expressions.set(true),
+            Err(Stop::Effect) => {}
+        }
+        Ok(None)
+    }
+
+    /// Returns the values of expressions that may wait. The future is boxed, so that those of the callers stay small.
+    pub(super) fn stepwise(self, exprs: Vec<&'a Expr>, row: &'a [Datum]) -> Pending<'a, Row> {
+        Box::pin(async move {
+            let mut steps = Stepwise::new(exprs, row);
+            loop {
+                match self.with(|context| steps.resume(context))? {
+                    EvalStep::Done(values) => return Ok(values),
+                    EvalStep::Pause => {}
+                    EvalStep::Call(def, args) => {
+                        let value = match waiting::implementation(def.oid) {
+                            Some(function) => {
+                                function.call(def.name, args, steps.bytes(), self.context).await
+                            }
+                            None => self.with(|context| functions::call(def, &args, context)),
+                        };
+                        steps.supply(value?)?;
+                    }
+                }
+                self.context.pause_if_spent().await;
+            }
+        })
+    }
+
+    /// Calls `evaluate` with the context for expressions. It cannot wait.
+    #[inline]
+    pub(crate) fn with<T>(self, evaluate: impl FnOnce(&EvalContext<'_>) -> T) -> T {
+        let (context, params) = (self.context, self.run.map(|run| run.params.borrow()));
+        work::charge(work::EXPRESSION);
+        evaluate(&EvalContext {
+            params: params.as_deref().map_or(&[], Vec::as_slice),
+            transaction_time: moment_micros(context.open.began),
+            statement_time: moment_micros(context.began),
+            clock_time: moment_micros(context.services.clock.now().wall),
+            zone: &context.facts.zone,
+            style: context.facts.style,
+            rng: Some(&context.services.rng),
+            session: Some(&context.facts.info),
+            catalog: Some(context),
+        })
+    }
+}

@@ -1,0 +1,108 @@
+//! The functions that may wait, by their OIDs: routines, sequences, advisory locks, pauses and maintenance.
+
+use std::time::Duration;
+
+use crate::context::advisory::{self, AdvisoryCall};
+use crate::context::execution::ExecContext;
+use crate::context::routines::Maintenance;
+use crate::context::sequence::{self, SequenceCall};
+use shardforge_base::error::SqlError;
+use shardforge_kv::txn::advisory::AdvisoryKind;
+use shardforge_value::datum::{Datum, Row};
+use shardforge_value::functions::FunctionId;
+
+/// Maximum duration of `pg_sleep`.
+const SLEEP_SECONDS_MAX: f64 = 86_400.0 * 365.0;
+
+/// What a function does that may wait.
+#[derive(Clone, Copy)]
+pub(crate) enum WaitingCall {
+    Routine,
+    Sleep,
+    Sequence(SequenceCall),
+    Advisory(AdvisoryCall),
+    Maintenance(Maintenance),
+}
+
+/// Returns what the function with this OID does, or `None` if it never waits. A function here must be declared as a
+/// volatile function of the session, unless it calls a routine.
+pub(crate) fn implementation(oid: u32) -> Option<WaitingCall> {
+    let session = |shared| AdvisoryKind { shared, in_transaction: false };
+    let transaction = |shared| AdvisoryKind { shared, in_transaction: true };
+    Some(match oid {
+        1574 => WaitingCall::Sequence(SequenceCall::Nextval),
+        1575 => WaitingCall::Sequence(SequenceCall::Currval),
+        1576 | 1765 => WaitingCall::Sequence(SequenceCall::Setval),
+        2559 => WaitingCall::Sequence(SequenceCall::Lastval),
+        4032 => WaitingCall::Sequence(SequenceCall::LastUsed),
+        2626 | 3935 => WaitingCall::Sleep,
+        2880 | 2886 => WaitingCall::Advisory(AdvisoryCall::Lock(session(false))),
+        2881 | 2887 => WaitingCall::Advisory(AdvisoryCall::Lock(session(true))),
+        2882 | 2888 => WaitingCall::Advisory(AdvisoryCall::TryLock(session(false))),
+        2883 | 2889 => WaitingCall::Advisory(AdvisoryCall::TryLock(session(true))),
+        2884 | 2890 => WaitingCall::Advisory(AdvisoryCall::Unlock { shared: false }),
+        2885 | 2891 => WaitingCall::Advisory(AdvisoryCall::Unlock { shared: true }),
+        2892 => WaitingCall::Advisory(AdvisoryCall::UnlockAll),
+        3089 | 3093 => WaitingCall::Advisory(AdvisoryCall::Lock(transaction(false))),
+        3090 | 3094 => WaitingCall::Advisory(AdvisoryCall::Lock(transaction(true))),
+        3091 | 3095 => WaitingCall::Advisory(AdvisoryCall::TryLock(transaction(false))),
+        3092 | 3096 => WaitingCall::Advisory(AdvisoryCall::TryLock(transaction(true))),
+        2096 => WaitingCall::Maintenance(Maintenance::Interrupt { terminates: true }),
+        2171 => WaitingCall::Maintenance(Maintenance::Interrupt { terminates: false }),
+        2274 => WaitingCall::Maintenance(Maintenance::ResetCounters),
+        2621 => WaitingCall::Maintenance(Maintenance::Reload),
+        14600 => WaitingCall::Maintenance(Maintenance::Export),
+        14601 => WaitingCall::Maintenance(Maintenance::Import),
+        14602 => WaitingCall::Maintenance(Maintenance::CheckTable),
+        14603 => WaitingCall::Maintenance(Maintenance::CheckReplicas),
+        14604 => WaitingCall::Maintenance(Maintenance::ResetStatements),
+        _ if FunctionId(oid) == FunctionId::SEQUENCE_STATE => {
+            WaitingCall::Sequence(SequenceCall::State)
+        }
+        _ if FunctionId(oid).is_routine() => WaitingCall::Routine,
+        _ => return None,
+    })
+}
+
+impl WaitingCall {
+    /// Returns the result of a call. `name` is that of the function, for messages. The values that the caller holds
+    /// count towards the memory of a routine.
+    pub(super) async fn call(
+        self,
+        name: &str,
+        mut args: Row,
+        held_bytes: usize,
+        context: &ExecContext,
+    ) -> Result<Datum, SqlError> {
+        let routines = &context.services.routines;
+        match self {
+            Self::Routine => {
+                let oid = args.remove(0).as_i64().and_then(|oid| oid.try_into().ok());
+                context.holding(held_bytes, routines.call(oid.unwrap_or(0), args, context)).await
+            }
+            Self::Sleep => Ok(sleep(&args, context).await),
+            Self::Sequence(call) => sequence::perform(context, call, &args).await,
+            Self::Advisory(call) => Box::pin(advisory::perform(context, call, &args)).await,
+            Self::Maintenance(call) => {
+                let argument = args.into_iter().next().unwrap_or(Datum::Null);
+                routines.call_maintenance((call, name), argument, context).await
+            }
+        }
+    }
+}
+
+async fn sleep(args: &[Datum], context: &ExecContext) -> Datum {
+    let seconds = match args {
+        [Datum::Float8(seconds)] => *seconds,
+        [Datum::Interval(time)] => time.span() as f64 / 1e6,
+        _ => 0.0, // the binder has cast the argument
+    };
+    if 0.0 < seconds {
+        context.begin_unrepeatable_wait().await;
+        let clock = &context.services.clock;
+        clock
+            .sleep_until(clock.now().mono + Duration::from_secs_f64(seconds.min(SLEEP_SECONDS_MAX)))
+            .await;
+    }
+    Datum::text("")
+}

@@ -315,6 +315,11 @@ fn waiting_calls() {
 }
 
 #[test]
+fn conditional_subqueries() {
+    run(include_str!("../slt/conditional_subqueries.slt"));
+}
+
+#[test]
 fn domains() {
     run(include_str!("../slt/domains.slt"));
 }

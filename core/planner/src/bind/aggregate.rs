@@ -254,7 +254,7 @@ impl Binder<'_> {
         let input = apply_with(input, &mut level.subqueries, |applied| {
             for Aggregate { args, filter, order_by, .. } in &mut aggregates {
                 let values = args.iter_mut().chain(order_by.iter_mut().map(|key| &mut key.expr));
-                applied.place_alternatives(None, [(filter.as_mut(), values.collect())]);
+                applied.place_filtered(filter.as_mut(), values);
             }
             computed.iter_mut().for_each(|key| applied.place(key));
         });

@@ -1,15 +1,11 @@
 //! Replaces the subqueries in expressions by columns, which an `Apply` operator computes before the expressions.
 //!
-//! A subquery in a branch of CASE, COALESCE, AND, OR, FILTER or MERGE gets the conditions of that branch as its guard. So
-//! it runs only for the rows that need its value.
+//! A subquery in a branch of CASE, COALESCE, AND, OR, FILTER or MERGE is deferred instead: it runs when the
+//! expression reaches it. So is a volatile subquery with one value, which keeps the order of effects.
 
 use crate::plan::{LogicalPlan, Subquery, SubqueryKind};
 use shardforge_base::budget;
-use shardforge_value::datum::Datum;
-use shardforge_value::expr::{CompareOp, Expr};
-
-/// A guard has at most so many conditions: the innermost ones.
-const CONDITIONS_MAX: usize = 32;
+use shardforge_value::expr::Expr;
 
 type Pending<'a> = &'a mut [Option<Subquery<LogicalPlan>>];
 
@@ -31,10 +27,8 @@ pub(super) fn apply_with(
     if pending.is_empty() {
         return input;
     }
-    let (width, numbers, subqueries, conditions) =
-        (input.width(), Vec::new(), Vec::new(), Vec::new());
     let mut applied =
-        Applied { width, pending, numbers, subqueries, conditions, locals: Vec::new() };
+        Applied { width: input.width(), pending, placed: Vec::new(), subqueries: Vec::new() };
     place(&mut applied);
     let subqueries = applied.subqueries;
     if subqueries.is_empty() {
@@ -43,7 +37,7 @@ pub(super) fn apply_with(
     LogicalPlan::Apply { input: Box::new(input), subqueries }
 }
 
-/// Returns the conditions that AND joins in a filter. They do not guard each other, because the optimizer orders them.
+/// Returns the conditions that AND joins in a filter. They are no branches, because the optimizer orders them.
 pub(super) fn conjuncts(filter: &mut Expr) -> Vec<&mut Expr> {
     let (mut open, mut parts) = (vec![filter], Vec::new());
     while let Some(part) = open.pop() {
@@ -62,143 +56,69 @@ pub(super) fn has_subquery(expr: &Expr) -> bool {
     found
 }
 
-/// Returns the condition that `test` has another value than `value`, or is null.
-fn is_not(test: Expr, value: bool) -> Expr {
-    Expr::IsBool { expr: Box::new(test), value: Some(value), negated: true }
-}
-
 /// Subqueries whose values become columns after the first `width` columns.
 pub(super) struct Applied<'a> {
     width: usize,
     pending: Pending<'a>,
-    numbers: Vec<usize>,
+    /// The number of each subquery in its level, and the expression that replaces it.
+    placed: Vec<(usize, Expr)>,
     subqueries: Vec<Subquery<LogicalPlan>>,
-    /// What is true whenever the current part of the expression is evaluated.
-    conditions: Vec<Expr>,
-    /// The values of the innermost [`Expr::Let`] around the current part.
-    locals: Vec<Expr>,
 }
 
 impl Applied<'_> {
-    /// Replaces the subqueries in an expression by columns, and takes them from the level.
+    /// Replaces the subqueries in an expression that is evaluated for each row, and takes them from the level.
     pub(super) fn place(&mut self, expr: &mut Expr) {
-        let outer_conditions = self.conditions.len();
-        match expr {
-            Expr::Subquery(number) => {
-                if let Some(column) = self.column_of(*number) {
-                    *expr = Expr::Column(column);
-                }
-            }
-            Expr::Case { operand, branches, otherwise } => {
-                operand.iter_mut().for_each(|operand| self.place(operand));
-                for (when, then) in branches {
-                    self.place(when);
-                    let test = match operand.as_deref() {
-                        Some(operand) => {
-                            Expr::compare(CompareOp::Eq, operand.clone(), when.clone())
-                        }
-                        None => when.clone(),
-                    };
-                    let before = self.conditions.len();
-                    self.assume(test.clone());
-                    self.place(then);
-                    self.conditions.truncate(before);
-                    self.assume(is_not(test, true));
-                }
-                otherwise.iter_mut().for_each(|otherwise| self.place(otherwise));
-            }
-            Expr::Coalesce(values) => {
-                for value in values {
-                    self.place(value);
-                    let [left, right] = [value.clone(), Expr::constant(Datum::Null)].map(Box::new);
-                    self.assume(Expr::IsDistinct { left, right, negated: true });
-                }
-            }
-            Expr::Let { values, body } => {
-                values.iter_mut().for_each(|value| self.place(value));
-                if has_subquery(body) {
-                    let outer = std::mem::replace(&mut self.locals, values.clone());
-                    self.place(body);
-                    self.locals = outer;
-                }
-            }
-            Expr::And(parts) => self.place_until(parts, false),
-            Expr::Or(parts) => self.place_until(parts, true),
-            _ => expr.children_mut().into_iter().for_each(|child| self.place(child)),
-        }
-        self.conditions.truncate(outer_conditions);
+        self.place_part(expr, false);
     }
 
-    /// Places conditions that are evaluated until one has the value `decisive`.
-    fn place_until(&mut self, parts: &mut [Expr], decisive: bool) {
-        let count = parts.iter().rposition(has_subquery).map_or(0, |last| last + 1);
-        for part in &mut parts[..count] {
-            self.place(part);
-            self.assume(is_not(part.clone(), decisive));
-        }
-    }
-
-    /// Places alternatives, of which a row that passes `given` uses the first one whose condition is true or absent. Each
-    /// has a condition and values.
-    pub(super) fn place_alternatives<'c, 'v>(
+    /// Places a condition, and values that are computed only for the rows that pass it.
+    pub(super) fn place_filtered<'v>(
         &mut self,
-        given: Option<Expr>,
-        alternatives: impl IntoIterator<Item = (Option<&'c mut Expr>, Vec<&'v mut Expr>)>,
+        filter: Option<&mut Expr>,
+        values: impl IntoIterator<Item = &'v mut Expr>,
     ) {
-        given.into_iter().for_each(|given| self.assume(given));
-        for (condition, values) in alternatives {
-            let test = condition.map(|condition| {
-                self.place(condition);
-                condition.clone()
-            });
-            let before = self.conditions.len();
-            test.iter().for_each(|test| self.assume(test.clone()));
-            values.into_iter().for_each(|value| self.place(value));
-            self.conditions.truncate(before);
-            test.into_iter().for_each(|test| self.assume(is_not(test, true)));
-        }
-        self.conditions.clear();
+        let is_branch = filter.is_some();
+        filter.into_iter().for_each(|filter| self.place(filter));
+        values.into_iter().for_each(|value| self.place_part(value, is_branch));
     }
 
-    /// Adds a condition, if the operator can evaluate it and a second evaluation has the same result.
-    fn assume(&mut self, mut condition: Expr) {
-        // A condition that reads a value of the `Let` around it counts as volatile without that `Let`.
-        if !self.locals.is_empty() && condition.is_volatile() {
-            condition = Expr::Let { values: self.locals.clone(), body: Box::new(condition) };
+    /// As [`Self::place`]. With `is_branch`, only some rows evaluate the expression.
+    pub(super) fn place_part(&mut self, expr: &mut Expr, is_branch: bool) {
+        if let Expr::Subquery(number) = *expr
+            && let Some(value) = self.value_of(number, is_branch)
+        {
+            *expr = value;
+            return;
         }
-        let mut is_known = !condition.is_volatile();
-        condition.walk(&mut |part| match part {
-            Expr::Column(at) => is_known &= *at < self.width + self.subqueries.len(),
-            Expr::Subquery(_) => is_known = false,
-            _ => {} // depends only on its operands
-        });
-        self.conditions.extend(is_known.then_some(condition));
+        let chooses =
+            matches!(expr, Expr::Case { .. } | Expr::Coalesce(_) | Expr::And(_) | Expr::Or(_));
+        for (at, child) in expr.children_mut().into_iter().enumerate() {
+            self.place_part(child, is_branch || chooses && 0 < at);
+        }
     }
 
-    /// Returns the column of a subquery, or `None` if this operator does not compute it.
-    fn column_of(&mut self, number: usize) -> Option<usize> {
-        let conditions = &self.conditions[self.conditions.len().saturating_sub(CONDITIONS_MAX)..];
-        let guard = (!conditions.is_empty()).then(|| Expr::And(conditions.to_vec()));
-        budget::search(self.numbers.len());
-        if let Some(at) = self.numbers.iter().position(|known| *known == number) {
-            let is_covered = match &self.subqueries[at].guard {
-                Some(Expr::And(known)) => conditions.starts_with(known),
-                _ => true, // it runs for all rows
-            };
-            if !is_covered {
-                // Other rows need the value too. Its operands may read any earlier subquery.
-                self.subqueries[..=at].iter_mut().for_each(|subquery| subquery.guard = None);
-            }
-            return Some(self.width + at);
+    /// Returns the expression for a subquery, or `None` if this operator does not compute it.
+    fn value_of(&mut self, number: usize, is_branch: bool) -> Option<Expr> {
+        budget::search(self.placed.len());
+        if let Some((_, value)) = self.placed.iter().find(|(known, _)| *known == number) {
+            return Some(value.clone());
         }
         let mut subquery = self.pending.get_mut(number)?.take()?;
         // A subquery in the left operand of a comparison is computed first.
         if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
-            self.place(left);
+            self.place_part(left, is_branch);
         }
-        subquery.guard = guard;
-        self.numbers.push(number);
+        let is_volatile = (is_branch || subquery.kind == SubqueryKind::Scalar)
+            && subquery.plan.has_expr(Expr::is_volatile);
+        subquery.is_deferred = is_branch || is_volatile;
+        let mut value = Expr::Column(self.width + self.subqueries.len());
+        if subquery.is_deferred {
+            let operands =
+                [value].into_iter().chain(subquery.operands().map(|expr| expr.clone())).collect();
+            value = Expr::Deferred { number: subquery.number, is_volatile, operands };
+        }
+        self.placed.push((number, value.clone()));
         self.subqueries.push(subquery);
-        Some(self.width + self.subqueries.len() - 1)
+        Some(value)
     }
 }

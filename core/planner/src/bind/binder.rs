@@ -190,6 +190,8 @@ pub(super) struct Binder<'a> {
     pub(super) visible_ctes: Vec<CteEntry>,
     /// Types of the parameters from [`SLOT_BASE`] on.
     pub(super) slot_types: Vec<DataType>,
+    /// The number of subqueries in expressions so far.
+    subquery_count: usize,
     /// The views around the query that is being bound, and what a new view refers to.
     pub(super) views: ViewState,
     /// How the names and literals of the text get their meaning.
@@ -224,6 +226,7 @@ impl<'a> Binder<'a> {
             ctes: Vec::new(),
             visible_ctes: Vec::new(),
             slot_types: Vec::new(),
+            subquery_count: 0,
             views: ViewState::default(),
             resolver: NameResolver::Session,
             is_side: false,
@@ -292,9 +295,14 @@ impl<'a> Binder<'a> {
     /// Adds a subquery to the level and returns an expression for its value.
     pub(super) fn add_subquery(
         &mut self,
-        subquery: Subquery<LogicalPlan>,
+        kind: SubqueryKind,
+        plan: LogicalPlan,
+        outer: Vec<(usize, Expr)>,
         source: Option<&Query>,
     ) -> Expr {
+        let subquery =
+            Subquery { kind, plan, outer, number: self.subquery_count, is_deferred: false };
+        self.subquery_count += 1;
         let level = self.level();
         let number = level.subqueries.len();
         level.subqueries.push(Some(subquery));

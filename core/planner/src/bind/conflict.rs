@@ -162,9 +162,7 @@ impl Binder<'_> {
         // Only the number of columns matters.
         let rows = LogicalPlan::Values { rows: Vec::new(), width };
         let pending = &mut self.level().subqueries;
-        match apply_with(rows, pending, |applied| {
-            applied.place_alternatives(None, [(filter, values)])
-        }) {
+        match apply_with(rows, pending, |applied| applied.place_filtered(filter, values)) {
             LogicalPlan::Apply { subqueries, .. } => subqueries,
             _ => Vec::new(), // no subqueries
         }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::apply::has_subquery;
 use super::binder::{Binder, Clause};
 use super::from::{check_duplicates, shift};
 use super::names::Relation;
@@ -77,7 +78,9 @@ impl Binder<'_> {
             self.where_clause(filter)?,
         );
         let values = exprs.iter_mut().map(|expr| &mut **expr).collect();
-        let subqueries = self.subqueries_over(table.columns.len(), filter.as_mut(), values);
+        // The scan applies a condition without subqueries, so all its rows need the values.
+        let late = filter.as_mut().filter(|filter| has_subquery(filter));
+        let subqueries = self.subqueries_over(table.columns.len(), late, values);
         Ok(BoundChange::Scan(BoundModify { table, subqueries, filter }))
     }
 

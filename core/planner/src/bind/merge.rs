@@ -15,7 +15,6 @@ use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{
     InsertSource, MergeClause, MergeStatement, MergeVerb, Query, SetBody, TriggerKind,
 };
-use shardforge_value::expr::Expr;
 use std::rc::Rc;
 
 impl Binder<'_> {
@@ -66,14 +65,9 @@ impl Binder<'_> {
             actions.push(self.merge_action(&table, clause)?);
         }
         let plan = apply_with(plan, &mut self.level().subqueries, |applied| {
-            for matched in [true, false] {
-                let row_id = Box::new(Expr::Column(first + table.columns.len()));
-                let own = actions.iter_mut().filter(|action| action.matched == matched);
-                let own = own.map(|MergeAction { condition, values, .. }| {
-                    (condition.as_mut(), values.iter_mut().map(|(_, value)| value).collect())
-                });
-                applied
-                    .place_alternatives(Some(Expr::IsNull { expr: row_id, negated: matched }), own);
+            for MergeAction { condition, values, .. } in &mut actions {
+                let exprs = condition.iter_mut().chain(values.iter_mut().map(|(_, value)| value));
+                exprs.for_each(|expr| applied.place_part(expr, true));
             }
         });
         self.level().scope = both;

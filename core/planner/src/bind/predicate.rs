@@ -7,7 +7,7 @@ use super::local::Locals;
 use super::operator::{comparison_type, is_textual};
 use super::row::is_constructor;
 use super::types;
-use crate::plan::{LogicalPlan, SetCall, Subquery, SubqueryKind};
+use crate::plan::{LogicalPlan, SetCall, SubqueryKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, LikeKind, Query};
 use shardforge_value::datum::Datum;
@@ -277,7 +277,7 @@ impl Binder<'_> {
         let plan = LogicalPlan::Project { input, exprs: vec![test.expr] };
         let left = Expr::Const(Datum::Bool(true), DataType::Bool);
         let kind = SubqueryKind::Compare { left, op: CompareOp::Eq, all, by_fields: false };
-        let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None }, None);
+        let expr = self.add_subquery(kind, plan, outer, None);
         Ok(boolean(expr, position))
     }
 
@@ -311,7 +311,7 @@ impl Binder<'_> {
             plan = LogicalPlan::Project { input: Box::new(plan), exprs: vec![right.expr] };
         }
         let kind = SubqueryKind::Compare { left: left.expr, op: compare, all, by_fields };
-        let expr = self.add_subquery(Subquery { kind, plan, outer, guard: None }, Some(query));
+        let expr = self.add_subquery(kind, plan, outer, Some(query));
         Ok(boolean(expr, position))
     }
 
@@ -327,8 +327,7 @@ impl Binder<'_> {
         let (bound, outer) = self.nested_query(query)?;
         if let ExprKind::Exists(_) = &expr.kind {
             let kind = SubqueryKind::Exists;
-            let value = self
-                .add_subquery(Subquery { kind, plan: bound.plan, outer, guard: None }, Some(query));
+            let value = self.add_subquery(kind, bound.plan, outer, Some(query));
             return Ok(boolean(value, position));
         }
         let [field] = bound.fields.as_slice() else {
@@ -341,8 +340,7 @@ impl Binder<'_> {
             }
             _ => (SubqueryKind::Scalar, field.ty.clone()),
         };
-        let value =
-            self.add_subquery(Subquery { kind, plan: bound.plan, outer, guard: None }, Some(query));
+        let value = self.add_subquery(kind, bound.plan, outer, Some(query));
         Ok(Typed { expr: value, ty, position })
     }
 }

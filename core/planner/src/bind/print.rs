@@ -90,6 +90,7 @@ impl Printer<'_> {
             Expr::Local(_)
             | Expr::Param(_)
             | Expr::Subquery(_)
+            | Expr::Deferred { .. }
             | Expr::Error(_)
             | Expr::Row { .. }
             | Expr::Field { .. } => {
@@ -470,6 +471,7 @@ fn is_simple(expr: &Expr, around: Around) -> bool {
         | Expr::Column(_)
         | Expr::Param(_)
         | Expr::Subquery(_)
+        | Expr::Deferred { .. }
         | Expr::Error(_)
         | Expr::Row { .. }
         | Expr::Field { .. }

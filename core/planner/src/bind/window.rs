@@ -31,10 +31,10 @@ pub(super) struct BoundWindow {
 }
 
 impl BoundWindow {
-    /// Replaces the subqueries in the call by columns. FILTER guards those in the arguments.
+    /// Replaces the subqueries in the call by columns. FILTER defers those in the arguments.
     pub(super) fn place_subqueries(&mut self, applied: &mut Applied<'_>) {
         let WindowCall { args, filter, .. } = &mut self.call;
-        applied.place_alternatives(None, [(filter.as_mut(), args.iter_mut().collect())]);
+        applied.place_filtered(filter.as_mut(), args);
         self.exprs_mut().for_each(|expr| applied.place(expr));
     }
 

@@ -2,7 +2,8 @@
 //!
 //! IN and EXISTS become semi joins, and NOT EXISTS an anti join. An aggregate becomes a left join with the aggregates
 //! of all groups, and so does EXISTS where its value is needed.
-//! A correlated subquery stays as it is if its runs together cost less than reading its tables.
+//! A correlated subquery stays as it is if its runs together cost less than reading its tables. A join computes
+//! the value for all rows, so it replaces a deferred subquery only if that cannot fail.
 //!
 //! # Source
 //!
@@ -12,7 +13,6 @@ use super::conjuncts;
 use super::estimate::{FIRST_ROWS, HASHED_ROW, KEYED_ROW, estimate};
 use super::lower::{Lowering, fold};
 use super::{not_in, order};
-use crate::bind::SLOT_BASE;
 use crate::plan::{Aggregate, Estimate, JoinType, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
@@ -157,7 +157,7 @@ impl Correlation<'_> {
         for condition in &conditions {
             let (inner, outer) = self.key(condition)?;
             let outer = self.lifted(outer.clone());
-            if subquery.guard.is_some() && !conjuncts::is_harmless(&outer) {
+            if subquery.is_deferred && !conjuncts::is_harmless(&outer) {
                 return None;
             }
             on.push(Expr::compare(CompareOp::Eq, outer, Expr::Column(self.1 + keys.len())));
@@ -185,8 +185,12 @@ impl Correlation<'_> {
         );
         let right =
             LogicalPlan::Aggregate { input: Box::new(input), keys, aggregates, sets: Vec::new() };
-        let value = guarded(self.lifted(value), subquery.guard.as_ref());
-        Some(Unnested { kind: JoinType::Left, joins: vec![(right, on)], value })
+        let value = self.lifted(value);
+        (!subquery.is_deferred || conjuncts::is_harmless(&value)).then(|| Unnested {
+            kind: JoinType::Left,
+            joins: vec![(right, on)],
+            value,
+        })
     }
 
     fn not_in(
@@ -230,16 +234,6 @@ fn as_count(plan: &LogicalPlan) -> Option<LogicalPlan> {
     Some(LogicalPlan::Project { input, exprs: vec![has_rows] })
 }
 
-/// Returns an expression that computes a value only for the rows that need it, unless it cannot fail.
-fn guarded(value: Expr, guard: Option<&Expr>) -> Expr {
-    match guard.filter(|_| !conjuncts::is_harmless(&value)) {
-        Some(guard) => {
-            Expr::Case { operand: None, branches: vec![(guard.clone(), value)], otherwise: None }
-        }
-        None => value,
-    }
-}
-
 /// Plans a copy. Nested subqueries would make this exponential, so they have no estimate.
 fn trial(lowering: Lowering<'_>, plan: &LogicalPlan, conditions: &[Expr]) -> Option<Estimate> {
     let own = conditions
@@ -261,14 +255,6 @@ pub(super) fn rewrite(
     needed: &[bool],
 ) -> Result<LogicalPlan, (LogicalPlan, Subqueries)> {
     let (width, planning) = (input.width(), lowering.planning);
-    for subquery in &mut subqueries {
-        // A guard that reads another subquery would prevent the joins.
-        let waits =
-            subquery.guard.as_ref().is_some_and(|guard| !conjuncts::reads_only(guard, 0..width));
-        if waits && cannot_fail(subquery) {
-            subquery.guard = None;
-        }
-    }
     if JOINED_MAX < subqueries.len()
         || !subqueries
             .iter_mut()
@@ -314,23 +300,6 @@ pub(super) fn rewrite(
     Ok(joined(input, subqueries.into_iter().zip(joins), joined_width, conditions))
 }
 
-/// Whether a subquery may run for rows that do not need its value.
-fn cannot_fail(subquery: &mut Subquery<LogicalPlan>) -> bool {
-    let has_one_row = matches!(&subquery.plan, LogicalPlan::Project { input, .. }
-        if matches!(&**input, LogicalPlan::Aggregate { keys, sets, .. } if keys.is_empty() && sets.is_empty()));
-    // In the subquery, a parameter is a value of the outer row.
-    let may_fail = |expr: &Expr| {
-        let is_outer = |part: &Expr| matches!(part, Expr::Param(SLOT_BASE..));
-        let computes = |part: &Expr| matches!(part, Expr::Call { .. } | Expr::Cast { .. });
-        !conjuncts::is_harmless(expr)
-            || conjuncts::contains(expr, |part| {
-                computes(part) && conjuncts::contains(part, is_outer)
-            })
-    };
-    (subquery.kind == SubqueryKind::Exists || subquery.kind == SubqueryKind::Scalar && has_one_row)
-        && !subquery.plan.has_expr(may_fail)
-}
-
 /// Adds the joins and the remaining subqueries to the input. `joined_width` is the width after all joins.
 fn joined(
     input: LogicalPlan,
@@ -365,9 +334,14 @@ fn joined(
 fn required_truth(conditions: &[Expr], column: usize) -> Option<bool> {
     let readers: Vec<_> =
         conditions.iter().filter(|part| part.columns().contains(&column)).collect();
+    // The branch around a deferred subquery may have been folded away.
+    let is_value = |part: &Expr| match part {
+        Expr::Deferred { operands, .. } => operands[0] == Expr::Column(column),
+        _ => *part == Expr::Column(column),
+    };
     match readers[..] {
-        [Expr::Column(_)] => Some(true),
-        [Expr::Not(part)] if **part == Expr::Column(column) => Some(false),
+        [part] if is_value(part) => Some(true),
+        [Expr::Not(part)] if is_value(part) => Some(false),
         _ => None,
     }
 }

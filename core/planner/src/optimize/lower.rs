@@ -1,6 +1,7 @@
 //! Converts logical to physical operators and moves conditions towards the scans.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::factor::factored;
@@ -30,6 +31,8 @@ pub(super) struct Lowering<'a> {
     pub(super) planning: &'a Planning<'a>,
     /// Becomes `Plan::needs_order`.
     pub(super) needs_order: &'a Cell<bool>,
+    /// The numbers of the deferred subqueries that no join has replaced.
+    pub(super) deferred: &'a RefCell<BTreeSet<usize>>,
 }
 
 impl<'a> Lowering<'a> {
@@ -377,7 +380,8 @@ impl<'a> Lowering<'a> {
 
     /// Lowers a subquery in an expression.
     pub(super) fn subquery(self, subquery: Subquery<LogicalPlan>) -> Subquery<PhysicalPlan> {
-        let Subquery { kind, plan, outer, guard } = subquery;
+        let Subquery { kind, plan, outer, number, is_deferred } = subquery;
+        self.deferred.borrow_mut().extend(is_deferred.then_some(number));
         let kind = match kind {
             SubqueryKind::Compare { left, op, all, by_fields } => {
                 SubqueryKind::Compare { left: fold(left), op, all, by_fields }
@@ -394,7 +398,8 @@ impl<'a> Lowering<'a> {
                 needed,
             ),
             outer,
-            guard: guard.map(fold),
+            number,
+            is_deferred,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Renumbers the parameters that pass values of outer rows, so that they follow the client's parameters.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::bind::SLOT_BASE;
@@ -12,6 +13,8 @@ use shardforge_value::expr::Expr;
 pub(super) struct Renumber {
     /// Number of the client's parameters.
     pub(super) client_count: usize,
+    /// The deferred subqueries of the plan. Any other one is replaced by its column, which workers can read.
+    pub(super) deferred: BTreeSet<usize>,
 }
 
 impl Renumber {
@@ -23,6 +26,11 @@ impl Renumber {
 
     /// Renumbers an expression.
     pub(super) fn expr(&self, expr: &mut Expr) {
+        if let Expr::Deferred { number, operands, .. } = expr
+            && !self.deferred.contains(number)
+        {
+            *expr = operands.swap_remove(0);
+        }
         if let Expr::Param(slot) = expr {
             self.slot(slot);
             return;
@@ -74,7 +82,6 @@ impl Renumber {
             if let SubqueryKind::Compare { left, .. } = &mut subquery.kind {
                 self.expr(left);
             }
-            self.exprs(&mut subquery.guard);
             self.captures(&mut subquery.outer);
             self.plan(&mut subquery.plan);
         }

@@ -27,6 +27,7 @@ fn show_root(expr: &Expr, names: &[String]) -> String {
         Expr::Column(index) => names.get(*index).cloned().unwrap_or_else(|| format!("#{index}")),
         Expr::Param(index) => format!("${}", index + 1),
         Expr::Subquery(number) => format!("(SubPlan {number})"),
+        Expr::Deferred { operands, .. } => list(&operands[..1], ""),
         Expr::Error(error) => format!("(ERROR {})", error.state),
         Expr::Local(at) => format!("%{}", at + 1),
         Expr::Let { values, body } => format!("(LET {} IN {})", list(values, ", "), inner(body)),

@@ -1,6 +1,7 @@
 //! Entry point of the optimizer.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use super::Planning;
 use super::conjuncts;
@@ -40,7 +41,9 @@ pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         inline_ctes(query, &mut ctes, planning);
     }
     let (needs_order, slots) = (&Cell::new(false), &RefCell::new(slot_types));
-    let lowering = Lowering { parameters: &parameters, slots, order: None, planning, needs_order };
+    let deferred = &RefCell::default();
+    let lowering =
+        Lowering { parameters: &parameters, slots, order: None, planning, needs_order, deferred };
     let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).collect();
     let lower = |root| match root {
         BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
@@ -78,7 +81,7 @@ pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         needs_order: needs_order.get(),
     };
     if !slots.borrow().is_empty() {
-        renumber(&mut plan);
+        renumber(&mut plan, deferred.take());
     }
     plan
 }
@@ -129,8 +132,8 @@ fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
     ModifySource { scan, condition, subqueries, filter: conjuncts::join(above) }
 }
 
-fn renumber(plan: &mut Plan) {
-    let renumber = Renumber { client_count: plan.parameters.len() };
+fn renumber(plan: &mut Plan, deferred: BTreeSet<usize>) {
+    let renumber = Renumber { client_count: plan.parameters.len(), deferred };
     plan.ctes.iter_mut().for_each(|cte| renumber.plan(cte));
     let assignments = |assignments: &mut Vec<(usize, Expr)>| {
         assignments.iter_mut().for_each(|(_, value)| renumber.expr(value));

@@ -120,6 +120,8 @@ pub struct Subquery<P> {
     /// Values of the outer row that the subquery reads as parameters: (parameter, value). If this is empty,
     /// the value is the same for every row, and the subquery runs once.
     pub outer: Vec<(usize, Expr)>,
-    /// A condition on the outer row. Unless it is true, no expression reads the value, and the subquery does not run.
-    pub guard: Option<Expr>,
+    /// Its number in the statement.
+    pub number: usize,
+    /// Whether it runs only when an [`Expr::Deferred`] is evaluated. Its column then has a number for each row.
+    pub is_deferred: bool,
 }

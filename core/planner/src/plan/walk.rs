@@ -150,7 +150,7 @@ impl<P> Subquery<P> {
             SubqueryKind::Compare { left, .. } => Some(left),
             _ => None,
         };
-        self.outer.iter_mut().map(|(_, value)| value).chain(left).chain(&mut self.guard)
+        self.outer.iter_mut().map(|(_, value)| value).chain(left)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The stored rows of common table expressions and of recursive queries.
+//! The stored rows of common table expressions, recursive queries and deferred subqueries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use super::columnar::spill::RowStore;
 use super::operator::BoxOperator;
-use super::run::{Run, bytes_of};
-use shardforge_value::datum::Row;
+use super::run::{Pending, Run, bytes_of};
+use shardforge_value::datum::{Datum, Row};
 
 /// The state of one common table expression.
 #[derive(Default)]
@@ -22,12 +22,24 @@ pub(super) struct CteRows {
     pub(super) bytes: usize,
 }
 
+/// A subquery that runs when an expression needs its value. Its results count as memory of [`Ctes`], because they
+/// outlive the operator that has its plan.
+pub(super) trait DeferredSubquery {
+    /// Returns its value for the operands of an `Expr::Deferred`.
+    fn value<'a>(&'a self, operands: Row, run: &'a Run) -> Pending<'a, Datum>;
+
+    /// Drops its results, and returns their size in bytes.
+    fn drop_results(&self) -> usize;
+}
+
 /// The common table expressions of a plan.
 #[derive(Default)]
 pub(super) struct Ctes {
     pub(super) all: RefCell<Vec<CteRows>>,
     /// Rows that recursive queries read, by the number of the query.
     pub(super) work: RefCell<BTreeMap<usize, Rc<Vec<Row>>>>,
+    /// The deferred subqueries whose operator has begun, by their numbers.
+    pub(super) subqueries: RefCell<BTreeMap<usize, Rc<dyn DeferredSubquery>>>,
     /// Memory of all expressions in bytes.
     pub(super) bytes: Cell<usize>,
     pub(super) have_written: Cell<bool>,
@@ -59,6 +71,9 @@ impl Ctes {
     pub(super) fn clear(&self) {
         self.all.borrow_mut().iter_mut().for_each(|cte| *cte = CteRows::default());
         self.work.borrow_mut().clear();
+        for subquery in self.subqueries.borrow().values() {
+            subquery.drop_results();
+        }
         self.bytes.set(0);
     }
 }
@@ -73,10 +88,14 @@ impl Run {
     pub(super) fn drop_ctes(&self, numbers: Range<usize>) {
         let mut all = self.ctes.all.borrow_mut();
         for cte in all.get_mut(numbers).unwrap_or_default() {
-            let bytes = std::mem::take(cte).bytes;
-            self.ctes.bytes.set(self.ctes.bytes().saturating_sub(bytes));
-            self.context.release(bytes);
+            self.release_stored(std::mem::take(cte).bytes);
         }
+    }
+
+    /// Releases memory that is part of [`Self::cte_bytes`].
+    pub(super) fn release_stored(&self, bytes: usize) {
+        self.ctes.bytes.set(self.ctes.bytes().saturating_sub(bytes));
+        self.context.release(bytes);
     }
 
     /// Returns the rows that a recursive query reads.

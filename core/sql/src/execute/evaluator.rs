@@ -95,6 +95,10 @@ impl<'a> Evaluator<'a> {
                 match self.with(|context| steps.resume(context))? {
                     EvalStep::Done(values) => return Ok(values),
                     EvalStep::Pause => {}
+                    EvalStep::Subquery(number, operands) => {
+                        let value = self.subquery(number, operands, steps.bytes()).await?;
+                        steps.supply(value)?;
+                    }
                     EvalStep::Call(def, args) => {
                         let value = match waiting::implementation(def.oid) {
                             Some(function) => {
@@ -108,6 +112,22 @@ impl<'a> Evaluator<'a> {
                 self.context.pause_if_spent().await;
             }
         })
+    }
+
+    /// Returns the value of an [`Expr::Deferred`], while the evaluation holds so many bytes.
+    async fn subquery(
+        self,
+        number: usize,
+        mut operands: Row,
+        held_bytes: usize,
+    ) -> Result<Datum, SqlError> {
+        let subquery = self.run.and_then(|run| run.ctes.subqueries.borrow().get(&number).cloned());
+        match subquery.zip(self.run) {
+            Some((subquery, run)) => {
+                self.context.holding(held_bytes, subquery.value(operands, run)).await
+            }
+            None => Ok(operands.swap_remove(0)), // a join has computed it
+        }
     }
 
     /// Calls `evaluate` with the context for expressions. It cannot wait.

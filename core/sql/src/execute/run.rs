@@ -165,7 +165,7 @@ impl Run {
         self.evaluator().with(evaluate)
     }
 
-    fn evaluator(&self) -> Evaluator<'_> {
+    pub(super) fn evaluator(&self) -> Evaluator<'_> {
         Evaluator { context: &self.context, run: Some(self) }
     }
 

@@ -1,19 +1,22 @@
 //! Subqueries in expressions: appends their values to each row as further columns.
 //!
-//! A subquery that does not depend on the row runs only once. Others run for each row.
+//! A subquery that does not depend on the row runs only once. Others run for each row. A deferred subquery is only
+//! registered here, and runs when an expression above needs its value.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use super::build::rows_of;
+use super::cte_rows::DeferredSubquery;
 use super::merge_sort::sorted;
 use super::operator::{BoxOperator, Operator, release};
 use super::paced::paced;
-use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, bytes_of, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_planner::plan::{PhysicalPlan, Subquery, SubqueryKind};
 use shardforge_value::datum::{Datum, Row};
-use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::expr::{CompareOp, are_identical};
 use shardforge_value::types::dimensions::stacked;
 use shardforge_value::types::record::compare;
 
@@ -57,61 +60,39 @@ impl Operator for ApplyOp {
 pub(super) struct Subqueries {
     all: Rc<[Subquery<PhysicalPlan>]>,
     once: Vec<Option<Vec<Row>>>,
+    /// The number of rows so far.
+    count: i64,
 }
 
 impl Subqueries {
     pub(super) fn new(subqueries: &Rc<[Subquery<PhysicalPlan>]>) -> Self {
-        Self { all: Rc::clone(subqueries), once: vec![None; subqueries.len()] }
+        Self { all: Rc::clone(subqueries), once: vec![None; subqueries.len()], count: 0 }
     }
 
     /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.
     pub(super) async fn append(&mut self, row: &mut Row, run: &Run) -> Result<(), SqlError> {
         let mut memory = RowMemory::default();
-        for at in 0..self.all.len() {
-            let subquery = &self.all[at];
-            if !is_needed(subquery.guard.as_ref(), row, run).await? {
-                row.push(Datum::Null);
+        self.count += 1;
+        for (at, subquery) in self.all.iter().enumerate() {
+            if subquery.is_deferred {
+                if self.count == 1 {
+                    let (once, last, bytes) = Default::default();
+                    let new =
+                        Rc::new(Deferred { all: Rc::clone(&self.all), at, once, last, bytes });
+                    let old = run.ctes.subqueries.borrow_mut().insert(subquery.number, new);
+                    run.release_stored(old.map_or(0, |old| old.drop_results()));
+                }
+                row.push(Datum::Int8(self.count));
                 continue;
             }
             let left = match &subquery.kind {
-                SubqueryKind::Compare { left, .. } => {
-                    let values = run.values(std::slice::from_ref(left), row).await?;
-                    values.into_iter().next().unwrap_or(Datum::Null)
-                }
+                SubqueryKind::Compare { left, .. } => run.evaluator().value(left, row).await?,
                 _ => Datum::Null, // only a comparison has a left side
             };
-            let by_fields = matches!(subquery.kind, SubqueryKind::Compare { by_fields: true, .. });
-            let value = if subquery.outer.is_empty() {
-                if self.once[at].is_none() {
-                    let mut rows = depended_on(subquery, run).await?;
-                    if is_membership(&subquery.kind) {
-                        let is_open = |row: &Row| has_null(&row[0], by_fields);
-                        let order = |a: &Row, b: &Row| (is_open(a), a).cmp(&(is_open(b), b));
-                        let pause = async || run.context.pause_if_spent().await;
-                        rows = sorted(rows.into_iter(), order, pause).await;
-                    }
-                    self.once[at] = Some(rows);
-                }
-                let rows = self.once[at].as_deref().unwrap_or_default();
-                value(
-                    &subquery.kind,
-                    &left,
-                    if is_membership(&subquery.kind) {
-                        decisive_rows(&left, rows, by_fields)
-                    } else {
-                        rows
-                    },
-                )?
-            } else {
-                for (slot, expr) in &subquery.outer {
-                    let values = run.values(std::slice::from_ref(expr), row).await?;
-                    run.set_param(*slot, values.into_iter().next().unwrap_or(Datum::Null));
-                }
-                let rows = depended_on(subquery, run).await?;
-                let value = value(&subquery.kind, &left, &rows)?;
-                release(&rows, run);
-                value
-            };
+            for (slot, expr) in &subquery.outer {
+                run.set_param(*slot, run.evaluator().value(expr, row).await?);
+            }
+            let value = computed(subquery, &left, &mut self.once[at], run).await?;
             memory.add(std::slice::from_ref(&value))?;
             row.push(value);
         }
@@ -119,13 +100,84 @@ impl Subqueries {
     }
 }
 
-/// Whether a row passes the guard of a subquery. A data exception is left to the expression that has the same
-/// condition, which raises it only if it gets that far.
-async fn is_needed(guard: Option<&Expr>, row: &Row, run: &Run) -> Result<bool, SqlError> {
-    match run.passes(guard, row).await {
-        Err(error) if error.state.as_str().starts_with("22") => Ok(false),
-        other => other,
+/// The subquery at a position in `all`, with its results.
+struct Deferred {
+    all: Rc<[Subquery<PhysicalPlan>]>,
+    at: usize,
+    once: Cell<Option<Vec<Row>>>,
+    /// The last operands and their value. An assignment to several columns reads the value once for each.
+    last: Cell<Option<(Row, Datum)>>,
+    bytes: Cell<usize>,
+}
+
+impl DeferredSubquery for Deferred {
+    fn value<'a>(&'a self, operands: Row, run: &'a Run) -> Pending<'a, Datum> {
+        Box::pin(async move {
+            let subquery = &self.all[self.at];
+            if let Some((known, value)) = self.last.take() {
+                if are_identical(&known, &operands) {
+                    self.last.set(Some((known, value.clone())));
+                    return Ok(value);
+                }
+                run.release_stored(self.bytes.take());
+            }
+            for ((slot, _), value) in subquery.outer.iter().zip(&operands[1..]) {
+                run.set_param(*slot, value.clone());
+            }
+            let left = operands.get(1 + subquery.outer.len()).unwrap_or(&Datum::Null);
+            let mut once = self.once.take();
+            let is_known = once.is_some();
+            let value = computed(subquery, left, &mut once, run).await?;
+            let bytes = match &once {
+                Some(_) if is_known => 0,
+                Some(rows) => bytes_of(rows),
+                None => {
+                    let bytes = row_bytes(&operands) + value.size_bytes();
+                    run.context.charge(bytes)?;
+                    self.last.set(Some((operands, value.clone())));
+                    bytes
+                }
+            };
+            self.once.set(once);
+            self.bytes.update(|own| own + bytes);
+            run.ctes.bytes.update(|all| all + bytes);
+            Ok(value)
+        })
     }
+
+    fn drop_results(&self) -> usize {
+        self.once.set(None);
+        self.last.set(None);
+        self.bytes.take()
+    }
+}
+
+/// Returns the value of a subquery whose parameters are set. If it has none, `once` keeps its rows, which stay charged.
+async fn computed(
+    subquery: &Subquery<PhysicalPlan>,
+    left: &Datum,
+    once: &mut Option<Vec<Row>>,
+    run: &Run,
+) -> Result<Datum, SqlError> {
+    let kind = &subquery.kind;
+    if !subquery.outer.is_empty() {
+        let rows = depended_on(subquery, run).await?;
+        release(&rows, run);
+        return value(kind, left, &rows);
+    }
+    let by_fields = matches!(kind, SubqueryKind::Compare { by_fields: true, .. });
+    if once.is_none() {
+        let mut rows = depended_on(subquery, run).await?;
+        if is_membership(kind) {
+            let is_open = |row: &Row| has_null(&row[0], by_fields);
+            let order = |a: &Row, b: &Row| (is_open(a), a).cmp(&(is_open(b), b));
+            let pause = async || run.context.pause_if_spent().await;
+            rows = sorted(rows.into_iter(), order, pause).await;
+        }
+        *once = Some(rows);
+    }
+    let rows = once.as_deref().unwrap_or_default();
+    value(kind, left, if is_membership(kind) { decisive_rows(left, rows, by_fields) } else { rows })
 }
 
 /// Returns the rows that determine a subquery's value.

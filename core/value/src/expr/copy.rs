@@ -14,6 +14,9 @@ impl Clone for Expr {
             Self::Column(at) => Self::Column(*at),
             Self::Param(at) => Self::Param(*at),
             Self::Subquery(number) => Self::Subquery(*number),
+            &Self::Deferred { number, is_volatile, ref operands } => {
+                Self::Deferred { number, is_volatile, operands: operands.clone() }
+            }
             Self::Error(error) => Self::Error(error.clone()),
             Self::Local(at) => Self::Local(*at),
             Self::Let { values, body } => Self::Let { values: values.clone(), body: body.clone() },

@@ -118,8 +118,8 @@ impl Expr {
     }
 
     /// Whether the value may change between two evaluations in one statement, as for `random()` and
-    /// `nextval`. Such an expression has to be evaluated for each row. A subquery is not volatile: if it
-    /// reads no outer row, it runs once. Source: PostgreSQL, Function Volatility Categories.
+    /// `nextval`. Such an expression has to be evaluated for each row. A subquery that reads no outer row
+    /// still runs once. Source: PostgreSQL, Function Volatility Categories.
     ///
     /// A part of the body of an [`Expr::Let`] that reads its values is volatile, so that it is not moved out of it.
     #[must_use]
@@ -130,6 +130,7 @@ impl Expr {
     fn varies(&self, is_in_body: bool) -> bool {
         match self {
             Self::Local(_) => !is_in_body,
+            Self::Deferred { is_volatile: true, .. } => true,
             Self::Let { values, body } => {
                 values.iter().any(|value| value.varies(is_in_body)) || body.varies(true)
             }
@@ -242,6 +243,7 @@ fn result_type(expr: &Expr) -> Option<DataType> {
         | Expr::Column(_)
         | Expr::Param(_)
         | Expr::Subquery(_)
+        | Expr::Deferred { .. }
         | Expr::Error(_)
         | Expr::Local(_)
         | Expr::Let { .. } => None,

@@ -97,6 +97,7 @@ impl<'a> Evaluation<'a> {
             | Expr::Row { .. }
             | Expr::Field { .. } => self.array(expr, depth),
             Expr::Subquery(number) => Err(missing("subquery", *number)),
+            Expr::Deferred { .. } => Err(Stop::Effect),
             Expr::Error(error) => Err(failed(error)),
         }
     }

@@ -25,6 +25,7 @@ fn has_same_root(one: &Expr, other: &Expr) -> bool {
         Expr::Column(at) => same!(Expr::Column(a) if a == at),
         Expr::Param(at) => same!(Expr::Param(a) if a == at),
         Expr::Local(at) => same!(Expr::Local(a) if a == at),
+        Expr::Deferred { number, .. } => same!(Expr::Deferred { number: n, .. } if n == number),
         Expr::Error(error) => same!(Expr::Error(e) if e == error),
         Expr::Let { .. } => same!(Expr::Let { .. }),
         Expr::Subquery(at) => same!(Expr::Subquery(a) if a == at),

@@ -29,6 +29,8 @@ pub enum EvalStep {
     Pause,
     /// The caller has to call a function with these arguments, and to pass the result to [`Stepwise::supply`].
     Call(&'static FunctionDef, Row),
+    /// As `Call`, for the number and the operands of an [`Expr::Deferred`].
+    Subquery(usize, Row),
 }
 
 /// The evaluation of some expressions for one row. Their values share one limit of memory.
@@ -148,6 +150,9 @@ impl<'a> Stepwise<'a> {
             && matches!(def.implementation, Implementation::Catalog)
         {
             Some(EvalStep::Call(def, self.values.split_off(start)))
+        } else if let Expr::Deferred { number, .. } = expr {
+            self.tries_whole = true;
+            Some(EvalStep::Subquery(*number, self.values.split_off(start)))
         } else {
             let value = match (expr, values) {
                 (Expr::Let { .. }, [.., body]) => body.clone(),

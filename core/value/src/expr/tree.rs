@@ -101,6 +101,16 @@ pub enum Expr {
     Param(usize),
     /// A subquery that the binder has not placed in the plan yet, by its number in the query.
     Subquery(usize),
+    /// A subquery that runs when a row needs its value. An `Apply` operator below has its plan.
+    Deferred {
+        /// Its number in the statement.
+        number: usize,
+        /// Whether its plan has a volatile expression.
+        is_volatile: bool,
+        /// Its column, the values that it reads from the outer row, and the left operand of ANY or ALL. The column
+        /// identifies the row. If a join has replaced the subquery, the column has its value instead.
+        operands: Vec<Expr>,
+    },
     /// An operand that was evaluated in advance and has failed. A row that needs its value gets the error.
     Error(SqlError),
     /// A call of a function or operator. A strict function returns null if an argument is null.
@@ -331,6 +341,7 @@ impl Expr {
             | Self::Local(_) => None,
             Self::Let { values, body } => values.iter().chain([&**body]).nth(at),
             Self::Call { args, .. }
+            | Self::Deferred { operands: args, .. }
             | Self::And(args)
             | Self::Or(args)
             | Self::Coalesce(args)
@@ -376,6 +387,7 @@ impl Expr {
             | Self::Local(_) => Vec::new(),
             Self::Let { values, body } => values.iter_mut().chain([&mut **body]).collect(),
             Self::Call { args, .. }
+            | Self::Deferred { operands: args, .. }
             | Self::And(args)
             | Self::Or(args)
             | Self::Coalesce(args)

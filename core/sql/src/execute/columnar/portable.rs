@@ -38,7 +38,7 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
     })?;
     let needs_no_session = match expr {
         Expr::Column(_) => return Some(Dependence::Row),
-        Expr::Subquery(_) | Expr::Local(_) => return None,
+        Expr::Deferred { .. } | Expr::Local(_) => return None,
         Expr::Cast { from, to, .. } => is_self_contained(from) && is_self_contained(to),
         Expr::Call { function, .. } => {
             let def = functions::by_id(*function)

@@ -22,6 +22,7 @@ pub mod ports;
 mod prepared;
 mod replay;
 mod replies;
+mod retry;
 mod run;
 mod savepoint;
 mod schema;

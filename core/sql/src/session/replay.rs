@@ -63,28 +63,18 @@ pub(super) struct BlockState {
 }
 
 impl Session {
-    /// Runs a statement. After a conflict, repeats it or its transaction block if that is possible.
-    pub(super) async fn run_retried(&mut self, request: &Request) -> Result<Completion, SqlError> {
-        loop {
-            let mark = self.replies.mark();
-            let error = match self.run_undoable(request).await {
-                Ok(completion) => {
-                    self.record(request, mark, &completion);
-                    return Ok(completion);
-                }
-                Err(error) => error,
-            };
-            // With a savepoint the client may want to continue the old transaction.
-            let is_repeatable = is_conflict(&error)
-                && is_recorded(request)
-                && self.transactions.savepoints.is_empty();
-            match self.block_state().filter(|_| is_repeatable) {
-                Some(state) if self.replies.rewind(mark) => {
-                    Box::pin(self.replay(state, error)).await?
-                }
-                _ => return Err(error),
-            }
-        }
+    /// Returns the state of the open block if it may be repeated after this error of a statement.
+    pub(super) fn repeatable_block(
+        &self,
+        request: &Request,
+        error: &SqlError,
+    ) -> Option<BlockState> {
+        // With a savepoint the client may want to continue the old transaction.
+        let is_repeatable = is_conflict(error)
+            && is_recorded(request)
+            && self.transactions.savepoints.is_empty()
+            && !self.transactions.journal.is_replaying;
+        self.block_state().filter(|_| is_repeatable)
     }
 
     /// Commits the open transaction. Repeats its block after a conflict. A commit in progress cannot be cancelled.
@@ -118,7 +108,11 @@ impl Session {
     /// Records a statement that has succeeded. Its replies follow `mark`.
     pub(super) fn record(&mut self, request: &Request, mark: Mark, completion: &Completion) {
         let journal = &mut self.transactions.journal;
-        let Some(statement) = request.prepared.statement.as_ref().filter(|_| journal.is_complete)
+        let Some(statement) = request
+            .prepared
+            .statement
+            .as_ref()
+            .filter(|_| journal.is_complete && !journal.is_replaying)
         else {
             return;
         };
@@ -162,7 +156,11 @@ impl Session {
     }
 
     /// Runs the recorded statements in a new transaction. Fails with `conflict` if a result differs.
-    async fn replay(&mut self, mut state: BlockState, conflict: SqlError) -> Result<(), SqlError> {
+    pub(super) async fn replay(
+        &mut self,
+        mut state: BlockState,
+        conflict: SqlError,
+    ) -> Result<(), SqlError> {
         let statements = std::mem::take(&mut self.transactions.journal.statements);
         let replies = std::mem::replace(&mut self.replies, Replies::discarding());
         self.transactions.journal.is_replaying = true;
@@ -210,7 +208,7 @@ impl Session {
         for (request, expected) in statements {
             self.replies.flush();
             let mark = self.replies.mark();
-            let completion = self.run_undoable(request).await?;
+            let completion = self.run_retried(request).await?;
             let is_same = digest(&mut self.replies, mark, &completion) == Some(*expected);
             // B76: the results of a repeated transaction are not compared.
             if !bug!(self.services.config.faults, 76, true, is_same) {

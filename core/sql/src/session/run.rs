@@ -1,7 +1,4 @@
 //! Runs one statement, including its transaction. Both query protocols use this module.
-//!
-//! An autocommit statement that fails because of a conflict with another transaction is repeated, as long as nothing
-//! was sent to the client.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -19,14 +16,10 @@ use crate::execute::planned::Planned;
 use crate::protocol::{ClientReply, FieldDescription};
 use shardforge_base::border::Critical;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::{limit, work};
-use shardforge_kv::txn::types::Isolation;
-use shardforge_parser::ast::{Repeats, Runner, Statement};
+use shardforge_base::work;
+use shardforge_parser::ast::{Runner, Statement};
 use shardforge_planner::plan::Field;
 use shardforge_value::datum::Datum;
-
-/// How often a statement at READ COMMITTED is repeated within its transaction.
-const STATEMENT_REPLAYS_MAX: usize = 100;
 
 /// A statement to run.
 #[derive(Clone)]
@@ -52,120 +45,11 @@ pub(super) enum Completion {
 }
 
 impl Session {
-    /// Runs a statement. Repeats it after a conflict with another transaction, if nothing was sent to the client.
-    pub(super) async fn run_undoable(&mut self, request: &Request) -> Result<Completion, SqlError> {
-        let Some(open) = self.undoable(request) else {
-            return self.run_repeated(request, None).await;
-        };
-        let savepoint = self.transactions.savepoints.len();
-        open.txn.set_savepoint();
-        let result = self.run_repeated(request, Some((&*open, savepoint))).await;
-        if result.is_err() {
-            // After a failure the transaction refuses all further statements.
-            let _ = open.txn.undo_writes(savepoint).await;
-        }
-        open.txn.release_savepoint(savepoint);
-        result
-    }
-
-    /// Returns the open transaction if the statement needs a savepoint to be repeated within it. This is so for an
-    /// INSERT or a change in WITH at READ COMMITTED, which may have buffered a part of its rows. Rows of new tables are not buffered, so
-    /// they cannot be undone.
-    fn undoable(&mut self, request: &Request) -> Option<Rc<OpenTransaction>> {
-        let statement = request.prepared.statement.as_ref()?;
-        let modes = self.transactions.modes()?;
-        let has_parts = || matches!(&**statement, Statement::Query(query) if query.changes_rows());
-        if self.transactions.block != Block::Explicit
-            || modes.isolation() != Isolation::ReadCommitted
-            || statement.properties().repeats != Repeats::Transaction && !has_parts()
-        {
-            return None;
-        }
-        let open = self.transactions.open(&self.services, modes, false);
-        (!open.has_new_tables()).then_some(open)
-    }
-
-    /// Runs a statement and repeats it. `savepoint` is the savepoint before it, if it needs one.
-    async fn run_repeated(
+    /// Runs a statement once.
+    pub(super) async fn run_statement(
         &mut self,
         request: &Request,
-        savepoint: Option<(&OpenTransaction, usize)>,
     ) -> Result<Completion, SqlError> {
-        // Read the state before the statement runs. A failed COMMIT has ended its block. If it were repeated, it
-        // would find nothing to commit and report success.
-        let alone = request.autocommit && self.transactions.block == Block::Idle;
-        if (alone || self.transactions.block == Block::Explicit)
-            && let Some(done) = self.run_at_once(request)
-        {
-            return done;
-        }
-        let statement = request.prepared.statement.as_ref();
-        let repeats = statement.map_or(Repeats::Never, |statement| statement.properties().repeats);
-        let (mut replays, mut refusals) = (0, 0);
-        let advisory_calls = self.advisory.calls();
-        self.transactions.replays = 0;
-        loop {
-            let mark = self.replies.mark();
-            self.has_notices = false;
-            let notifications = self.mark_notifications();
-            let writes = self.write_count();
-            let result = self.run_statement(request).await;
-            if let Some(open) = &self.transactions.open {
-                open.txn.end_read_ahead();
-            }
-            let error = match result {
-                Ok(completion) => return Ok(completion),
-                Err(error) => error,
-            };
-            // A repeated statement would change the session's advisory locks once more.
-            let has_effects = self.advisory.calls() != advisory_calls;
-            // The notices before an error that is no conflict are sent.
-            let is_final = !error.state.as_str().starts_with("40") && self.has_notices;
-            if repeats == Repeats::Never || has_effects || is_final || !self.replies.rewind(mark) {
-                return Err(error);
-            }
-            replays += 1;
-            if error.state == sqlstate::STATEMENT_RETRY
-                && ((repeats == Repeats::Statement && writes == self.write_count())
-                    || savepoint.is_some())
-                && replays <= STATEMENT_REPLAYS_MAX
-            {
-                if let Some((open, savepoint)) = savepoint {
-                    open.txn.undo_writes(savepoint).await?;
-                }
-                self.rewind_notifications(notifications);
-                continue; // repeat it in the same transaction, which keeps its locks
-            }
-            let lost = error.state == sqlstate::STATEMENT_RETRY
-                || matches!(
-                    error.state,
-                    sqlstate::SERIALIZATION_FAILURE | sqlstate::DEADLOCK_DETECTED
-                );
-            let again = match error.state {
-                sqlstate::SCHEMA_RETRY if alone => {
-                    refusals += 1;
-                    self.await_schema(request, refusals).await?
-                }
-                _ => alone && lost && replays <= limit::REPLAYS_MAX + refusals, // other errors and conflicts
-            };
-            if !again {
-                return Err(error);
-            }
-            let services = Rc::clone(&self.services);
-            self.transactions.abort(&services, Block::Idle).await;
-            if services.source.lacks_majority() && !Box::pin(self.await_majority()).await? {
-                return Err(error);
-            }
-            self.transactions.replays = self.transactions.replays.saturating_add(1);
-            self.observed.retries = self.observed.retries.saturating_add(1);
-        }
-    }
-
-    fn write_count(&self) -> u64 {
-        self.transactions.open.as_ref().map_or(0, |open| open.txn.write_count())
-    }
-
-    async fn run_statement(&mut self, request: &Request) -> Result<Completion, SqlError> {
         let Some(statement) = request.prepared.statement.clone() else {
             return Ok(Completion::Empty);
         };

@@ -219,6 +219,9 @@ impl<'ast> Visit<'ast> for Inspector {
     fn visit_macro(&mut self, call: &'ast syn::Macro) {
         let name = call.path.segments.last().map(|s| s.ident.to_string()).unwrap_or_default();
         let line = call.span().start().line;
+        if name == "functions" {
+            self.visit_file(&call.parse_body().expect("the macro contains functions"));
+        }
         if name == "include" {
             self.violation(line, "include! of Rust".to_owned());
         }
@@ -403,6 +406,7 @@ mod bad_examples {
     fn lengths_and_unfinished_code() {
         let long = format!("fn f() {{\n{}}}", "    g();\n".repeat(70));
         assert_violation("txn/a.rs", &long, "function f has 72 lines");
+        assert_violation("txn/a.rs", &format!("functions!({long});"), "function f has 72 lines");
         assert_violation("txn/a.rs", &"\n".repeat(600), "file has 601 lines");
         assert_violation("txn/a.rs", "fn f() { todo!() }", "todo!");
         assert_violation("txn/a.rs", "#[test] #[ignore] fn f() {}", "ignored");

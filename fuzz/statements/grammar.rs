@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use shardforge_core::value::aggregate::{AGGREGATES, is_ordered_set};
-use shardforge_core::value::functions::{self, FunctionDef, FunctionId, OperatorDef};
+use shardforge_core::value::functions::{self, FunctionDef, OperatorDef};
 use shardforge_core::value::types::type_table::{CASTS, TYPES, TypeRow, oid};
 
 /// Length of a statement from which on each rule takes its first alternative.
@@ -38,13 +38,12 @@ struct Vocabulary {
 
 static VOCABULARY: LazyLock<Vocabulary> = LazyLock::new(|| {
     let mut functions = functions::all().to_vec();
-    let named = |def: &&FunctionDef| functions::operator_of(FunctionId(def.oid), def.args.len());
-    let mut names: Vec<_> = functions.iter().filter_map(named).collect();
+    let mut names: Vec<_> = functions.iter().flat_map(|def| def.operators).copied().collect();
     names.sort_unstable();
     names.dedup();
-    let operators = names.into_iter().flat_map(functions::operators).copied().collect();
+    let operators = names.into_iter().flat_map(functions::operators).collect();
     // No client can send the names of internal functions.
-    functions.retain(|def| !def.name.contains('\0'));
+    functions.retain(|def| !def.internal);
     let types = TYPES.iter().filter(|row| !b"PX".contains(&row.category)).collect();
     Vocabulary { rules: rules(), functions, operators, types }
 });
@@ -351,8 +350,9 @@ impl Writer<'_> {
 
     fn operation(&mut self, def: &OperatorDef) -> String {
         let mut element = None;
-        let left = (def.left != 0).then(|| self.argument(def.left, &mut element));
-        let right = self.argument(def.right, &mut element);
+        let (right, left) = def.function.args.split_last().expect("an operator has an operand");
+        let left = left.first().map(|left| self.argument(*left, &mut element));
+        let right = self.argument(*right, &mut element);
         format!("({} {} {right})", left.unwrap_or_default(), def.name)
     }
 }

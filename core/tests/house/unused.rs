@@ -28,10 +28,12 @@ impl Names {
             match token {
                 TokenTree::Punct(punct) if punct.as_char() == '#' => {
                     let Some(TokenTree::Group(attribute)) = tokens.peek() else { continue };
-                    let is_test = attribute.stream().to_string().replace(' ', "") == "cfg(test)";
+                    let text = attribute.stream().to_string().replace(' ', "");
+// The signature of an SQL function uses types and options.
+let (is_test, is_signature) = (text == "cfg(test)", text.starts_with("sql("));
                     if attribute.delimiter() == Delimiter::Bracket && is_test {
                         skip_item(&mut tokens);
-                    } else if attribute.delimiter() == Delimiter::Bracket {
+                    } else if attribute.delimiter() == Delimiter::Bracket && !is_signature {
                         tokens.next();
                     }
                 }

@@ -34,22 +34,9 @@ pub(super) enum Choice {
 pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
     let mut candidates: Vec<_> = functions::operators(op)
         .iter()
-        .filter(|def| (def.left == 0) == (types.len() == 1))
-        .filter_map(|def| {
-            let function = functions::by_id(def.function)?;
-            let mut args = Vec::with_capacity(2);
-            if def.left != 0 {
-                args.push(DataType::from_oid(def.left, -1)?);
-            }
-            args.push(DataType::from_oid(def.right, -1)?);
-            let returns = DataType::from_oid(def.returns, -1)?;
-            polymorphs_agree(&args, types).then_some(Candidate {
-                function,
-                args,
-                returns,
-                routine: None,
-            })
-        })
+        .filter(|def| def.function.args.len() == types.len())
+        .filter_map(|def| Candidate::new(def.function, def.function.args))
+        .filter(|candidate| polymorphs_agree(&candidate.args, types))
         .collect();
     // An operand without a type is assumed to have the type of the other one.
     let assumed: Vec<DataType> = match types {
@@ -108,27 +95,18 @@ pub(super) fn choose_function(name: &str, types: &[DataType]) -> Choice {
     choose(candidates, types, types)
 }
 
+/// Returns a function as a candidate for `count` arguments, or `None` if it cannot take that many.
 pub(super) fn spelled_out(def: &'static FunctionDef, count: usize) -> Option<Candidate> {
-    let mut oids = def.args.to_vec();
-    if def.variadic {
-        let last = oids.pop()?;
-        if count < oids.len() {
-            return None;
+    match def.args.split_last() {
+        Some((last, fixed)) if def.variadic && fixed.len() <= count => {
+            let element = DataType::from_oid(*last, -1)?.element().map_or(*last, |ty| ty.oid());
+            let mut oids = fixed.to_vec();
+            oids.resize(count, element);
+            Candidate::new(def, &oids)
         }
-        let ty = DataType::from_oid(last, -1)?;
-        let element = ty.element().map_or(last, |element| element.oid());
-        oids.resize(count, element);
+        _ if def.args.len() == count => Candidate::new(def, def.args),
+        _ => None, // another number of arguments
     }
-    if oids.len() != count {
-        return None;
-    }
-    let args = oids.iter().map(|oid| DataType::from_oid(*oid, -1)).collect::<Option<Vec<_>>>()?;
-    Some(Candidate {
-        function: def,
-        routine: None,
-        args,
-        returns: DataType::from_oid(def.returns, -1)?,
-    })
 }
 
 pub fn is_polymorphic(ty: &DataType) -> bool {
@@ -240,6 +218,15 @@ fn by_known_type(candidates: &mut Vec<Candidate>, types: &[DataType]) {
 }
 
 impl Candidate {
+    fn new(function: &'static FunctionDef, oids: &[u32]) -> Option<Self> {
+        let mut args = Vec::with_capacity(oids.len());
+        for oid in oids {
+            args.push(DataType::from_oid(*oid, -1)?);
+        }
+        let returns = DataType::from_oid(function.returns, -1)?;
+        Some(Self { function, args, returns, routine: None })
+    }
+
     /// Replaces pseudo-types in the parameters and in the result by the types of the arguments.
     ///
     /// # Errors

@@ -33,7 +33,7 @@ fn show_root(expr: &Expr, names: &[String]) -> String {
         Expr::Let { values, body } => format!("(LET {} IN {})", list(values, ", "), inner(body)),
         Expr::Call { function, args, .. } => {
             let name = functions::by_id(*function).map_or("?", |def| def.name);
-            format!("{}({})", name.trim_start_matches('\0'), list(args, ", "))
+            format!("{name}({})", list(args, ", "))
         }
         Expr::Compare { op, left, right } => {
             format!("({} {} {})", inner(left), op.sign(), inner(right))

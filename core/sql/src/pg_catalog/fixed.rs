@@ -231,7 +231,7 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
-    let registered = functions::all().iter().filter(|def| !def.is_internal()).map(|def| {
+    let registered = functions::all().iter().filter(|def| !def.internal).map(|def| {
         let volatility = match def.volatility {
             Volatility::Immutable => "i",
             Volatility::Stable => "s",

@@ -147,7 +147,7 @@ impl<'a> Stepwise<'a> {
         self.tries_whole |= effect.is_some();
         self.held_bytes = held_before;
         let step = if let Some(def) = effect
-            && matches!(def.implementation, Implementation::Catalog)
+            && matches!(def.implementation, Implementation::Session)
         {
             Some(EvalStep::Call(def, self.values.split_off(start)))
         } else if let Expr::Deferred { number, .. } = expr {

@@ -26,8 +26,8 @@ fn run(expr: &Expr) -> Datum {
 fn operator(name: &str, left: Expr, right: Expr) -> Expr {
     let int4 = DataType::Int4.oid();
     let found =
-        functions::operators(name).iter().find(|op| op.left == int4 && op.right == int4).unwrap();
-    let def = functions::by_id(found.function).unwrap();
+        functions::operators(name).iter().find(|op| op.function.args == [int4, int4]).unwrap();
+    let def = found.function;
     Expr::call(def, vec![left, right], DataType::from_oid(def.returns, -1).unwrap())
 }
 

@@ -1,39 +1,282 @@
-//! Array functions.
+//! Array functions and operators.
 
-use super::string_more::shown;
-use super::{Args, Outcome, check_size, text};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+use shardforge_base::work;
+
+use super::registry::{Outcome, SetOutcome, int, text};
+use super::series::column;
+use super::string_format::shown;
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::DataType;
-use crate::types::bounds::{ArrayBuilder, check_array};
-use crate::types::dimensions::shaped_array;
-use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_base::work;
+use crate::types::bounds::{ArrayBuilder, check_array, check_size};
+use crate::types::dimensions::{element_count, shaped_array};
 
 /// Number of comparisons between two elements for one unit of work.
 const COMPARISONS_PER_UNIT: usize = 8;
 
-fn int(value: usize) -> Datum {
-    Datum::Int4(i32::try_from(value).unwrap_or(i32::MAX))
-}
+functions!(
+    /// `array_length` and `array_upper`. Null for empty arrays and for dimensions other than 1.
+    #[sql(2092 array_upper(ANYARRAY, INT4) -> INT4, Immutable)]
+    #[sql(2176 array_length(ANYARRAY, INT4) -> INT4, Immutable)]
+    fn length(array: &Array, dimension: i64) -> Outcome {
+        Ok(array.length(dimension).map_or(Datum::Null, int))
+    }
 
-/// `array_length` and `array_upper`. Null for empty arrays and for dimensions other than 1.
-pub(super) fn length(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(args.array(0)?.length(args.i64(1)?).map_or(Datum::Null, int))
-}
+    #[sql(2091 array_lower(ANYARRAY, INT4) -> INT4, Immutable)]
+    fn lower_bound(array: &Array, dimension: i64) -> Outcome {
+        Ok(array.length(dimension).map_or(Datum::Null, |_| int(1)))
+    }
 
-pub(super) fn lower_bound(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(args.array(0)?.length(args.i64(1)?).map_or(Datum::Null, |_| int(1)))
-}
+    #[sql(748 array_ndims(ANYARRAY) -> INT4, Immutable)]
+    fn dimensions(array: &Datum) -> Outcome {
+        let empty = array.get::<&Array>()?.items.is_empty();
+        Ok(if empty { Datum::Null } else { int(array.shape().len()) })
+    }
 
-pub(super) fn dimensions(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let empty = args.array(0)?.items.is_empty();
-    Ok(if empty { Datum::Null } else { int(args.datum(0).shape().len()) })
-}
+    #[sql(3179 cardinality(ANYARRAY) -> INT4, Immutable)]
+    fn cardinality(array: &Array) -> Outcome {
+        Ok(int(array.items.len()))
+    }
 
-pub(super) fn cardinality(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(int(args.array(0)?.items.len()))
-}
+    #[sql(378 array_append(ANYARRAY, ANYELEMENT) -> ANYARRAY as "||", Immutable, lax)]
+    fn append(array: &Datum, item: &Datum) -> Outcome {
+        let element = element(array).unwrap_or_else(|| item.natural_type());
+        joined(element, &[flat(array)?, std::slice::from_ref(item)], &[])
+    }
+
+    #[sql(379 array_prepend(ANYELEMENT, ANYARRAY) -> ANYARRAY as "||", Immutable, lax)]
+    fn prepend(item: &Datum, array: &Datum) -> Outcome {
+        let element = element(array).unwrap_or_else(|| item.natural_type());
+        joined(element, &[std::slice::from_ref(item), flat(array)?], &[])
+    }
+
+    #[sql(383 array_cat(ANYARRAY, ANYARRAY) -> ANYARRAY as "||", Immutable, lax)]
+    fn concat(left: &Datum, right: &Datum) -> Outcome {
+        let Some(element) = element(left).or_else(|| element(right)) else {
+            return Ok(Datum::Null);
+        };
+        let mut shapes = [left.shape(), right.shape()];
+        shapes.sort_by_key(Vec::len);
+        let [smaller, mut shape] = shapes;
+        match smaller.split_first() {
+            None => {}
+            Some(_) if smaller == shape[1..] => shape[0] += 1,
+            Some((len, inner)) if *inner == shape[1..] => shape[0] += len,
+            Some(_) => {
+                return Err(SqlError::new(
+                    sqlstate::ARRAY_SUBSCRIPT_ERROR,
+                    "cannot concatenate incompatible arrays",
+                ));
+            }
+        }
+        joined(element, &[items(left), items(right)], &shape)
+    }
+
+    #[sql(3277 array_position(ANYARRAY, ANYELEMENT) -> INT4, Immutable, lax)]
+    fn position(array: &Datum, value: &Datum) -> Outcome {
+        if array.is_null() {
+            return Ok(Datum::Null);
+        }
+        let found = flat(array)?.iter().position(|item| item == value);
+        Ok(found.map_or(Datum::Null, |at| int(at + 1)))
+    }
+
+    #[sql(3167 array_remove(ANYARRAY, ANYELEMENT) -> ANYARRAY, Immutable, lax)]
+    fn remove(whole: &Datum, value: &Datum) -> Outcome {
+        if whole.is_null() {
+            return Ok(Datum::Null);
+        }
+        let array = whole.get::<&Array>()?;
+        let kept = flat(whole)?.iter().filter(|item| *item != value).cloned().collect();
+        Ok(Datum::array(array.element.clone(), kept))
+    }
+
+    #[sql(384 array_to_string(ANYARRAY, TEXT, TEXT) -> TEXT, Stable, lax)]
+    #[sql(395 array_to_string(ANYARRAY, TEXT) -> TEXT, Stable)]
+    fn to_string(
+        array: Option<&Array>,
+        separator: Option<&str>,
+        for_null: Option<&str>,
+        context: &EvalContext<'_>,
+    ) -> Outcome {
+        let (Some(array), Some(separator)) = (array, separator) else { return Ok(Datum::Null) };
+        let mut out = String::new();
+        let mut first = true;
+        for item in &array.items {
+            let part = match (item.is_null(), for_null) {
+                (true, None) => continue,
+                (true, Some(word)) => word.to_owned(),
+                (false, _) => shown(&item.padded(&array.element), context),
+            };
+            if !first {
+                out.push_str(separator);
+            }
+            first = false;
+            out.push_str(&part);
+            check_size(out.len())?;
+        }
+        text(out)
+    }
+
+    #[sql(376 string_to_array(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable, lax)]
+    #[sql(394 string_to_array(TEXT, TEXT) -> TEXT_ARRAY, Immutable, lax)]
+    fn from_string(
+        string: Option<&str>,
+        separator: Option<&str>,
+        null_word: Option<&str>,
+    ) -> Outcome {
+        let Some(string) = string else { return Ok(Datum::Null) };
+        let mut items = ArrayBuilder::default();
+        let mut push = |part: &str| {
+            items.push(if Some(part) == null_word { Datum::Null } else { Datum::text(part) })
+        };
+        match separator {
+            _ if string.is_empty() => {}
+            None => string.chars().try_for_each(|c| push(c.encode_utf8(&mut [0; 4])))?,
+            Some("") => push(string)?,
+            Some(separator) => string.split(separator).try_for_each(push)?,
+        }
+        Ok(items.into_array(DataType::Text))
+    }
+
+    /// Whether every element of `part` is in `whole`. The result is false if `part` contains a null.
+    #[sql(2748 arraycontains(ANYARRAY, ANYARRAY) -> BOOL as "@>", Immutable)]
+    fn contains(whole: &Array, part: &Array) -> Outcome {
+        let finder = Finder::new(whole, part.items.len());
+        Ok(Datum::Bool(part.items.iter().all(|item| finder.has(item))))
+    }
+
+    #[sql(2749 arraycontained(ANYARRAY, ANYARRAY) -> BOOL as "<@", Immutable)]
+    fn contained(part: &Array, whole: &Array) -> Outcome {
+        contains(whole, part)
+    }
+
+    #[sql(2747 arrayoverlap(ANYARRAY, ANYARRAY) -> BOOL as "&&", Immutable)]
+    fn overlaps(left: &Array, right: &Array) -> Outcome {
+        let finder = Finder::new(left, right.items.len());
+        Ok(Datum::Bool(right.items.iter().any(|item| finder.has(item))))
+    }
+
+    #[sql(747 array_dims(ANYARRAY) -> TEXT, Immutable)]
+    fn dims(array: &Datum) -> Outcome {
+        match array.get::<&Array>()?.items.len() {
+            0 => Ok(Datum::Null),
+            _ => text(
+                array.shape().iter().map(|len| format!("[1:{len}]")).collect::<Vec<_>>().concat(),
+            ),
+        }
+    }
+
+    /// `array_position(array, value, start)`
+    #[sql(3278 array_position(ANYARRAY, ANYELEMENT, INT4) -> INT4, Immutable, lax)]
+    fn position_from(array: &Datum, value: &Datum, start: &Datum) -> Outcome {
+        if array.is_null() {
+            return Ok(Datum::Null);
+        }
+        if start.is_null() {
+            let message = "initial position must not be null";
+            return Err(SqlError::new(SqlState::new("22004"), message));
+        }
+        let start = usize::try_from(start.get::<i64>()? - 1).unwrap_or(0);
+        let mut items = flat(array)?.iter().enumerate().skip(start);
+        let found = items.find(|(_, item)| *item == value);
+        Ok(found.map_or(Datum::Null, |(at, _)| int(at + 1)))
+    }
+
+    #[sql(3279 array_positions(ANYARRAY, ANYELEMENT) -> INT4_ARRAY, Immutable, lax)]
+    fn positions(array: &Datum, value: &Datum) -> Outcome {
+        if array.is_null() {
+            return Ok(Datum::Null);
+        }
+        let items = flat(array)?.iter().enumerate();
+        let found = items.filter(|(_, item)| *item == value).map(|(at, _)| int(at + 1));
+        Ok(Datum::array(DataType::Int4, found.collect()))
+    }
+
+    #[sql(3168 array_replace(ANYARRAY, ANYELEMENT, ANYELEMENT) -> ANYARRAY, Immutable, lax)]
+    fn replace(array: Option<&Array>, old: &Datum, new: &Datum) -> Outcome {
+        let Some(array) = array else { return Ok(Datum::Null) };
+        let mut items = ArrayBuilder::default();
+        for item in &array.items {
+            items.push(if item == old { new } else { item }.clone())?;
+        }
+        Ok(array.with_items(array.element.clone(), items.into_items()))
+    }
+
+    /// `array_fill(value, dimensions)`, with one dimension.
+    #[sql(1193 array_fill(ANYELEMENT, INT4_ARRAY) -> ANYARRAY, Immutable, lax)]
+    fn fill(value: &Datum, lengths: Option<&Array>) -> Outcome {
+        let Some(lengths) = lengths else {
+            let message = "dimension array or low bound array cannot be null";
+            return Err(SqlError::new(SqlState::new("22004"), message));
+        };
+        let shape: Vec<_> = lengths
+            .items
+            .iter()
+            .map(|len| usize::try_from(len.as_i64().unwrap_or(0)).unwrap_or(0))
+            .collect();
+        let count = if shape.is_empty() { 0 } else { element_count(&shape) };
+        check_array(count.saturating_mul(value.size_bytes()))?;
+        shaped_array(value.natural_type(), vec![value.clone(); count], &shape)
+    }
+
+    #[sql(6172 trim_array(ANYARRAY, INT4) -> ANYARRAY, Immutable)]
+    fn trim(array: &Array, count: i64) -> Outcome {
+        let len = array.length(1).unwrap_or(0);
+        match usize::try_from(count).ok().and_then(|count| len.checked_sub(count)) {
+            Some(kept) => Ok(array
+                .slice(&[int(1)], &[int(kept)])
+                .map_or(Datum::Null, |part| Datum::Array(part.into()))),
+            None => {
+                let message = format!("number of elements to trim must be between 0 and {len}");
+                Err(SqlError::new(SqlState::new("2202E"), message))
+            }
+        }
+    }
+
+    /// Returns the elements of an array. Null has none.
+    #[sql(2331 unnest(ANYARRAY) -> ANYELEMENT, Immutable)]
+    pub(super) fn unnest(array: &Datum) -> SetOutcome {
+        let Datum::Array(array) = array.clone() else { return column(std::iter::empty()) };
+        column((0..array.items.len()).map(move |at| array.items[at].clone()))
+    }
+
+    #[sql(6160 string_to_table(TEXT, TEXT) -> TEXT, Immutable, lax)]
+    #[sql(6161 string_to_table(TEXT, TEXT, TEXT) -> TEXT, Immutable, lax)]
+    fn string_to_table(
+        string: Option<&str>,
+        separator: Option<&str>,
+        null_word: Option<&str>,
+    ) -> SetOutcome {
+        unnest(&from_string(string, separator, null_word)?)
+    }
+
+    #[sql(9212 _pg_expandarray(ANYARRAY) -> RECORD {x: ANYELEMENT, n: INT4}, Immutable)]
+    fn numbered(array: &Array) -> SetOutcome {
+        Ok(Box::new(
+            array
+                .items
+                .clone()
+                .into_iter()
+                .zip(1..)
+                .map(|(item, at)| Ok(vec![item, Datum::Int4(at)])),
+        ))
+    }
+
+    /// The subscripts of `int2vector` and `oidvector` begin at 0.
+    #[sql(9208 array_lower(INT2VECTOR, INT4) -> INT4, Immutable)]
+    #[sql(9209 array_lower(OIDVECTOR, INT4) -> INT4, Immutable)]
+    fn vector_lower(_vector: &Array, dimension: i64) -> Outcome {
+        Ok(if dimension == 1 { Datum::Int4(0) } else { Datum::Null })
+    }
+
+    #[sql(9210 array_upper(INT2VECTOR, INT4) -> INT4, Immutable)]
+    #[sql(9211 array_upper(OIDVECTOR, INT4) -> INT4, Immutable)]
+    fn vector_upper(vector: &Array, dimension: i64) -> Outcome {
+        Ok(if dimension == 1 { Datum::Int4(vector.items.len() as i32 - 1) } else { Datum::Null })
+    }
+);
 
 fn items(datum: &Datum) -> &[Datum] {
     match datum {
@@ -54,96 +297,6 @@ fn joined(element: DataType, parts: &[&[Datum]], shape: &[usize]) -> Outcome {
     let sizes = parts.iter().flat_map(|part| part.iter()).map(Datum::size_bytes);
     check_array(sizes.sum())?;
     shaped_array(element, parts.concat(), shape)
-}
-
-pub(super) fn append(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (array, item) = (args.datum(0), args.datum(1));
-    let element = element(array).unwrap_or_else(|| item.natural_type());
-    joined(element, &[flat(array)?, std::slice::from_ref(item)], &[])
-}
-
-pub(super) fn prepend(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (item, array) = (args.datum(0), args.datum(1));
-    let element = element(array).unwrap_or_else(|| item.natural_type());
-    joined(element, &[std::slice::from_ref(item), flat(array)?], &[])
-}
-
-pub(super) fn concat(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (left, right) = (args.datum(0), args.datum(1));
-    let Some(element) = element(left).or_else(|| element(right)) else { return Ok(Datum::Null) };
-    let mut shapes = [left.shape(), right.shape()];
-    shapes.sort_by_key(Vec::len);
-    let [smaller, mut shape] = shapes;
-    match smaller.split_first() {
-        None => {}
-        Some(_) if smaller == shape[1..] => shape[0] += 1,
-        Some((len, inner)) if *inner == shape[1..] => shape[0] += len,
-        Some(_) => {
-            return Err(SqlError::new(
-                sqlstate::ARRAY_SUBSCRIPT_ERROR,
-                "cannot concatenate incompatible arrays",
-            ));
-        }
-    }
-    joined(element, &[items(left), items(right)], &shape)
-}
-
-pub(super) fn position(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    if args.datum(0).is_null() {
-        return Ok(Datum::Null);
-    }
-    let found = flat(args.datum(0))?.iter().position(|item| item == args.datum(1));
-    Ok(found.map_or(Datum::Null, |at| int(at + 1)))
-}
-
-pub(super) fn remove(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    if args.datum(0).is_null() {
-        return Ok(Datum::Null);
-    }
-    let array = args.array(0)?;
-    let kept = flat(args.datum(0))?.iter().filter(|item| *item != args.datum(1)).cloned().collect();
-    Ok(Datum::array(array.element.clone(), kept))
-}
-
-pub(super) fn to_string(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    if args.datum(0).is_null() {
-        return Ok(Datum::Null);
-    }
-    let Some(separator) = args.datum(1).as_str() else { return Ok(Datum::Null) };
-    let for_null = args.datum(2).as_str();
-    let mut out = String::new();
-    let mut first = true;
-    let array = args.array(0)?;
-    for item in &array.items {
-        let part = match (item.is_null(), for_null) {
-            (true, None) => continue,
-            (true, Some(word)) => word.to_owned(),
-            (false, _) => shown(&item.padded(&array.element), context),
-        };
-        if !first {
-            out.push_str(separator);
-        }
-        first = false;
-        out.push_str(&part);
-        check_size(out.len())?;
-    }
-    text(out)
-}
-
-pub(super) fn from_string(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let Some(string) = args.datum(0).as_str() else { return Ok(Datum::Null) };
-    let null_word = args.datum(2).as_str();
-    let mut items = ArrayBuilder::default();
-    let mut push = |part: &str| {
-        items.push(if Some(part) == null_word { Datum::Null } else { Datum::text(part) })
-    };
-    match args.datum(1).as_str() {
-        _ if string.is_empty() => {}
-        None => string.chars().try_for_each(|c| push(c.encode_utf8(&mut [0; 4])))?,
-        Some("") => push(string)?,
-        Some(separator) => string.split(separator).try_for_each(push)?,
-    }
-    Ok(items.into_array(DataType::Text))
 }
 
 /// Searches for elements in an array. Nulls are never found.
@@ -178,38 +331,8 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// Whether every element of `part` is in `whole`. The result is false if `part` contains a null.
-fn contains(whole: &Array, part: &Array) -> Outcome {
-    let finder = Finder::new(whole, part.items.len());
-    Ok(Datum::Bool(part.items.iter().all(|item| finder.has(item))))
-}
-
-pub(super) fn contains_fn(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    contains(args.array(0)?, args.array(1)?)
-}
-
-pub(super) fn contained_fn(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    contains(args.array(1)?, args.array(0)?)
-}
-
-pub(super) fn overlaps(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (left, right) = (args.array(0)?, args.array(1)?);
-    let finder = Finder::new(left, right.items.len());
-    Ok(Datum::Bool(right.items.iter().any(|item| finder.has(item))))
-}
-
-/// `enum_range`: the values of an enumerated type between two of them. The binder adds an array of all values as the last
-/// argument.
-pub(super) fn enum_range(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (low, high) = (args.datum(0), args.datum(1));
-    let Datum::Array(all) = args.datum(2) else { return Ok(Datum::Null) };
-    let is_inside =
-        |item: &&Datum| (low.is_null() || low <= *item) && (high.is_null() || *item <= high);
-    Ok(Datum::array(all.element.clone(), all.items.iter().filter(is_inside).cloned().collect()))
-}
-
 /// The elements, for a function that accepts only one dimension.
-pub(super) fn flat(datum: &Datum) -> Result<&[Datum], SqlError> {
+fn flat(datum: &Datum) -> Result<&[Datum], SqlError> {
     if 1 < datum.shape().len() {
         let message = "argument must be empty or one-dimensional array";
         return Err(SqlError::new(sqlstate::DATA_EXCEPTION, message));

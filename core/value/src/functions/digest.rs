@@ -1,56 +1,163 @@
-//! SHA-2 digests, and conversions between text and bytes.
+//! Digests, and the functions of the extension `pgcrypto`.
+//!
+//! PostgreSQL numbers the functions of an extension when it installs them. Here their OIDs are fixed.
 
-use sha2::{Digest, Sha224, Sha256};
-
-use super::{Args, Outcome, text};
-use crate::datum::Datum;
-use crate::expr::EvalContext;
-use shardforge_base::error::{SqlError, sqlstate};
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
+use super::binary_string::hex;
+use super::registry::{Outcome, text};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
+
 /// Number of bytes whose digest is computed for one unit of work.
-const BYTES_PER_UNIT: usize = 16;
+const DIGEST_BYTES_PER_UNIT: usize = 32;
+/// The maximum argument of `gen_random_bytes`.
+const RANDOM_BYTES_MAX: i64 = 1_024;
+/// Number of bytes whose SHA-2 digest is computed for one unit of work.
+const SHA2_BYTES_PER_UNIT: usize = 16;
 
-fn digest<D: Digest>(args: Args<'_>) -> Outcome {
-    let bytes = args.bytes(0)?;
-    work::charge((bytes.len() / BYTES_PER_UNIT) as u64);
-    Ok(Datum::Bytea(D::digest(bytes).to_vec().into()))
-}
-
-pub(super) fn sha256(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    digest::<Sha256>(args)
-}
-
-pub(super) fn sha224(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    digest::<Sha224>(args)
-}
-
-/// Returns an error unless an encoding is UTF-8.
-fn check_encoding(name: &str) -> Result<(), SqlError> {
-    let plain: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-    match plain.to_ascii_lowercase().as_str() {
-        "utf8" | "unicode" => Ok(()),
-        _ => Err(SqlError::unsupported(format!("the encoding \"{name}\""))),
+functions!(
+    #[sql(2311 md5(TEXT) -> TEXT, Immutable)]
+    #[sql(2321 md5(BYTEA) -> TEXT, Immutable)]
+    fn md5(bytes: &[u8]) -> Outcome {
+        charge_digest(bytes.len());
+        text(md5_hex(bytes))
     }
+
+    #[sql(3421 sha384(BYTEA) -> BYTEA, Immutable)]
+    fn sha384(bytes: &[u8]) -> Outcome {
+        sha2::<Sha384>(bytes)
+    }
+
+    #[sql(3422 sha512(BYTEA) -> BYTEA, Immutable)]
+    fn sha512(bytes: &[u8]) -> Outcome {
+        sha2::<Sha512>(bytes)
+    }
+
+    #[sql(9103 digest(TEXT, TEXT) -> BYTEA, Immutable)]
+    #[sql(9104 digest(BYTEA, TEXT) -> BYTEA, Immutable)]
+    fn digest(bytes: &[u8], name: &str) -> Outcome {
+        let (_, _, digest) = algorithm(name)?;
+        charge_digest(bytes.len());
+        Ok(Datum::Bytea(digest(bytes).into()))
+    }
+
+    /// Computes the code of RFC 2104.
+    #[sql(9105 hmac(TEXT, TEXT, TEXT) -> BYTEA, Immutable)]
+    #[sql(9106 hmac(BYTEA, BYTEA, TEXT) -> BYTEA, Immutable)]
+    fn hmac(message: &[u8], key: &[u8], name: &str) -> Outcome {
+        let (_, block, digest) = algorithm(name)?;
+        charge_digest(message.len() + key.len());
+        let mut padded = if key.len() > block { digest(key) } else { key.to_vec() };
+        padded.resize(block, 0);
+        let with = |mask: u8, rest: &[u8]| -> Vec<u8> {
+            let masked = padded.iter().map(|byte| byte ^ mask);
+            digest(&masked.chain(rest.iter().copied()).collect::<Vec<u8>>())
+        };
+        Ok(Datum::Bytea(with(0x5c, &with(0x36, message)).into()))
+    }
+
+    #[sql(9102 gen_random_bytes(INT4) -> BYTEA, Volatile)]
+    fn random_bytes(count: i64, context: &EvalContext<'_>) -> Outcome {
+        if !(1..=RANDOM_BYTES_MAX).contains(&count) {
+            return Err(SqlError::new(SqlState::new("39000"), "Length not in range"));
+        }
+        let count = usize::try_from(count).unwrap_or(0);
+        let mut bytes = Vec::with_capacity(count + 8);
+        while bytes.len() < count {
+            bytes.extend_from_slice(&context.random_bits()?.to_le_bytes());
+        }
+        bytes.truncate(count);
+        Ok(Datum::Bytea(bytes.into()))
+    }
+
+    #[sql(3420 sha256(BYTEA) -> BYTEA, Immutable)]
+    fn sha256(bytes: &[u8]) -> Outcome {
+        sha2::<Sha256>(bytes)
+    }
+
+    #[sql(3419 sha224(BYTEA) -> BYTEA, Immutable)]
+    fn sha224(bytes: &[u8]) -> Outcome {
+        sha2::<Sha224>(bytes)
+    }
+);
+
+/// Charges the work of a digest of `len` bytes.
+fn charge_digest(len: usize) {
+    work::charge((len / DIGEST_BYTES_PER_UNIT) as u64);
 }
 
-pub(super) fn convert_from(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    check_encoding(args.str(1)?)?;
-    match std::str::from_utf8(args.bytes(0)?) {
-        Ok(string) if !string.contains('\0') => text(string),
-        checked => {
-            let at =
-                checked.map_or_else(|error| error.valid_up_to(), |s| s.find('\0').unwrap_or(0));
-            let bytes = args.bytes(0)?.get(at..).unwrap_or_default();
-            let shown: Vec<_> = bytes.iter().take(1).map(|byte| format!("0x{byte:02x}")).collect();
-            let message =
-                format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" "));
-            Err(SqlError::new(sqlstate::CHARACTER_NOT_IN_REPERTOIRE, message))
+/// Returns the MD5 sum as hexadecimal digits.
+pub(crate) fn md5_hex(bytes: &[u8]) -> String {
+    hex(&md5_digest(bytes))
+}
+
+/// Rotation counts of the four operations in each round.
+const SHIFTS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
+
+/// Computes the digest of RFC 1321. SQL offers it as a checksum; it is not secure.
+fn md5_digest(message: &[u8]) -> [u8; 16] {
+    let mut state: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
+    // The RFC defines these constants by the sine function.
+    let constants: [u32; 64] =
+        std::array::from_fn(|i| ((i as f64 + 1.0).sin().abs() * 4_294_967_296.0) as u32);
+    let mut padded = message.to_vec();
+    padded.push(0x80);
+    while padded.len() % 64 != 56 {
+        padded.push(0);
+    }
+    padded.extend_from_slice(&(message.len() as u64).wrapping_mul(8).to_le_bytes());
+    for block in padded.as_chunks::<64>().0 {
+        let (words, _) = block.as_chunks::<4>();
+        let [mut a, mut b, mut c, mut d] = state;
+        for i in 0..64 {
+            let (f, word) = match i / 16 {
+                0 => ((b & c) | (!b & d), i),
+                1 => ((d & b) | (!d & c), (5 * i + 1) % 16),
+                2 => (b ^ c ^ d, (3 * i + 5) % 16),
+                _ => (c ^ (b | !d), (7 * i) % 16),
+            };
+            let sum = a
+                .wrapping_add(f)
+                .wrapping_add(constants[i])
+                .wrapping_add(u32::from_le_bytes(words[word]));
+            (a, d, c) = (d, c, b);
+            b = b.wrapping_add(sum.rotate_left(SHIFTS[i / 16][i % 4]));
+        }
+        for (part, value) in state.iter_mut().zip([a, b, c, d]) {
+            *part = part.wrapping_add(value);
         }
     }
+    let mut out = [0; 16];
+    for (chunk, part) in out.as_chunks_mut::<4>().0.iter_mut().zip(state) {
+        *chunk = part.to_le_bytes();
+    }
+    out
 }
 
-pub(super) fn convert_to(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    check_encoding(args.str(1)?)?;
-    Ok(Datum::Bytea(args.str(0)?.as_bytes().into()))
+/// An algorithm: its name, the size of its blocks in bytes, and its function.
+type Algorithm = (&'static str, usize, fn(&[u8]) -> Vec<u8>);
+
+const ALGORITHMS: [Algorithm; 6] = [
+    ("sha1", 64, |bytes| sha1::Sha1::digest(bytes).to_vec()),
+    ("md5", 64, |bytes| md5_digest(bytes).to_vec()),
+    ("sha224", 64, |bytes| Sha224::digest(bytes).to_vec()),
+    ("sha256", 64, |bytes| Sha256::digest(bytes).to_vec()),
+    ("sha384", 128, |bytes| Sha384::digest(bytes).to_vec()),
+    ("sha512", 128, |bytes| Sha512::digest(bytes).to_vec()),
+];
+
+fn algorithm(name: &str) -> Result<Algorithm, SqlError> {
+    let known = ALGORITHMS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
+    known.copied().ok_or_else(|| {
+        let message = format!("Cannot use \"{name}\": No such hash algorithm");
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+    })
+}
+
+fn sha2<D: Digest>(bytes: &[u8]) -> Outcome {
+    work::charge((bytes.len() / SHA2_BYTES_PER_UNIT) as u64);
+    Ok(Datum::Bytea(D::digest(bytes).to_vec().into()))
 }

@@ -5,23 +5,214 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::string_more::shown;
-use super::{Args, Outcome, check_size, text};
-use crate::codec::style::{DateFormat, TextStyle};
+use shardforge_base::error::{SqlError, sqlstate};
+
+use super::registry::{Outcome, int, invalid, text};
 use crate::datum::{Array, Datum};
-use crate::expr::EvalContext;
+use crate::types::bounds::check_size;
+use crate::types::json;
 use crate::types::json::{
-    self, Change, Entries, JsonKind, JsonLiteral, canonical, kind, parts, quote,
+    Change, Entries, JsonKind, JsonLiteral, canonical, follow, kind, parts, without_nulls,
 };
-use crate::types::type_table::oid;
-use shardforge_base::error::{SqlError, SqlState, sqlstate};
-use shardforge_base::work;
 
-fn invalid(message: &str) -> SqlError {
-    SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
-}
+functions!(
+    #[sql(3478 jsonb_object_field(JSONB, TEXT) -> JSONB as "->", Immutable)]
+    #[sql(3947 json_object_field(JSON, TEXT) -> JSON as "->", Immutable)]
+    #[sql(3949 json_array_element(JSON, INT4) -> JSON as "->", Immutable)]
+    fn field(whole: &str, step: &Datum) -> Outcome {
+        as_written(follow_step(whole, step)?)
+    }
 
-fn json(text: String) -> Outcome {
+    #[sql(3214 jsonb_object_field_text(JSONB, TEXT) -> TEXT as "->>", Immutable)]
+    #[sql(3948 json_object_field_text(JSON, TEXT) -> TEXT as "->>", Immutable)]
+    #[sql(3950 json_array_element_text(JSON, INT4) -> TEXT as "->>", Immutable)]
+    fn field_text(whole: &str, step: &Datum) -> Outcome {
+        plain(follow_step(whole, step)?)
+    }
+
+    #[sql(3215 jsonb_array_element(JSONB, INT4) -> JSONB as "->", Immutable)]
+    fn element_b(whole: &str, step: &Datum) -> Outcome {
+        as_written(element(whole, step)?)
+    }
+
+    #[sql(3216 jsonb_array_element_text(JSONB, INT4) -> TEXT as "->>", Immutable)]
+    fn element_text_b(whole: &str, step: &Datum) -> Outcome {
+        plain(element(whole, step)?)
+    }
+
+    #[sql(3217 jsonb_extract_path(JSONB, TEXT_ARRAY) -> JSONB as "#>", Immutable, variadic)]
+    #[sql(3951 json_extract_path(JSON, TEXT_ARRAY) -> JSON as "#>", Immutable, variadic)]
+    fn at_path(whole: &str, steps: &[Datum]) -> Outcome {
+        as_written(follow_path(whole, steps)?)
+    }
+
+    #[sql(3940 jsonb_extract_path_text(JSONB, TEXT_ARRAY) -> TEXT as "#>>", Immutable, variadic)]
+    #[sql(3953 json_extract_path_text(JSON, TEXT_ARRAY) -> TEXT as "#>>", Immutable, variadic)]
+    fn at_path_text(whole: &str, steps: &[Datum]) -> Outcome {
+        plain(follow_path(whole, steps)?)
+    }
+
+    #[sql(3210 jsonb_typeof(JSONB) -> TEXT, Immutable)]
+    #[sql(3968 json_typeof(JSON) -> TEXT, Immutable)]
+    fn type_of(whole: &str) -> Outcome {
+        text(kind(whole).name())
+    }
+
+    #[sql(3207 jsonb_array_length(JSONB) -> INT4, Immutable)]
+    #[sql(3956 json_array_length(JSON) -> INT4, Immutable)]
+    fn array_length(whole: &str) -> Outcome {
+        match kind(whole) {
+            JsonKind::Array => {
+                let count = parts(whole).map_or(0, Iterator::count);
+                Ok(int(count))
+            }
+            JsonKind::Object => Err(invalid("cannot get array length of a non-array")),
+            _ => Err(invalid("cannot get array length of a scalar")),
+        }
+    }
+
+    #[sql(4046 jsonb_contains(JSONB, JSONB) -> BOOL as "@>", Immutable)]
+    fn contains(whole: &str, part: &str) -> Outcome {
+        json::parse(whole, "json")?.contains(&json::parse(part, "json")?).map(Datum::Bool)
+    }
+
+    #[sql(4050 jsonb_contained(JSONB, JSONB) -> BOOL as "<@", Immutable)]
+    fn contained(part: &str, whole: &str) -> Outcome {
+        contains(whole, part)
+    }
+
+    #[sql(4047 jsonb_exists(JSONB, TEXT) -> BOOL as "?", Immutable)]
+    fn exists(whole: &str, wanted: &str) -> Outcome {
+        let mut found = false;
+        visit_keys(whole, |key| {
+            found = key == wanted;
+            !found
+        })?;
+        Ok(Datum::Bool(found))
+    }
+
+    #[sql(4048 jsonb_exists_any(JSONB, TEXT_ARRAY) -> BOOL as "?|", Immutable)]
+    fn exists_any(whole: &str, keys: &Array) -> Outcome {
+        let (wanted, mut found) = (strings(keys), false);
+        visit_keys(whole, |key| {
+            found = wanted.contains(key);
+            !found
+        })?;
+        Ok(Datum::Bool(found))
+    }
+
+    #[sql(4049 jsonb_exists_all(JSONB, TEXT_ARRAY) -> BOOL as "?&", Immutable)]
+    fn exists_all(whole: &str, keys: &Array) -> Outcome {
+        let mut missing = strings(keys);
+        visit_keys(whole, |key| {
+            missing.remove(key);
+            !missing.is_empty()
+        })?;
+        Ok(Datum::Bool(missing.is_empty()))
+    }
+
+    #[sql(3301 jsonb_concat(JSONB, JSONB) -> JSONB as "||", Immutable)]
+    fn concat(left: &str, right: &str) -> Outcome {
+        let sides = [left, right];
+        let objects = sides.iter().all(|side| kind(side) == JsonKind::Object);
+        let mut out = String::with_capacity(sides[0].len() + sides[1].len() + 4);
+        let mut entries =
+            Entries::begin(&mut out, if objects { JsonKind::Object } else { JsonKind::Array });
+        for side in sides {
+            if objects || kind(side) == JsonKind::Array {
+                for (key, value) in parts(side).into_iter().flatten() {
+                    entries.begin_entry(&mut out, key);
+                    out.push_str(value);
+                }
+            } else {
+                // A value that is not an array is added as one element.
+                entries.begin_entry(&mut out, None);
+                out.push_str(side);
+            }
+        }
+        out.push(if objects { '}' } else { ']' });
+        if objects { json(canonical(&out)?) } else { json(out) }
+    }
+
+    #[sql(3302 jsonb_delete(JSONB, TEXT) -> JSONB as "-", Immutable)]
+    #[sql(3343 jsonb_delete(JSONB, TEXT_ARRAY) -> JSONB as "-", Immutable, variadic)]
+    fn delete(whole: &str, keys: &Datum) -> Outcome {
+        let keys: BTreeSet<&str> = match keys {
+            Datum::Array(array) => strings(array),
+            _ => [keys.get::<&str>()?].into(), // a single key
+        };
+        retain(whole, |_, part| Ok(!key_of(part)?.is_some_and(|key| keys.contains(&*key))))
+    }
+
+    #[sql(3303 jsonb_delete(JSONB, INT4) -> JSONB as "-", Immutable)]
+    fn delete_index(whole: &str, index: i64) -> Outcome {
+        if kind(whole) == JsonKind::Object {
+            return Err(invalid("cannot delete from object using integer index"));
+        }
+        let len = if index < 0 { parts(whole).map_or(0, Iterator::count) as i64 } else { 0 };
+        retain(whole, |at, _| Ok(at as i64 != index + len))
+    }
+
+    #[sql(3304 jsonb_delete_path(JSONB, TEXT_ARRAY) -> JSONB as "#-", Immutable)]
+    fn delete_path(whole: &str, steps: &Array) -> Outcome {
+        if !matches!(kind(whole), JsonKind::Object | JsonKind::Array) {
+            return Err(invalid("cannot delete path in scalar"));
+        }
+        json(Change::Delete.apply(whole, &path(steps))?)
+    }
+
+    #[sql(3305 jsonb_set(JSONB, TEXT_ARRAY, JSONB, BOOL) -> JSONB, Immutable)]
+    fn set(whole: &str, steps: &Array, value: &str, create: bool) -> Outcome {
+        if !matches!(kind(whole), JsonKind::Object | JsonKind::Array) {
+            return Err(invalid("cannot set path in scalar"));
+        }
+        json(canonical(&Change::Set { value, create }.apply(whole, &path(steps))?)?)
+    }
+
+    #[sql(3262 jsonb_strip_nulls(JSONB) -> JSONB, Immutable)]
+    fn strip_nulls(whole: &str) -> Outcome {
+        json(json::without_nulls(whole)?)
+    }
+
+    #[sql(3306 jsonb_pretty(JSONB) -> TEXT, Immutable)]
+    fn pretty(whole: &str) -> Outcome {
+        text(json::pretty(whole)?)
+    }
+
+    /// `json_strip_nulls`, whose result has no blanks.
+    #[sql(3261 json_strip_nulls(JSON) -> JSON, Immutable)]
+    fn strip_nulls_compact(whole: &str) -> Outcome {
+        let (mut value, mut is_quoted, mut is_escaped) = (without_nulls(whole)?, false, false);
+        value.retain(|c| {
+            is_quoted ^= c == '"' && !is_escaped;
+            is_escaped = c == '\\' && !is_escaped;
+            is_quoted || c != ' '
+        });
+        Ok(Datum::Json(value.into()))
+    }
+
+    #[sql(3579 jsonb_insert(JSONB, TEXT_ARRAY, JSONB, BOOL) -> JSONB, Immutable)]
+    fn insert(whole: &str, steps: &Array, new: &str, after: bool) -> Outcome {
+        let path: Vec<_> =
+            steps.items.iter().map(|step| step.as_str().unwrap_or_default()).collect();
+        let value = match (path.split_last(), follow(whole, &path)) {
+            (Some((_, outer)), Some(_))
+                if follow(whole, outer).map(kind) == Some(JsonKind::Object) =>
+            {
+                let message = "cannot replace existing key";
+                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+                    .hint("Try using the function jsonb_set to replace key value."));
+            }
+            // The text of two elements replaces one element.
+            (_, Some(old)) if after => format!("{old}, {new}"),
+            (_, Some(old)) => format!("{new}, {old}"),
+            (_, None) => new.to_owned(),
+        };
+        set(whole, steps, &value, true)
+    }
+);
+
+pub(super) fn json(text: String) -> Outcome {
     check_size(text.len())?;
     Ok(Datum::Json(text.into()))
 }
@@ -31,20 +222,18 @@ fn path(array: &Array) -> Vec<Option<&str>> {
     array.items.iter().map(Datum::as_str).collect()
 }
 
-fn follow_path<'a>(args: Args<'a>) -> Result<Option<&'a str>, SqlError> {
-    let whole = args.str(0)?;
+fn follow_path<'a>(whole: &'a str, steps: &[Datum]) -> Result<Option<&'a str>, SqlError> {
     // The operators pass an array, and the functions a list of arguments.
     let steps: Option<Vec<&str>> =
-        args.0[1..].iter().flat_map(Datum::listed).map(Datum::as_str).collect();
+        steps.iter().flat_map(Datum::listed).map(Datum::as_str).collect();
     Ok(steps.and_then(|steps| json::follow(whole, &steps)))
 }
 
 /// Returns the value for `json -> key` or `json -> index` with its original text.
-fn follow_step<'a>(args: Args<'a>) -> Result<Option<&'a str>, SqlError> {
-    let whole = args.str(0)?;
-    Ok(match (kind(whole), args.datum(1).as_i64()) {
+fn follow_step<'a>(whole: &'a str, step: &Datum) -> Result<Option<&'a str>, SqlError> {
+    Ok(match (kind(whole), step.as_i64()) {
         (JsonKind::Array, Some(index)) => json::follow(whole, &[&index.to_string()]),
-        (JsonKind::Object, None) => json::follow(whole, &[args.str(1)?]),
+        (JsonKind::Object, None) => json::follow(whole, &[step.get::<&str>()?]),
         _ => None, // a scalar, or a key for an array
     })
 }
@@ -61,66 +250,13 @@ fn plain(found: Option<&str>) -> Outcome {
     text(json::scalar_text(found)?.as_deref().unwrap_or(found))
 }
 
-pub(super) fn field(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    as_written(follow_step(args)?)
-}
-
-pub(super) fn field_text(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    plain(follow_step(args)?)
-}
-
 /// Returns an element of a `jsonb`. A scalar is treated as an array with one element.
-fn element<'a>(args: Args<'a>) -> Result<Option<&'a str>, SqlError> {
-    let whole = args.str(0)?;
-    match (kind(whole), args.i64(1)?) {
-        (JsonKind::Array | JsonKind::Object, _) => follow_step(args),
+fn element<'a>(whole: &'a str, step: &Datum) -> Result<Option<&'a str>, SqlError> {
+    match (kind(whole), step.get::<i64>()?) {
+        (JsonKind::Array | JsonKind::Object, _) => follow_step(whole, step),
         (_, 0 | -1) => Ok(Some(whole)),
         _ => Ok(None), // there is only one element
     }
-}
-
-pub(super) fn element_b(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    as_written(element(args)?)
-}
-
-pub(super) fn element_text_b(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    plain(element(args)?)
-}
-
-pub(super) fn at_path(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    as_written(follow_path(args)?)
-}
-
-pub(super) fn at_path_text(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    plain(follow_path(args)?)
-}
-
-pub(super) fn type_of(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    text(kind(args.str(0)?).name())
-}
-
-pub(super) fn array_length(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let whole = args.str(0)?;
-    match kind(whole) {
-        JsonKind::Array => {
-            let count = parts(whole).map_or(0, Iterator::count);
-            Ok(Datum::Int4(i32::try_from(count).unwrap_or(i32::MAX)))
-        }
-        JsonKind::Object => Err(invalid("cannot get array length of a non-array")),
-        _ => Err(invalid("cannot get array length of a scalar")),
-    }
-}
-
-fn contains_text(whole: &str, part: &str) -> Outcome {
-    json::parse(whole, "json")?.contains(&json::parse(part, "json")?).map(Datum::Bool)
-}
-
-pub(super) fn contains(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    contains_text(args.str(0)?, args.str(1)?)
-}
-
-pub(super) fn contained(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    contains_text(args.str(1)?, args.str(0)?)
 }
 
 /// Calls `visit` for the keys of an object, the strings of an array, or a single string, until it returns
@@ -148,57 +284,8 @@ fn key_of<'a>(part: (Option<JsonLiteral<'a>>, &'a str)) -> Result<Option<Cow<'a,
     }
 }
 
-pub(super) fn exists(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (wanted, mut found) = (args.str(1)?, false);
-    visit_keys(args.str(0)?, |key| {
-        found = key == wanted;
-        !found
-    })?;
-    Ok(Datum::Bool(found))
-}
-
 fn strings(array: &Array) -> BTreeSet<&str> {
     array.items.iter().filter_map(Datum::as_str).collect()
-}
-
-pub(super) fn exists_any(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (wanted, mut found) = (strings(args.array(1)?), false);
-    visit_keys(args.str(0)?, |key| {
-        found = wanted.contains(key);
-        !found
-    })?;
-    Ok(Datum::Bool(found))
-}
-
-pub(super) fn exists_all(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let mut missing = strings(args.array(1)?);
-    visit_keys(args.str(0)?, |key| {
-        missing.remove(key);
-        !missing.is_empty()
-    })?;
-    Ok(Datum::Bool(missing.is_empty()))
-}
-
-pub(super) fn concat(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let sides = [args.str(0)?, args.str(1)?];
-    let objects = sides.iter().all(|side| kind(side) == JsonKind::Object);
-    let mut out = String::with_capacity(sides[0].len() + sides[1].len() + 4);
-    let mut entries =
-        Entries::begin(&mut out, if objects { JsonKind::Object } else { JsonKind::Array });
-    for side in sides {
-        if objects || kind(side) == JsonKind::Array {
-            for (key, value) in parts(side).into_iter().flatten() {
-                entries.begin_entry(&mut out, key);
-                out.push_str(value);
-            }
-        } else {
-            // A value that is not an array is added as one element.
-            entries.begin_entry(&mut out, None);
-            out.push_str(side);
-        }
-    }
-    out.push(if objects { '}' } else { ']' });
-    if objects { json(canonical(&out)?) } else { json(out) }
 }
 
 /// Returns a copy of an array or object with those parts for which `keep` is true.
@@ -217,164 +304,4 @@ fn retain<'a>(
     }
     out.push(if kind(whole) == JsonKind::Object { '}' } else { ']' });
     json(out)
-}
-
-pub(super) fn delete(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let keys: BTreeSet<&str> = match args.datum(1) {
-        Datum::Array(array) => strings(array),
-        _ => [args.str(1)?].into(), // a single key
-    };
-    retain(args.str(0)?, |_, part| Ok(!key_of(part)?.is_some_and(|key| keys.contains(&*key))))
-}
-
-pub(super) fn delete_index(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (whole, index) = (args.str(0)?, args.i64(1)?);
-    if kind(whole) == JsonKind::Object {
-        return Err(invalid("cannot delete from object using integer index"));
-    }
-    let len = if index < 0 { parts(whole).map_or(0, Iterator::count) as i64 } else { 0 };
-    retain(whole, |at, _| Ok(at as i64 != index + len))
-}
-
-pub(super) fn delete_path(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let whole = args.str(0)?;
-    if !matches!(kind(whole), JsonKind::Object | JsonKind::Array) {
-        return Err(invalid("cannot delete path in scalar"));
-    }
-    json(Change::Delete.apply(whole, &path(args.array(1)?))?)
-}
-
-pub(super) fn set(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (whole, value) = (args.str(0)?, args.str(2)?);
-    if !matches!(kind(whole), JsonKind::Object | JsonKind::Array) {
-        return Err(invalid("cannot set path in scalar"));
-    }
-    let create = args.len() < 4 || args.bool(3)?;
-    json(canonical(&Change::Set { value, create }.apply(whole, &path(args.array(1)?))?)?)
-}
-
-pub(super) fn strip_nulls(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    json(json::without_nulls(args.str(0)?)?)
-}
-
-pub(super) fn pretty(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    text(json::pretty(args.str(0)?)?)
-}
-
-/// Appends an SQL value as JSON. A JSON value keeps its text.
-fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(), SqlError> {
-    match datum {
-        Datum::Null => out.push_str("null"),
-        Datum::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
-        Datum::Json(value) => out.push_str(value),
-        Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) => out.push_str(&shown(datum, context)),
-        Datum::Numeric(value) if value.is_finite() => out.push_str(&shown(datum, context)),
-        Datum::Float4(value) if value.is_finite() => out.push_str(&shown(datum, context)),
-        Datum::Float8(value) if value.is_finite() => out.push_str(&shown(datum, context)),
-        Datum::Array(array) => {
-            out.push('[');
-            for (at, item) in array.items.iter().enumerate() {
-                out.push_str(if at == 0 { "" } else { "," });
-                out.extend(std::iter::repeat_n('[', array.boundaries(at)));
-                write(out, &item.padded(&array.element), context)?;
-                out.extend(std::iter::repeat_n(']', array.boundaries(at + 1)));
-            }
-            out.push(']');
-        }
-        Datum::Record(record) => {
-            out.push('{');
-            for (at, ((name, ty), value)) in record.ty.fields.iter().zip(&record.values).enumerate()
-            {
-                out.push_str(if at == 0 { "" } else { "," });
-                quote(out, name);
-                out.push(':');
-                write(out, &value.padded(ty), context)?;
-            }
-            out.push('}');
-        }
-        // ISO 8601 has a T between date and time, where SQL has a blank.
-        Datum::Compound(value) if value.oid == oid::HSTORE => write(
-            out,
-            &super::extensions::to_json(Args(std::slice::from_ref(datum)), context)?,
-            context,
-        )?,
-        Datum::Date(_) => quote(out, &shown(datum, &iso(context))),
-        Datum::Timestamp(_) | Datum::Timestamptz(_) => {
-            let text = shown(datum, &iso(context)).replacen(' ', "T", 1);
-            let full = match (datum, text.rfind(['+', '-'])) {
-                (Datum::Timestamptz(_), Some(at)) if text.len() - at == 3 => text + ":00",
-                _ => text, // an offset with minutes, or none
-            };
-            quote(out, &full);
-        }
-        _ => quote(out, &shown(datum, context)),
-    }
-    check_size(out.len())
-}
-
-/// Returns the same context with the default `DateStyle`, in which JSON contains dates.
-fn iso<'a>(context: &EvalContext<'a>) -> EvalContext<'a> {
-    let style = TextStyle { date: DateFormat::Iso, ..context.style };
-    EvalContext { style, ..*context }
-}
-
-pub(super) fn to_json(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    let mut out = String::new();
-    write(&mut out, args.datum(0), context)?;
-    work::charge_bytes(out.len());
-    json(out)
-}
-
-pub(super) fn to_jsonb(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    let mut out = String::new();
-    write(&mut out, args.datum(0), context)?;
-    work::charge_bytes(out.len());
-    json(canonical(&out)?)
-}
-
-/// Returns an object whose keys and values alternate in the arguments.
-fn object(args: Args<'_>, context: &EvalContext<'_>) -> Result<String, SqlError> {
-    if !args.len().is_multiple_of(2) {
-        return Err(invalid("argument list must have even number of elements")
-            .hint("The arguments of this function must consist of alternating keys and values."));
-    }
-    let mut out = String::from("{");
-    for (at, pair) in args.0.chunks_exact(2).enumerate() {
-        if pair[0].is_null() {
-            let message = format!("argument {}: key must not be null", at * 2 + 1);
-            return Err(SqlError::new(SqlState::new("22004"), message));
-        }
-        out.push_str(if at == 0 { "" } else { ", " });
-        quote(&mut out, &shown(&pair[0], context));
-        out.push_str(" : ");
-        write(&mut out, &pair[1], context)?;
-    }
-    out.push('}');
-    Ok(out)
-}
-
-pub(super) fn build_object(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    json(object(args, context)?)
-}
-
-pub(super) fn build_object_b(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    json(canonical(&object(args, context)?)?)
-}
-
-fn array(args: Args<'_>, context: &EvalContext<'_>) -> Result<String, SqlError> {
-    let mut out = String::from("[");
-    for (at, item) in args.0.iter().enumerate() {
-        out.push_str(if at == 0 { "" } else { ", " });
-        write(&mut out, item, context)?;
-    }
-    out.push(']');
-    Ok(out)
-}
-
-pub(super) fn build_array(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    json(array(args, context)?)
-}
-
-pub(super) fn build_array_b(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    json(canonical(&array(args, context)?)?)
 }

@@ -2,12 +2,351 @@
 
 use std::f64::consts::PI;
 
-use super::{Args, Outcome, beyond};
-use crate::datum::Datum;
+use shardforge_base::error::{SqlError, SqlState};
+
+use super::registry::{Outcome, beyond, int};
+use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::bounds::Allowance;
 use crate::types::numeric::Numeric;
-use shardforge_base::error::{SqlError, SqlState};
+
+functions!(
+    #[sql(2308 ceil(FLOAT8) -> FLOAT8, Immutable)]
+    #[sql(2320 ceiling(FLOAT8) -> FLOAT8, Immutable)]
+    fn ceil_f(x: f64) -> Outcome {
+        float(x.ceil(), x.is_finite())
+    }
+
+    #[sql(2309 floor(FLOAT8) -> FLOAT8, Immutable)]
+    fn floor_f(x: f64) -> Outcome {
+        float(x.floor(), x.is_finite())
+    }
+
+    #[sql(1342 round(FLOAT8) -> FLOAT8, Immutable)]
+    fn round_f(x: f64) -> Outcome {
+        float(x.round_ties_even(), x.is_finite())
+    }
+
+    #[sql(1343 trunc(FLOAT8) -> FLOAT8, Immutable)]
+    fn trunc_f(x: f64) -> Outcome {
+        float(x.trunc(), x.is_finite())
+    }
+
+    #[sql(231 dcbrt(FLOAT8) -> FLOAT8 as "||/", Immutable)]
+    #[sql(1345 cbrt(FLOAT8) -> FLOAT8, Immutable)]
+    fn cbrt_f(x: f64) -> Outcome {
+        float(x.cbrt(), x.is_finite())
+    }
+
+    #[sql(1608 degrees(FLOAT8) -> FLOAT8, Immutable)]
+    fn degrees(x: f64) -> Outcome {
+        float(x.to_degrees(), x.is_finite())
+    }
+
+    #[sql(1609 radians(FLOAT8) -> FLOAT8, Immutable)]
+    fn radians(x: f64) -> Outcome {
+        float(x.to_radians(), x.is_finite())
+    }
+
+    #[sql(2310 sign(FLOAT8) -> FLOAT8, Immutable)]
+    fn sign_f(x: f64) -> Outcome {
+        float(if x == 0.0 || x.is_nan() { x } else { x.signum() }, x.is_finite())
+    }
+
+    #[sql(230 dsqrt(FLOAT8) -> FLOAT8 as "|/", Immutable)]
+    #[sql(1344 sqrt(FLOAT8) -> FLOAT8, Immutable)]
+    fn sqrt_f(x: f64) -> Outcome {
+        if x < 0.0 {
+            return Err(domain("2201F", "cannot take square root of a negative number"));
+        }
+        float(x.sqrt(), x.is_finite())
+    }
+
+    #[sql(1341 ln(FLOAT8) -> FLOAT8, Immutable)]
+    fn ln_f(x: f64) -> Outcome {
+        float(check_log(x)?.ln(), x.is_finite())
+    }
+
+    #[sql(1194 log10(FLOAT8) -> FLOAT8, Immutable)]
+    #[sql(1340 log(FLOAT8) -> FLOAT8, Immutable)]
+    fn log10_f(x: f64) -> Outcome {
+        float(check_log(x)?.log10(), x.is_finite())
+    }
+
+    #[sql(1604 sin(FLOAT8) -> FLOAT8, Immutable)]
+    fn sin(x: f64) -> Outcome {
+        float(trigonometric(x)?.sin(), x.is_finite())
+    }
+
+    #[sql(1605 cos(FLOAT8) -> FLOAT8, Immutable)]
+    fn cos(x: f64) -> Outcome {
+        float(trigonometric(x)?.cos(), x.is_finite())
+    }
+
+    #[sql(1606 tan(FLOAT8) -> FLOAT8, Immutable)]
+    fn tan(x: f64) -> Outcome {
+        float(trigonometric(x)?.tan(), x.is_finite())
+    }
+
+    #[sql(1600 asin(FLOAT8) -> FLOAT8, Immutable)]
+    fn asin(x: f64) -> Outcome {
+        float(inverse(x)?.asin(), x.is_finite())
+    }
+
+    #[sql(1601 acos(FLOAT8) -> FLOAT8, Immutable)]
+    fn acos(x: f64) -> Outcome {
+        float(inverse(x)?.acos(), x.is_finite())
+    }
+
+    #[sql(1602 atan(FLOAT8) -> FLOAT8, Immutable)]
+    fn atan(x: f64) -> Outcome {
+        float(x.atan(), x.is_finite())
+    }
+
+    #[sql(2462 sinh(FLOAT8) -> FLOAT8, Immutable)]
+    fn sinh(x: f64) -> Outcome {
+        float(x.sinh(), x.is_finite())
+    }
+
+    #[sql(2463 cosh(FLOAT8) -> FLOAT8, Immutable)]
+    fn cosh(x: f64) -> Outcome {
+        float(x.cosh(), x.is_finite())
+    }
+
+    #[sql(2464 tanh(FLOAT8) -> FLOAT8, Immutable)]
+    fn tanh(x: f64) -> Outcome {
+        float(x.tanh(), x.is_finite())
+    }
+
+    #[sql(2465 asinh(FLOAT8) -> FLOAT8, Immutable)]
+    fn asinh(x: f64) -> Outcome {
+        float(x.asinh(), x.is_finite())
+    }
+
+    #[sql(2466 acosh(FLOAT8) -> FLOAT8, Immutable)]
+    fn acosh(x: f64) -> Outcome {
+        if x < 1.0 {
+            return Err(beyond("input is out of range"));
+        }
+        float(x.acosh(), x.is_finite())
+    }
+
+    #[sql(2735 sind(FLOAT8) -> FLOAT8, Immutable)]
+    fn sind(x: f64) -> Outcome {
+        float(sine_of_degrees(trigonometric(x)?), x.is_finite())
+    }
+
+    #[sql(2736 cosd(FLOAT8) -> FLOAT8, Immutable)]
+    fn cosd(x: f64) -> Outcome {
+        float(sine_of_degrees(90.0 - trigonometric(x)? % 360.0), x.is_finite())
+    }
+
+    #[sql(2731 asind(FLOAT8) -> FLOAT8, Immutable)]
+    fn asind(x: f64) -> Outcome {
+        let angle = if x.abs() == 0.5 { 60.0 * x } else { inverse(x)?.asin().to_degrees() };
+        float(angle, x.is_finite())
+    }
+
+    #[sql(2732 acosd(FLOAT8) -> FLOAT8, Immutable)]
+    fn acosd(x: f64) -> Outcome {
+        let angle = if x.abs() == 0.5 { 90.0 - 60.0 * x } else { inverse(x)?.acos().to_degrees() };
+        float(angle, x.is_finite())
+    }
+
+    #[sql(2733 atand(FLOAT8) -> FLOAT8, Immutable)]
+    fn atand(x: f64) -> Outcome {
+        float(x.atan().to_degrees(), x.is_finite())
+    }
+
+    #[sql(1347 exp(FLOAT8) -> FLOAT8, Immutable)]
+    fn exp_f(x: f64) -> Outcome {
+        let value = x.exp();
+        if value == 0.0 && x.is_finite() {
+            return Err(beyond("value out of range: underflow"));
+        }
+        float(value, x.is_finite())
+    }
+
+    #[sql(1603 atan2(FLOAT8, FLOAT8) -> FLOAT8, Immutable)]
+    fn atan2(y: f64, x: f64) -> Outcome {
+        float(y.atan2(x), true)
+    }
+
+    #[sql(1610 pi() -> FLOAT8, Immutable)]
+    fn pi() -> Outcome {
+        Ok(Datum::Float8(PI))
+    }
+
+    #[sql(1598 random() -> FLOAT8, Volatile)]
+    fn random(context: &EvalContext<'_>) -> Outcome {
+        let bits = context.random_bits()? >> 11;
+        Ok(Datum::Float8(bits as f64 / (1u64 << 53) as f64))
+    }
+
+    #[sql(232 dpow(FLOAT8, FLOAT8) -> FLOAT8 as "^", Immutable)]
+    #[sql(1346 pow(FLOAT8, FLOAT8) -> FLOAT8, Immutable)]
+    #[sql(1368 power(FLOAT8, FLOAT8) -> FLOAT8, Immutable)]
+    fn power_f(base: f64, exponent: f64) -> Outcome {
+        if base == 0.0 && exponent < 0.0 {
+            return Err(domain("2201F", "zero raised to a negative power is undefined"));
+        }
+        if base < 0.0 && base.is_finite() && exponent.is_finite() && exponent.fract() != 0.0 {
+            let message = "a negative number raised to a non-integer power yields a complex result";
+            return Err(domain("2201F", message));
+        }
+        let value = base.powf(exponent);
+        let finite = base.is_finite() && exponent.is_finite();
+        if value == 0.0 && base != 0.0 && finite {
+            return Err(beyond("value out of range: underflow"));
+        }
+        float(value, finite)
+    }
+
+    #[sql(3281 scale(NUMERIC) -> INT4, Immutable)]
+    fn scale_n(x: &Numeric) -> Outcome {
+        Ok(if x.is_finite() { Datum::Int4(i32::from(x.dscale())) } else { Datum::Null })
+    }
+
+    #[sql(5042 min_scale(NUMERIC) -> INT4, Immutable)]
+    fn min_scale_n(x: &Numeric) -> Outcome {
+        Ok(if x.is_finite() { Datum::Int4(i32::from(x.min_scale())) } else { Datum::Null })
+    }
+
+    #[sql(2737 tand(FLOAT8) -> FLOAT8, Immutable)]
+    fn tand(x: f64) -> Outcome {
+        let x = trigonometric(x)? % 360.0;
+        Ok(Datum::Float8(sine_of_degrees(x) / sine_of_degrees(90.0 - x) + 0.0))
+    }
+
+    #[sql(1607 cot(FLOAT8) -> FLOAT8, Immutable)]
+    fn cot(x: f64) -> Outcome {
+        Ok(Datum::Float8(1.0 / trigonometric(x)?.tan()))
+    }
+
+    #[sql(2467 atanh(FLOAT8) -> FLOAT8, Immutable)]
+    fn atanh(x: f64) -> Outcome {
+        Ok(Datum::Float8(inverse(x)?.atanh()))
+    }
+
+    #[sql(2734 atan2d(FLOAT8, FLOAT8) -> FLOAT8, Immutable)]
+    fn atan2d(y: f64, x: f64) -> Outcome {
+        Ok(Datum::Float8(y.atan2(x).to_degrees()))
+    }
+
+    #[sql(1376 factorial(INT8) -> NUMERIC, Immutable)]
+    fn factorial(count: i64) -> Outcome {
+        let (allowance, mut product) = (Allowance::begin(), Numeric::from(1i64));
+        if count < 0 {
+            return Err(beyond("factorial of a negative number is undefined"));
+        }
+        if 32_177 < count {
+            return Err(beyond("value overflows numeric format"));
+        }
+        for factor in 2..=count {
+            allowance.spend(1 + product.digits().len() as u64 / 8)?;
+            product = product.mul(&factor.into())?;
+        }
+        Ok(Datum::Numeric(product))
+    }
+
+    #[sql(320 width_bucket(FLOAT8, FLOAT8, FLOAT8, INT4) -> INT4, Immutable)]
+    #[sql(2170 width_bucket(NUMERIC, NUMERIC, NUMERIC, INT4) -> INT4, Immutable)]
+    fn width_bucket(value: &Datum, first: &Datum, last: &Datum, count: i64) -> Outcome {
+        let number = |given: &Datum| match given {
+            Datum::Float8(value) => Ok(Numeric::from_f64(*value)),
+            _ => given.get::<&Numeric>().cloned(),
+        };
+        let (value, first, last) = (number(value)?, number(first)?, number(last)?);
+        let problems = [
+            (count <= 0, "count must be greater than zero"),
+            (
+                value.is_nan() || first.is_nan() || last.is_nan(),
+                "operand, lower bound, and upper bound cannot be NaN",
+            ),
+            (!first.is_finite() || !last.is_finite(), "lower and upper bounds must be finite"),
+            (first == last, "lower bound cannot equal upper bound"),
+        ];
+        if let Some((_, message)) = problems.into_iter().find(|(holds, _)| *holds) {
+            return Err(domain("2201G", message));
+        }
+        if value.cmp(&first) == first.cmp(&last) {
+            return Ok(Datum::Int4(0));
+        }
+        let before = value.sub(&first)?.mul(&count.into())?.div_trunc(&last.sub(&first)?)?;
+        before.min(count.into()).add(&1i64.into())?.to_integer("integer").map(Datum::Int4)
+    }
+
+    #[sql(3218 width_bucket(ANYELEMENT, ANYARRAY) -> INT4, Immutable)]
+    fn width_bucket_array(value: &Datum, bounds: &Array) -> Outcome {
+        Ok(int(bounds.items.partition_point(|bound| bound <= value)))
+    }
+
+    #[sql(1711 ceil(NUMERIC) -> NUMERIC, Immutable)]
+    #[sql(2167 ceiling(NUMERIC) -> NUMERIC, Immutable)]
+    fn ceil_n(x: &Numeric) -> Outcome {
+        x.ceil().map(Datum::Numeric)
+    }
+
+    #[sql(1712 floor(NUMERIC) -> NUMERIC, Immutable)]
+    fn floor_n(x: &Numeric) -> Outcome {
+        x.floor().map(Datum::Numeric)
+    }
+
+    #[sql(1707 round(NUMERIC, INT4) -> NUMERIC, Immutable)]
+    #[sql(1708 round(NUMERIC) -> NUMERIC, Immutable)]
+    fn round_n(x: &Numeric, scale: Option<i64>) -> Outcome {
+        x.round(limited(scale)).map(Datum::Numeric)
+    }
+
+    #[sql(1709 trunc(NUMERIC, INT4) -> NUMERIC, Immutable)]
+    #[sql(1710 trunc(NUMERIC) -> NUMERIC, Immutable)]
+    fn trunc_n(x: &Numeric, scale: Option<i64>) -> Outcome {
+        x.trunc(limited(scale)).map(Datum::Numeric)
+    }
+
+    #[sql(1730 sqrt(NUMERIC) -> NUMERIC, Immutable)]
+    fn sqrt_n(x: &Numeric) -> Outcome {
+        x.sqrt().map(Datum::Numeric)
+    }
+
+    #[sql(1732 exp(NUMERIC) -> NUMERIC, Immutable)]
+    fn exp_n(x: &Numeric) -> Outcome {
+        x.exp().map(Datum::Numeric)
+    }
+
+    #[sql(1734 ln(NUMERIC) -> NUMERIC, Immutable)]
+    fn ln_n(x: &Numeric) -> Outcome {
+        x.ln().map(Datum::Numeric)
+    }
+
+    #[sql(1481 log10(NUMERIC) -> NUMERIC, Immutable)]
+    #[sql(1741 log(NUMERIC) -> NUMERIC, Immutable)]
+    fn log10_n(x: &Numeric) -> Outcome {
+        x.log(&10i64.into()).map(Datum::Numeric)
+    }
+
+    #[sql(1736 log(NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
+    fn log_n(x: &Numeric, y: &Numeric) -> Outcome {
+        y.log(x).map(Datum::Numeric)
+    }
+
+    #[sql(1738 pow(NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
+    #[sql(1739 numeric_power(NUMERIC, NUMERIC) -> NUMERIC as "^", Immutable)]
+    #[sql(2169 power(NUMERIC, NUMERIC) -> NUMERIC, Immutable)]
+    fn power_n(x: &Numeric, y: &Numeric) -> Outcome {
+        x.power(y).map(Datum::Numeric)
+    }
+
+    #[sql(5043 trim_scale(NUMERIC) -> NUMERIC, Immutable)]
+    fn trim_scale_n(x: &Numeric) -> Outcome {
+        Ok(Datum::Numeric(x.trim_scale()))
+    }
+
+    #[sql(1706 sign(NUMERIC) -> NUMERIC, Immutable)]
+    fn sign_n(x: &Numeric) -> Outcome {
+        Ok(Datum::Numeric(sign_of(x)))
+    }
+);
 
 fn domain(code: &str, message: &str) -> SqlError {
     SqlError::new(SqlState::new(code), message)
@@ -19,61 +358,6 @@ fn float(value: f64, finite: bool) -> Outcome {
         return Err(beyond("value out of range: overflow"));
     }
     Ok(Datum::Float8(value))
-}
-
-/// Defines functions with one argument of type double.
-macro_rules! unary {
-    ($($name:ident = |$x:ident| $value:expr;)*) => {
-        $(
-            pub(super) fn $name(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-                let $x = args.f64(0)?;
-                float($value, $x.is_finite())
-            }
-        )*
-    };
-}
-
-unary! {
-    ceil_f = |x| x.ceil();
-    floor_f = |x| x.floor();
-    round_f = |x| x.round_ties_even();
-    trunc_f = |x| x.trunc();
-    cbrt_f = |x| x.cbrt();
-    degrees = |x| x.to_degrees();
-    radians = |x| x.to_radians();
-    sign_f = |x| if x == 0.0 || x.is_nan() { x } else { x.signum() };
-    sqrt_f = |x| if x < 0.0 {
-        return Err(domain("2201F", "cannot take square root of a negative number"));
-    } else {
-        x.sqrt()
-    };
-    ln_f = |x| check_log(x)?.ln();
-    log10_f = |x| check_log(x)?.log10();
-    sin = |x| trigonometric(x)?.sin();
-    cos = |x| trigonometric(x)?.cos();
-    tan = |x| trigonometric(x)?.tan();
-    asin = |x| inverse(x)?.asin();
-    acos = |x| inverse(x)?.acos();
-    atan = |x| x.atan();
-    sinh = |x| x.sinh();
-    cosh = |x| x.cosh();
-    tanh = |x| x.tanh();
-    asinh = |x| x.asinh();
-    acosh = |x| if x < 1.0 { return Err(beyond("input is out of range")) } else { x.acosh() };
-    sind = |x| sine_of_degrees(trigonometric(x)?);
-    cosd = |x| sine_of_degrees(90.0 - trigonometric(x)? % 360.0);
-    asind = |x| if x.abs() == 0.5 { 60.0 * x } else { inverse(x)?.asin().to_degrees() };
-    acosd = |x| if x.abs() == 0.5 { 90.0 - 60.0 * x } else { inverse(x)?.acos().to_degrees() };
-    atand = |x| x.atan().to_degrees();
-}
-
-pub(super) fn exp_f(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let x = args.f64(0)?;
-    let value = x.exp();
-    if value == 0.0 && x.is_finite() {
-        return Err(beyond("value out of range: underflow"));
-    }
-    float(value, x.is_finite())
 }
 
 fn check_log(x: f64) -> Result<f64, SqlError> {
@@ -98,86 +382,12 @@ fn inverse(x: f64) -> Result<f64, SqlError> {
     }
 }
 
-pub(super) fn atan2(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    float(args.f64(0)?.atan2(args.f64(1)?), true)
-}
-
-pub(super) fn pi(_: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(Datum::Float8(PI))
-}
-
-pub(super) fn random(_: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    let bits = context.random_bits()? >> 11;
-    Ok(Datum::Float8(bits as f64 / (1u64 << 53) as f64))
-}
-
-pub(super) fn power_f(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (base, exponent) = (args.f64(0)?, args.f64(1)?);
-    if base == 0.0 && exponent < 0.0 {
-        return Err(domain("2201F", "zero raised to a negative power is undefined"));
-    }
-    if base < 0.0 && base.is_finite() && exponent.is_finite() && exponent.fract() != 0.0 {
-        let message = "a negative number raised to a non-integer power yields a complex result";
-        return Err(domain("2201F", message));
-    }
-    let value = base.powf(exponent);
-    let finite = base.is_finite() && exponent.is_finite();
-    if value == 0.0 && base != 0.0 && finite {
-        return Err(beyond("value out of range: underflow"));
-    }
-    float(value, finite)
-}
-
-/// Defines functions that have a numeric argument and result.
-macro_rules! numerics {
-    ($($name:ident = |$args:ident, $x:ident| $value:expr;)*) => {
-        $(
-            pub(super) fn $name($args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-                let $x = $args.numeric(0)?;
-                $value.map(Datum::Numeric)
-            }
-        )*
-    };
-}
-
-numerics! {
-    ceil_n = |args, x| x.ceil();
-    floor_n = |args, x| x.floor();
-    round_n = |args, x| x.round(0);
-    round_scale_n = |args, x| x.round(scale(args)?);
-    trunc_n = |args, x| x.trunc(0);
-    trunc_scale_n = |args, x| x.trunc(scale(args)?);
-    sqrt_n = |args, x| x.sqrt();
-    exp_n = |args, x| x.exp();
-    ln_n = |args, x| x.ln();
-    log10_n = |args, x| x.log(&10i64.into());
-    log_n = |args, x| args.numeric(1)?.log(x);
-    power_n = |args, x| x.power(args.numeric(1)?);
-    trim_scale_n = |args, x| Ok::<_, SqlError>(x.trim_scale());
-    sign_n = |args, x| Ok::<_, SqlError>(sign_of(x));
-}
-
-/// Returns the second argument of `round` within PostgreSQL's limits.
-fn scale(args: Args<'_>) -> Result<i32, SqlError> {
-    Ok(args.i64(1)?.clamp(-2_000, 2_000) as i32)
-}
-
-fn sign_of(x: &crate::types::numeric::Numeric) -> crate::types::numeric::Numeric {
+fn sign_of(x: &Numeric) -> Numeric {
     if x.is_nan() {
         return x.clone();
     }
     let sign = if x.is_negative() { -1i64 } else { i64::from(!x.is_zero()) };
     sign.into()
-}
-
-pub(super) fn scale_n(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let x = args.numeric(0)?;
-    Ok(if x.is_finite() { Datum::Int4(i32::from(x.dscale())) } else { Datum::Null })
-}
-
-pub(super) fn min_scale_n(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let x = args.numeric(0)?;
-    Ok(if x.is_finite() { Datum::Int4(i32::from(x.min_scale())) } else { Datum::Null })
 }
 
 /// The result is exact if it is 0, 0.5 or 1.
@@ -188,64 +398,7 @@ fn sine_of_degrees(x: f64) -> f64 {
     if turn <= 180.0 { value } else { -value }
 }
 
-pub(super) fn tand(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let x = trigonometric(args.f64(0)?)? % 360.0;
-    Ok(Datum::Float8(sine_of_degrees(x) / sine_of_degrees(90.0 - x) + 0.0))
-}
-
-pub(super) fn cot(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(Datum::Float8(1.0 / trigonometric(args.f64(0)?)?.tan()))
-}
-
-pub(super) fn atanh(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(Datum::Float8(inverse(args.f64(0)?)?.atanh()))
-}
-
-pub(super) fn atan2d(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(Datum::Float8(args.f64(0)?.atan2(args.f64(1)?).to_degrees()))
-}
-
-pub(super) fn factorial(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (count, allowance, mut product) = (args.i64(0)?, Allowance::begin(), Numeric::from(1i64));
-    if count < 0 {
-        return Err(beyond("factorial of a negative number is undefined"));
-    }
-    if 32_177 < count {
-        return Err(beyond("value overflows numeric format"));
-    }
-    for factor in 2..=count {
-        allowance.spend(1 + product.digits().len() as u64 / 8)?;
-        product = product.mul(&factor.into())?;
-    }
-    Ok(Datum::Numeric(product))
-}
-
-pub(super) fn width_bucket(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    if let Datum::Array(bounds) = args.datum(1) {
-        return Ok(
-            Datum::Int4(bounds.items.partition_point(|bound| bound <= args.datum(0)) as i32),
-        );
-    }
-    let number = |at| match args.datum(at) {
-        Datum::Float8(value) => Ok(Numeric::from_f64(*value)),
-        _ => args.numeric(at).cloned(),
-    };
-    let (value, first, last, count) = (number(0)?, number(1)?, number(2)?, args.i64(3)?);
-    let problems = [
-        (count <= 0, "count must be greater than zero"),
-        (
-            value.is_nan() || first.is_nan() || last.is_nan(),
-            "operand, lower bound, and upper bound cannot be NaN",
-        ),
-        (!first.is_finite() || !last.is_finite(), "lower and upper bounds must be finite"),
-        (first == last, "lower bound cannot equal upper bound"),
-    ];
-    if let Some((_, message)) = problems.into_iter().find(|(holds, _)| *holds) {
-        return Err(domain("2201G", message));
-    }
-    if value.cmp(&first) == first.cmp(&last) {
-        return Ok(Datum::Int4(0));
-    }
-    let before = value.sub(&first)?.mul(&count.into())?.div_trunc(&last.sub(&first)?)?;
-    before.min(count.into()).add(&1i64.into())?.to_integer("integer").map(Datum::Int4)
+/// Returns the second argument of `round` within PostgreSQL's limits.
+fn limited(scale: Option<i64>) -> i32 {
+    scale.unwrap_or(0).clamp(-2_000, 2_000) as i32
 }

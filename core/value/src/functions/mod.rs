@@ -1,60 +1,64 @@
 //! SQL functions and operators.
 //!
-//! The tables contain the data of `pg_proc` and `pg_operator`. An expression identifies a function by its
-//! OID, which is the same as in PostgreSQL. The binder chooses among the overloads that the registry returns.
-//! Functions that need the catalog, a sequence or a session have no implementation here. They are called
-//! through [`crate::expr::Catalog`].
+//! Each file has the functions of one subject of PostgreSQL's manual. The signatures of a function stand above its code;
+//! `declare.rs` explains their form. An expression identifies a function by its OID, which is the same as in PostgreSQL.
+//! The binder chooses among the overloads that the registry returns.
+//!
+//! A function that needs the catalog or a session has only its signatures here. The crate `sql` implements it.
 
-mod arith;
+#[macro_use]
+mod declare;
+
+mod administration;
+mod arguments;
+mod arithmetic;
 mod array;
-mod array_more;
-mod bytes;
+mod binary_string;
+mod bit_string;
 mod collation;
-mod compounds;
-mod crypto;
+mod comparison;
 mod datetime;
+mod datetime_construction;
+mod datetime_format;
+mod datetime_operators;
+mod datetime_parse;
 mod digest;
-mod extensions;
-mod format;
+mod enumeration;
+mod hstore;
 mod json;
-mod json_more;
+mod json_creation;
+mod json_path;
+mod json_path_parse;
+mod json_path_run;
+mod json_rows;
 mod math;
-mod moment_make;
-mod moment_parse;
+mod money;
+mod network;
 mod number_format;
-mod operator_table;
-mod other;
-mod path;
-mod path_parse;
-mod path_run;
-mod ranges;
-mod regexp;
-mod regexp_more;
+mod pattern_matching;
+mod privileges;
+mod range;
 mod registry;
-mod search;
-mod set;
+mod routine;
+mod sequence;
+mod series;
 mod string;
-mod string_more;
-mod system;
-mod table;
-mod table_catalog;
-mod table_compare;
-mod table_internal;
-mod table_lock;
-mod table_monitor;
-mod table_more;
-mod table_set;
-mod table_types;
+mod string_format;
+mod subscript;
+mod system_information;
+mod text_search;
+mod trigram;
+mod unaccent;
+mod uuid;
 
 #[cfg(test)]
 mod tests;
 
 #[cfg(test)]
-pub(crate) use bytes::md5_hex;
+pub(crate) use digest::md5_hex;
 
-use crate::types::bounds::check_size;
+pub use arguments::{Arguments, FromArguments, FromDatum};
 pub use registry::{
-    Args, FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows,
-    Volatility, all, by_id, call, call_set, candidates, operator_of, operators,
+    FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,
+    all, by_id, call, call_set, candidates, operator_of, operators,
 };
-use registry::{Outcome, beyond, text};

@@ -5,11 +5,64 @@
 //! PostgreSQL 15, "Data Type Formatting Functions"; `formatting.c` (`NUM_processor`). The patterns `EEEE`, `RN` and `V`
 //! are not supported. The locale is `C`.
 
-use super::{Args, Outcome, check_size, text};
-use crate::datum::Datum;
-use crate::expr::EvalContext;
-use crate::types::numeric::Numeric;
 use shardforge_base::error::{SqlError, sqlstate};
+
+use super::registry::{Outcome, text};
+use crate::datum::Datum;
+use crate::types::bounds::check_size;
+use crate::types::numeric::Numeric;
+
+functions!(
+    #[sql(1772 to_char(NUMERIC, TEXT) -> TEXT, Stable)]
+    #[sql(1773 to_char(INT4, TEXT) -> TEXT, Stable)]
+    #[sql(1774 to_char(INT8, TEXT) -> TEXT, Stable)]
+    #[sql(1775 to_char(FLOAT4, TEXT) -> TEXT, Stable)]
+    #[sql(1776 to_char(FLOAT8, TEXT) -> TEXT, Stable)]
+    fn to_char(value: &Datum, format: &str) -> Outcome {
+        let number = match value {
+            Datum::Numeric(value) => value.clone(),
+            Datum::Float4(value) => Numeric::from_f32(*value),
+            Datum::Float8(value) => Numeric::from_f64(*value),
+            _ => Numeric::from(value.get::<i64>()?),
+        };
+        check_size(format.len())?;
+        let format = Format::parse(format)?;
+        text(Writer::new(&format, &number)?.write())
+    }
+
+    #[sql(1777 to_number(TEXT, TEXT) -> NUMERIC, Stable)]
+    fn to_number(string: &str, format: &str) -> Outcome {
+        let format = Format::parse(format)?;
+        let (mut number, mut before, mut after) = (String::new(), 0, 0);
+        let (mut negative, mut has_point) = (false, false);
+        for c in string.chars() {
+            match c {
+                '0'..='9' if has_point && after < format.after => {
+                    number.push(c);
+                    after += 1;
+                }
+                '0'..='9' if !has_point && before < format.before => {
+                    number.push(c);
+                    before += 1;
+                }
+                '0'..='9' => break, // the format has no place for it
+                '.' if format.has_point && !has_point => {
+                    number.push('.');
+                    has_point = true;
+                }
+                '-' | '<' => negative = true,
+                _ => {} // separators, blanks and currency signs
+            }
+        }
+        if before + after == 0 {
+            let message = format!("invalid input syntax for type numeric: \"{}\"", string.trim());
+            return Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message));
+        }
+        let sign = if negative { "-" } else { "" };
+        let number = number.trim_end_matches('.');
+        Ok(Datum::Numeric(Numeric::parse(&format!("{sign}{number}"))?))
+    }
+);
 
 /// A part of a format.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -364,49 +417,4 @@ fn ordinal(digits: &[u8]) -> &'static str {
         [b'#', ..] => "", // the number does not fit
         _ => "th",
     }
-}
-
-pub(super) fn to_char(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let number = match args.datum(0) {
-        Datum::Numeric(value) => value.clone(),
-        Datum::Float4(value) => Numeric::from_f32(*value),
-        Datum::Float8(value) => Numeric::from_f64(*value),
-        _ => Numeric::from(args.i64(0)?),
-    };
-    let format = args.str(1)?;
-    check_size(format.len())?;
-    let format = Format::parse(format)?;
-    text(Writer::new(&format, &number)?.write())
-}
-
-pub(super) fn to_number(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, format) = (args.str(0)?, Format::parse(args.str(1)?)?);
-    let (mut number, mut before, mut after) = (String::new(), 0, 0);
-    let (mut negative, mut has_point) = (false, false);
-    for c in string.chars() {
-        match c {
-            '0'..='9' if has_point && after < format.after => {
-                number.push(c);
-                after += 1;
-            }
-            '0'..='9' if !has_point && before < format.before => {
-                number.push(c);
-                before += 1;
-            }
-            '0'..='9' => break, // the format has no place for it
-            '.' if format.has_point && !has_point => {
-                number.push('.');
-                has_point = true;
-            }
-            '-' | '<' => negative = true,
-            _ => {} // separators, blanks and currency signs
-        }
-    }
-    if before + after == 0 {
-        let message = format!("invalid input syntax for type numeric: \"{}\"", string.trim());
-        return Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message));
-    }
-    let sign = if negative { "-" } else { "" };
-    let number = number.trim_end_matches('.');
-    Ok(Datum::Numeric(Numeric::parse(&format!("{sign}{number}"))?))
 }

@@ -4,15 +4,8 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    crypto, operator_table, table, table_catalog, table_compare, table_internal, table_lock,
-    table_monitor, table_more, table_set, table_types,
-};
-use crate::datum::{Array, Datum, Row, Text};
+use crate::datum::{Datum, Row, Text};
 use crate::expr::{CompareOp, EvalContext};
-use crate::types::compound::Compound;
-use crate::types::interval::Interval;
-use crate::types::numeric::Numeric;
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
@@ -60,13 +53,13 @@ pub enum Volatility {
 }
 
 /// The implementation of a function in Rust.
-pub type NativeFn = fn(Args<'_>, &EvalContext<'_>) -> Result<Datum, SqlError>;
+pub type NativeFn = fn(&FunctionDef, &[Datum], &EvalContext<'_>) -> Result<Datum, SqlError>;
 
 /// The rows of a set-returning function. They are computed one by one.
 pub type SetRows = Box<dyn Iterator<Item = Result<Row, SqlError>>>;
 
 /// The implementation of a set-returning function in Rust.
-pub type SetFn = fn(Args<'_>, &EvalContext<'_>) -> Result<SetRows, SqlError>;
+pub type SetFn = fn(&FunctionDef, &[Datum], &EvalContext<'_>) -> Result<SetRows, SqlError>;
 
 /// How a function is implemented.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +71,7 @@ pub enum Implementation {
     /// A comparison of two values by [`Datum::compare`].
     Compare(CompareOp),
     /// By the layers above, through [`crate::expr::Catalog`].
-    Catalog,
+    Session,
 }
 
 /// The properties of a function in `pg_proc`.
@@ -104,6 +97,10 @@ pub struct FunctionDef {
     pub implementation: Implementation,
     /// Names and type OIDs of the columns of its rows, if the function names them.
     pub columns: &'static [(&'static str, u32)],
+    /// The names of the operators that call it. With one parameter they are prefix operators.
+    pub operators: &'static [&'static str],
+    /// Whether only the binder generates calls of it. Its name then does not refer to it.
+    pub internal: bool,
 }
 
 impl FunctionDef {
@@ -118,42 +115,71 @@ impl FunctionDef {
 pub struct OperatorDef {
     /// Its name, such as `+`.
     pub name: &'static str,
-    /// The OID of the type of its left operand, or 0 for a prefix operator.
-    pub left: u32,
-    /// The OID of the type of its right operand.
-    pub right: u32,
-    /// The OID of the type of its result.
-    pub returns: u32,
-    /// The function that computes it.
-    pub function: FunctionId,
+    /// The function that computes it. It has the types of the operands and of the result.
+    pub function: &'static FunctionDef,
 }
+
+/// The lists of all files.
+static SUBJECTS: &[&[&[FunctionDef]]] = &[
+    super::administration::FUNCTIONS,
+    super::administration::DECLARATIONS,
+    super::arithmetic::FUNCTIONS,
+    super::array::FUNCTIONS,
+    super::binary_string::FUNCTIONS,
+    super::bit_string::FUNCTIONS,
+    super::collation::FUNCTIONS,
+    super::comparison::FUNCTIONS,
+    super::comparison::DECLARATIONS,
+    super::datetime::FUNCTIONS,
+    super::datetime_construction::FUNCTIONS,
+    super::datetime_format::FUNCTIONS,
+    super::datetime_operators::FUNCTIONS,
+    super::datetime_parse::FUNCTIONS,
+    super::digest::FUNCTIONS,
+    super::enumeration::FUNCTIONS,
+    super::hstore::FUNCTIONS,
+    super::json::FUNCTIONS,
+    super::json_creation::FUNCTIONS,
+    super::json_path::FUNCTIONS,
+    super::json_rows::FUNCTIONS,
+    super::math::FUNCTIONS,
+    super::money::FUNCTIONS,
+    super::network::FUNCTIONS,
+    super::number_format::FUNCTIONS,
+    super::pattern_matching::FUNCTIONS,
+    super::privileges::FUNCTIONS,
+    super::privileges::DECLARATIONS,
+    super::range::FUNCTIONS,
+    super::routine::DECLARATIONS,
+    super::sequence::DECLARATIONS,
+    super::series::FUNCTIONS,
+    super::string::FUNCTIONS,
+    super::string_format::FUNCTIONS,
+    super::subscript::FUNCTIONS,
+    super::system_information::FUNCTIONS,
+    super::system_information::DECLARATIONS,
+    super::text_search::FUNCTIONS,
+    super::trigram::FUNCTIONS,
+    super::unaccent::FUNCTIONS,
+    super::uuid::FUNCTIONS,
+];
 
 struct Registry {
     by_oid: Vec<&'static FunctionDef>,
     by_name: Vec<&'static FunctionDef>,
-    operators: Vec<&'static OperatorDef>,
+    operators: Vec<OperatorDef>,
 }
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
-    let all = || {
-        let others = table_compare::FUNCTIONS.iter().chain(table_lock::FUNCTIONS);
-        let others = others.chain(table_set::FUNCTIONS).chain(table_more::FUNCTIONS);
-        let others = others.chain(crypto::FUNCTIONS).chain(table_catalog::FUNCTIONS);
-        table::FUNCTIONS
-            .iter()
-            .chain(others)
-            .chain(table_types::FUNCTIONS)
-            .chain(table_monitor::FUNCTIONS)
-            .chain(table_internal::FUNCTIONS)
-    };
+    let all = || SUBJECTS.iter().copied().flatten().copied().flatten();
     let mut by_oid: Vec<_> = all().collect();
     by_oid.sort_by_key(|def| def.oid);
-    let mut by_name: Vec<_> = all().filter(|def| !def.is_internal()).collect();
+    let mut by_name: Vec<_> = all().filter(|def| !def.internal).collect();
     by_name.sort_by_key(|def| (def.name, def.oid));
-    let mut operators: Vec<_> = operator_table::OPERATORS
-        .iter()
-        .chain(table_types::OPERATORS)
-        .chain(table_monitor::OPERATORS)
+    let mut operators: Vec<_> = all()
+        .flat_map(|function| {
+            function.operators.iter().map(move |name| OperatorDef { name, function })
+        })
         .collect();
     operators.sort_by_key(|def| def.name);
     Registry { by_oid, by_name, operators }
@@ -176,23 +202,14 @@ pub fn candidates(name: &str) -> &'static [&'static FunctionDef] {
     run_of(&REGISTRY.by_name, name, |def| def.name)
 }
 
-impl FunctionDef {
-    /// Whether only the binder generates calls of the function. No name refers to it.
-    pub fn is_internal(&self) -> bool {
-        self.name.starts_with('\0')
-    }
-}
-
 /// Returns all operators with this name.
-pub fn operators(name: &str) -> &'static [&'static OperatorDef] {
+pub fn operators(name: &str) -> &'static [OperatorDef] {
     run_of(&REGISTRY.operators, name, |def| def.name)
 }
 
 /// Returns the name of the operator that a function computes, or `None`. `operands` is the number of its operands.
 pub fn operator_of(function: FunctionId, operands: usize) -> Option<&'static str> {
-    let is_prefix = operands == 1;
-    let computes = |def: &&&OperatorDef| def.function == function && (def.left == 0) == is_prefix;
-    REGISTRY.operators.iter().find(computes).map(|def| def.name)
+    by_id(function).filter(|def| def.args.len() == operands)?.operators.first().copied()
 }
 
 /// Returns all functions, ordered by OID, for `pg_proc`.
@@ -214,11 +231,11 @@ pub fn call(
     match def.implementation {
         Implementation::Native(native) if def.sized => {
             work::charge_bytes(args.iter().map(value_bytes).sum());
-            let result = native(Args(args), context)?;
+            let result = native(def, args, context)?;
             work::charge_bytes(value_bytes(&result));
             Ok(result)
         }
-        Implementation::Native(native) => native(Args(args), context),
+        Implementation::Native(native) => native(def, args, context),
         Implementation::Set(_) => Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "set-valued function called in context that cannot accept a set",
@@ -229,7 +246,7 @@ pub fn call(
             }
             _ => Ok(Datum::Null), // not two arguments
         },
-        Implementation::Catalog => context.call_catalog(def.name, args),
+        Implementation::Session => context.call_catalog(def.name, args),
     }
 }
 
@@ -250,7 +267,7 @@ pub fn call_set(
         }
         Implementation::Set(rows) => {
             work::charge_bytes(args.iter().map(value_bytes).sum());
-            rows(Args(args), context)
+            rows(def, args, context)
         }
         _ => Ok(Box::new(std::iter::once(Ok(vec![call(def, args, context)?])))),
     }
@@ -269,97 +286,16 @@ fn value_bytes(datum: &Datum) -> usize {
     }
 }
 
-/// The arguments of a function. The methods return them by type. The binder has cast them, so a wrong type is
-/// an internal error.
-#[derive(Clone, Copy, Debug)]
-pub struct Args<'a>(pub &'a [Datum]);
-
-impl<'a> Args<'a> {
-    fn mismatch(&self, index: usize, wanted: &str) -> SqlError {
-        let message = format!("argument {} should be {wanted}: {:?}", index + 1, self.0.get(index));
-        SqlError::new(sqlstate::INTERNAL_ERROR, message)
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(super) fn datum(&self, index: usize) -> &'a Datum {
-        self.0.get(index).unwrap_or(&Datum::Null)
-    }
-
-    pub(super) fn i64(&self, index: usize) -> Result<i64, SqlError> {
-        self.datum(index).as_i64().ok_or_else(|| self.mismatch(index, "an integer"))
-    }
-
-    pub(super) fn bool(&self, index: usize) -> Result<bool, SqlError> {
-        self.datum(index).as_bool().ok_or_else(|| self.mismatch(index, "a boolean"))
-    }
-
-    pub(super) fn str(&self, index: usize) -> Result<&'a str, SqlError> {
-        self.datum(index).as_str().ok_or_else(|| self.mismatch(index, "a string"))
-    }
-
-    pub(super) fn f64(&self, index: usize) -> Result<f64, SqlError> {
-        match self.datum(index) {
-            Datum::Float8(value) => Ok(*value),
-            Datum::Float4(value) => Ok(f64::from(*value)),
-            _ => Err(self.mismatch(index, "a float")),
-        }
-    }
-
-    pub(super) fn numeric(&self, index: usize) -> Result<&'a Numeric, SqlError> {
-        match self.datum(index) {
-            Datum::Numeric(value) => Ok(value),
-            _ => Err(self.mismatch(index, "a numeric")),
-        }
-    }
-
-    pub(super) fn bytes(&self, index: usize) -> Result<&'a [u8], SqlError> {
-        match self.datum(index) {
-            Datum::Bytea(value) => Ok(value),
-            _ => Err(self.mismatch(index, "bytes")),
-        }
-    }
-
-    pub(super) fn array(&self, index: usize) -> Result<&'a Array, SqlError> {
-        match self.datum(index) {
-            Datum::Array(value) => Ok(value),
-            _ => Err(self.mismatch(index, "an array")),
-        }
-    }
-
-    pub(super) fn date(&self, index: usize) -> Result<i32, SqlError> {
-        match self.datum(index) {
-            Datum::Date(value) => Ok(*value),
-            _ => Err(self.mismatch(index, "a date")),
-        }
-    }
-
-    /// Returns the microseconds of a time or timestamp.
-    pub(super) fn micros(&self, index: usize) -> Result<i64, SqlError> {
-        match self.datum(index) {
-            Datum::Timestamp(value) | Datum::Timestamptz(value) | Datum::Time(value) => Ok(*value),
-            _ => Err(self.mismatch(index, "a time or timestamp")),
-        }
-    }
-
-    pub(super) fn interval(&self, index: usize) -> Result<Interval, SqlError> {
-        match self.datum(index) {
-            Datum::Interval(value) => Ok(*value),
-            _ => Err(self.mismatch(index, "an interval")),
-        }
-    }
-
-    pub(super) fn compound(&self, index: usize) -> Result<&'a Compound, SqlError> {
-        match self.datum(index) {
-            Datum::Compound(value) => Ok(value),
-            _ => Err(self.mismatch(index, "a compound value")),
-        }
-    }
-}
-
+/// The result of a scalar function.
 pub(super) type Outcome = Result<Datum, SqlError>;
+
+/// The result of a set-returning function.
+pub(super) type SetOutcome = Result<SetRows, SqlError>;
+
+/// Returns a length or a position as an `integer`.
+pub(super) fn int(value: usize) -> Datum {
+    Datum::Int4(i32::try_from(value).unwrap_or(i32::MAX))
+}
 
 pub(super) fn text(value: impl Into<Text>) -> Outcome {
     Ok(Datum::Text(value.into()))
@@ -368,4 +304,9 @@ pub(super) fn text(value: impl Into<Text>) -> Outcome {
 /// Returns the error 22003 with a message.
 pub(super) fn beyond(message: impl Into<String>) -> SqlError {
     SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message)
+}
+
+/// Returns the error 22023 with a message.
+pub(super) fn invalid(message: &str) -> SqlError {
+    SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
 }

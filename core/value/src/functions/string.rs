@@ -1,49 +1,254 @@
 //! String functions for lengths, substrings and positions. They count characters, not bytes.
 
-use super::{Args, Outcome, check_size, text};
-use crate::datum::Datum;
-use crate::expr::EvalContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
+
+use super::registry::{Outcome, int, text};
+use crate::datum::Datum;
+use crate::types::bounds::check_size;
 
 /// Number of bytes of a string that are processed character by character for one unit of work.
 const CHARACTERS_PER_UNIT: usize = 32;
 
-fn int(value: usize) -> Datum {
-    Datum::Int4(i32::try_from(value).unwrap_or(i32::MAX))
-}
-
-pub(super) fn char_length(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let string = args.str(0)?;
-    Ok(int(if string.is_ascii() { string.len() } else { string.chars().count() }))
-}
-
-pub(super) fn octet_length(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(int(args.str(0)?.len()))
-}
-
-pub(super) fn bit_length(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(int(args.str(0)?.len() * 8))
-}
-
-pub(super) fn upper(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let string = args.str(0)?;
-    if string.is_ascii() {
-        return text(string.to_ascii_uppercase());
+functions!(
+    #[sql(1317 length(TEXT) -> INT4, Immutable)]
+    #[sql(1318 length(BPCHAR) -> INT4, Immutable)]
+    #[sql(1367 character_length(BPCHAR) -> INT4, Immutable)]
+    #[sql(1369 character_length(TEXT) -> INT4, Immutable)]
+    #[sql(1372 char_length(BPCHAR) -> INT4, Immutable)]
+    #[sql(1381 char_length(TEXT) -> INT4, Immutable)]
+    fn char_length(string: &str) -> Outcome {
+        Ok(int(if string.is_ascii() { string.len() } else { string.chars().count() }))
     }
-    // Each character is converted separately, because PostgreSQL's C library does not convert ß to SS.
-    charge_characters(string);
-    text(string.chars().map(|c| single(c, c.to_uppercase())).collect::<String>())
-}
 
-pub(super) fn lower(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let string = args.str(0)?;
-    if string.is_ascii() {
-        return text(string.to_ascii_lowercase());
+    #[sql(1374 octet_length(TEXT) -> INT4, Immutable)]
+    #[sql(1375 octet_length(BPCHAR) -> INT4, Immutable)]
+    fn octet_length(string: &str) -> Outcome {
+        Ok(int(string.len()))
     }
-    charge_characters(string);
-    text(string.chars().map(|c| single(c, c.to_lowercase())).collect::<String>())
-}
+
+    #[sql(1811 bit_length(TEXT) -> INT4, Immutable)]
+    fn bit_length(string: &str) -> Outcome {
+        Ok(int(string.len() * 8))
+    }
+
+    #[sql(871 upper(TEXT) -> TEXT, Immutable)]
+    fn upper(string: &str) -> Outcome {
+        if string.is_ascii() {
+            return text(string.to_ascii_uppercase());
+        }
+        // Each character is converted separately, because PostgreSQL's C library does not convert ß to SS.
+        charge_characters(string);
+        text(string.chars().map(|c| single(c, c.to_uppercase())).collect::<String>())
+    }
+
+    #[sql(870 lower(TEXT) -> TEXT, Immutable)]
+    fn lower(string: &str) -> Outcome {
+        if string.is_ascii() {
+            return text(string.to_ascii_lowercase());
+        }
+        charge_characters(string);
+        text(string.chars().map(|c| single(c, c.to_lowercase())).collect::<String>())
+    }
+
+    #[sql(872 initcap(TEXT) -> TEXT, Immutable)]
+    fn initcap(string: &str) -> Outcome {
+        let mut inside = false;
+        charge_characters(string);
+        let mapped = string.chars().map(|c| {
+            let out =
+                if inside { single(c, c.to_lowercase()) } else { single(c, c.to_uppercase()) };
+            inside = c.is_alphanumeric();
+            out
+        });
+        text(mapped.collect::<String>())
+    }
+
+    #[sql(877 substr(TEXT, INT4, INT4) -> TEXT, Immutable)]
+    #[sql(883 substr(TEXT, INT4) -> TEXT, Immutable)]
+    #[sql(936 substring(TEXT, INT4, INT4) -> TEXT, Immutable)]
+    #[sql(937 substring(TEXT, INT4) -> TEXT, Immutable)]
+    fn substr(string: &str, start: i64, count: Option<i64>) -> Outcome {
+        let (from, to) = window(start, count, count_chars(string))?;
+        text(slice(string, from, to))
+    }
+
+    #[sql(3060 left(TEXT, INT4) -> TEXT, Immutable)]
+    fn left(string: &str, n: i64) -> Outcome {
+        let len = count_chars(string);
+        let keep = if n < 0 { len as i64 + n } else { n };
+        text(slice(string, 0, usize::try_from(keep).unwrap_or(0).min(len)))
+    }
+
+    #[sql(3061 right(TEXT, INT4) -> TEXT, Immutable)]
+    fn right(string: &str, n: i64) -> Outcome {
+        let len = count_chars(string);
+        let keep = if n < 0 { len as i64 + n } else { n };
+        text(slice(string, len - usize::try_from(keep).unwrap_or(0).min(len), len))
+    }
+
+    #[sql(849 position(TEXT, TEXT) -> INT4, Immutable)]
+    #[sql(868 strpos(TEXT, TEXT) -> INT4, Immutable)]
+    fn strpos(string: &str, part: &str) -> Outcome {
+        Ok(int(string.find(part).map_or(0, |at| count_chars(&string[..at]) + 1)))
+    }
+
+    #[sql(3696 starts_with(TEXT, TEXT) -> BOOL as "^@", Immutable)]
+    fn starts_with(string: &str, prefix: &str) -> Outcome {
+        Ok(Datum::Bool(string.starts_with(prefix)))
+    }
+
+    #[sql(884 btrim(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(885 btrim(TEXT) -> TEXT, Immutable)]
+    fn btrim(string: &str, characters: Option<&str>) -> Outcome {
+        let set = Characters::new(characters.unwrap_or(" "));
+        rest(string, string.trim_matches(|c| set.place(c).is_some()))
+    }
+
+    #[sql(875 ltrim(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(881 ltrim(TEXT) -> TEXT, Immutable)]
+    fn ltrim(string: &str, characters: Option<&str>) -> Outcome {
+        let set = Characters::new(characters.unwrap_or(" "));
+        rest(string, string.trim_start_matches(|c| set.place(c).is_some()))
+    }
+
+    #[sql(876 rtrim(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(882 rtrim(TEXT) -> TEXT, Immutable)]
+    fn rtrim(string: &str, characters: Option<&str>) -> Outcome {
+        let set = Characters::new(characters.unwrap_or(" "));
+        rest(string, string.trim_end_matches(|c| set.place(c).is_some()))
+    }
+
+    #[sql(2087 replace(TEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    fn replace(string: &str, from: &str, to: &str) -> Outcome {
+        if from.is_empty() {
+            return text(string);
+        }
+        let found = string.matches(from).count();
+        check_size(string.len().saturating_add(found.saturating_mul(to.len())))?;
+        text(string.replace(from, to))
+    }
+
+    #[sql(878 translate(TEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    fn translate(string: &str, from: &str, to: &str) -> Outcome {
+        let from = Characters::new(from);
+        charge_characters(string);
+        let to: Vec<char> = to.chars().collect();
+        let mut out = String::with_capacity(string.len());
+        for c in string.chars() {
+            match from.place(c) {
+                None => out.push(c),
+                Some(at) => out.extend(to.get(at)),
+            }
+        }
+        check_size(out.len())?;
+        text(out)
+    }
+
+    #[sql(2088 split_part(TEXT, TEXT, INT4) -> TEXT, Immutable)]
+    fn split_part(string: &str, separator: &str, field: i64) -> Outcome {
+        if field == 0 {
+            let message = "field position must not be zero";
+            return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+        }
+        let nth = usize::try_from(field.unsigned_abs() - 1).unwrap_or(usize::MAX);
+        if separator.is_empty() || string.is_empty() {
+            return text(if nth == 0 { string } else { "" });
+        }
+        let part = if 0 < field {
+            string.split(separator).nth(nth)
+        } else {
+            // Counts from the start, because occurrences of the separator may overlap.
+            let count = string.split(separator).count();
+            count.checked_sub(nth + 1).and_then(|nth| string.split(separator).nth(nth))
+        };
+        text(part.unwrap_or(""))
+    }
+
+    #[sql(873 lpad(TEXT, INT4, TEXT) -> TEXT, Immutable)]
+    #[sql(879 lpad(TEXT, INT4) -> TEXT, Immutable)]
+    fn lpad(string: &str, length: i64, fill: Option<&str>) -> Outcome {
+        pad(string, length, fill, true)
+    }
+
+    #[sql(874 rpad(TEXT, INT4, TEXT) -> TEXT, Immutable)]
+    #[sql(880 rpad(TEXT, INT4) -> TEXT, Immutable)]
+    #[sql(9215 padded(BPCHAR, INT4) -> TEXT, Immutable, internal)]
+    fn rpad(string: &str, length: i64, fill: Option<&str>) -> Outcome {
+        pad(string, length, fill, false)
+    }
+
+    #[sql(1622 repeat(TEXT, INT4) -> TEXT, Immutable)]
+    fn repeat(string: &str, count: i64) -> Outcome {
+        let count = usize::try_from(count).unwrap_or(0);
+        check_size(string.len().saturating_mul(count))?;
+        text(string.repeat(count))
+    }
+
+    #[sql(3062 reverse(TEXT) -> TEXT, Immutable)]
+    fn reverse(string: &str) -> Outcome {
+        charge_characters(string);
+        text(string.chars().rev().collect::<String>())
+    }
+
+    #[sql(1404 overlay(TEXT, TEXT, INT4, INT4) -> TEXT, Immutable)]
+    #[sql(1405 overlay(TEXT, TEXT, INT4) -> TEXT, Immutable)]
+    fn overlay(string: &str, new: &str, start: i64, count: Option<i64>) -> Outcome {
+        let count = count.unwrap_or_else(|| count_chars(new) as i64);
+        if start <= 0 {
+            let message = "negative substring length not allowed";
+            return Err(SqlError::new(sqlstate::SUBSTRING_ERROR, message));
+        }
+        if i32::try_from(start.saturating_add(count)).is_err() {
+            return Err(SqlError::new(
+                sqlstate::NUMERIC_VALUE_OUT_OF_RANGE,
+                "integer out of range",
+            ));
+        }
+        let len = count_chars(string);
+        let at = |position: i64| usize::try_from(position - 1).unwrap_or(0).min(len);
+        let (head, tail) = (at(start), at(start.saturating_add(count)));
+        let parts = [slice(string, 0, head), new, slice(string, tail, len)];
+        check_size(parts.iter().map(|part| part.len()).sum())?;
+        text(parts.concat())
+    }
+
+    #[sql(1258 textcat(TEXT, TEXT) -> TEXT as "||", Immutable)]
+    fn concat2(left: &str, right: &str) -> Outcome {
+        check_size(left.len() + right.len())?;
+        text([left, right].concat())
+    }
+
+    #[sql(1620 ascii(TEXT) -> INT4, Immutable)]
+    fn ascii(string: &str) -> Outcome {
+        let first = string.chars().next();
+        Ok(Datum::Int4(first.map_or(0, |c| i32::try_from(u32::from(c)).unwrap_or(0))))
+    }
+
+    #[sql(1621 chr(INT4) -> TEXT, Immutable)]
+    fn chr(code: i64) -> Outcome {
+        let limit = |message: String| SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message);
+        if code < 0 {
+            return Err(limit("character number must be positive".to_owned()));
+        }
+        if code == 0 {
+            return Err(limit("null character not permitted".to_owned()));
+        }
+        let c = u32::try_from(code).ok().and_then(char::from_u32);
+        let c =
+            c.ok_or_else(|| limit(format!("requested character too large for encoding: {code}")))?;
+        text(c.to_string())
+    }
+
+    #[sql(2089 to_hex(INT4) -> TEXT, Immutable)]
+    #[sql(2090 to_hex(INT8) -> TEXT, Immutable)]
+    fn to_hex(value: &Datum) -> Outcome {
+        text(match value {
+            Datum::Int4(value) => format!("{value:x}"),
+            _ => format!("{:x}", value.get::<i64>()?), // another integer type
+        })
+    }
+);
 
 /// Charges the work of processing a string character by character.
 fn charge_characters(string: &str) {
@@ -55,18 +260,6 @@ fn single(c: char, mut mapped: impl Iterator<Item = char>) -> char {
         (Some(one), None) => one,
         _ => c, // not a single character
     }
-}
-
-pub(super) fn initcap(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let mut inside = false;
-    let string = args.str(0)?;
-    charge_characters(string);
-    let mapped = string.chars().map(|c| {
-        let out = if inside { single(c, c.to_lowercase()) } else { single(c, c.to_uppercase()) };
-        inside = c.is_alphanumeric();
-        out
-    });
-    text(mapped.collect::<String>())
 }
 
 /// Converts the arguments of SQL's `substring` to a range of positions. `start` counts from 1, and `len` is
@@ -104,36 +297,6 @@ fn count_chars(string: &str) -> usize {
     if string.is_ascii() { string.len() } else { string.chars().count() }
 }
 
-pub(super) fn substr(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let string = args.str(0)?;
-    let count = if args.len() < 3 { None } else { Some(args.i64(2)?) };
-    let (from, to) = window(args.i64(1)?, count, count_chars(string))?;
-    text(slice(string, from, to))
-}
-
-pub(super) fn left(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, n) = (args.str(0)?, args.i64(1)?);
-    let len = count_chars(string);
-    let keep = if n < 0 { len as i64 + n } else { n };
-    text(slice(string, 0, usize::try_from(keep).unwrap_or(0).min(len)))
-}
-
-pub(super) fn right(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, n) = (args.str(0)?, args.i64(1)?);
-    let len = count_chars(string);
-    let keep = if n < 0 { len as i64 + n } else { n };
-    text(slice(string, len - usize::try_from(keep).unwrap_or(0).min(len), len))
-}
-
-pub(super) fn strpos(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, part) = (args.str(0)?, args.str(1)?);
-    Ok(int(string.find(part).map_or(0, |at| count_chars(&string[..at]) + 1)))
-}
-
-pub(super) fn starts_with(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    Ok(Datum::Bool(args.str(0)?.starts_with(args.str(1)?)))
-}
-
 /// A set of characters with their positions, sorted for fast lookup.
 struct Characters(Vec<(char, usize)>);
 
@@ -156,76 +319,10 @@ impl Characters {
     }
 }
 
-/// Returns the string and the characters to remove. Without a second argument, these are blanks.
-fn trimmed<'a>(args: Args<'a>) -> Result<(&'a str, Characters), SqlError> {
-    let set = if args.len() < 2 { " " } else { args.str(1)? };
-    Ok((args.str(0)?, Characters::new(set)))
-}
-
 /// Returns the trimmed string, and charges the work for the characters that were removed.
 fn rest(string: &str, left: &str) -> Outcome {
     work::charge(((string.len() - left.len()) / CHARACTERS_PER_UNIT) as u64);
     text(left)
-}
-
-pub(super) fn btrim(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, set) = trimmed(args)?;
-    rest(string, string.trim_matches(|c| set.place(c).is_some()))
-}
-
-pub(super) fn ltrim(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, set) = trimmed(args)?;
-    rest(string, string.trim_start_matches(|c| set.place(c).is_some()))
-}
-
-pub(super) fn rtrim(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, set) = trimmed(args)?;
-    rest(string, string.trim_end_matches(|c| set.place(c).is_some()))
-}
-
-pub(super) fn replace(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, from, to) = (args.str(0)?, args.str(1)?, args.str(2)?);
-    if from.is_empty() {
-        return Ok(args.datum(0).clone());
-    }
-    let found = string.matches(from).count();
-    check_size(string.len().saturating_add(found.saturating_mul(to.len())))?;
-    text(string.replace(from, to))
-}
-
-pub(super) fn translate(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, from, to) = (args.str(0)?, Characters::new(args.str(1)?), args.str(2)?);
-    charge_characters(string);
-    let to: Vec<char> = to.chars().collect();
-    let mut out = String::with_capacity(string.len());
-    for c in string.chars() {
-        match from.place(c) {
-            None => out.push(c),
-            Some(at) => out.extend(to.get(at)),
-        }
-    }
-    check_size(out.len())?;
-    text(out)
-}
-
-pub(super) fn split_part(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, separator, field) = (args.str(0)?, args.str(1)?, args.i64(2)?);
-    if field == 0 {
-        let message = "field position must not be zero";
-        return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
-    }
-    let nth = usize::try_from(field.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    if separator.is_empty() || string.is_empty() {
-        return text(if nth == 0 { string } else { "" });
-    }
-    let part = if 0 < field {
-        string.split(separator).nth(nth)
-    } else {
-        // Counts from the start, because occurrences of the separator may overlap.
-        let count = string.split(separator).count();
-        count.checked_sub(nth + 1).and_then(|nth| string.split(separator).nth(nth))
-    };
-    text(part.unwrap_or(""))
 }
 
 /// Returns the text that extends a string by `count` characters.
@@ -236,9 +333,9 @@ fn padding(fill: &str, count: usize) -> Result<String, SqlError> {
     Ok(fill.repeat(count / len) + part)
 }
 
-fn pad(args: Args<'_>, in_front: bool) -> Outcome {
-    let (string, wanted) = (args.str(0)?, usize::try_from(args.i64(1)?).unwrap_or(0));
-    let fill = if args.len() < 3 { " " } else { args.str(2)? };
+fn pad(string: &str, length: i64, fill: Option<&str>, in_front: bool) -> Outcome {
+    let wanted = usize::try_from(length).unwrap_or(0);
+    let fill = fill.unwrap_or(" ");
     let len = count_chars(string);
     if wanted <= len || fill.is_empty() {
         return text(slice(string, 0, wanted.min(len)));
@@ -246,48 +343,4 @@ fn pad(args: Args<'_>, in_front: bool) -> Outcome {
     let padding = padding(fill, wanted - len)?;
     check_size(padding.len() + string.len())?;
     text(if in_front { padding + string } else { string.to_owned() + &padding })
-}
-
-pub(super) fn lpad(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    pad(args, true)
-}
-
-pub(super) fn rpad(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    pad(args, false)
-}
-
-pub(super) fn repeat(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, count) = (args.str(0)?, usize::try_from(args.i64(1)?).unwrap_or(0));
-    check_size(string.len().saturating_mul(count))?;
-    text(string.repeat(count))
-}
-
-pub(super) fn reverse(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let string = args.str(0)?;
-    charge_characters(string);
-    text(string.chars().rev().collect::<String>())
-}
-
-pub(super) fn overlay(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (string, new, start) = (args.str(0)?, args.str(1)?, args.i64(2)?);
-    let count = if args.len() < 4 { count_chars(new) as i64 } else { args.i64(3)? };
-    if start <= 0 {
-        let message = "negative substring length not allowed";
-        return Err(SqlError::new(sqlstate::SUBSTRING_ERROR, message));
-    }
-    if i32::try_from(start.saturating_add(count)).is_err() {
-        return Err(SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"));
-    }
-    let len = count_chars(string);
-    let at = |position: i64| usize::try_from(position - 1).unwrap_or(0).min(len);
-    let (head, tail) = (at(start), at(start.saturating_add(count)));
-    let parts = [slice(string, 0, head), new, slice(string, tail, len)];
-    check_size(parts.iter().map(|part| part.len()).sum())?;
-    text(parts.concat())
-}
-
-pub(super) fn concat2(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let (left, right) = (args.str(0)?, args.str(1)?);
-    check_size(left.len() + right.len())?;
-    text([left, right].concat())
 }

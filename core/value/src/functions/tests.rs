@@ -1,4 +1,4 @@
-//! Checks the tables of the registry, and compares functions with PostgreSQL.
+//! Checks the declarations of the registry, and compares functions with PostgreSQL.
 
 use super::*;
 use crate::datum::Datum;
@@ -6,23 +6,22 @@ use crate::expr::EvalContext;
 use crate::types::DataType;
 
 #[test]
-fn every_row_of_the_tables_is_usable() {
+fn every_declaration_is_usable() {
     for def in all() {
         assert_eq!(by_id(FunctionId(def.oid)).map(|found| found.name), Some(def.name));
         assert!(DataType::from_oid(def.returns, -1).is_some(), "{}", def.name);
         assert!(def.args.iter().all(|oid| DataType::from_oid(*oid, -1).is_some()), "{}", def.name);
         let has_name = candidates(def.name).iter().any(|found| found.oid == def.oid);
-        assert_eq!(has_name, !def.is_internal(), "{}", def.name);
+        assert_eq!(has_name, !def.internal, "{}", def.name);
+        for name in def.operators {
+            assert!(matches!(def.args.len(), 1 | 2), "{}", def.name);
+            let same = operators(name).iter().filter(|found| found.function.args == def.args);
+            assert!(same.map(|found| found.function.oid).eq([def.oid]), "{}", def.name);
+        }
     }
     let mut oids: Vec<u32> = all().iter().map(|def| def.oid).collect();
     oids.dedup();
     assert_eq!(oids.len(), all().len(), "an OID twice");
-    for op in operator_table::OPERATORS {
-        let def = by_id(op.function).unwrap();
-        assert_eq!(def.returns, op.returns, "{}", op.name);
-        assert_eq!(def.args.len(), 1 + usize::from(op.left != 0), "{}", op.name);
-        assert!(operators(op.name).iter().any(|found| found.function == op.function));
-    }
     assert!(candidates("no_such_function").is_empty());
 }
 

@@ -63,6 +63,16 @@ pub mod oid {
     pub const JSONPATH: u32 = 4072;
     pub const CITEXT: u32 = 14001;
     pub const HSTORE: u32 = 14201;
+    pub const INT4RANGE: u32 = 3904;
+    pub const NUMRANGE: u32 = 3906;
+    pub const TSRANGE: u32 = 3908;
+    pub const TSTZRANGE: u32 = 3910;
+    pub const DATERANGE: u32 = 3912;
+    pub const INT8RANGE: u32 = 3926;
+    pub const NAME_ARRAY: u32 = 1003;
+    pub const INT4_ARRAY: u32 = 1007;
+    pub const TEXT_ARRAY: u32 = 1009;
+    pub const FLOAT4_ARRAY: u32 = 1021;
 }
 
 /// The properties of a type in `pg_type`.

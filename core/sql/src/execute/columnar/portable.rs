@@ -47,7 +47,7 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
             let is_of_time = [DataType::Timestamp, DataType::Timestamptz, DataType::Interval]
                 .iter()
                 .any(|ty| def.args.contains(&ty.oid()));
-            !matches!(def.implementation, Implementation::Catalog)
+            !matches!(def.implementation, Implementation::Session)
                 && (def.volatility == Volatility::Immutable || is_of_time)
         }
         _ => true,

@@ -1,11 +1,84 @@
 //! `to_char` for timestamps, dates and intervals. It supports the most common patterns.
 
-use super::{Args, Outcome, text};
+use shardforge_base::error::{SqlError, sqlstate};
+
+use super::registry::{Outcome, text};
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
 use crate::types::bounds::{Allowance, check_size};
 use crate::types::datetime::{civil_from_days, day_of_week, day_of_year, iso_week};
-use shardforge_base::error::{SqlError, sqlstate};
+
+functions!(
+    #[sql(1768 to_char(INTERVAL, TEXT) -> TEXT, Stable)]
+    #[sql(1770 to_char(TIMESTAMPTZ, TEXT) -> TEXT, Stable)]
+    #[sql(2049 to_char(TIMESTAMP, TEXT) -> TEXT, Stable)]
+    fn to_char(moment: &Datum, template: &str, context: &EvalContext<'_>) -> Outcome {
+        let clock = match moment {
+            Datum::Timestamp(i64::MIN | i64::MAX) | Datum::Timestamptz(i64::MIN | i64::MAX) => {
+                return Ok(Datum::Null);
+            }
+            Datum::Timestamp(micros) => Clock::new(*micros, None, String::new()),
+            Datum::Timestamptz(micros) => Clock::new(
+                context.zone.to_local(*micros),
+                Some(context.zone.offset_at(*micros)),
+                context.zone.abbreviation_at(*micros),
+            ),
+            Datum::Interval(span) if 0 <= span.micros => Clock {
+                micros: span.micros,
+                year: (span.months / 12).into(),
+                month: (span.months % 12).into(),
+                day: span.days.into(),
+                ..Clock::new(0, None, String::new())
+            },
+            _ => return Err(SqlError::unsupported("to_char of a negative interval")),
+        };
+        let allowance = Allowance::begin();
+        let mut out = String::new();
+        let mut rest = template;
+        while let Some(first) = rest.chars().next() {
+            if let Some(quoted) = rest.strip_prefix('"') {
+                let end = quoted.find('"').unwrap_or(quoted.len());
+                out.push_str(&quoted[..end]);
+                rest = quoted.get(end + 1..).unwrap_or("");
+                continue;
+            }
+            let (unpadded, after) = match rest.strip_prefix("FM") {
+                Some(after) => (true, after),
+                None => (false, rest),
+            };
+            // Patterns for numbers can have upper or lower case. Patterns for words have the case of the output.
+            let upper_front = |pattern: &&&str| {
+                after.starts_with(**pattern)
+                    || is_number(pattern)
+                        && after
+                            .get(..pattern.len())
+                            .is_some_and(|s| s.eq_ignore_ascii_case(pattern))
+            };
+            let known = after.bytes().next().map_or(&[][..], patterns);
+            let Some(pattern) = known.iter().filter(upper_front).max_by_key(|known| known.len())
+            else {
+                out.push(first);
+                rest = &rest[first.len_utf8()..];
+                continue;
+            };
+            // One letter can lead to a whole word.
+            allowance.spend(1)?;
+            check_size(out.len())?;
+            if matches!(moment, Datum::Interval(_))
+                && !pattern.starts_with(['H', 'S', 'U', 'Y'])
+                && !matches!(*pattern, "MI" | "MS" | "MM" | "DD")
+            {
+                let message = "invalid format specification for an interval value";
+                return Err(SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, message));
+            }
+            let value = field(pattern, &clock);
+            let shown = if unpadded { trim(&value) } else { &value };
+            out.push_str(shown);
+            rest = ordinal(&after[pattern.len()..], shown, &mut out);
+        }
+        text(out)
+    }
+);
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",
@@ -21,6 +94,7 @@ pub(super) const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
+
 pub(super) const DAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
@@ -67,70 +141,6 @@ impl Clock {
         let (iso_year, week) = iso_week(days);
         Self { offset, zone, days, micros, year, month, day, iso_year, week }
     }
-}
-
-pub(super) fn to_char(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    let clock = match args.datum(0) {
-        Datum::Timestamp(i64::MIN | i64::MAX) | Datum::Timestamptz(i64::MIN | i64::MAX) => {
-            return Ok(Datum::Null);
-        }
-        Datum::Timestamp(micros) => Clock::new(*micros, None, String::new()),
-        Datum::Timestamptz(micros) => Clock::new(
-            context.zone.to_local(*micros),
-            Some(context.zone.offset_at(*micros)),
-            context.zone.abbreviation_at(*micros),
-        ),
-        Datum::Interval(span) if 0 <= span.micros => Clock {
-            micros: span.micros,
-            year: (span.months / 12).into(),
-            month: (span.months % 12).into(),
-            day: span.days.into(),
-            ..Clock::new(0, None, String::new())
-        },
-        _ => return Err(SqlError::unsupported("to_char of a negative interval")),
-    };
-    let allowance = Allowance::begin();
-    let mut out = String::new();
-    let mut rest = args.str(1)?;
-    while let Some(first) = rest.chars().next() {
-        if let Some(quoted) = rest.strip_prefix('"') {
-            let end = quoted.find('"').unwrap_or(quoted.len());
-            out.push_str(&quoted[..end]);
-            rest = quoted.get(end + 1..).unwrap_or("");
-            continue;
-        }
-        let (unpadded, after) = match rest.strip_prefix("FM") {
-            Some(after) => (true, after),
-            None => (false, rest),
-        };
-        // Patterns for numbers can have upper or lower case. Patterns for words have the case of the output.
-        let upper_front = |pattern: &&&str| {
-            after.starts_with(**pattern)
-                || is_number(pattern)
-                    && after.get(..pattern.len()).is_some_and(|s| s.eq_ignore_ascii_case(pattern))
-        };
-        let known = after.bytes().next().map_or(&[][..], patterns);
-        let Some(pattern) = known.iter().filter(upper_front).max_by_key(|known| known.len()) else {
-            out.push(first);
-            rest = &rest[first.len_utf8()..];
-            continue;
-        };
-        // One letter can lead to a whole word.
-        allowance.spend(1)?;
-        check_size(out.len())?;
-        if matches!(args.datum(0), Datum::Interval(_))
-            && !pattern.starts_with(['H', 'S', 'U', 'Y'])
-            && !matches!(*pattern, "MI" | "MS" | "MM" | "DD")
-        {
-            let message = "invalid format specification for an interval value";
-            return Err(SqlError::new(sqlstate::INVALID_DATETIME_FORMAT, message));
-        }
-        let value = field(pattern, &clock);
-        let shown = if unpadded { trim(&value) } else { &value };
-        out.push_str(shown);
-        rest = ordinal(&after[pattern.len()..], shown, &mut out);
-    }
-    text(out)
 }
 
 /// Whether a pattern prints a number, so that its case does not matter.

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use super::path_parse::{JsonPath, PathExpr, PathStep};
+use super::json_path_parse::{JsonPath, PathExpr, PathStep};
 use crate::expr::{CompareOp, with_regex};
 use crate::types::bounds::Allowance;
 use crate::types::json::{JsonKind, kind, parts, scalar_text};

@@ -4,12 +4,37 @@
 //!
 //! PostgreSQL 15, "Data Type Formatting Functions"; `formatting.c` (`DCH_from_char`).
 
-use super::format::{DAYS, MONTHS, patterns};
-use super::{Args, Outcome};
+use shardforge_base::error::{SqlError, sqlstate};
+
+use super::datetime_format::{DAYS, MONTHS, patterns};
+use super::registry::Outcome;
 use crate::datum::{DAY_MICROS, Datum};
 use crate::expr::EvalContext;
 use crate::types::datetime::{date_in_range, days_from_civil, days_in_month, timestamp_in_range};
-use shardforge_base::error::{SqlError, sqlstate};
+
+functions!(
+    #[sql(1780 to_date(TEXT, TEXT) -> DATE, Stable)]
+    fn to_date(text: &str, template: &str) -> Outcome {
+        let fields = Fields::parse(text, template)?;
+        let days = date_in_range(fields.days(text)?).ok_or_else(|| out_of_range(text))?;
+        Ok(Datum::Date(days))
+    }
+
+    #[sql(1778 to_timestamp(TEXT, TEXT) -> TIMESTAMPTZ, Stable)]
+    fn to_timestamp(text: &str, template: &str, context: &EvalContext<'_>) -> Outcome {
+        let fields = Fields::parse(text, template)?;
+        let local = i128::from(fields.days(text)?) * i128::from(DAY_MICROS)
+            + i128::from(fields.time(text)?);
+        let local = timestamp_in_range(local).ok_or_else(|| out_of_range(text))?;
+        Ok(Datum::Timestamptz(match fields.offset_hours {
+            None => context.zone.to_utc(local),
+            Some(hours) => {
+                let minutes = hours.abs() * 60 + fields.offset_minutes;
+                local - hours.signum() * minutes * 60_000_000
+            }
+        }))
+    }
+);
 
 /// The fields that a text contains.
 #[derive(Default)]
@@ -233,26 +258,4 @@ impl Fields {
 /// Returns a text without its first `count` characters.
 fn after(text: &str, count: usize) -> &str {
     text.char_indices().nth(count).map_or("", |(at, _)| &text[at..])
-}
-
-pub(super) fn to_date(args: Args<'_>, _: &EvalContext<'_>) -> Outcome {
-    let text = args.str(0)?;
-    let fields = Fields::parse(text, args.str(1)?)?;
-    let days = date_in_range(fields.days(text)?).ok_or_else(|| out_of_range(text))?;
-    Ok(Datum::Date(days))
-}
-
-pub(super) fn to_timestamp(args: Args<'_>, context: &EvalContext<'_>) -> Outcome {
-    let text = args.str(0)?;
-    let fields = Fields::parse(text, args.str(1)?)?;
-    let local =
-        i128::from(fields.days(text)?) * i128::from(DAY_MICROS) + i128::from(fields.time(text)?);
-    let local = timestamp_in_range(local).ok_or_else(|| out_of_range(text))?;
-    Ok(Datum::Timestamptz(match fields.offset_hours {
-        None => context.zone.to_utc(local),
-        Some(hours) => {
-            let minutes = hours.abs() * 60 + fields.offset_minutes;
-            local - hours.signum() * minutes * 60_000_000
-        }
-    }))
 }

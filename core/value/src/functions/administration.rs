@@ -1,0 +1,139 @@
+//! Functions for settings, signals, statistics, sizes, advisory locks and backups.
+//!
+//! The crate `sql` implements those that need a session.
+
+use super::registry::{Implementation, Outcome, SetOutcome, text};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
+use crate::types::DataType;
+use crate::types::compound::{Compound, position};
+use crate::types::numeric::Numeric;
+
+functions!(
+    /// `pg_size_pretty`: a number of bytes in a readable unit.
+    #[sql(2288 pg_size_pretty(INT8) -> TEXT, Immutable)]
+    #[sql(3166 pg_size_pretty(NUMERIC) -> TEXT, Immutable)]
+    fn size_pretty(size: &Datum, context: &EvalContext<'_>) -> Outcome {
+        let number = |value: i128| Numeric::from_scaled(value, 0);
+        let shown = |size: Numeric, unit: &str| {
+            text(format!(
+                "{} {unit}",
+                Datum::Numeric(size).to_text(&DataType::NUMERIC, &context.render_options())
+            ))
+        };
+        let bytes = match size {
+            Datum::Numeric(bytes) => bytes.clone(),
+            _ => number(size.get::<i64>()?.into()), // `bigint`
+        };
+        if bytes.abs() < number(10 * 1024) {
+            return shown(bytes, "bytes");
+        }
+        // The size in halves of the unit, so that it can be rounded.
+        let (mut halves, mut unit) = (bytes.div_trunc(&number(512))?, "kB");
+        for larger in ["MB", "GB", "TB", "PB"] {
+            if halves.abs() < number(20 * 1024 - 1) {
+                break;
+            }
+            (halves, unit) = (halves.div_trunc(&number(1024))?, larger);
+        }
+        let away = number(if halves.is_negative() { -1 } else { 1 });
+        shown(halves.add(&away)?.div_trunc(&number(2))?, unit)
+    }
+
+    /// A node has no single position in its log, no standby, and no ids of transactions that wrap around.
+    #[sql(1181 age(XID) -> INT4, Stable)]
+    #[sql(2849 pg_current_wal_lsn() -> PG_LSN, Volatile)]
+    #[sql(3820 pg_last_wal_receive_lsn() -> PG_LSN, Volatile)]
+    #[sql(3821 pg_last_wal_replay_lsn() -> PG_LSN, Volatile)]
+    #[sql(3830 pg_last_xact_replay_timestamp() -> TIMESTAMPTZ, Volatile)]
+    #[sql(3939 mxid_age(XID) -> INT4, Stable)]
+    fn unknown() -> Outcome {
+        Ok(Datum::Null)
+    }
+
+    /// No command reports its progress.
+    #[sql(3318 pg_stat_get_progress_info(TEXT) -> RECORD {
+            pid: INT4, datid: OID, relid: OID, param1: INT8, param2: INT8, param3: INT8, param4: INT8,
+            param5: INT8, param6: INT8, param7: INT8, param8: INT8, param9: INT8, param10: INT8, param11: INT8,
+            param12: INT8, param13: INT8, param14: INT8, param15: INT8, param16: INT8, param17: INT8,
+            param18: INT8, param19: INT8, param20: INT8
+        }, Stable)]
+    fn no_rows() -> SetOutcome {
+        Ok(Box::new(std::iter::empty()))
+    }
+
+    #[sql(3354 pg_ls_waldir() -> RECORD {name: TEXT, size: INT8, modification: TIMESTAMPTZ}, Volatile)]
+    fn log_segments(context: &EvalContext<'_>) -> SetOutcome {
+        let values = context.call_catalog("pg_ls_waldir", &[])?;
+        let Datum::Array(values) = values else { return no_rows() };
+        let rows: Vec<_> = values.items.chunks(3).map(|row| Ok(row.to_vec())).collect();
+        Ok(Box::new(rows.into_iter()))
+    }
+
+    /// Returns the bytes from the second position to the first.
+    #[sql(3165 pg_wal_lsn_diff(PG_LSN, PG_LSN) -> NUMERIC, Immutable)]
+    #[sql(3237 pg_lsn_mi(PG_LSN, PG_LSN) -> NUMERIC as "-", Immutable)]
+    fn distance(to: &Compound, from: &Compound) -> Outcome {
+        let (to, from) = (position::of(to), position::of(from));
+        Ok(Datum::Numeric(Numeric::from(i128::from(to) - i128::from(from))))
+    }
+);
+
+declarations! {
+    #[sql(2077 current_setting(TEXT) -> TEXT, Stable)]
+    #[sql(3294 current_setting(TEXT, BOOL) -> TEXT, Stable)]
+    #[sql(2880 pg_advisory_lock(INT8) -> VOID, Volatile)]
+    #[sql(2886 pg_advisory_lock(INT4, INT4) -> VOID, Volatile)]
+    #[sql(2881 pg_advisory_lock_shared(INT8) -> VOID, Volatile)]
+    #[sql(2887 pg_advisory_lock_shared(INT4, INT4) -> VOID, Volatile)]
+    #[sql(2884 pg_advisory_unlock(INT8) -> BOOL, Volatile)]
+    #[sql(2890 pg_advisory_unlock(INT4, INT4) -> BOOL, Volatile)]
+    #[sql(2892 pg_advisory_unlock_all() -> VOID, Volatile)]
+    #[sql(2885 pg_advisory_unlock_shared(INT8) -> BOOL, Volatile)]
+    #[sql(2891 pg_advisory_unlock_shared(INT4, INT4) -> BOOL, Volatile)]
+    #[sql(3089 pg_advisory_xact_lock(INT8) -> VOID, Volatile)]
+    #[sql(3093 pg_advisory_xact_lock(INT4, INT4) -> VOID, Volatile)]
+    #[sql(3090 pg_advisory_xact_lock_shared(INT8) -> VOID, Volatile)]
+    #[sql(3094 pg_advisory_xact_lock_shared(INT4, INT4) -> VOID, Volatile)]
+    #[sql(2171 pg_cancel_backend(INT4) -> BOOL, Volatile)]
+    #[sql(1269 pg_column_size(ANY) -> INT4, Stable)]
+    #[sql(2168 pg_database_size(NAME) -> INT8, Volatile)]
+    #[sql(2324 pg_database_size(OID) -> INT8, Volatile)]
+    #[sql(3809 pg_export_snapshot() -> TEXT, Volatile)]
+    #[sql(3454 pg_filenode_relation(OID, OID) -> REGCLASS, Stable)]
+    #[sql(2998 pg_indexes_size(REGCLASS) -> INT8, Volatile)]
+    #[sql(3810 pg_is_in_recovery() -> BOOL, Volatile)]
+    #[sql(3036 pg_notify(TEXT, TEXT) -> VOID, Volatile, lax)]
+    #[sql(3424 pg_partition_root(REGCLASS) -> REGCLASS, Immutable)]
+    #[sql(2999 pg_relation_filenode(REGCLASS) -> OID, Stable)]
+    #[sql(3034 pg_relation_filepath(REGCLASS) -> TEXT, Stable)]
+    #[sql(2325 pg_relation_size(REGCLASS) -> INT8, Volatile)]
+    #[sql(2332 pg_relation_size(REGCLASS, TEXT) -> INT8, Volatile)]
+    #[sql(2621 pg_reload_conf() -> BOOL, Volatile)]
+    #[sql(2626 pg_sleep(FLOAT8) -> VOID, Volatile)]
+    #[sql(3935 pg_sleep_for(INTERVAL) -> VOID, Volatile)]
+    #[sql(2879 pg_stat_get_dead_tuples(OID) -> INT8, Stable)]
+    #[sql(2878 pg_stat_get_live_tuples(OID) -> INT8, Stable)]
+    #[sql(1928 pg_stat_get_numscans(OID) -> INT8, Stable)]
+    #[sql(2274 pg_stat_reset() -> VOID, Volatile)]
+    #[sql(14604 pg_stat_statements_reset() -> VOID, Volatile)]
+    #[sql(2997 pg_table_size(REGCLASS) -> INT8, Volatile)]
+    #[sql(2322 pg_tablespace_size(OID) -> INT8, Volatile)]
+    #[sql(2323 pg_tablespace_size(NAME) -> INT8, Volatile)]
+    #[sql(2096 pg_terminate_backend(INT4, INT8) -> BOOL, Volatile)]
+    #[sql(2286 pg_total_relation_size(REGCLASS) -> INT8, Volatile)]
+    #[sql(2882 pg_try_advisory_lock(INT8) -> BOOL, Volatile)]
+    #[sql(2888 pg_try_advisory_lock(INT4, INT4) -> BOOL, Volatile)]
+    #[sql(2883 pg_try_advisory_lock_shared(INT8) -> BOOL, Volatile)]
+    #[sql(2889 pg_try_advisory_lock_shared(INT4, INT4) -> BOOL, Volatile)]
+    #[sql(3091 pg_try_advisory_xact_lock(INT8) -> BOOL, Volatile)]
+    #[sql(3095 pg_try_advisory_xact_lock(INT4, INT4) -> BOOL, Volatile)]
+    #[sql(3092 pg_try_advisory_xact_lock_shared(INT8) -> BOOL, Volatile)]
+    #[sql(3096 pg_try_advisory_xact_lock_shared(INT4, INT4) -> BOOL, Volatile)]
+    #[sql(2078 set_config(TEXT, TEXT, BOOL) -> TEXT, Volatile, lax)]
+    #[sql(14603 shardforge_check_replicas() -> TEXT_ARRAY, Volatile)]
+    #[sql(14602 shardforge_check_table(REGCLASS) -> TEXT_ARRAY, Volatile)]
+    #[sql(14600 shardforge_export(BYTEA) -> BYTEA, Volatile)]
+    #[sql(14601 shardforge_import(BYTEA) -> INT8, Volatile)]
+    => Implementation::Session;
+}

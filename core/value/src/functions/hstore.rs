@@ -1,0 +1,161 @@
+//! Functions and operators of the extension `hstore`.
+//!
+//! PostgreSQL numbers the functions of an extension when it installs them. Here their OIDs are fixed.
+
+use std::collections::BTreeSet;
+
+use shardforge_base::error::{SqlError, SqlState, sqlstate};
+
+use super::array::unnest;
+use super::json_creation::build_object_b;
+use super::registry::{Outcome, SetOutcome};
+use crate::datum::Datum;
+use crate::expr::EvalContext;
+use crate::types::DataType;
+use crate::types::bounds::{ArrayBuilder, check_array};
+use crate::types::compound::Compound;
+use crate::types::compound::hstore::{datum, get, pairs};
+
+functions!(
+    #[sql(14210 hstore(TEXT, TEXT) -> HSTORE, Immutable, lax)]
+    #[sql(14211 hstore(TEXT_ARRAY, TEXT_ARRAY) -> HSTORE, Immutable, lax)]
+    #[sql(14212 hstore(TEXT_ARRAY) -> HSTORE, Immutable)]
+    #[sql(14213 hstore(RECORD) -> HSTORE, Immutable, lax)]
+    fn hstore(given: &[Datum], context: &EvalContext<'_>) -> Outcome {
+        let Some(first) = given.first().filter(|first| !first.is_null()) else {
+            return Ok(Datum::Null);
+        };
+        let (keys, values) = (first.listed(), given.get(1).unwrap_or(&Datum::Null).listed());
+        let pairs: Vec<_> = match given {
+            [Datum::Record(record)] => {
+                let pair = |((name, ty), value): (&(String, DataType), &Datum)| {
+                    (
+                        Datum::text(name),
+                        if value.is_null() {
+                            Datum::Null
+                        } else {
+                            Datum::text(&value.to_text(ty, &context.render_options()))
+                        },
+                    )
+                };
+                record.ty.fields.iter().zip(&record.values).map(pair).collect()
+            }
+            [_] if keys.len().is_multiple_of(2) => {
+                keys.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+            }
+            [_, second] if second.is_null() || keys.len() == values.len() => {
+                keys.iter().cloned().zip(values.iter().cloned().cycle()).collect()
+            }
+            _ => return Err(SqlError::new(SqlState::new("2202E"), "arrays must have same bounds")),
+        };
+        if pairs.iter().any(|(key, _)| key.is_null()) {
+            return Err(SqlError::new(
+                sqlstate::NULL_VALUE_NOT_ALLOWED,
+                "null value not allowed for hstore key",
+            ));
+        }
+        Ok(datum(pairs))
+    }
+
+    #[sql(14214 fetchval(HSTORE, TEXT) -> TEXT as "->", Immutable)]
+    fn fetchval(map: &Compound, key: &Datum) -> Outcome {
+        Ok(get(map, key).cloned().unwrap_or(Datum::Null))
+    }
+
+    #[sql(14215 exist(HSTORE, TEXT) -> BOOL as "?", Immutable)]
+    #[sql(14216 exists_any(HSTORE, TEXT_ARRAY) -> BOOL as "?|", Immutable)]
+    fn exists_any(map: &Compound, keys: &Datum) -> Outcome {
+        Ok(Datum::Bool(keys.listed().iter().any(|key| get(map, key).is_some())))
+    }
+
+    #[sql(14217 exists_all(HSTORE, TEXT_ARRAY) -> BOOL as "?&", Immutable)]
+    fn exists_all(map: &Compound, keys: &Datum) -> Outcome {
+        Ok(Datum::Bool(keys.listed().iter().all(|key| key.is_null() || get(map, key).is_some())))
+    }
+
+    #[sql(14218 defined(HSTORE, TEXT) -> BOOL, Immutable)]
+    fn defined(map: &Compound, key: &Datum) -> Outcome {
+        Ok(Datum::Bool(!fetchval(map, key)?.is_null()))
+    }
+
+    #[sql(14219 hs_contains(HSTORE, HSTORE) -> BOOL as "@>", Immutable)]
+    fn contains(outer: &Compound, inner: &Compound) -> Outcome {
+        Ok(Datum::Bool(pairs(inner).all(|(key, value)| get(outer, &key) == Some(&value))))
+    }
+
+    #[sql(14221 hs_concat(HSTORE, HSTORE) -> HSTORE as "||", Immutable)]
+    fn hs_concat(left: &Compound, right: &Compound) -> Outcome {
+        let all = datum(pairs(right).chain(pairs(left)).collect());
+        check_array(all.size_bytes())?;
+        Ok(all)
+    }
+
+    #[sql(14230 each(HSTORE) -> RECORD {key: TEXT, value: TEXT}, Immutable)]
+    fn each(map: &Compound) -> SetOutcome {
+        let rows: Vec<_> = pairs(map).map(|(key, value)| Ok(vec![key, value])).collect();
+        Ok(Box::new(rows.into_iter()))
+    }
+
+    #[sql(14231 hstore_to_json(HSTORE) -> JSON, Immutable)]
+    #[sql(14232 hstore_to_jsonb(HSTORE) -> JSONB, Immutable)]
+    pub(super) fn hstore_to_json(map: &Compound, context: &EvalContext<'_>) -> Outcome {
+        let all: Vec<_> = pairs(map).flat_map(<[Datum; 2]>::from).collect();
+        build_object_b(&all, context)
+    }
+
+    #[sql(14233 slice_array(HSTORE, TEXT_ARRAY) -> TEXT_ARRAY as "->", Immutable)]
+    fn slice_array(map: &Compound, keys: &Datum) -> Outcome {
+        let mut values = ArrayBuilder::default();
+        for key in keys.listed() {
+            values.push(get(map, key).cloned().unwrap_or(Datum::Null))?;
+        }
+        Ok(values.into_array(DataType::Text))
+    }
+
+    #[sql(14220 hs_contained(HSTORE, HSTORE) -> BOOL as "<@", Immutable)]
+    fn contained(inner: &Compound, outer: &Compound) -> Outcome {
+        contains(outer, inner)
+    }
+
+    #[sql(14222 delete(HSTORE, TEXT) -> HSTORE as "-", Immutable)]
+    #[sql(14223 delete(HSTORE, TEXT_ARRAY) -> HSTORE as "-", Immutable)]
+    #[sql(14224 delete(HSTORE, HSTORE) -> HSTORE as "-", Immutable)]
+    fn delete(map: &Compound, named: &Datum) -> Outcome {
+        select(map, named, false)
+    }
+
+    #[sql(14225 slice(HSTORE, TEXT_ARRAY) -> HSTORE, Immutable)]
+    fn slice(map: &Compound, named: &Datum) -> Outcome {
+        select(map, named, true)
+    }
+
+    #[sql(14226 akeys(HSTORE) -> TEXT_ARRAY, Immutable)]
+    fn akeys(map: &Compound) -> Outcome {
+        Ok(map.parts[0].clone())
+    }
+
+    #[sql(14227 avals(HSTORE) -> TEXT_ARRAY, Immutable)]
+    fn avals(map: &Compound) -> Outcome {
+        Ok(map.parts[1].clone())
+    }
+
+    #[sql(14228 skeys(HSTORE) -> TEXT, Immutable)]
+    fn skeys(map: &Compound) -> SetOutcome {
+        unnest(&map.parts[0])
+    }
+
+    #[sql(14229 svals(HSTORE) -> TEXT, Immutable)]
+    fn svals(map: &Compound) -> SetOutcome {
+        unnest(&map.parts[1])
+    }
+);
+
+/// Keeps the pairs that the second argument names, or the others.
+fn select(map: &Compound, named: &Datum, keeps_named: bool) -> Outcome {
+    let keys: BTreeSet<_> = named.listed().iter().collect();
+    let is_named = |(key, value): &(Datum, Datum)| match named {
+        Datum::Compound(other) => get(other, key) == Some(value),
+        _ => keys.contains(key),
+    };
+    Ok(datum(pairs(map).filter(|pair| is_named(pair) == keeps_named).collect()))
+}

@@ -1,0 +1,414 @@
+//! Functions and operators for LIKE, SIMILAR TO and regular expressions.
+
+use std::ops::Range;
+
+use shardforge_base::error::{SqlError, sqlstate};
+
+use super::arguments::{Arguments, FromArguments};
+use super::array::unnest;
+use super::registry::{Outcome, SetOutcome, int, text};
+use super::series::column;
+use crate::datum::Datum;
+use crate::expr::{Matches, Search, like_matches, with_regex};
+use crate::types::DataType;
+use crate::types::bounds::{ArrayBuilder, check_size};
+
+functions!(
+    #[sql(850 textlike(TEXT, TEXT) -> BOOL as "~~", Immutable)]
+    #[sql(858 namelike(NAME, TEXT) -> BOOL as "~~", Immutable)]
+    #[sql(1631 bpcharlike(BPCHAR, TEXT) -> BOOL as "~~", Immutable)]
+    fn like(string: &str, pattern: &str) -> Outcome {
+        like_matches(string, pattern, Some('\\')).map(Datum::Bool)
+    }
+
+    #[sql(851 textnlike(TEXT, TEXT) -> BOOL as "!~~", Immutable)]
+    #[sql(859 namenlike(NAME, TEXT) -> BOOL as "!~~", Immutable)]
+    #[sql(1632 bpcharnlike(BPCHAR, TEXT) -> BOOL as "!~~", Immutable)]
+    fn not_like(string: &str, pattern: &str) -> Outcome {
+        like_matches(string, pattern, Some('\\')).map(|found| Datum::Bool(!found))
+    }
+
+    #[sql(1633 texticlike(TEXT, TEXT) -> BOOL as "~~*", Immutable)]
+    #[sql(1635 nameiclike(NAME, TEXT) -> BOOL as "~~*", Immutable)]
+    #[sql(1660 bpchariclike(BPCHAR, TEXT) -> BOOL as "~~*", Immutable)]
+    fn ilike(string: &str, pattern: &str) -> Outcome {
+        matches_folded(string, pattern).map(Datum::Bool)
+    }
+
+    #[sql(1634 texticnlike(TEXT, TEXT) -> BOOL as "!~~*", Immutable)]
+    #[sql(1636 nameicnlike(NAME, TEXT) -> BOOL as "!~~*", Immutable)]
+    #[sql(1661 bpcharicnlike(BPCHAR, TEXT) -> BOOL as "!~~*", Immutable)]
+    fn not_ilike(string: &str, pattern: &str) -> Outcome {
+        matches_folded(string, pattern).map(|found| Datum::Bool(!found))
+    }
+
+    #[sql(79 nameregexeq(NAME, TEXT) -> BOOL as "~", Immutable)]
+    #[sql(1254 textregexeq(TEXT, TEXT) -> BOOL as "~", Immutable)]
+    #[sql(1658 bpcharregexeq(BPCHAR, TEXT) -> BOOL as "~", Immutable)]
+    fn matches(string: &str, pattern: &str) -> Outcome {
+        found(string, pattern, false).map(Datum::Bool)
+    }
+
+    #[sql(1252 nameregexne(NAME, TEXT) -> BOOL as "!~", Immutable)]
+    #[sql(1256 textregexne(TEXT, TEXT) -> BOOL as "!~", Immutable)]
+    #[sql(1659 bpcharregexne(BPCHAR, TEXT) -> BOOL as "!~", Immutable)]
+    fn not_matches(string: &str, pattern: &str) -> Outcome {
+        found(string, pattern, false).map(|found| Datum::Bool(!found))
+    }
+
+    #[sql(1238 texticregexeq(TEXT, TEXT) -> BOOL as "~*", Immutable)]
+    #[sql(1240 nameicregexeq(NAME, TEXT) -> BOOL as "~*", Immutable)]
+    #[sql(1656 bpcharicregexeq(BPCHAR, TEXT) -> BOOL as "~*", Immutable)]
+    fn matches_fold(string: &str, pattern: &str) -> Outcome {
+        found(string, pattern, true).map(Datum::Bool)
+    }
+
+    #[sql(1239 texticregexne(TEXT, TEXT) -> BOOL as "!~*", Immutable)]
+    #[sql(1241 nameicregexne(NAME, TEXT) -> BOOL as "!~*", Immutable)]
+    #[sql(1657 bpcharicregexne(BPCHAR, TEXT) -> BOOL as "!~*", Immutable)]
+    fn not_matches_fold(string: &str, pattern: &str) -> Outcome {
+        found(string, pattern, true).map(|found| Datum::Bool(!found))
+    }
+
+    #[sql(2284 regexp_replace(TEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(2285 regexp_replace(TEXT, TEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    fn regexp_replace(string: &str, pattern: &str, replacement: &str, flags: Flags) -> Outcome {
+        let template = template(replacement);
+        let with_groups = template.iter().any(|part| matches!(part, Part::Group(1..)));
+        with_regex(pattern, flags.fold, |search| {
+            let mut out = String::new();
+            let mut end = 0;
+            let mut matches = Matches::default();
+            while let Some(found) = matches.next(search, string)? {
+                out.push_str(&string[end..found.start]);
+                end = found.end;
+                let whole = [Some(found.clone())];
+                let groups = if with_groups { search.groups(string, found)? } else { &whole };
+                for part in &template {
+                    match part {
+                        Part::Text(text) => out.push_str(text),
+                        Part::Group(group) => {
+                            let range = groups.get(*group).cloned().flatten();
+                            out.push_str(range.map_or("", |range| &string[range]));
+                        }
+                    }
+                    check_size(out.len())?;
+                }
+                if !flags.global {
+                    break;
+                }
+            }
+            out.push_str(&string[end..]);
+            check_size(out.len())?;
+            text(out)
+        })
+    }
+
+    /// Returns the groups of each match as an array. Without the flag `g`, there is only the first match.
+    #[sql(2763 regexp_matches(TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(2764 regexp_matches(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    fn regexp_matches(string: &str, pattern: &str, flags: Flags) -> SetOutcome {
+        with_regex(pattern, flags.fold, |search| {
+            let mut rows = ArrayBuilder::default();
+            let mut matches = Matches::default();
+            while let Some(found) = matches.next(search, string)? {
+                let groups = search.groups(string, found)?;
+                let first = usize::from(1 < groups.len());
+                rows.push(Datum::array(DataType::Text, captured(string, groups, first)))?;
+                if !flags.global {
+                    break;
+                }
+            }
+            column(rows.into_items().into_iter())
+        })
+    }
+
+    #[sql(3396 regexp_match(TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(3397 regexp_match(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    fn regexp_match(string: &str, pattern: &str, flags: Flags) -> Outcome {
+        let groups = first_groups(string, pattern, flags.fold)?;
+        Ok(groups.map_or(Datum::Null, |groups| Datum::array(DataType::Text, groups)))
+    }
+
+    #[sql(2767 regexp_split_to_array(TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    #[sql(2768 regexp_split_to_array(TEXT, TEXT, TEXT) -> TEXT_ARRAY, Immutable)]
+    fn split(string: &str, pattern: &str, flags: Flags) -> Outcome {
+        with_regex(pattern, flags.fold, |search| {
+            let mut items = ArrayBuilder::default();
+            let mut end = 0;
+            let mut matches = Matches::default();
+            while let Some(found) = matches.next(search, string)? {
+                // An empty match at the start or end of the string does not split it.
+                if found.is_empty() && (found.start == 0 || found.end == string.len()) {
+                    continue;
+                }
+                items.push(Datum::text(&string[end..found.start]))?;
+                end = found.end;
+            }
+            items.push(Datum::text(&string[end..]))?;
+            Ok(items.into_array(DataType::Text))
+        })
+    }
+
+    /// `substring(string from pattern)`.
+    #[sql(2073 substring(TEXT, TEXT) -> TEXT, Immutable)]
+    fn substring_pattern(string: &str, pattern: &str) -> Outcome {
+        let groups = first_groups(string, pattern, false)?;
+        Ok(groups.and_then(|groups| groups.into_iter().next()).unwrap_or(Datum::Null))
+    }
+
+    #[sql(2765 regexp_split_to_table(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(2766 regexp_split_to_table(TEXT, TEXT, TEXT) -> TEXT, Immutable)]
+    fn regexp_split(string: &str, pattern: &str, flags: Flags) -> SetOutcome {
+        unnest(&split(string, pattern, flags)?)
+    }
+
+    #[sql(6263 regexp_like(TEXT, TEXT) -> BOOL, Immutable)]
+    #[sql(6264 regexp_like(TEXT, TEXT, TEXT) -> BOOL, Immutable)]
+    fn regexp_like(string: &str, pattern: &str, flags: Flags) -> Outcome {
+        let found = with_regex(pattern, flags.fold, |search| search.is_match(string))?;
+        Ok(Datum::Bool(found))
+    }
+
+    #[sql(6254 regexp_count(TEXT, TEXT) -> INT4, Immutable)]
+    #[sql(6255 regexp_count(TEXT, TEXT, INT4) -> INT4, Immutable)]
+    #[sql(6256 regexp_count(TEXT, TEXT, INT4, TEXT) -> INT4, Immutable)]
+    fn count(string: &str, pattern: &str, start: Option<i64>, flags: Option<&str>) -> Outcome {
+        let mut count = 0;
+        visit(string, pattern, start, flags, |_, _| {
+            count += 1;
+            Ok(true)
+        })?;
+        Ok(Datum::Int4(count))
+    }
+
+    #[sql(6265 regexp_substr(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(6266 regexp_substr(TEXT, TEXT, INT4) -> TEXT, Immutable)]
+    #[sql(6267 regexp_substr(TEXT, TEXT, INT4, INT4) -> TEXT, Immutable)]
+    #[sql(6268 regexp_substr(TEXT, TEXT, INT4, INT4, TEXT) -> TEXT, Immutable)]
+    #[sql(6269 regexp_substr(TEXT, TEXT, INT4, INT4, TEXT, INT4) -> TEXT, Immutable)]
+    fn substr(
+        string: &str,
+        pattern: &str,
+        start: Option<i64>,
+        n: Option<i64>,
+        flags: Option<&str>,
+        group: Option<i64>,
+    ) -> Outcome {
+        match nth(string, pattern, start, n, flags, group)? {
+            Some(range) => text(&string[range]),
+            None => Ok(Datum::Null),
+        }
+    }
+
+    #[sql(6257 regexp_instr(TEXT, TEXT) -> INT4, Immutable)]
+    #[sql(6258 regexp_instr(TEXT, TEXT, INT4) -> INT4, Immutable)]
+    #[sql(6259 regexp_instr(TEXT, TEXT, INT4, INT4) -> INT4, Immutable)]
+    #[sql(6260 regexp_instr(TEXT, TEXT, INT4, INT4, INT4) -> INT4, Immutable)]
+    #[sql(6261 regexp_instr(TEXT, TEXT, INT4, INT4, INT4, TEXT) -> INT4, Immutable)]
+    #[sql(6262 regexp_instr(TEXT, TEXT, INT4, INT4, INT4, TEXT, INT4) -> INT4, Immutable)]
+    fn instr(
+        string: &str,
+        pattern: &str,
+        start: Option<i64>,
+        n: Option<i64>,
+        end: Option<i64>,
+        flags: Option<&str>,
+        group: Option<i64>,
+    ) -> Outcome {
+        let Some(range) = nth(string, pattern, start, n, flags, group)? else {
+            return Ok(Datum::Int4(0));
+        };
+        let at = if end == Some(1) { range.end } else { range.start };
+        let characters = string[..at].chars().count();
+        Ok(int(characters + 1))
+    }
+
+    /// `similar_to_escape(pattern, escape)`: converts a pattern of SIMILAR TO to a regular expression.
+    #[sql(1986 similar_to_escape(TEXT, TEXT) -> TEXT, Immutable)]
+    #[sql(1987 similar_to_escape(TEXT) -> TEXT, Immutable)]
+    fn similar_to_escape(pattern: &str, escape: Option<&str>) -> Outcome {
+        let escape = escape.unwrap_or("\\");
+        let mut characters = escape.chars();
+        let escape = characters.next();
+        if characters.next().is_some() {
+            return Err(SqlError::new(sqlstate::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
+                .hint("Escape string must be empty or one character."));
+        }
+        let mut out = String::from("^(?:");
+        let (mut is_escaped, mut in_class) = (false, false);
+        for c in pattern.chars() {
+            match c {
+                _ if is_escaped => {
+                    out.extend(['\\', c]);
+                    is_escaped = false;
+                }
+                _ if Some(c) == escape => is_escaped = true,
+                _ if in_class => {
+                    out.extend((c == '\\').then_some('\\'));
+                    out.push(c);
+                    in_class = c != ']';
+                }
+                '[' => {
+                    out.push('[');
+                    in_class = true;
+                }
+                '%' => out.push_str(".*"),
+                '_' => out.push('.'),
+                '(' => out.push_str("(?:"),
+                '\\' | '.' | '^' | '$' => out.extend(['\\', c]),
+                _ => out.push(c),
+            }
+        }
+        out.push_str(")$");
+        check_size(out.len())?;
+        text(out)
+    }
+);
+
+fn matches_folded(string: &str, pattern: &str) -> Result<bool, SqlError> {
+    like_matches(&string.to_lowercase(), &pattern.to_lowercase(), Some('\\'))
+}
+
+fn found(string: &str, pattern: &str, fold: bool) -> Result<bool, SqlError> {
+    with_regex(pattern, fold, |search| search.is_match(string))
+}
+
+struct Flags {
+    global: bool,
+    fold: bool,
+}
+
+fn parse_flags(text: &str) -> Result<Flags, SqlError> {
+    let mut flags = Flags { global: false, fold: false };
+    for c in text.chars() {
+        match c {
+            'g' => flags.global = true,
+            'i' => flags.fold = true,
+            'c' => flags.fold = false,
+            's' => {}
+            _ => {
+                let message = format!("invalid regular expression option: \"{c}\"");
+                return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
+            }
+        }
+    }
+    Ok(flags)
+}
+
+/// A part of a replacement text.
+enum Part {
+    Text(String),
+    /// A group such as `\1`. 0 is the whole match.
+    Group(usize),
+}
+
+/// Splits a replacement text at `\1`, `\&` and `\\`.
+fn template(replacement: &str) -> Vec<Part> {
+    let mut parts = Vec::new();
+    let mut text = String::new();
+    let mut chars = replacement.chars();
+    while let Some(c) = chars.next() {
+        if c != '\\' {
+            text.push(c);
+            continue;
+        }
+        let group = match chars.next() {
+            Some('&') => 0,
+            Some(digit @ '1'..='9') => digit.to_digit(10).unwrap_or(0) as usize,
+            Some('\\') | None => {
+                text.push('\\');
+                continue;
+            }
+            Some(other) => {
+                text.extend(['\\', other]);
+                continue;
+            }
+        };
+        parts.push(Part::Text(std::mem::take(&mut text)));
+        parts.push(Part::Group(group));
+    }
+    parts.push(Part::Text(text));
+    parts
+}
+
+/// Returns the groups of the first match, or the whole match if the pattern has no groups.
+fn first_groups(string: &str, pattern: &str, fold: bool) -> Result<Option<Vec<Datum>>, SqlError> {
+    with_regex(pattern, fold, |search| {
+        let Some(found) = search.find(string, 0)? else { return Ok(None) };
+        let groups = search.groups(string, found)?;
+        let first = usize::from(1 < groups.len());
+        Ok(Some(captured(string, groups, first)))
+    })
+}
+
+/// Returns the text of each group from `first` on. A group that did not take part in the match is null.
+fn captured(string: &str, groups: &[Option<Range<usize>>], first: usize) -> Vec<Datum> {
+    let text = |range: Option<Range<usize>>| {
+        range.map_or(Datum::Null, |range| Datum::text(&string[range]))
+    };
+    groups.iter().skip(first).cloned().map(text).collect()
+}
+
+impl FromArguments<'_> for Flags {
+    fn take(arguments: &mut Arguments<'_>) -> Result<Self, SqlError> {
+        parse_flags(arguments.take::<Option<&str>>()?.unwrap_or_default())
+    }
+}
+
+/// Returns an argument that is greater than zero, or 1 if it is missing.
+fn positive(value: Option<i64>, name: &str) -> Result<usize, SqlError> {
+    let value = value.unwrap_or(1);
+    usize::try_from(value).ok().filter(|value| 0 < *value).ok_or_else(|| {
+        let message = format!("invalid value for parameter \"{name}\": {value}");
+        SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message)
+    })
+}
+
+/// Returns the byte position of a character. Characters are numbered from 1.
+fn byte_of(string: &str, character: usize) -> usize {
+    string.char_indices().nth(character - 1).map_or(string.len(), |(at, _)| at)
+}
+
+/// Calls `visit` for the matches from a character on, until it returns false.
+fn visit(
+    string: &str,
+    pattern: &str,
+    start: Option<i64>,
+    flags: Option<&str>,
+    mut visit: impl FnMut(&mut Search<'_>, Range<usize>) -> Result<bool, SqlError>,
+) -> Result<(), SqlError> {
+    let start = byte_of(string, positive(start, "start")?);
+    let flags = parse_flags(flags.unwrap_or_default())?;
+    with_regex(pattern, flags.fold, |search| {
+        let mut matches = Matches::starting_at(start);
+        while let Some(found) = matches.next(search, string)? {
+            if !visit(search, found)? {
+                break;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Returns the range of match `n`, or of one of its groups.
+fn nth(
+    string: &str,
+    pattern: &str,
+    start: Option<i64>,
+    n: Option<i64>,
+    flags: Option<&str>,
+    group: Option<i64>,
+) -> Result<Option<Range<usize>>, SqlError> {
+    let mut left = positive(n, "n")?;
+    let group = usize::try_from(group.unwrap_or(0)).unwrap_or(0);
+    let mut result = None;
+    visit(string, pattern, start, flags, |search, found| {
+        left -= 1;
+        if left == 0 {
+            result = search.groups(string, found)?.get(group).cloned().flatten();
+        }
+        Ok(left != 0)
+    })?;
+    Ok(result)
+}

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use shardforge_core::value::aggregate::{AGGREGATES, is_ordered_set};
 use shardforge_core::value::functions::{self, FunctionDef, OperatorDef};
 use shardforge_core::value::types::type_table::{CASTS, TYPES, TypeRow, oid};
 
@@ -43,7 +42,7 @@ static VOCABULARY: LazyLock<Vocabulary> = LazyLock::new(|| {
     names.dedup();
     let operators = names.into_iter().flat_map(functions::operators).collect();
     // No client can send the names of internal functions.
-    functions.retain(|def| !def.internal);
+    functions.retain(|def| !def.internal && !def.combines_rows());
     let types = TYPES.iter().filter(|row| !b"PX".contains(&row.category)).collect();
     Vocabulary { rules: rules(), functions, operators, types }
 });
@@ -64,12 +63,15 @@ fn rules() -> BTreeMap<&'static str, Vec<&'static str>> {
     }
     let settings = include_str!("../../core/sql/src/context/settings.txt").lines();
     rules.insert("any_parameter", settings.filter_map(|line| line.split('\t').next()).collect());
-    let plain = AGGREGATES.iter().copied().filter(|name| !is_ordered_set(name));
-    let (pairs, singles): (Vec<_>, Vec<_>) = plain.partition(|name| {
-        ["regr_", "covar_", "corr"].iter().any(|start| name.starts_with(start))
-            || ["string_agg", "_object_agg"].iter().any(|end| name.ends_with(end))
-    });
-    rules.extend([("aggregate_of_one", singles), ("aggregate_of_two", pairs)]);
+    for (rule, count) in [("aggregate_of_one", 1), ("aggregate_of_two", 2)] {
+        let fits = |def: &&&FunctionDef| {
+            def.args.len() == count && def.aggregate().is_some_and(|kind| !kind.is_ordered_set())
+        };
+        let mut names = Vec::from_iter(functions::all().iter().filter(fits).map(|def| def.name));
+        names.sort_unstable();
+        names.dedup();
+        rules.insert(rule, names);
+    }
     rules
 }
 

@@ -43,6 +43,11 @@ fn functions_of_the_catalog_describe_their_object() {
 }
 
 #[test]
+fn the_types_of_arguments_choose_among_routines_aggregates_and_window_functions() {
+    run(include_str!("../slt/overloads.slt"));
+}
+
+#[test]
 fn conversions_defaults_and_actions_store_the_right_values() {
     run(include_str!("../slt/stored_values.slt"));
 }

@@ -1,4 +1,4 @@
-//! Aggregate functions: resolution by argument types, accumulation, and merging of partial results.
+//! Aggregate functions: accumulation, and merging of partial results.
 //!
 //! The executor handles DISTINCT, FILTER and ORDER BY. Accumulators can be serialized and merged, so that
 //! several nodes could aggregate parts of a group. The executor does not do this yet.
@@ -11,7 +11,6 @@ mod concat;
 mod moving;
 mod ordered;
 mod pairs;
-mod resolve;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,12 +24,10 @@ use crate::types::numeric::Numeric;
 use moving::{exact_number, widest_after};
 use ordered::{MostFrequent, Percentiles};
 use pairs::PairSums;
-use resolve::is_integer;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
 pub use pairs::PairStatistic;
-pub use resolve::{AGGREGATES, is_aggregate, is_ordered_set, resolve};
 
 /// An aggregate function for certain argument types.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Hash, Serialize, Deserialize)]
@@ -113,6 +110,11 @@ pub enum AggregateKind {
 }
 
 impl AggregateKind {
+    /// Whether it reads its rows in the order of WITHIN GROUP. The accumulator gets that value as its first argument.
+    pub fn is_ordered_set(self) -> bool {
+        matches!(self, Self::Mode | Self::Percentile { .. })
+    }
+
     /// Whether the result contains the arguments of all rows, in their order.
     pub fn keeps_arguments(self) -> bool {
         use AggregateKind::{ArrayAgg, JsonAgg, JsonObjectAgg, StringAgg};
@@ -189,7 +191,9 @@ impl Accumulator {
         let state = match call.kind {
             Kind::CountStar | Kind::Count => State::Count(0),
             Kind::SumInt | Kind::SumBigint => State::Int { count: 0, sum: 0 },
-            Kind::AvgNumeric if call.args.first().is_some_and(is_integer) => {
+            Kind::AvgNumeric
+                if matches!(call.args[..], [DataType::Int2 | DataType::Int4 | DataType::Int8]) =>
+            {
                 State::Int { count: 0, sum: 0 }
             }
             Kind::SumNumeric | Kind::AvgNumeric | Kind::SpreadNumeric { .. } => {

@@ -2,40 +2,45 @@
 
 use super::apply::apply_with;
 use super::binder::{AGGREGATE_BASE, Binder, Clause, GROUPING_BASE, SLOT_BASE, Typed, WINDOW_BASE};
-use super::coerce::cast_to;
+use super::call::types_of;
 use super::grouping::{GroupKeys, grouping_value};
-use super::registry::{Choice, choose_function};
+use super::registry::Candidate;
 use super::scope::Scope;
 use crate::plan::{Aggregate, LogicalPlan, SortKey};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::FunctionCall;
-use shardforge_value::aggregate::{AggregateCall, AggregateKind, is_ordered_set, resolve};
+use shardforge_parser::ast::{FunctionCall, OrderItem};
+use shardforge_value::aggregate::{AggregateCall, AggregateKind};
 use shardforge_value::expr::Expr;
-use shardforge_value::types::{CastContext, DataType};
+use shardforge_value::types::DataType;
 
 impl Binder<'_> {
     /// Binds a call of an aggregate function. The result is a column of the grouping, which is built later.
+    /// `captures` has the number of values that each level read from outer ones before the arguments were bound.
     pub(super) fn aggregate(
         &mut self,
         call: &FunctionCall,
+        kind: AggregateKind,
+        chosen: Candidate,
+        args: Vec<Typed>,
+        captures: Vec<usize>,
         position: u32,
     ) -> Result<Typed, SqlError> {
         let name = call.name.name().text.clone();
         if 1 < call.within_group.len() {
             return Err(SqlError::unsupported("several values in WITHIN GROUP").at(position));
         }
-        let captures: Vec<usize> = self.levels.iter().map(|level| level.captures.len()).collect();
-        let is_nested = std::mem::replace(&mut self.level().in_aggregate, true);
-        let parts = self.aggregate_parts(call);
-        self.level().in_aggregate = is_nested;
-        let (args, filter, mut order_by) = parts?;
-        if is_ordered_set(&name) == call.within_group.is_empty() {
-            let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
-            return Err(super::call::no_function(&name, &types, position));
+        let (filter, mut order_by) =
+            self.within_call(true, false, |binder| binder.aggregate_clauses(call))?;
+        // The arguments were bound without restrictions if a routine has the same name.
+        if let Some(arg) =
+            args.iter().find(|arg| arg.expr.columns().iter().any(|at| GROUPING_BASE <= *at))
+        {
+            let message = "aggregate function calls cannot be nested";
+            return Err(SqlError::new(sqlstate::GROUPING_ERROR, message).at(arg.position));
         }
         let written: Vec<Expr> =
             args.iter().filter(|_| call.distinct).map(|arg| arg.expr.clone()).collect();
-        let (resolved, args) = self.resolved_aggregate(call, args, position)?;
+        let (resolved, args) = self.aggregate_call(kind, chosen, args)?;
         // PostgreSQL removes duplicates by sorting, and applications rely on that order.
         if resolved.kind.keeps_arguments() && !written.iter().any(Expr::is_volatile) {
             let varying = written.into_iter().filter(|expr| !expr.columns().is_empty());
@@ -46,11 +51,9 @@ impl Binder<'_> {
             }));
         }
         let AggregateCall { kind, args: arg_types, returns: ty } = resolved;
-        if let (true, Some(key), Some(value)) =
-            (is_ordered_set(&name), order_by.first_mut(), args.first())
-        {
-            key.expr.clone_from(value);
-        }
+        order_by.extend(
+            call.within_group.iter().zip(&args).map(|(item, value)| sort_key(item, value.clone())),
+        );
         let distinct = call.distinct;
         let mut aggregate =
             Aggregate { kind, name, args, arg_types, distinct, filter, order_by, ty: ty.clone() };
@@ -153,91 +156,43 @@ impl Binder<'_> {
         Ok(())
     }
 
-    /// Chooses the aggregate for the types of its arguments and casts them.
-    pub(super) fn resolved_aggregate(
+    /// Returns the chosen aggregate with the types of its arguments, and the arguments of its accumulator.
+    pub(super) fn aggregate_call(
         &mut self,
-        call: &FunctionCall,
-        args: Vec<Typed>,
-        position: u32,
-    ) -> Result<(AggregateCall, Vec<Expr>), SqlError> {
-        let name = &call.name.name().text;
-        let begins_lines = args.first().is_some_and(|arg| {
-            arg.ty.element().is_some() || matches!(arg.ty, DataType::Row(_) | DataType::Record)
-        });
-        let args = self.json_values(name, args, position)?;
-        let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
-        let Some(mut resolved) = resolve(name, &types) else {
-            return Err(super::call::no_function(name, &types, position));
-        };
-        if let AggregateKind::JsonAgg { lines, binary: false } = &mut resolved.kind {
-            *lines = begins_lines;
-        }
-        let args = args
-            .into_iter()
-            .zip(&resolved.args)
-            .map(|(arg, ty)| Ok(self.coerce(arg, ty)?.expr))
-            .collect::<Result<Vec<_>, SqlError>>()?;
-        Ok((resolved, args))
-    }
-
-    /// Converts the arguments of an aggregate for JSON: the value to JSON, and the key of a member to text.
-    fn json_values(
-        &mut self,
-        name: &str,
+        mut kind: AggregateKind,
+        mut chosen: Candidate,
         mut args: Vec<Typed>,
-        position: u32,
-    ) -> Result<Vec<Typed>, SqlError> {
-        let (convert, count) = match name {
-            "json_agg" => ("to_json", 1),
-            "jsonb_agg" => ("to_jsonb", 1),
-            "json_object_agg" => ("to_json", 2),
-            "jsonb_object_agg" => ("to_jsonb", 2),
-            _ => return Ok(args),
-        };
-        if args.len() != count {
-            return Ok(args); // there is no such aggregate
+    ) -> Result<(AggregateCall, Vec<Expr>), SqlError> {
+        if let (AggregateKind::JsonAgg { lines, binary: false }, [value]) = (&mut kind, &args[..]) {
+            *lines = value.ty.element().is_some()
+                || matches!(value.ty, DataType::Row(_) | DataType::Record);
         }
-        let Some(value) = args.pop() else { return Ok(args) };
-        if let Some(key) = args.pop() {
-            let key = super::call::padded(self.decided(key)?);
-            args.push(cast_to(key, &DataType::Text, CastContext::Explicit)?);
+        if let (true, [direct, _]) = (kind.is_ordered_set(), &args[..])
+            && !direct.expr.columns().is_empty()
+        {
+            let what = "a column as the direct argument of an ordered-set aggregate";
+            return Err(SqlError::unsupported(what).at(direct.position));
         }
-        let value = self.decided(value)?;
-        if let Choice::One(candidate) = choose_function(convert, std::slice::from_ref(&value.ty)) {
-            args.push(self.call_candidate(&candidate, vec![value], position)?);
+        chosen.settle(&types_of(&args))?;
+        self.apply_hook(&mut chosen, &mut args)?;
+        let mut exprs = self.cast_arguments(&chosen, args)?;
+        if kind.is_ordered_set() {
+            exprs.rotate_right(1);
+            chosen.args.rotate_right(1);
         }
-        Ok(args)
+        Ok((AggregateCall { kind, args: chosen.args, returns: chosen.returns }, exprs))
     }
 
-    #[allow(clippy::type_complexity)]
-    fn aggregate_parts(
+    /// Binds FILTER and ORDER BY.
+    fn aggregate_clauses(
         &mut self,
         call: &FunctionCall,
-    ) -> Result<(Vec<Typed>, Option<Expr>, Vec<SortKey>), SqlError> {
-        let mut args = call.args.iter().map(|arg| self.expr(arg)).collect::<Result<Vec<_>, _>>()?;
-        for arg in args.iter().filter(|_| !call.within_group.is_empty()) {
-            if !arg.expr.columns().is_empty() {
-                let what = "a column as the direct argument of an ordered-set aggregate";
-                return Err(SqlError::unsupported(what).at(arg.position));
-            }
-        }
-        let filter = match &call.filter {
-            Some(filter) => Some(self.condition(filter, "FILTER")?),
-            None => None,
-        };
-        let mut order_by = Vec::with_capacity(call.order_by.len());
-        for item in call.order_by.iter().chain(&call.within_group) {
-            let key = self.value(&item.expr)?;
-            if !call.within_group.is_empty() {
-                args.insert(0, key.clone());
-            }
-            order_by.push(SortKey {
-                expr: key.expr,
-                descending: item.descending,
-                nulls_first: item.nulls_first.unwrap_or(item.descending),
-            });
-        }
-        Ok((args, filter, order_by))
+    ) -> Result<(Option<Expr>, Vec<SortKey>), SqlError> {
+        let filter =
+            call.filter.as_ref().map(|filter| self.condition(filter, "FILTER")).transpose()?;
+        let keys =
+            call.order_by.iter().map(|item| Ok(sort_key(item, self.value(&item.expr)?.expr)));
+        Ok((filter, keys.collect::<Result<_, SqlError>>()?))
     }
 
     /// Builds the grouping. Changes `exprs` from expressions over its input into expressions over its result.
@@ -287,6 +242,11 @@ impl Binder<'_> {
         keys.splice(..computed.len(), computed);
         Ok(LogicalPlan::Aggregate { input: Box::new(input), keys, aggregates, sets })
     }
+}
+
+fn sort_key(item: &OrderItem, expr: Expr) -> SortKey {
+    let nulls_first = item.nulls_first.unwrap_or(item.descending);
+    SortKey { expr, descending: item.descending, nulls_first }
 }
 
 /// Adds the columns in `used` as keys if the whole primary key of their table is grouped by: they depend on it.

@@ -1,128 +1,136 @@
 //! Binds function calls.
 
-use std::sync::Arc;
+use std::borrow::Cow;
 
 use super::arguments::arranged;
 use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::registry::{self, Candidate, Choice};
+use super::routine::{self, unnamed};
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_parser::ast::FunctionCall;
-use shardforge_value::aggregate::{is_aggregate, is_ordered_set};
+use shardforge_parser::ast::{FunctionCall, ObjectName};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-use shardforge_value::functions::FunctionId;
-use shardforge_value::types::enums::{EnumLabel, EnumValue};
+use shardforge_value::functions::{self, BindHook, FunctionDef, FunctionId, Implementation};
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, can_cast};
 
 impl Binder<'_> {
-    /// Binds a call of a function or an aggregate.
+    /// Binds a call of a function of any kind.
     pub(super) fn call(&mut self, call: &FunctionCall, position: u32) -> Result<Typed, SqlError> {
         let name = call.name.name().text.as_str();
-        let schema = call.name.schema().map(|schema| schema.text.as_str());
-        if let Some(value) = self.routine_call(call, position)? {
-            return Ok(value);
-        }
-        if schema.is_some_and(|schema| !self.resolver.is_stored() && !self.has_built_ins(schema)) {
-            return Err(no_function(&call.name.to_string(), &[], position));
-        }
-        if call.bare {
+        let is_procedure = std::mem::take(&mut self.calls_procedure);
+        if call.bare && !is_procedure {
             return self.bare_call(name, position);
         }
-        if let Some(over) = &call.over {
-            return self.window_call(call, over, position);
-        }
-        if name == "grouping" && schema.is_none() {
-            return self.grouping(&call.args, position);
-        }
-        let has_args = call.star || !call.args.is_empty() || !call.within_group.is_empty();
-        if is_aggregate(name) && (has_args || is_ordered_set(name)) {
-            return self.aggregate(call, position);
-        }
-        if let Some(error) = super::window::without_over(name, position) {
-            return Err(error);
-        }
-        let orders = !call.order_by.is_empty() || !call.within_group.is_empty();
-        if call.star || call.distinct || call.filter.is_some() || orders {
-            let message = format!("{name} is not an aggregate function");
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
-        }
-        if schema.is_none()
+        let routines = self.routines_named(&call.name)?;
+        let is_built_in = routines.is_empty() && !is_procedure;
+        if is_built_in
+            && is_plain(call)
+            && call.name.schema().is_none()
             && let Some(value) = self.grammar_function(name, &call.args, position)?
         {
             return Ok(value);
         }
-        let args = arranged(name, &call.args, position)?;
-        let mut args = args.iter().map(|arg| self.expr(arg)).collect::<Result<Vec<_>, _>>()?;
-        if name == "octet_length" {
-            args = args.into_iter().map(padded).collect();
+        let built_in =
+            if is_procedure { &[] } else { self.built_ins_named(&call.name, !is_built_in) };
+        let given = if is_built_in {
+            arranged(built_in, &call.args, position)?
+        } else {
+            Cow::Borrowed(&call.args[..])
+        };
+        let is_aggregate =
+            call.over.is_none() && built_in.iter().any(|def| def.aggregate().is_some());
+        let captures: Vec<usize> =
+            self.levels.iter().filter(|_| is_aggregate).map(|level| level.captures.len()).collect();
+        if call.over.is_some() {
+            self.check_window_place(position)?;
         }
-        let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
-        match registry::choose_function(name, &types) {
-            Choice::One(candidate) if candidate.function.returns_set() => {
-                self.set_call(&candidate, args, position)
+        // If a routine has the name of an aggregate, only the types of the arguments decide between them.
+        let args =
+            self.within_call(is_aggregate && is_built_in, call.over.is_some(), |binder| {
+                let direct = given.iter().map(|arg| if is_built_in { arg } else { unnamed(arg) });
+                let all = direct.chain(call.within_group.iter().map(|item| &item.expr));
+                all.map(|arg| binder.expr(arg)).collect::<Result<Vec<_>, _>>()
+            })?;
+        let types = types_of(&args);
+        let own = routines.into_iter().filter_map(|own| routine::candidate(own, &call.args));
+        let candidates = built_in
+            .iter()
+            .filter_map(|def| registry::spelled_out(def, args.len()))
+            .chain(own.filter(|own| own.args.len() == args.len()));
+        let chosen = match registry::choose(candidates.collect(), &types, &types) {
+            Choice::One(chosen) => *chosen,
+            Choice::Ambiguous => return Err(ambiguous(&call.name.to_string(), &types, position)),
+            Choice::Nothing if is_built_in && is_plain(call) => {
+                return cast_call(self, &call.name, args, &types, position);
             }
-            Choice::One(candidate) => match (name, args.as_slice()) {
-                // The type is determined now. At run time, a null value has no type.
-                ("pg_typeof", [arg]) if !arg.expr.is_volatile() => {
-                    let ty = candidate.returns;
-                    let expr = Expr::Const(Datum::Oid(arg.ty.oid()), ty.clone());
-                    Ok(Typed { expr, ty, position })
-                }
-                ("enum_first" | "enum_last" | "enum_range", _) => {
-                    self.enum_call(name, &candidate, args, position)
-                }
-                _ => self.call_candidate(&candidate, args, position),
-            },
-            Choice::Ambiguous => Err(ambiguous(name, &types, position)),
-            Choice::Nothing => {
-                // `int4(x)` is a cast.
-                cast_call(self, name, args, &types, position)
+            Choice::Nothing => return Err(no_function(&call.name.to_string(), &types, position)),
+        };
+        check_clauses(call, chosen.function).map_err(|error| error.at(position))?;
+        match (&call.over, chosen.function.aggregate(), chosen.routine.clone()) {
+            (Some(over), ..) => self.window_call(call, over, chosen, args, position),
+            (None, Some(kind), _) => self.aggregate(call, kind, chosen, args, captures, position),
+            (None, None, Some(own)) if own.options.is_procedure != is_procedure => {
+                let message = format!("{} is a {}", call.name, own.kind());
+                Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position))
             }
+            (None, None, Some(own)) => self.routine_call(call, &own, chosen, args, position),
+            (None, None, None) if chosen.function.returns_set() => {
+                self.set_call(&chosen, args, position)
+            }
+            (None, None, None) => self.call_candidate(&chosen, args, position),
         }
     }
 
-    /// Binds a function that returns values of an enumerated type. They depend on the type of the arguments.
-    fn enum_call(
+    /// Returns the built-in functions that a name can refer to. Routines in its schema hide them.
+    fn built_ins_named(
+        &self,
+        name: &ObjectName,
+        has_routines: bool,
+    ) -> &'static [&'static FunctionDef] {
+        let is_hidden =
+            has_routines && (name.schema().is_some() || self.resolved_routine(name).is_some());
+        if is_hidden || !self.can_be_built_in(name) {
+            return &[];
+        }
+        functions::candidates(&name.name().text)
+    }
+
+    fn can_be_built_in(&self, name: &ObjectName) -> bool {
+        name.schema()
+            .is_none_or(|schema| self.resolver.is_stored() || self.has_built_ins(&schema.text))
+    }
+
+    /// Binds parts of a call. Those of an aggregate or a window function cannot contain all kinds of calls.
+    pub(super) fn within_call<T>(
+        &mut self,
+        is_aggregate: bool,
+        is_window: bool,
+        bind: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let level = self.level();
+        let outer = (level.in_aggregate, level.in_window);
+        level.in_aggregate |= is_aggregate;
+        level.in_window |= is_window;
+        let bound = bind(self);
+        let level = self.level();
+        (level.in_aggregate, level.in_window) = outer;
+        bound
+    }
+
+    /// Binds a call of a built-in scalar function that the statement implies.
+    pub(super) fn built_in_call(
         &mut self,
         name: &str,
-        candidate: &Candidate,
         args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let definition = args.iter().find_map(|arg| match &arg.ty {
-            DataType::Enum(definition) => Some(Arc::clone(definition)),
-            _ => None, // has no type yet
-        });
-        let Some(definition) = definition else {
-            let message = "could not determine polymorphic type because input has type unknown";
-            return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(position));
+        let types = types_of(&args);
+        let Choice::One(candidate) = registry::choose_function(name, &types) else {
+            return Err(no_function(name, &types, position));
         };
-        let (ty, labels) = (DataType::Enum(Arc::clone(&definition)), &definition.labels);
-        let value = |label: &EnumLabel| {
-            Datum::Enum(EnumValue { place: label.place, label: label.text.clone() })
-        };
-        let one = match name {
-            "enum_first" => Some(labels.first()),
-            "enum_last" => Some(labels.last()),
-            _ => None,
-        };
-        if let Some(label) = one {
-            let expr = Expr::Const(label.map_or(Datum::Null, value), ty.clone());
-            return Ok(Typed { expr, ty, position });
-        }
-        let array = DataType::array_of(ty.clone());
-        let all = Datum::array(ty.clone(), labels.iter().map(value).collect());
-        let all = Expr::Const(all, array.clone());
-        if args.len() == 1 {
-            return Ok(Typed { expr: all, ty: array, position });
-        }
-        let bounds = args.into_iter().map(|arg| Ok(self.coerce(arg, &ty)?.expr));
-        let mut exprs = bounds.collect::<Result<Vec<_>, SqlError>>()?;
-        exprs.push(all);
-        let expr = Expr::call(candidate.function, exprs, array.clone());
-        Ok(Typed { expr, ty: array, position })
+        self.call_candidate(&candidate, args, position)
     }
 
     /// Binds a function that is called without parentheses.
@@ -138,51 +146,59 @@ impl Binder<'_> {
             "session_user" | "current_schema" => (name, None),
             _ => return Err(SqlError::unsupported(name.to_ascii_uppercase()).at(position)),
         };
-        let Choice::One(candidate) = registry::choose_function(function, &[]) else {
-            return Err(no_function(function, &[], position));
-        };
-        let value = self.call_candidate(&candidate, Vec::new(), position)?;
+        let value = self.built_in_call(function, Vec::new(), position)?;
         match to {
             Some(to) => super::coerce::cast_to(value, &to, CastContext::Explicit),
             None => Ok(value),
         }
     }
 
-    /// Binds a call of the chosen overload and casts the arguments to its parameters' types.
+    /// Binds a call of the chosen overload of a scalar or set-returning function.
     pub(super) fn call_candidate(
         &mut self,
         candidate: &Candidate,
         args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let mut candidate = candidate.clone();
-        let writes_json = matches!(candidate.function.name, "to_json" | "to_jsonb");
+        let (function, mut candidate) = (candidate.function, candidate.clone());
         // A function that takes any type sees only the value. So it gets the name for an OID, and the blanks of a `char(n)`.
         let named = |(arg, ty): (Typed, &DataType)| match ty {
+            _ if function.hook == Some(BindHook::TypeOf) => Ok(arg),
             DataType::Any | DataType::AnyNonArray if arg.ty.names_objects() => {
                 cast_to(arg, &DataType::Text, CastContext::Explicit)
             }
             DataType::Any => Ok(padded(arg)),
-            _ => Ok(if writes_json { padded(arg) } else { arg }),
+            _ => Ok(arg), // has the parameter's type after the cast
         };
-        let args =
+        let mut args =
             args.into_iter().zip(&candidate.args).map(named).collect::<Result<Vec<_>, _>>()?;
-        let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
-        candidate.settle(&types)?;
+        candidate.settle(&types_of(&args))?;
+        let mut expr = match self.apply_hook(&mut candidate, &mut args)? {
+            Some(value) => Expr::Const(value, candidate.returns.clone()),
+            None => Expr::call(
+                function,
+                self.cast_arguments(&candidate, args)?,
+                candidate.returns.clone(),
+            ),
+        };
+        if function.hook == Some(BindHook::PopulateRecord) && !function.returns_set() {
+            expr = super::types::restricted_row(expr, &candidate.returns, self.names);
+        }
+        Ok(Typed { expr, ty: candidate.returns, position })
+    }
+
+    /// Casts the arguments of a call to the types of the parameters.
+    pub(super) fn cast_arguments(
+        &mut self,
+        candidate: &Candidate,
+        args: Vec<Typed>,
+    ) -> Result<Vec<Expr>, SqlError> {
         let mut exprs = Vec::with_capacity(args.len());
         for (arg, ty) in args.into_iter().zip(&candidate.args) {
             let same = arg.ty.oid() == ty.oid();
             exprs.push(if same { arg.expr } else { self.coerce(arg, ty)?.expr });
         }
-        let populates = candidate.function.name.contains("_populate_record");
-        if populates {
-            exprs.push(Expr::constant(Datum::array(candidate.returns.clone(), Vec::new())));
-        }
-        let mut expr = Expr::call(candidate.function, exprs, candidate.returns.clone());
-        if populates && !candidate.function.returns_set() {
-            expr = super::types::restricted_row(expr, &candidate.returns, self.names);
-        }
-        Ok(Typed { expr, ty: candidate.returns, position })
+        Ok(exprs)
     }
 }
 
@@ -194,12 +210,47 @@ pub(super) fn padded(value: Typed) -> Typed {
     Typed { expr: Expr::Call { function, args, ty: DataType::Text }, ty: DataType::Text, ..value }
 }
 
+pub(super) fn types_of(args: &[Typed]) -> Vec<DataType> {
+    args.iter().map(|arg| arg.ty.clone()).collect()
+}
+
+/// Whether a call has none of the clauses of aggregates and window functions.
+fn is_plain(call: &FunctionCall) -> bool {
+    let orders = !call.order_by.is_empty() || !call.within_group.is_empty();
+    !(call.star || call.distinct || call.filter.is_some() || call.over.is_some() || orders)
+}
+
+/// Returns the error 42809 if the clauses of a call do not fit the kind of its function.
+fn check_clauses(call: &FunctionCall, function: &FunctionDef) -> Result<(), SqlError> {
+    let (name, has_group) = (&call.name.name().text, !call.within_group.is_empty());
+    let message = match function.implementation {
+        Implementation::Aggregate(kind) if kind.is_ordered_set() && !has_group => {
+            format!("WITHIN GROUP is required for ordered-set aggregate {name}")
+        }
+        Implementation::Aggregate(kind) if !kind.is_ordered_set() && has_group => {
+            format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP")
+        }
+        Implementation::Aggregate(_) if function.args.is_empty() && !call.star => {
+            format!("{name}(*) must be used to call a parameterless aggregate function")
+        }
+        Implementation::Window(_) if call.over.is_none() => {
+            format!("window function {name} requires an OVER clause")
+        }
+        Implementation::Window(_) if has_group => {
+            format!("window function {name} cannot have WITHIN GROUP")
+        }
+        _ if function.combines_rows() || is_plain(call) || call.over.is_some() => return Ok(()),
+        _ => format!("{name} is not an aggregate function"), // has a clause of aggregates
+    };
+    Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+}
+
 fn shown(name: &str, types: &[DataType]) -> String {
     let types: Vec<_> = types.iter().map(DataType::base_name).collect();
     format!("{name}({})", types.join(", "))
 }
 
-pub(super) fn ambiguous(name: &str, types: &[DataType], position: u32) -> SqlError {
+fn ambiguous(name: &str, types: &[DataType], position: u32) -> SqlError {
     let message = format!("function {} is not unique", shown(name, types));
     SqlError::new(sqlstate::AMBIGUOUS_FUNCTION, message).at(position).hint(
         "Could not choose a best candidate function. You might need to add explicit type casts.",
@@ -217,18 +268,19 @@ pub(super) fn no_function(name: &str, types: &[DataType], position: u32) -> SqlE
 /// Binds a call such as `int4(x)`, which is a cast.
 fn cast_call(
     binder: &mut Binder<'_>,
-    name: &str,
+    name: &ObjectName,
     args: Vec<Typed>,
     types: &[DataType],
     position: u32,
 ) -> Result<Typed, SqlError> {
     if let [ty] = types
-        && let Ok(to) = DataType::from_sql_name(name, &[])
+        && binder.can_be_built_in(name)
+        && let Ok(to) = DataType::from_sql_name(&name.name().text, &[])
         && can_cast(ty, &to, CastContext::Explicit)
         && let Some(arg) = args.into_iter().next()
     {
         let to = to.without_modifier();
         return binder.converted(arg, &to, CastContext::Explicit);
     }
-    Err(no_function(name, types, position))
+    Err(no_function(&name.to_string(), types, position))
 }

@@ -22,6 +22,7 @@ mod dml;
 mod expr;
 mod from;
 mod grouping;
+mod hook;
 mod insert;
 mod join_condition;
 mod local;

@@ -252,7 +252,7 @@ impl Candidate {
                 continue;
             }
             match arg {
-                DataType::AnyElement | DataType::AnyNonArray => {
+                DataType::AnyElement | DataType::AnyNonArray | DataType::AnyEnum => {
                     element.get_or_insert(ty.without_modifier());
                 }
                 DataType::AnyArray => {
@@ -276,7 +276,7 @@ impl Candidate {
             *arg = match arg {
                 DataType::Any if *ty == DataType::Unknown => DataType::Text,
                 DataType::Any => ty.clone(),
-                DataType::AnyElement | DataType::AnyNonArray => element.clone(),
+                DataType::AnyElement | DataType::AnyNonArray | DataType::AnyEnum => element.clone(),
                 DataType::AnyArray if ty.element().is_some() => ty.clone(),
                 DataType::AnyArray => DataType::array_of(element.clone()),
                 _ => continue, // not a pseudo-type

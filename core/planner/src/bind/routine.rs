@@ -4,7 +4,7 @@
 //! unnested. A polymorphic routine gets an empty array as its last argument, whose elements have the actual type.
 
 use super::binder::{Binder, Typed};
-use super::call::{ambiguous, no_function};
+use super::call::types_of;
 use super::registry::{self, Candidate, Choice};
 use super::row::field_named;
 use super::stored::bind_default;
@@ -14,7 +14,6 @@ use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ExprKind, FunctionCall, Name, ObjectName, ParameterMode};
 use shardforge_parser::{NamePrecedence, ast};
-use shardforge_value::aggregate::is_aggregate;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions;
@@ -41,7 +40,7 @@ fn places(routine: &RoutineDescriptor, args: &[ast::Expr]) -> Option<Vec<usize>>
     taken.iter().all(|(at, own)| own.default.is_some() || places.contains(at)).then_some(places)
 }
 
-fn candidate(routine: &Rc<RoutineDescriptor>, args: &[ast::Expr]) -> Option<Candidate> {
+pub(super) fn candidate(routine: &Rc<RoutineDescriptor>, args: &[ast::Expr]) -> Option<Candidate> {
     let ty = |at: usize| {
         let own = &routine.parameters[at];
         own.ty
@@ -81,68 +80,33 @@ impl Binder<'_> {
             })
     }
 
-    /// Binds a call if a user-defined routine has its name.
+    /// Binds a call of the chosen user-defined routine.
     pub(super) fn routine_call(
         &mut self,
         call: &FunctionCall,
+        routine: &Rc<RoutineDescriptor>,
+        mut chosen: Candidate,
+        args: Vec<Typed>,
         position: u32,
-    ) -> Result<Option<Typed>, SqlError> {
-        let is_procedure = std::mem::take(&mut self.calls_procedure);
-        let routines = self.routines_named(&call.name)?;
-        let (name, is_plain) = (
-            call.name.to_string(),
-            !call.bare
-                && !call.star
-                && !call.distinct
-                && call.over.is_none()
-                && call.filter.is_none(),
-        );
-        if !is_procedure && (routines.is_empty() || !is_plain || is_aggregate(&name)) {
-            return Ok(None);
-        }
-        let built_in = functions::candidates(&name)
-            .iter()
-            .filter(|_| !is_procedure && self.resolved_routine(&call.name).is_none())
-            .filter_map(|def| registry::spelled_out(def, call.args.len()));
-        let candidates = built_in
-            .chain(routines.into_iter().filter_map(|routine| candidate(routine, &call.args)))
-            .collect();
-        let args =
-            call.args.iter().map(|arg| self.expr(unnamed(arg))).collect::<Result<Vec<_>, _>>()?;
-        let types: Vec<_> = args.iter().map(|arg| arg.ty.clone()).collect();
-        let mut chosen = match registry::choose(candidates, &types, &types) {
-            Choice::One(chosen) => *chosen,
-            Choice::Ambiguous => return Err(ambiguous(&name, &types, position)),
-            Choice::Nothing => return Err(no_function(&name, &types, position)),
-        };
-        let Some(routine) = chosen.routine.clone() else {
-            return match chosen.function.returns_set() {
-                true => self.set_call(&chosen, args, position).map(Some),
-                false => self.call_candidate(&chosen, args, position).map(Some),
-            };
-        };
-        if routine.options.is_procedure != is_procedure {
-            let message = format!("{name} is a {}", routine.kind());
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
-        }
-        self.names.note_routine(&routine);
+    ) -> Result<Typed, SqlError> {
+        self.names.note_routine(routine);
         self.require_schema(&call.name, &routine.schema)?;
-        if is_procedure {
-            self.note_outputs(&routine, &call.args);
+        if routine.options.is_procedure {
+            self.note_outputs(routine, &call.args);
         }
         self.record_routine(&call.name, routine.oid);
-        chosen.settle(&types)?;
+        chosen.settle(&types_of(&args))?;
         let args = args
             .into_iter()
             .zip(&chosen.args)
             .map(|(arg, ty)| self.coerce(arg, ty))
             .collect::<Result<_, _>>()?;
         let exprs = self.routine_arguments(
-            &routine,
-            &places(&routine, &call.args).unwrap_or_default(),
+            routine,
+            &places(routine, &call.args).unwrap_or_default(),
             args,
         )?;
-        self.routine_result(&routine, chosen, exprs, position)
+        self.routine_result(routine, chosen, exprs, position)
     }
 
     /// Returns the OID of a routine and a value for each input parameter.
@@ -254,7 +218,7 @@ impl Binder<'_> {
     }
 }
 
-fn unnamed(arg: &ast::Expr) -> &ast::Expr {
+pub(super) fn unnamed(arg: &ast::Expr) -> &ast::Expr {
     if let ExprKind::Named { value, .. } = &arg.kind { value } else { arg }
 }
 
@@ -265,7 +229,7 @@ impl Binder<'_> {
         chosen: Candidate,
         exprs: Vec<Expr>,
         position: u32,
-    ) -> Result<Option<Typed>, SqlError> {
+    ) -> Result<Typed, SqlError> {
         let ty = if routine.options.returns_set {
             DataType::array_of(chosen.returns)
         } else {
@@ -278,9 +242,9 @@ impl Binder<'_> {
         };
         match registry::choose_function("unnest", &[ty]) {
             Choice::One(unnest) if routine.options.returns_set => {
-                self.set_call(&unnest, vec![value], position).map(Some)
+                self.set_call(&unnest, vec![value], position)
             }
-            _ => Ok(Some(value)),
+            _ => Ok(value),
         }
     }
 }

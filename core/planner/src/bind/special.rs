@@ -76,7 +76,7 @@ impl Binder<'_> {
         Ok((exprs, ty))
     }
 
-    /// Binds COALESCE, GREATEST, LEAST and NULLIF. Returns `None` for other names.
+    /// Binds the keywords that have the syntax of a call, such as COALESCE and GROUPING. Returns `None` for other names.
     pub(super) fn grammar_function(
         &mut self,
         name: &str,
@@ -84,6 +84,7 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Option<Typed>, SqlError> {
         match (name, args) {
+            ("grouping", _) => self.grouping(args, position).map(Some),
             ("coalesce", [_, ..]) => {
                 let values = self.without_sets("COALESCE", |binder| {
                     args.iter().map(|a| binder.expr(a)).collect::<Result<Vec<_>, _>>()

@@ -11,7 +11,7 @@ use shardforge_parser::ast;
 use shardforge_parser::ast::{ExprKind, FunctionCall, FunctionTable, Name};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-use shardforge_value::functions::{self, FunctionId};
+use shardforge_value::functions::{self, BindHook, FunctionId};
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 use std::sync::Arc;
@@ -66,6 +66,7 @@ impl Binder<'_> {
         {
             field.name = self.output_name(call).unwrap_or_else(|| name.clone());
         }
+        let populates = calls.iter().any(|call| hook_of(call) == Some(BindHook::PopulateRecord));
         let defined = self.defined_type(function, &fields)?;
         defined.iter().for_each(|ty| populate(&mut calls[0], ty));
         let ordinality = function.ordinality;
@@ -81,7 +82,7 @@ impl Binder<'_> {
             exprs[0] = cast_to(record, &ty, CastContext::Assignment)?.expr;
             fields[0].ty = ty;
         }
-        for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates(function)) {
+        for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates) {
             *expr = restricted_row(expr.clone(), &field.ty, self.names);
         }
         for field in &mut fields {
@@ -175,10 +176,9 @@ impl Binder<'_> {
 /// Changes a call of `json_to_record` or `json_to_recordset` into one of `json_populate_record` or
 /// `json_populate_recordset` for rows of type `ty`. Other calls do not change.
 fn populate(call: &mut SetCall, ty: &DataType) {
-    let name = call.function.and_then(functions::by_id).map_or("", |def| def.name);
-    let is_set = match name {
-        "json_to_record" | "jsonb_to_record" => false,
-        "json_to_recordset" | "jsonb_to_recordset" => true,
+    let is_set = match hook_of(call) {
+        Some(BindHook::ToRecord) => false,
+        Some(BindHook::ToRecords) => true,
         _ => return, // returns records
     };
     call.args.insert(0, Expr::Const(Datum::Null, ty.clone()));
@@ -190,9 +190,8 @@ fn populate(call: &mut SetCall, ty: &DataType) {
     }
 }
 
-/// Whether a function in FROM builds a set of rows from JSON.
-fn populates(function: &FunctionTable) -> bool {
-    function.calls.iter().any(|call| call.name.name().text.ends_with("_populate_recordset"))
+fn hook_of(call: &SetCall) -> Option<BindHook> {
+    functions::by_id(call.function?)?.hook
 }
 
 /// Replaces `unnest(a, b)` by `unnest(a), unnest(b)`.

@@ -11,15 +11,17 @@ use std::borrow::Cow;
 
 use super::apply::Applied;
 use super::binder::{Binder, Clause, Typed, WINDOW_BASE};
+use super::call::types_of;
+use super::registry::Candidate;
 use super::sets::reads_set;
-use crate::plan::{Frame, FrameEnd, LogicalPlan, SortKey, WindowCall, WindowFunction};
+use crate::plan::{Frame, FrameEnd, LogicalPlan, SortKey, WindowCall};
 use shardforge_base::budget;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
     FrameBound, FrameExclusion, FrameUnit, FunctionCall, Name, Window, WindowFrame,
 };
-use shardforge_value::aggregate::{is_aggregate, is_ordered_set};
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::{FunctionDef, Implementation, WindowFunction};
 use shardforge_value::types::{CastContext, DataType};
 
 /// A bound call of a window function.
@@ -45,37 +47,34 @@ impl BoundWindow {
     }
 }
 
-/// Returns the window function with this name, unless it is an aggregate.
-fn builtin(name: &str) -> Option<WindowFunction> {
-    Some(match name {
-        "row_number" => WindowFunction::RowNumber,
-        "rank" => WindowFunction::Rank,
-        "dense_rank" => WindowFunction::DenseRank,
-        "percent_rank" => WindowFunction::PercentRank,
-        "cume_dist" => WindowFunction::CumeDist,
-        "ntile" => WindowFunction::Ntile,
-        "lag" => WindowFunction::Lag,
-        "lead" => WindowFunction::Lead,
-        "first_value" => WindowFunction::FirstValue,
-        "last_value" => WindowFunction::LastValue,
-        "nth_value" => WindowFunction::NthValue,
-        _ => return None,
-    })
-}
-
-/// Returns the error for a window function without OVER. Returns `None` for other names.
-pub(super) fn without_over(name: &str, position: u32) -> Option<SqlError> {
-    builtin(name)?;
-    let message = format!("window function {name} requires an OVER clause");
-    Some(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position))
-}
-
 fn windowing(message: impl Into<String>, position: u32) -> SqlError {
     SqlError::new(sqlstate::WINDOWING_ERROR, message).at(position)
 }
 
 fn unsupported(message: &str, position: u32) -> SqlError {
     SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).at(position)
+}
+
+/// Returns the error 0A000 for a clause that a call with OVER cannot have.
+fn check_window_clauses(
+    call: &FunctionCall,
+    function: &FunctionDef,
+    position: u32,
+) -> Result<(), SqlError> {
+    let refused = match function.implementation {
+        Implementation::Aggregate(kind) if kind.is_ordered_set() => {
+            &format!("OVER is not supported for ordered-set aggregate {}", function.name)
+        }
+        _ if call.distinct => "DISTINCT is not implemented for window functions",
+        _ if !call.order_by.is_empty() => {
+            "aggregate ORDER BY is not implemented for window functions"
+        }
+        Implementation::Window(_) if call.filter.is_some() => {
+            "FILTER is not implemented for non-aggregate window functions"
+        }
+        _ => return Ok(()), // has no such clause
+    };
+    Err(unsupported(refused, position))
 }
 
 impl Clause {
@@ -96,20 +95,36 @@ impl Binder<'_> {
         &mut self,
         call: &FunctionCall,
         over: &Window,
+        mut chosen: Candidate,
+        mut args: Vec<Typed>,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let name = call.name.name().text.as_str();
-        self.check_window_call(call, name, position)?;
+        check_window_clauses(call, chosen.function, position)?;
         let window = self.resolved_window(over)?;
         let (partition, order, frame) =
             self.within(Clause::Window, |binder| binder.window_parts(&window))?;
-        self.level().in_window = true;
-        let function = match builtin(name) {
-            Some(function) => self.builtin_parts(function, call, name, position),
-            None => self.windowed_aggregate(call, position),
+        let filter = self.within_call(false, true, |binder| {
+            call.filter.as_ref().map(|filter| binder.condition(filter, "FILTER")).transpose()
+        })?;
+        let (function, args, ty) = match chosen.function.implementation {
+            Implementation::Aggregate(kind) => {
+                let (resolved, args) = self.aggregate_call(kind, chosen, args)?;
+                let ty = resolved.returns.clone();
+                (WindowFunction::Aggregate(resolved), args, ty)
+            }
+            Implementation::Window(function) => {
+                chosen.settle(&types_of(&args))?;
+                self.apply_hook(&mut chosen, &mut args)?;
+                (function.clone(), self.cast_arguments(&chosen, args)?, chosen.returns)
+            }
+            _ => {
+                let message = format!(
+                    "OVER specified, but {} is not a window function nor an aggregate function",
+                    call.name
+                );
+                return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
+            }
         };
-        self.level().in_window = false;
-        let (function, args, filter, ty) = function?;
         if args.iter().chain(&filter).any(reads_set) {
             let message = "window function calls cannot contain set-returning function calls";
             let hint =
@@ -129,12 +144,8 @@ impl Binder<'_> {
         Ok(Typed { expr: Expr::Column(WINDOW_BASE + at), ty, position })
     }
 
-    fn check_window_call(
-        &mut self,
-        call: &FunctionCall,
-        name: &str,
-        position: u32,
-    ) -> Result<(), SqlError> {
+    /// Returns an error if the current clause or call cannot contain a window function.
+    pub(super) fn check_window_place(&mut self, position: u32) -> Result<(), SqlError> {
         let level = self.level();
         if level.in_window {
             return Err(windowing("window function calls cannot be nested", position));
@@ -147,97 +158,7 @@ impl Binder<'_> {
             let message = format!("window functions are not allowed in {place}");
             return Err(windowing(message, position));
         }
-        if is_ordered_set(name) {
-            let message = format!("OVER is not supported for ordered-set aggregate {name}");
-            return Err(unsupported(&message, position));
-        }
-        let is_builtin = builtin(name).is_some();
-        if !is_builtin && !is_aggregate(name) {
-            let message = format!(
-                "OVER specified, but {name} is not a window function nor an aggregate function"
-            );
-            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
-        }
-        let refused = match () {
-            () if call.distinct => "DISTINCT is not implemented for window functions",
-            () if !call.order_by.is_empty() => {
-                "aggregate ORDER BY is not implemented for window functions"
-            }
-            () if is_builtin && call.filter.is_some() => {
-                "FILTER is not implemented for non-aggregate window functions"
-            }
-            () => return Ok(()),
-        };
-        Err(unsupported(refused, position))
-    }
-
-    /// Binds the arguments of a function that is no aggregate.
-    #[allow(clippy::type_complexity)]
-    fn builtin_parts(
-        &mut self,
-        function: WindowFunction,
-        call: &FunctionCall,
-        name: &str,
-        position: u32,
-    ) -> Result<(WindowFunction, Vec<Expr>, Option<Expr>, DataType), SqlError> {
-        let mut args = call.args.iter().map(|arg| self.expr(arg)).collect::<Result<Vec<_>, _>>()?;
-        let counts = match function {
-            WindowFunction::Ntile | WindowFunction::FirstValue | WindowFunction::LastValue => 1..=1,
-            WindowFunction::Lag | WindowFunction::Lead => 1..=3,
-            WindowFunction::NthValue => 2..=2,
-            _ => 0..=0,
-        };
-        let types: Vec<DataType> = args.iter().map(|arg| arg.ty.clone()).collect();
-        let no_function = || super::call::no_function(name, &types, position);
-        if !counts.contains(&args.len()) || call.star {
-            return Err(no_function());
-        }
-        let ty = match function {
-            WindowFunction::Ntile => DataType::Int4,
-            WindowFunction::PercentRank | WindowFunction::CumeDist => DataType::Float8,
-            WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank => {
-                DataType::Int8
-            }
-            _ => {
-                // The default of `lag` and `lead` has the type of the value.
-                let default = if args.len() == 3 { args.pop() } else { None };
-                let mut values = vec![args.remove(0)];
-                values.extend(default);
-                let (mut exprs, ty) = self.unify(name, values)?;
-                let typed = |expr| Typed { expr, ty: ty.clone(), position };
-                let default = if exprs.len() == 2 { exprs.pop().map(typed) } else { None };
-                let counts = std::mem::take(&mut args);
-                args.extend(exprs.into_iter().map(typed).chain(counts).chain(default));
-                ty
-            }
-        };
-        let is_value = |at: usize| at != 1 && function != WindowFunction::Ntile;
-        let mut exprs = Vec::with_capacity(args.len());
-        for (at, arg) in args.into_iter().enumerate() {
-            exprs.push(if is_value(at) {
-                arg.expr
-            } else {
-                let count = self.try_coerce(arg, &DataType::Int4, CastContext::Implicit)?;
-                count.ok_or_else(no_function)?.expr
-            });
-        }
-        Ok((function, exprs, None, ty))
-    }
-
-    #[allow(clippy::type_complexity)]
-    fn windowed_aggregate(
-        &mut self,
-        call: &FunctionCall,
-        position: u32,
-    ) -> Result<(WindowFunction, Vec<Expr>, Option<Expr>, DataType), SqlError> {
-        let args = call.args.iter().map(|arg| self.expr(arg)).collect::<Result<Vec<_>, _>>()?;
-        let filter = match &call.filter {
-            Some(filter) => Some(self.condition(filter, "FILTER")?),
-            None => None,
-        };
-        let (resolved, args) = self.resolved_aggregate(call, args, position)?;
-        let ty = resolved.returns.clone();
-        Ok((WindowFunction::Aggregate(resolved), args, filter, ty))
+        Ok(())
     }
 
     /// Adds the windows of a WINDOW clause to the level.

@@ -23,4 +23,4 @@ pub use statement::{
 };
 
 pub use parts::{Aggregate, JoinType, SetCall, SortKey, Subquery, SubqueryKind};
-pub use window::{Frame, FrameEnd, WindowCall, WindowFunction};
+pub use window::{Frame, FrameEnd, WindowCall};

@@ -1,37 +1,8 @@
 //! Window functions in plans.
 
 use shardforge_parser::ast::{FrameExclusion, FrameUnit};
-use shardforge_value::aggregate::AggregateCall;
 use shardforge_value::expr::Expr;
-
-/// A window function.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum WindowFunction {
-    /// `row_number()`.
-    RowNumber,
-    /// `rank()`.
-    Rank,
-    /// `dense_rank()`.
-    DenseRank,
-    /// `percent_rank()`.
-    PercentRank,
-    /// `cume_dist()`.
-    CumeDist,
-    /// `ntile(count)`.
-    Ntile,
-    /// `lag(value, offset, default)`.
-    Lag,
-    /// `lead(value, offset, default)`.
-    Lead,
-    /// `first_value(value)`.
-    FirstValue,
-    /// `last_value(value)`.
-    LastValue,
-    /// `nth_value(value, n)`.
-    NthValue,
-    /// An aggregate over the rows of the frame.
-    Aggregate(AggregateCall),
-}
+use shardforge_value::functions::WindowFunction;
 
 /// One end of a frame.
 #[derive(Clone, Debug, Eq, PartialEq)]

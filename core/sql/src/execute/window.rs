@@ -12,9 +12,10 @@ use super::operator::{BoxOperator, Operator};
 use super::run::{BATCH_ROWS, Pending, RowMemory, Run, row_bytes};
 use super::window_value::WindowValue;
 use shardforge_base::error::SqlError;
-use shardforge_planner::plan::{SortKey, WindowCall, WindowFunction};
+use shardforge_planner::plan::{SortKey, WindowCall};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::WindowFunction;
 
 /// A batch of the result ends after so many bytes.
 const OUTPUT_BYTES: usize = 1 << 20;

@@ -5,10 +5,11 @@ use std::ops::Range;
 use super::frame::{FrameRows, Frames, WindowPartition, no_argument, not_positive};
 use super::run::Run;
 use shardforge_base::error::SqlError;
-use shardforge_planner::plan::{WindowCall, WindowFunction};
+use shardforge_planner::plan::WindowCall;
 use shardforge_value::aggregate::Accumulator;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
+use shardforge_value::functions::WindowFunction;
 
 /// A call, and its state in the current partition.
 pub(super) struct WindowValue {

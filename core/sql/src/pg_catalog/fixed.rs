@@ -231,7 +231,9 @@ pub(super) fn functions(source: &Source<'_>) -> Vec<Row> {
             .set("proargtypes", Datum::array(DataType::Oid, args.collect()))
             .text("prosrc", name)
     };
-    let registered = functions::all().iter().filter(|def| !def.internal).map(|def| {
+    // `pg_aggregate` has no rows, so aggregates and window functions are left out.
+    let listed = functions::all().iter().filter(|def| !def.internal && !def.combines_rows());
+    let registered = listed.map(|def| {
         let volatility = match def.volatility {
             Volatility::Immutable => "i",
             Volatility::Stable => "s",

@@ -34,27 +34,6 @@ pub enum PairStatistic {
     SpreadY,
 }
 
-impl PairStatistic {
-    /// Returns the statistic that the function with this name computes.
-    pub(super) fn by_name(name: &str) -> Option<Self> {
-        Some(match name {
-            "corr" => Self::Correlation,
-            "covar_pop" => Self::CovariancePopulation,
-            "covar_samp" => Self::CovarianceSample,
-            "regr_avgx" => Self::MeanX,
-            "regr_avgy" => Self::MeanY,
-            "regr_count" => Self::Count,
-            "regr_intercept" => Self::Intercept,
-            "regr_r2" => Self::Determination,
-            "regr_slope" => Self::Slope,
-            "regr_sxx" => Self::SpreadX,
-            "regr_sxy" => Self::SpreadBoth,
-            "regr_syy" => Self::SpreadY,
-            _ => return None,
-        })
-    }
-}
-
 /// Sums over pairs, as in `float8_regr_accum`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct PairSums {

@@ -25,7 +25,14 @@ fn parse_case(fields: &[&str], zone: &Zone) -> (AggregateCall, Vec<Datum>) {
         "\\N" => Datum::Null,
         _ => parse_text(&ty, word, &Moment::new(0, zone)).unwrap(),
     });
-    (resolve(fields[0], &args).unwrap(), values.collect())
+    let overloads = crate::functions::candidates(fields[0]);
+    let taking = |ty: &DataType| overloads.iter().find(|def| def.args.first() == Some(&ty.oid()));
+    let def = [&ty, &DataType::AnyArray, &DataType::Any].into_iter().find_map(taking).unwrap();
+    let returns = match DataType::from_oid(def.returns, -1).unwrap() {
+        DataType::AnyArray => DataType::array_of(ty.element().unwrap_or(ty.clone())),
+        returns => returns,
+    };
+    (AggregateCall { kind: def.aggregate().unwrap(), args, returns }, values.collect())
 }
 
 #[test]

@@ -120,7 +120,7 @@ declarations! {
     #[sql(2997 pg_table_size(REGCLASS) -> INT8, Volatile)]
     #[sql(2322 pg_tablespace_size(OID) -> INT8, Volatile)]
     #[sql(2323 pg_tablespace_size(NAME) -> INT8, Volatile)]
-    #[sql(2096 pg_terminate_backend(INT4, INT8) -> BOOL, Volatile)]
+    #[sql(2096 pg_terminate_backend(INT4, INT8) -> BOOL, Volatile, names(&["pid", "timeout"]), defaults(&["0"]))]
     #[sql(2286 pg_total_relation_size(REGCLASS) -> INT8, Volatile)]
     #[sql(2882 pg_try_advisory_lock(INT8) -> BOOL, Volatile)]
     #[sql(2888 pg_try_advisory_lock(INT4, INT4) -> BOOL, Volatile)]

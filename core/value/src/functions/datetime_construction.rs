@@ -11,12 +11,13 @@ use crate::types::datetime::{Zone, days_from_civil, days_in_month, timestamp_in_
 use crate::types::interval::Interval;
 
 functions!(
-    #[sql(3846 make_date(INT4, INT4, INT4) -> DATE, Immutable)]
+    #[sql(3846 make_date(INT4, INT4, INT4) -> DATE, Immutable, names(&["year", "month", "day"]))]
     fn make_date(CivilDate(days): CivilDate) -> Outcome {
         date(Some(days))
     }
 
-    #[sql(3464 make_interval(INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8) -> INTERVAL, Immutable)]
+    #[sql(3464 make_interval(INT4, INT4, INT4, INT4, INT4, INT4, FLOAT8) -> INTERVAL, Immutable,
+        names(&["years", "months", "weeks", "days", "hours", "mins", "secs"]), defaults(&["0"; 7]))]
     fn make_interval(
         years: i64,
         months: i64,
@@ -44,7 +45,7 @@ functions!(
         }))
     }
 
-    #[sql(3847 make_time(INT4, INT4, FLOAT8) -> TIME, Immutable)]
+    #[sql(3847 make_time(INT4, INT4, FLOAT8) -> TIME, Immutable, names(&["hour", "min", "sec"]))]
     fn make_time(TimeOfDay(micros): TimeOfDay) -> Outcome {
         Ok(Datum::Time(micros))
     }

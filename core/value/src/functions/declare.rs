@@ -13,6 +13,7 @@
 //!
 //! Stored expressions contain the OIDs, so an OID never changes.
 
+use super::hook::BindHook;
 use super::registry::{FunctionDef, Implementation, Volatility};
 use crate::types::type_table::oid;
 
@@ -100,6 +101,9 @@ impl FunctionDef {
             internal: false,
             columns: &[],
             operators: &[],
+            hook: None,
+            names: &[],
+            defaults: &[],
         }
     }
 
@@ -116,6 +120,21 @@ impl FunctionDef {
     /// Only the binder generates calls of the function.
     pub(super) const fn internal(self) -> Self {
         Self { internal: true, ..self }
+    }
+
+    /// The binder changes each call.
+    pub(super) const fn bind(self, hook: BindHook) -> Self {
+        Self { hook: Some(hook), ..self }
+    }
+
+    /// A call can name its arguments.
+    pub(super) const fn names(self, names: &'static [&'static str]) -> Self {
+        Self { names, ..self }
+    }
+
+    /// A call can omit the last arguments. The parameters need names.
+    pub(super) const fn defaults(self, defaults: &'static [&'static str]) -> Self {
+        Self { defaults, ..self }
     }
 
     pub(super) const fn columns(self, columns: &'static [(&'static str, u32)]) -> Self {

@@ -161,7 +161,8 @@ functions!(
         json(Change::Delete.apply(whole, &path(steps))?)
     }
 
-    #[sql(3305 jsonb_set(JSONB, TEXT_ARRAY, JSONB, BOOL) -> JSONB, Immutable)]
+    #[sql(3305 jsonb_set(JSONB, TEXT_ARRAY, JSONB, BOOL) -> JSONB, Immutable,
+        names(&["jsonb_in", "path", "replacement", "create_if_missing"]), defaults(&["true"]))]
     fn set(whole: &str, steps: &Array, value: &str, create: bool) -> Outcome {
         if !matches!(kind(whole), JsonKind::Object | JsonKind::Array) {
             return Err(invalid("cannot set path in scalar"));
@@ -191,7 +192,8 @@ functions!(
         Ok(Datum::Json(value.into()))
     }
 
-    #[sql(3579 jsonb_insert(JSONB, TEXT_ARRAY, JSONB, BOOL) -> JSONB, Immutable)]
+    #[sql(3579 jsonb_insert(JSONB, TEXT_ARRAY, JSONB, BOOL) -> JSONB, Immutable,
+        names(&["jsonb_in", "path", "replacement", "insert_after"]), defaults(&["false"]))]
     fn insert(whole: &str, steps: &Array, new: &str, after: bool) -> Outcome {
         let path: Vec<_> =
             steps.items.iter().map(|step| step.as_str().unwrap_or_default()).collect();

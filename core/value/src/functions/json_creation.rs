@@ -3,6 +3,7 @@
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
+use super::hook::BindHook;
 use super::hstore::hstore_to_json;
 use super::json::json;
 use super::registry::{FunctionDef, Outcome, invalid};
@@ -17,7 +18,7 @@ use crate::types::type_table::oid;
 functions!(
     #[sql(3153 array_to_json(ANYARRAY) -> JSON, Stable)]
     #[sql(3155 row_to_json(RECORD) -> JSON, Stable)]
-    #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable)]
+    #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable, bind(BindHook::Padded))]
     fn to_json(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;
@@ -25,7 +26,7 @@ functions!(
         json(out)
     }
 
-    #[sql(3787 to_jsonb(ANYELEMENT) -> JSONB, Stable)]
+    #[sql(3787 to_jsonb(ANYELEMENT) -> JSONB, Stable, bind(BindHook::Padded))]
     fn to_jsonb(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;

@@ -9,7 +9,8 @@ use crate::datum::Datum;
 use crate::types::json::canonical;
 
 functions!(
-    #[sql(4009 jsonb_path_match(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable)]
+    #[sql(4009 jsonb_path_match(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable,
+        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
     fn matches(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
         let found = values(target, path, variables, silent)?;
         match found.as_deref() {
@@ -23,26 +24,30 @@ functions!(
         }
     }
 
-    #[sql(4006 jsonb_path_query(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable)]
+    #[sql(4006 jsonb_path_query(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable,
+        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
     fn query(target: &str, path: &str, variables: &str, silent: bool) -> SetOutcome {
         let found = values(target, path, variables, silent)?.unwrap_or_default();
         Ok(Box::new(found.into_iter().map(|value| Ok(vec![json(value)]))))
     }
 
-    #[sql(4007 jsonb_path_query_array(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable)]
+    #[sql(4007 jsonb_path_query_array(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable,
+        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
     fn query_array(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
         let found = values(target, path, variables, silent)?.unwrap_or_default();
         Ok(json(canonical(&format!("[{}]", found.join(", ")))?))
     }
 
-    #[sql(4008 jsonb_path_query_first(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable)]
+    #[sql(4008 jsonb_path_query_first(JSONB, TEXT, JSONB, BOOL) -> JSONB, Immutable,
+        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
     fn query_first(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
         let first =
             values(target, path, variables, silent)?.and_then(|found| found.into_iter().next());
         Ok(first.map_or(Datum::Null, json))
     }
 
-    #[sql(4005 jsonb_path_exists(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable)]
+    #[sql(4005 jsonb_path_exists(JSONB, TEXT, JSONB, BOOL) -> BOOL, Immutable,
+        names(&["target", "path", "vars", "silent"]), defaults(&["{}", "false"]))]
     fn exists(target: &str, path: &str, variables: &str, silent: bool) -> Outcome {
         let found = values(target, path, variables, silent)?;
         Ok(found.map_or(Datum::Null, |found| Datum::Bool(!found.is_empty())))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
+use super::hook::BindHook;
 use super::registry::{FunctionDef, Outcome, SetOutcome, invalid};
 use crate::datum::{Array, Datum, Text};
 use crate::expr::{EvalContext, cast};
@@ -17,8 +18,8 @@ use crate::types::type_table::oid;
 
 functions!(
     /// The binder adds a third argument: an empty array whose elements have the type of the result.
-    #[sql(3209 jsonb_populate_record(ANYELEMENT, JSONB) -> ANYELEMENT, Stable, lax)]
-    #[sql(3960 json_populate_record(ANYELEMENT, JSON) -> ANYELEMENT, Stable, lax)]
+    #[sql(3209 jsonb_populate_record(ANYELEMENT, JSONB) -> ANYELEMENT, Stable, lax, bind(BindHook::PopulateRecord))]
+    #[sql(3960 json_populate_record(ANYELEMENT, JSON) -> ANYELEMENT, Stable, lax, bind(BindHook::PopulateRecord))]
     fn populate(
         base: &Datum,
         value: Option<&str>,
@@ -31,8 +32,8 @@ functions!(
         )
     }
 
-    #[sql(3475 jsonb_populate_recordset(ANYELEMENT, JSONB) -> ANYELEMENT, Stable, lax)]
-    #[sql(3961 json_populate_recordset(ANYELEMENT, JSON) -> ANYELEMENT, Stable, lax)]
+    #[sql(3475 jsonb_populate_recordset(ANYELEMENT, JSONB) -> ANYELEMENT, Stable, lax, bind(BindHook::PopulateRecord))]
+    #[sql(3961 json_populate_recordset(ANYELEMENT, JSON) -> ANYELEMENT, Stable, lax, bind(BindHook::PopulateRecord))]
     fn populate_rows(
         base: &Datum,
         value: Option<&str>,
@@ -95,10 +96,10 @@ functions!(
     }
 
     /// `json_to_record` and its relatives without a list of columns. With one, the binder calls another function.
-    #[sql(3204 json_to_record(JSON) -> RECORD, Stable)]
-    #[sql(3205 json_to_recordset(JSON) -> RECORD, Stable)]
-    #[sql(3490 jsonb_to_record(JSONB) -> RECORD, Stable)]
-    #[sql(3491 jsonb_to_recordset(JSONB) -> RECORD, Stable)]
+    #[sql(3204 json_to_record(JSON) -> RECORD, Stable, bind(BindHook::ToRecord))]
+    #[sql(3205 json_to_recordset(JSON) -> RECORD, Stable, bind(BindHook::ToRecords))]
+    #[sql(3490 jsonb_to_record(JSONB) -> RECORD, Stable, bind(BindHook::ToRecord))]
+    #[sql(3491 jsonb_to_recordset(JSONB) -> RECORD, Stable, bind(BindHook::ToRecords))]
     fn json_record() -> SetOutcome {
         let message = "function returning record called in context that cannot accept type record";
         Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message))

@@ -10,6 +10,7 @@
 mod declare;
 
 mod administration;
+mod aggregate;
 mod arguments;
 mod arithmetic;
 mod array;
@@ -24,6 +25,7 @@ mod datetime_operators;
 mod datetime_parse;
 mod digest;
 mod enumeration;
+mod hook;
 mod hstore;
 mod json;
 mod json_creation;
@@ -50,6 +52,7 @@ mod text_search;
 mod trigram;
 mod unaccent;
 mod uuid;
+mod window;
 
 #[cfg(test)]
 mod tests;
@@ -58,7 +61,9 @@ mod tests;
 pub(crate) use digest::md5_hex;
 
 pub use arguments::{Arguments, FromArguments, FromDatum};
+pub use hook::BindHook;
 pub use registry::{
     FunctionDef, FunctionId, Implementation, NativeFn, OperatorDef, SetFn, SetRows, Volatility,
     all, by_id, call, call_set, candidates, operator_of, operators,
 };
+pub use window::WindowFunction;

@@ -4,6 +4,9 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
+use super::hook::BindHook;
+use super::window::WindowFunction;
+use crate::aggregate::AggregateKind;
 use crate::datum::{Datum, Row, Text};
 use crate::expr::{CompareOp, EvalContext};
 use shardforge_base::border::PanicSite;
@@ -70,6 +73,10 @@ pub enum Implementation {
     Set(SetFn),
     /// A comparison of two values by [`Datum::compare`].
     Compare(CompareOp),
+    /// By an accumulator.
+    Aggregate(AggregateKind),
+    /// By the executor's operator for windows.
+    Window(&'static WindowFunction),
     /// By the layers above, through [`crate::expr::Catalog`].
     Session,
 }
@@ -101,9 +108,25 @@ pub struct FunctionDef {
     pub operators: &'static [&'static str],
     /// Whether only the binder generates calls of it. Its name then does not refer to it.
     pub internal: bool,
+    /// What the binder changes in a call.
+    pub hook: Option<BindHook>,
+    /// The names of all parameters, or none.
+    pub names: &'static [&'static str],
+    /// The default values of the last parameters, in text form.
+    pub defaults: &'static [&'static str],
 }
 
 impl FunctionDef {
+    /// Returns the kind of an aggregate function, or `None` for another function.
+    pub fn aggregate(&self) -> Option<AggregateKind> {
+        if let Implementation::Aggregate(kind) = self.implementation { Some(kind) } else { None }
+    }
+
+    /// Whether it is an aggregate or a window function.
+    pub fn combines_rows(&self) -> bool {
+        matches!(self.implementation, Implementation::Aggregate(_) | Implementation::Window(_))
+    }
+
     /// Whether the function returns any number of rows.
     pub fn returns_set(&self) -> bool {
         matches!(self.implementation, Implementation::Set(_))
@@ -123,6 +146,7 @@ pub struct OperatorDef {
 static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::administration::FUNCTIONS,
     super::administration::DECLARATIONS,
+    super::aggregate::DECLARATIONS,
     super::arithmetic::FUNCTIONS,
     super::array::FUNCTIONS,
     super::binary_string::FUNCTIONS,
@@ -162,6 +186,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::trigram::FUNCTIONS,
     super::unaccent::FUNCTIONS,
     super::uuid::FUNCTIONS,
+    super::window::DECLARATIONS,
 ];
 
 struct Registry {
@@ -240,6 +265,9 @@ pub fn call(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "set-valued function called in context that cannot accept a set",
         )),
+        Implementation::Aggregate(_) | Implementation::Window(_) => {
+            Err(SqlError::unsupported(format!("function {} for a single row", def.name)))
+        }
         Implementation::Compare(op) => match args {
             [left, right] if !left.is_null() && !right.is_null() => {
                 Ok(Datum::Bool(op.holds(left.compare(right))))

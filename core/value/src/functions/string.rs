@@ -3,6 +3,7 @@
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
+use super::hook::BindHook;
 use super::registry::{Outcome, int, text};
 use crate::datum::Datum;
 use crate::types::bounds::check_size;
@@ -22,7 +23,7 @@ functions!(
     }
 
     #[sql(1374 octet_length(TEXT) -> INT4, Immutable)]
-    #[sql(1375 octet_length(BPCHAR) -> INT4, Immutable)]
+    #[sql(1375 octet_length(BPCHAR) -> INT4, Immutable, bind(BindHook::Padded))]
     fn octet_length(string: &str) -> Outcome {
         Ok(int(string.len()))
     }

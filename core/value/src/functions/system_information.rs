@@ -3,6 +3,7 @@
 //! The crate `sql` implements those that need a session.
 
 use super::array::unnest;
+use super::hook::BindHook;
 use super::registry::{Implementation, Outcome, SetOutcome, text};
 use super::series::column;
 use crate::datum::{Array, Datum};
@@ -66,7 +67,7 @@ functions!(
 
     /// `pg_typeof`: the type of the value. The binder usually replaces the call by the type of the argument, so
     /// this is only called for volatile arguments.
-    #[sql(1619 pg_typeof(ANY) -> REGTYPE, Stable, lax)]
+    #[sql(1619 pg_typeof(ANY) -> REGTYPE, Stable, lax, bind(BindHook::TypeOf))]
     fn typeof_value(value: &Datum) -> Outcome {
         Ok(Datum::Oid(value.natural_type().oid()))
     }

@@ -13,6 +13,8 @@ fn every_declaration_is_usable() {
         assert!(def.args.iter().all(|oid| DataType::from_oid(*oid, -1).is_some()), "{}", def.name);
         let has_name = candidates(def.name).iter().any(|found| found.oid == def.oid);
         assert_eq!(has_name, !def.internal, "{}", def.name);
+        assert!(def.names.is_empty() || def.names.len() == def.args.len(), "{}", def.name);
+        assert!(def.defaults.len() <= def.names.len(), "{}", def.name);
         for name in def.operators {
             assert!(matches!(def.args.len(), 1 | 2), "{}", def.name);
             let same = operators(name).iter().filter(|found| found.function.args == def.args);

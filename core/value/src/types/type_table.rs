@@ -73,6 +73,8 @@ pub mod oid {
     pub const INT4_ARRAY: u32 = 1007;
     pub const TEXT_ARRAY: u32 = 1009;
     pub const FLOAT4_ARRAY: u32 = 1021;
+    pub const FLOAT8_ARRAY: u32 = 1022;
+    pub const INTERVAL_ARRAY: u32 = 1187;
 }
 
 /// The properties of a type in `pg_type`.

@@ -1,0 +1,118 @@
+//! Applies the [`BindHook`] of a function's declaration.
+
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::Expr;
+use shardforge_value::functions::BindHook;
+use shardforge_value::types::dimensions::stacked_type;
+use shardforge_value::types::enums::{EnumLabel, EnumValue};
+use shardforge_value::types::type_table::oid;
+use shardforge_value::types::{CastContext, DataType};
+
+use super::binder::{Binder, Typed};
+use super::call::{padded, types_of};
+use super::coerce::cast_to;
+use super::registry::Candidate;
+
+impl Binder<'_> {
+    /// Changes the arguments of a call and the types of its candidate, which is settled. Returns the result of the call if
+    /// the types determine it.
+    pub(super) fn apply_hook(
+        &mut self,
+        candidate: &mut Candidate,
+        args: &mut Vec<Typed>,
+    ) -> Result<Option<Datum>, SqlError> {
+        let (Some(hook), Some(last)) = (candidate.function.hook, args.last()) else {
+            return Ok(None);
+        };
+        match hook {
+            BindHook::TypeOf if !last.expr.is_volatile() => {
+                return Ok(Some(Datum::Oid(last.ty.oid())));
+            }
+            BindHook::Padded if matches!(last.ty, DataType::Char(Some(_))) => {
+                *args = args.drain(..).map(padded).collect();
+                candidate.args = vec![DataType::Text];
+            }
+            BindHook::EnumFirst => {
+                return Ok(Some(
+                    enum_values(candidate, args)?.into_iter().next().unwrap_or(Datum::Null),
+                ));
+            }
+            BindHook::EnumLast => {
+                return Ok(Some(enum_values(candidate, args)?.pop().unwrap_or(Datum::Null)));
+            }
+            BindHook::EnumRange => {
+                let all = Datum::array(candidate.args[0].clone(), enum_values(candidate, args)?);
+                if args.len() == 1 {
+                    return Ok(Some(all));
+                }
+                append(candidate, args, all);
+            }
+            BindHook::PopulateRecord => {
+                append(candidate, args, Datum::array(candidate.returns.clone(), Vec::new()))
+            }
+            BindHook::SameType | BindHook::Stacked => {
+                let ty = &mut candidate.args[args.len() - 1];
+                *ty = match &last.ty {
+                    DataType::Unknown => ty.clone(),
+                    DataType::Char(_) => last.ty.clone(),
+                    own => own.without_modifier(),
+                };
+                candidate.returns =
+                    if hook == BindHook::Stacked { stacked_type(ty) } else { ty.clone() };
+            }
+            BindHook::CommonType => {
+                let places = || {
+                    (0..candidate.function.args.len())
+                        .filter(|at| candidate.function.args[*at] == oid::ANYELEMENT)
+                };
+                let values = places().map(|at| args[at].clone()).collect();
+                let (exprs, ty) = self.unify(candidate.function.name, values)?;
+                for (at, expr) in places().zip(exprs) {
+                    (args[at].expr, args[at].ty, candidate.args[at]) =
+                        (expr, ty.clone(), ty.clone());
+                }
+                candidate.returns = ty;
+            }
+            BindHook::JsonValue => self.json_arguments(candidate, args)?,
+            BindHook::TypeOf | BindHook::Padded | BindHook::ToRecord | BindHook::ToRecords => {}
+        }
+        Ok(None)
+    }
+
+    fn json_arguments(
+        &mut self,
+        candidate: &mut Candidate,
+        args: &mut Vec<Typed>,
+    ) -> Result<(), SqlError> {
+        let Some(value) = args.pop() else { return Ok(()) };
+        if let Some(key) = args.pop() {
+            let key = padded(self.decided(key)?);
+            args.push(cast_to(key, &DataType::Text, CastContext::Explicit)?);
+        }
+        let convert = if candidate.returns == DataType::Jsonb { "to_jsonb" } else { "to_json" };
+        let position = value.position;
+        args.push(self.built_in_call(convert, vec![value], position)?);
+        candidate.args = types_of(args);
+        Ok(())
+    }
+}
+
+/// Adds a constant as the last argument.
+fn append(candidate: &mut Candidate, args: &mut Vec<Typed>, value: Datum) {
+    let ty = value.natural_type();
+    candidate.args.push(ty.clone());
+    args.push(Typed { expr: Expr::constant(value), ty, position: args[0].position });
+}
+
+/// Returns all values of the enumerated type of the first parameter.
+fn enum_values(candidate: &Candidate, args: &[Typed]) -> Result<Vec<Datum>, SqlError> {
+    let DataType::Enum(definition) = &candidate.args[0] else {
+        let message = "could not determine polymorphic type because input has type unknown";
+        return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message).at(args[0].position));
+    };
+    let value = |label: &EnumLabel| {
+        Datum::Enum(EnumValue { place: label.place, label: label.text.clone() })
+    };
+    Ok(definition.labels.iter().map(value).collect())
+}

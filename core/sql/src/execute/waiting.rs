@@ -106,3 +106,23 @@ async fn sleep(args: &[Datum], context: &ExecContext) -> Datum {
     }
     Datum::text("")
 }
+
+#[cfg(test)]
+mod tests {
+    use shardforge_value::functions::{self, FunctionId, Implementation};
+
+    #[test]
+    fn each_session_function_has_exactly_one_implementation() {
+        for oid in 0..=functions::all().last().unwrap().oid {
+            let declared = functions::by_id(FunctionId(oid)).filter(|def| {
+                matches!(def.implementation, Implementation::Session | Implementation::SessionSet)
+            });
+            let name = crate::pg_catalog::implementation(oid).map(|(name, _)| name);
+            if super::implementation(oid).is_some() {
+                assert!(declared.is_some() && name.is_none(), "{oid}");
+            } else {
+                assert_eq!(name, declared.map(|def| def.name), "{oid}");
+            }
+        }
+    }
+}

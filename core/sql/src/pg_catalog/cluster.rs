@@ -13,7 +13,7 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
 /// PostgreSQL's number for the encoding UTF8.
-pub(super) const UTF8: i32 = 6;
+const UTF8: i32 = 6;
 
 pub(super) fn namespaces(source: &Source<'_>) -> Vec<Row> {
     let line = |schema: Rc<SchemaDescriptor>| {

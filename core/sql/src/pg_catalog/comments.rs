@@ -1,10 +1,10 @@
 //! Comments on objects, and extensions.
 
+use super::functions::Outcome;
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::views;
 use shardforge_base::auth::principal::SUPERUSER_OID;
-use shardforge_base::error::SqlError;
 use shardforge_planner::catalog::objects::CommentDescriptor;
 use shardforge_value::datum::{Datum, Row};
 
@@ -25,14 +25,15 @@ pub(crate) const EXTENSIONS: &[(&str, &str, &str)] = &[
 /// Classes of objects that all databases share: databases and roles.
 const SHARED: [u32; 2] = [1262, 1260];
 
-/// Calls `obj_description`, `col_description` or `shobj_description`.
-pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
+/// Returns the comment on a column of an object. The column 0 stands for the object.
+pub(super) fn description(
+    context: &ExecContext,
+    object: u32,
+    class: Option<&str>,
+    column: i64,
+) -> Outcome {
     let catalog = context.catalog()?;
-    let number_at = |at: usize| args.get(at).and_then(Datum::as_i64);
-    let object = number_at(0).and_then(|oid| u32::try_from(oid).ok()).unwrap_or(0);
-    let class = args.get(1).and_then(Datum::as_str);
     let class = class.map(|class| views::view("pg_catalog", class).map_or(0, |view| view.oid));
-    let column = if name == "col_description" { number_at(1).unwrap_or(0) } else { 0 };
     let is_it = |comment: &&std::rc::Rc<CommentDescriptor>| {
         let is_part = column == i64::from(comment.part);
         is_part && class.is_none_or(|class| class == comment.class)

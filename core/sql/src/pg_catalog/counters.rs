@@ -4,12 +4,12 @@
 
 use std::rc::Rc;
 
+use super::functions::Outcome;
 use super::line::Line;
 use super::relations::each_index;
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::context::wire::moment_micros;
-use shardforge_base::error::SqlError;
 use shardforge_base::time::Wall;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_value::datum::{Datum, Row};
@@ -73,13 +73,13 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
     each_index(source).map(line).collect()
 }
 
-/// Calls `pg_stat_get_numscans` or `pg_stat_get_live_tuples`. The result for an unknown OID is 0, as in PostgreSQL.
-pub(super) fn call(context: &ExecContext, name: &str, oid: u32) -> Result<Datum, SqlError> {
-    let known = &context.services.statistics;
-    let count = match context.catalog()?.relation_by_oid(oid) {
-        None => 0,
-        Some(_) if name == "pg_stat_get_numscans" => known.scans(oid).scans.get(),
-        Some(_) => known.live_rows(oid),
-    };
-    Ok(Datum::Int8(count.cast_signed()))
+/// Returns the number of scans of a relation. The result for an unknown OID is 0, as in PostgreSQL.
+pub(super) fn scans(context: &ExecContext, oid: u32) -> Outcome {
+    let count = |_| context.services.statistics.scans(oid).scans.get();
+    Ok(Datum::Int8(context.catalog()?.relation_by_oid(oid).map_or(0, count).cast_signed()))
+}
+
+pub(super) fn live_rows(context: &ExecContext, oid: u32) -> Outcome {
+    let count = |_| context.services.statistics.live_rows(oid);
+    Ok(Datum::Int8(context.catalog()?.relation_by_oid(oid).map_or(0, count).cast_signed()))
 }

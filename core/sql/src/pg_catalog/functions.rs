@@ -1,14 +1,16 @@
-//! SQL functions that need the catalog or the session, and never wait.
+//! The table of the SQL functions that need the catalog or the session, and those that show definitions.
+//!
+//! The crate `value` declares their signatures. The executor has the functions that can wait.
 
 use std::rc::Rc;
 
-use super::cluster::UTF8;
-use super::partitions::partition_key_text;
-use super::statistics::relation_size;
-use super::{comments, definition, names, paths, properties, references, views};
-use crate::context::SERVER_VERSION;
+use super::partitions::{ancestors, partition_key_text, root};
+use super::privileges::Inquired::*;
+use super::{
+    comments, counters, definition, names, paths, privileges, properties, references, routines,
+    server, statistics, telemetry, views,
+};
 use crate::context::execution::ExecContext;
-use crate::context::transaction::write_without_majority;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -16,126 +18,177 @@ use shardforge_planner::catalog::objects::ViewDescriptor;
 use shardforge_planner::catalog::snapshot::{PG_CATALOG, Relation};
 use shardforge_value::codec::text::OidNames;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::EvalContext;
-use shardforge_value::types::DataType;
+use shardforge_value::functions::{Arguments, FunctionDef};
+use shardforge_value::types::DataType::{self, Regnamespace, Regproc, Regrole};
 
-type Outcome = Result<Datum, SqlError>;
+pub(super) type Outcome = Result<Datum, SqlError>;
 
-/// Calls a function by name.
-pub(crate) fn call(
-    context: &ExecContext,
-    name: &str,
-    args: &[Datum],
-    _: &EvalContext<'_>,
-) -> Outcome {
-    let oid = |at: usize| args.get(at).and_then(Datum::as_i64).and_then(|n| u32::try_from(n).ok());
-    let text = |at: usize| args.get(at).and_then(Datum::as_str).unwrap_or_default();
-    Ok(match name {
-        "pg_notify" => notify(context, text(0), text(1))?,
-        "version" => Datum::text(&format!("PostgreSQL {SERVER_VERSION}, compatible")),
-        "obj_description" | "col_description" | "shobj_description" => {
-            return comments::call(context, name, args);
-        }
-        "pg_my_temp_schema" => {
-            let own = context.facts.temporary.schema();
-            let schema = context.catalog()?.schema(context.facts.database.oid, &own);
-            Datum::Oid(schema.map_or(0, |schema| schema.oid))
-        }
-        "format_type" => return names::format_type(context, args),
-        "current_setting" | "set_config" | "current_schema" | "current_schemas" => {
-            return paths::call(context, name, args);
-        }
-        "pg_get_userbyid" => user_name(context, oid(0))?,
-        "pg_get_expr" => shown_expression(context, args)?,
-        "pg_get_indexdef" => return index_definition(context, args),
-        "pg_get_viewdef" => return view_definition(context, args),
-        "pg_get_constraintdef" => {
-            let pretty = args.get(1).and_then(Datum::as_bool).unwrap_or(false);
-            constraint_definition(context, oid(0), pretty)?
-        }
-        "pg_get_serial_sequence" => return serial_sequence(context, text(0), text(1)),
-        "pg_table_is_visible" => is_visible(context, oid(0))?,
-        "pg_type_is_visible" => names::type_is_visible(context, oid(0))?,
-        "pg_stat_get_numscans" | "pg_stat_get_live_tuples" => {
-            return super::counters::call(context, name, oid(0).unwrap_or(0));
-        }
-        "pg_ls_waldir" => return super::telemetry::log_segments(context),
-        "pg_get_partkeydef" => of_table(context, oid(0), partition_key_text)?,
-        "pg_partition_ancestors" => of_table(context, oid(0), super::partitions::ancestors)?,
+type Code = fn(&ExecContext, &mut Arguments<'_>) -> Outcome;
 
-        _ if name.starts_with("to_reg") || name.starts_with("reg") => {
-            by_name(context, name, text(0))?
-        }
-        "pg_encoding_to_char" if oid(0) == u32::try_from(UTF8).ok() => Datum::text("UTF8"),
-        "pg_encoding_to_char" => Datum::text(""),
-        "pg_char_to_encoding" if text(0).eq_ignore_ascii_case("utf8") => Datum::Int4(UTF8),
-        "pg_char_to_encoding" => Datum::Int4(-1),
-        other => match of_server(context, other) {
-            Some(value) => value,
-            None if let Some(value) = properties::call(context, name, args)? => value,
-            None if name.starts_with("pg_get_function") || name == "pg_get_triggerdef" => {
-                return super::routines::definition(context, name, args);
+/// Defines [`implementation`]. A line has the name of a function, the OIDs of its signatures, and a call of its code. The
+/// code gets the context first. `_` stands for the next argument, converted to the type of the parameter.
+macro_rules! implementations {
+    (@value $arguments:ident _) => { $arguments.take()? };
+    (@value $arguments:ident $constant:tt) => { $constant };
+    ($($name:ident($oids:pat) => $($path:ident)::+($($value:tt),*);)*) => {
+        /// Returns the name and the code of the function with this OID, or `None` if it is not in the table.
+        pub(crate) fn implementation(oid: u32) -> Option<(&'static str, Code)> {
+            match oid {
+                $($oids => Some((stringify!($name), |context, _arguments| {
+                    $($path)::+(context, $(implementations!(@value _arguments $value)),*)
+                })),)*
+                _ => None, // can wait, or needs no session
             }
-            None if is_size(name) => return relation_size(context, name, &args[0]),
-            None => return super::privileges::call(context, name, args),
-        },
-    })
+        }
+    };
 }
 
-/// Returns the result of a function that describes the server, the session or its transaction. Returns `None` for other
-/// functions.
-fn of_server(context: &ExecContext, name: &str) -> Option<Datum> {
-    let open = &context.open;
-    let number = || Datum::Int8(i64::try_from(open.txn.id().number).unwrap_or(i64::MAX));
-    Some(match name {
-        "pg_client_encoding" => {
-            Datum::text(&context.settings().show("client_encoding").unwrap_or_default())
-        }
-        "pg_postmaster_start_time" => super::counters::moment(Some(context.services.started)),
-        "pg_listening_channels" => {
-            let channels = context.facts.listener.channels();
-            let channels = channels.iter().map(|channel| Datum::text(channel));
-            Datum::array(DataType::Text, channels.collect())
-        }
-        "getdatabaseencoding" => Datum::text("UTF8"),
-        "pg_trigger_depth" => Datum::Int4(context.nesting.triggers as i32),
-        "txid_current" => {
-            open.volatile.has_shown_number.set(true);
-            number()
-        }
-        "txid_current_if_assigned"
-            if open.txn.has_writes() || open.volatile.has_shown_number.get() =>
-        {
-            number()
-        }
-        "txid_current_if_assigned" => Datum::Null,
-        "pg_export_snapshot" => Datum::text(&format!("{:016X}", open.txn.read_timestamp().0)),
-        // Old versions are not counted by table.
-        "pg_stat_get_dead_tuples" => Datum::Null,
-        // Every node accepts writes, and no node compiles queries.
-        "pg_is_in_recovery" | "pg_jit_available" => Datum::Bool(false),
-        _ => return None,
-    })
+implementations! {
+    version(89) => server::version();
+    pg_postmaster_start_time(2560) => server::start_time();
+    pg_is_in_recovery(3810) => server::never();
+    pg_jit_available(315) => server::never();
+    pg_encoding_to_char(1597) => server::encoding_name(_);
+    pg_char_to_encoding(1264) => server::encoding_number(_);
+    pg_trigger_depth(3163) => server::trigger_depth();
+    txid_current(2943) => server::transaction_number();
+    txid_current_if_assigned(3348) => server::assigned_transaction_number();
+    pg_export_snapshot(3809) => server::export_snapshot();
+    pg_notify(3036) => server::notify(_, _);
+    pg_listening_channels(3035) => server::listening_channels();
+    pg_ls_waldir(3354) => telemetry::log_segments();
+
+    current_setting(2077 | 3294) => paths::current_setting(_, _);
+    pg_client_encoding(810) => paths::current_setting("client_encoding", None);
+    getdatabaseencoding(1039) => paths::current_setting("server_encoding", None);
+    set_config(2078) => paths::set_config(_, _, _);
+    current_schema(1402) => paths::current_schema();
+    current_schemas(1403) => paths::current_schemas(_);
+    pg_my_temp_schema(2854) => paths::temporary_schema();
+    pg_is_other_temp_schema(2855) => paths::is_foreign_temporary_schema(_);
+
+    format_type(1081) => names::format_type(_, _);
+    to_regclass(3495) => names::to_regclass(_);
+    to_regtype(3493) => names::to_regtype(_);
+    to_regnamespace(4086) => names::try_named(Regnamespace, _);
+    to_regproc(3494) => names::try_named(Regproc, _);
+    to_regrole(4093) => names::try_named(Regrole, _);
+    obj_description(1215 | 1348) => comments::description(_, _, 0);
+    shobj_description(1993) => comments::description(_, _, 0);
+    col_description(1216) => comments::description(_, None, _);
+
+    pg_get_userbyid(1642) => user_name(_);
+    pg_get_expr(1716 | 2509) => shown_expression(_, _, _);
+    pg_get_indexdef(1643 | 2507) => index_definition(_, _, _);
+    pg_get_viewdef(1640 | 1641 | 2505 | 2506 | 3159) => view_definition(_);
+    pg_get_constraintdef(1387 | 2508) => constraint_definition(_, _);
+    pg_get_serial_sequence(1665) => serial_sequence(_, _);
+    pg_get_triggerdef(1662 | 2730) => routines::trigger_text(_, _);
+    pg_get_functiondef(2098) => routines::routine_text(_);
+    pg_get_function_result(2165) => routines::result_text(_);
+    pg_get_function_arguments(2162) => routines::arguments_text(_, true);
+    pg_get_function_identity_arguments(2232) => routines::arguments_text(_, false);
+    pg_get_function_arg_default(3808) => routines::argument_default(_, _);
+    pg_get_partkeydef(3352) => of_table(_, partition_key_text);
+    pg_get_partition_constraintdef(3408) => properties::partition_constraint(_);
+    pg_partition_root(3424) => of_table(_, root);
+    pg_partition_ancestors(3425) => of_table(_, ancestors);
+
+    pg_table_is_visible(2079) => is_visible(_);
+    pg_type_is_visible(2080) => names::type_is_visible(_);
+    pg_function_is_visible(2081) => properties::function_is_visible(_);
+    pg_collation_is_visible(3815) => properties::is_listed("pg_collation", _);
+    pg_opclass_is_visible(2083) => properties::is_listed("pg_opclass", _);
+    pg_opfamily_is_visible(3829) => properties::is_listed("pg_opfamily", _);
+    pg_relation_is_updatable(3842) => properties::relation_is_updatable(_);
+    pg_column_is_updatable(3843) => properties::column_is_updatable(_, _);
+    pg_relation_is_publishable(6121) => properties::is_publishable(_);
+    pg_relation_filenode(2999) => properties::file_node(_);
+    pg_tablespace_location(3778) => properties::tablespace_location(_);
+
+    pg_stat_get_numscans(1928) => counters::scans(_);
+    pg_stat_get_live_tuples(2878) => counters::live_rows(_);
+    pg_relation_size(2325 | 2332) => statistics::relation_size(_, _);
+    pg_table_size(2997) => statistics::relation_size(_, _);
+    pg_indexes_size(2998) => statistics::indexes_size(_);
+    pg_total_relation_size(2286) => statistics::total_size(_);
+    pg_database_size(2168 | 2324) => statistics::database_size(_);
+
+    acldefault(3943) => privileges::default_acl(_, _);
+    row_security_active(3298 | 3299) => privileges::row_security_active(_);
+    pg_has_role(2705..=2710) => privileges::has(Role, _);
+    has_table_privilege(1922..=1927) => privileges::has(Table, _);
+    has_sequence_privilege(2181..=2186) => privileges::has(Table, _);
+    has_column_privilege(3012..=3023) => privileges::has(Column, _);
+    has_any_column_privilege(3024..=3029) => privileges::has(AnyColumn, _);
+    has_database_privilege(2250..=2255) => privileges::has(Database, _);
+    has_schema_privilege(2268..=2273) => privileges::has(Schema, _);
+    has_function_privilege(2256..=2261) => privileges::has(Function, _);
+    has_type_privilege(3138..=3143) => privileges::has(Type, _);
+    has_language_privilege(2262..=2267) => privileges::has(Language, _);
+    has_tablespace_privilege(2390..=2395) => privileges::has(Tablespace, _);
+    has_server_privilege(3006..=3011) => privileges::has(Server, _);
+    has_foreign_data_wrapper_privilege(3000..=3005) => privileges::has(ForeignDataWrapper, _);
+
+    // Conversions, extended statistics and BEGIN ATOMIC do not exist, so no OID has a result.
+    pg_conversion_is_visible(2093) => null();
+    pg_statistics_obj_is_visible(3403) => null();
+    pg_get_statisticsobjdef(3415) => null();
+    pg_get_statisticsobjdef_columns(6174) => null();
+    pg_get_statisticsobjdef_expressions(6173) => null();
+    pg_get_function_sqlbody(6197) => null();
+    // Old versions are not counted by table.
+    pg_stat_get_dead_tuples(2879) => null();
+
+    // The queries of tools contain these functions, mostly over tables without rows.
+    inet_client_addr(2196) => unsupported(_);
+    inet_client_port(2197) => unsupported(_);
+    inet_server_addr(2198) => unsupported(_);
+    inet_server_port(2199) => unsupported(_);
+    pg_column_size(1269) => unsupported(_);
+    pg_conf_load_time(2034) => unsupported(_);
+    pg_describe_object(3537) => unsupported(_);
+    pg_filenode_relation(3454) => unsupported(_);
+    pg_get_ruledef(1573 | 2504) => unsupported(_);
+    pg_operator_is_visible(2082) => unsupported(_);
+    pg_relation_filepath(3034) => unsupported(_);
+    pg_tablespace_size(2322 | 2323) => unsupported(_);
+    pg_ts_config_is_visible(3758) => unsupported(_);
+    pg_ts_dict_is_visible(3757) => unsupported(_);
+    pg_ts_parser_is_visible(3756) => unsupported(_);
+    pg_ts_template_is_visible(3768) => unsupported(_);
 }
 
-fn user_name(context: &ExecContext, oid: Option<u32>) -> Outcome {
+fn null(_: &ExecContext) -> Outcome {
+    Ok(Datum::Null)
+}
+
+fn unsupported(_: &ExecContext, function: &FunctionDef) -> Outcome {
+    Err(SqlError::unsupported(format!("function {}", function.name)))
+}
+
+fn user_name(context: &ExecContext, oid: u32) -> Outcome {
     let catalog = context.catalog()?;
-    let role = catalog.principals().find(|role| Some(role.oid) == oid);
+    let role = catalog.principals().find(|role| role.oid == oid);
     Ok(match role {
         Some(role) => Datum::text(&role.name),
-        None => Datum::text(&format!("unknown (OID={})", oid.unwrap_or(0))),
+        None => Datum::text(&format!("unknown (OID={oid})")),
     })
 }
 
-fn index_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
-    let oid = args.first().and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok());
+fn index_definition(
+    context: &ExecContext,
+    oid: u32,
+    column: Option<i64>,
+    pretty: Option<bool>,
+) -> Outcome {
     let catalog = context.catalog()?;
-    let Some(Relation::Index(table, at)) = oid.and_then(|oid| catalog.relation_by_oid(oid)) else {
+    let Some(Relation::Index(table, at)) = catalog.relation_by_oid(oid) else {
         return Ok(Datum::Null);
     };
     let index = &table.indexes[*at];
-    let pretty = args.get(2).and_then(Datum::as_bool).unwrap_or(false);
-    match args.get(1).and_then(Datum::as_i64) {
+    let pretty = pretty.unwrap_or(false);
+    match column {
         None | Some(0) => {
             let visible = names::is_visible(context, &catalog, &Relation::Table(Rc::clone(table)));
 
@@ -161,10 +214,10 @@ fn index_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
 }
 
 /// `pg_get_viewdef`, which accepts the number or the name of a view.
-fn view_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
-    let oid = match args.first() {
-        Some(Datum::Text(name)) => names::regclass(context, name)?.as_i64(),
-        other => other.and_then(Datum::as_i64),
+fn view_definition(context: &ExecContext, view: &Datum) -> Outcome {
+    let oid = match view {
+        Datum::Text(name) => names::regclass(context, name)?.as_i64(),
+        oid => oid.as_i64(),
     };
     let catalog = context.catalog()?;
     let view =
@@ -175,15 +228,18 @@ fn view_definition(context: &ExecContext, args: &[Datum]) -> Outcome {
 
 /// Returns a stored expression with the names of relations and types. The third argument requests the form without
 /// unnecessary parentheses.
-fn shown_expression(context: &ExecContext, args: &[Datum]) -> Outcome {
-    let stored = args.first().and_then(Datum::as_str).unwrap_or_default();
+fn shown_expression(
+    context: &ExecContext,
+    stored: &str,
+    oid: u32,
+    pretty: Option<bool>,
+) -> Outcome {
     let text = Datum::text(stored);
-    if args.get(2).and_then(Datum::as_bool) != Some(true) {
+    if pretty != Some(true) {
         return Ok(text);
     }
     let catalog = context.catalog()?;
-    let oid = args.get(1).and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok());
-    let Some(Relation::Table(table)) = oid.and_then(|oid| catalog.relation_by_oid(oid)) else {
+    let Some(Relation::Table(table)) = catalog.relation_by_oid(oid) else {
         return Ok(text);
     };
     if let Some(own) = table
@@ -202,37 +258,33 @@ fn shown_expression(context: &ExecContext, args: &[Datum]) -> Outcome {
     Ok(shown.map_or(text, |shown| Datum::text(&shown)))
 }
 
-fn constraint_definition(context: &ExecContext, oid: Option<u32>, pretty: bool) -> Outcome {
-    let catalog = context.catalog()?;
+fn constraint_definition(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
+    let (catalog, pretty) = (context.catalog()?, pretty == Some(true));
     let database = context.facts.database.oid;
     for table in catalog.tables(database) {
-        if let Some(check) = table.checks.iter().find(|check| Some(check.oid) == oid) {
+        if let Some(check) = table.checks.iter().find(|check| check.oid == oid) {
             return Ok(Datum::text(&definition::check(context, table, check, pretty)));
         }
     }
-    match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
+    match catalog.relation_by_oid(oid) {
         Some(Relation::Index(table, at)) if table.indexes[*at].constraint => {
             Ok(Datum::text(&definition::constraint(context, table, &table.indexes[*at], pretty)))
         }
         _ => {
-            let text = oid.and_then(|oid| {
-                references::definition(context, &catalog, oid)
-                    .or_else(|| super::types::check_definition(context, &catalog, oid, pretty))
-            });
+            let text = references::definition(context, &catalog, oid)
+                .or_else(|| super::types::check_definition(context, &catalog, oid, pretty));
             Ok(text.map_or(Datum::Null, |text| Datum::text(&text)))
         }
     }
 }
 
-fn is_visible(context: &ExecContext, oid: Option<u32>) -> Outcome {
+fn is_visible(context: &ExecContext, oid: u32) -> Outcome {
     let catalog = context.catalog()?;
-    match oid.and_then(|oid| catalog.relation_by_oid(oid)) {
+    match catalog.relation_by_oid(oid) {
         Some(relation) => Ok(Datum::Bool(names::is_visible(context, &catalog, relation))),
-        None if oid.and_then(|oid| catalog.type_by_oid(oid)).is_some() => {
-            names::type_is_visible(context, oid)
-        }
+        None if catalog.type_by_oid(oid).is_some() => names::type_is_visible(context, oid),
         None => {
-            let view = oid.and_then(views::by_oid);
+            let view = views::by_oid(oid);
             Ok(view.map_or(Datum::Null, |view| Datum::Bool(view.schema == PG_CATALOG)))
         }
     }
@@ -267,53 +319,24 @@ impl OidNames for ExecContext {
 }
 
 impl shardforge_value::expr::Catalog for ExecContext {
-    fn call(
-        &self,
-        name: &str,
-        args: &[Datum],
-        context: &EvalContext<'_>,
-    ) -> Result<Datum, SqlError> {
-        call(self, name, args, context)
+    fn call(&self, mut arguments: Arguments<'_>) -> Outcome {
+        match implementation(arguments.function.oid) {
+            Some((_, code)) => code(self, &mut arguments),
+            None => {
+                Err(SqlError::unsupported(format!("function {} here", arguments.function.name)))
+            }
+        }
+    }
+
+    fn oid_of(&self, ty: &DataType, name: &str) -> Outcome {
+        names::named(self, ty, name)
     }
 }
 
-/// The functions that find an object by its name.
-fn by_name(context: &ExecContext, name: &str, text: &str) -> Outcome {
-    Ok(match name {
-        "to_regclass" => names::resolve_class(context, text)?.map_or(Datum::Null, Datum::Oid),
-        "to_regrole" => {
-            context.catalog()?.principal(text).map_or(Datum::Null, |role| Datum::Oid(role.oid))
-        }
-        "to_regnamespace" => names::named(context, "regnamespacein", text).unwrap_or(Datum::Null),
-        "to_regproc" => names::named(context, "regprocin", text).unwrap_or(Datum::Null),
-
-        "to_regtype" => names::find_type(context, text)?.map_or(Datum::Null, Datum::Oid),
-        "regclassin" => return names::regclass(context, text),
-        _ => {
-            return names::named(context, name, text);
-        }
-    })
-}
 fn of_table(
     context: &ExecContext,
-    oid: Option<u32>,
+    oid: u32,
     value: fn(&TableDescriptor) -> Option<Datum>,
 ) -> Outcome {
-    Ok(context
-        .catalog()?
-        .table_by_oid(oid.unwrap_or(0))
-        .and_then(|table| value(table))
-        .unwrap_or(Datum::Null))
-}
-
-fn is_size(name: &str) -> bool {
-    name.ends_with("_size") && !matches!(name, "pg_column_size" | "pg_tablespace_size")
-}
-
-fn notify(context: &ExecContext, channel: &str, payload: &str) -> Result<Datum, SqlError> {
-    if context.services.source.lacks_majority() {
-        return Err(write_without_majority("pg_notify"));
-    }
-    context.open.notifications().borrow_mut().notify(channel, payload)?;
-    Ok(Datum::text(""))
+    Ok(context.catalog()?.table_by_oid(oid).and_then(|table| value(table)).unwrap_or(Datum::Null))
 }

@@ -24,6 +24,7 @@ mod relations;
 mod routines;
 mod rows;
 mod security;
+mod server;
 mod session;
 mod statistics;
 mod system;
@@ -34,6 +35,8 @@ mod views;
 
 pub(crate) use cluster::ACCESS_METHODS;
 pub(crate) use comments::EXTENSIONS;
+#[cfg(test)]
+pub(crate) use functions::implementation;
 pub(crate) use names::{name_of, scope, spelling};
 pub(crate) use routines::routine_signature;
 pub(crate) use rows::rows;

@@ -1,5 +1,6 @@
 //! Names of catalog objects: conversion of OIDs to names and back, and visibility in the search path.
 
+use super::functions::Outcome;
 use super::{fixed, views};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::{PG_TEMP, is_temporary};
@@ -19,11 +20,12 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::compound::CompoundType;
 use shardforge_value::types::type_table::TYPES;
 
-/// Returns the oid of the object with this name. `function` is the input function of a `reg…` type.
-pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result<Datum, SqlError> {
-    let (found, what, state) = match function {
-        "regtypein" => return reg_type(context, name),
-        "regnamespacein" => {
+/// Returns the oid of the object with this name. `ty` is a `reg…` type.
+pub(super) fn named(context: &ExecContext, ty: &DataType, name: &str) -> Outcome {
+    let (found, what, state) = match ty {
+        DataType::Regclass => return regclass(context, name),
+        DataType::Regtype => return reg_type(context, name),
+        DataType::Regnamespace => {
             let parts = split_name(name);
             let [schema] = parts.as_slice() else { return Err(invalid_name()) };
             if name.contains(' ') && !name.trim().starts_with('"') {
@@ -33,12 +35,12 @@ pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result
             let found = found.map(|schema| schema.oid);
             return found.map(Datum::Oid).ok_or_else(|| no_schema(schema));
         }
-        "regrolein" => {
+        DataType::Regrole => {
             let found = context.catalog()?.principal(name).map(|role| role.oid);
             (found, "role", sqlstate::UNDEFINED_OBJECT)
         }
         _ => {
-            // `regprocin`
+            // `regproc`
             let plain = name.strip_prefix("pg_catalog.").unwrap_or(name);
             let found = functions::candidates(plain).first().map(|function| function.oid);
             let found = found.or_else(|| fixed::type_function(plain));
@@ -47,6 +49,19 @@ pub(super) fn named(context: &ExecContext, function: &str, name: &str) -> Result
         }
     };
     found.map(Datum::Oid).ok_or_else(|| undefined(what, name, state))
+}
+
+/// As [`named`], but returns null if there is no such object.
+pub(super) fn try_named(context: &ExecContext, ty: DataType, name: &str) -> Outcome {
+    Ok(named(context, &ty, name).unwrap_or(Datum::Null))
+}
+
+pub(super) fn to_regclass(context: &ExecContext, name: &str) -> Outcome {
+    Ok(resolve_class(context, name)?.map_or(Datum::Null, Datum::Oid))
+}
+
+pub(super) fn to_regtype(context: &ExecContext, name: &str) -> Outcome {
+    Ok(find_type(context, name)?.map_or(Datum::Null, Datum::Oid))
 }
 
 fn invalid_name() -> SqlError {
@@ -103,10 +118,10 @@ pub(super) fn is_visible(context: &ExecContext, catalog: &Catalog, relation: &Re
 }
 
 /// `pg_type_is_visible`
-pub(super) fn type_is_visible(context: &ExecContext, oid: Option<u32>) -> Result<Datum, SqlError> {
+pub(super) fn type_is_visible(context: &ExecContext, oid: u32) -> Outcome {
     let catalog = context.catalog()?;
-    let Some(known) = oid.and_then(|oid| catalog.type_by_oid(oid)) else {
-        let exists = oid.is_some_and(|oid| catalog.data_type(oid, -1).is_some());
+    let Some(known) = catalog.type_by_oid(oid) else {
+        let exists = catalog.data_type(oid, -1).is_some();
         return Ok(if exists { Datum::Bool(true) } else { Datum::Null });
     };
     let (database, path) = (context.facts.database.oid, &context.facts.search_path);
@@ -149,12 +164,11 @@ pub(crate) fn spelling<'a>(context: &'a ExecContext, catalog: &'a Catalog) -> Sp
 }
 
 /// `format_type`
-pub(super) fn format_type(context: &ExecContext, args: &[Datum]) -> Result<Datum, SqlError> {
-    let oid = args.first().and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok());
+pub(super) fn format_type(context: &ExecContext, oid: Option<u32>, typmod: Option<i64>) -> Outcome {
     let Some(oid) = oid else {
         return Ok(Datum::Null);
     };
-    let typmod = args.get(1).and_then(Datum::as_i64).and_then(|n| i32::try_from(n).ok());
+    let typmod = typmod.and_then(|n| i32::try_from(n).ok());
     let catalog = context.catalog()?;
     if let Some(name) = defined_name(context, &catalog, oid) {
         return Ok(Datum::text(&name));
@@ -203,7 +217,7 @@ pub(super) fn resolve_class(context: &ExecContext, text: &str) -> Result<Option<
 }
 
 /// `regclassin`
-pub(super) fn regclass(context: &ExecContext, text: &str) -> Result<Datum, SqlError> {
+pub(super) fn regclass(context: &ExecContext, text: &str) -> Outcome {
     if let Some(oid) = resolve_class(context, text)? {
         return Ok(Datum::Oid(oid));
     }
@@ -215,7 +229,7 @@ pub(super) fn regclass(context: &ExecContext, text: &str) -> Result<Datum, SqlEr
     Err(undefined("relation", text, sqlstate::UNDEFINED_TABLE))
 }
 
-fn reg_type(context: &ExecContext, name: &str) -> Result<Datum, SqlError> {
+fn reg_type(context: &ExecContext, name: &str) -> Outcome {
     match find_type(context, name)? {
         Some(oid) => Ok(Datum::Oid(oid)),
         None => Err(undefined("type", name, sqlstate::UNDEFINED_OBJECT)),

@@ -1,5 +1,6 @@
 //! Functions for the parameters and the search path of the session.
 
+use super::functions::Outcome;
 use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
 use shardforge_base::error::{SqlError, SqlState};
@@ -11,30 +12,34 @@ use shardforge_value::types::DataType;
 /// A null value is not allowed: 22004.
 const NULL_VALUE_NOT_ALLOWED: SqlState = SqlState::new("22004");
 
-/// Calls a function of this module.
-pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
-    match name {
-        "set_config" => set_config(context, args),
-        "current_setting" => current_setting(context, args),
-        "current_schema" => {
-            let path = existing_path(context)?;
-            let first = path.iter().find(|schema| !is_temporary(schema));
-            Ok(first.map_or(Datum::Null, |schema| Datum::text(schema)))
-        }
-        _ => {
-            // `current_schemas`
-            let mut path = existing_path(context)?;
-            let with_implicit = args.first().and_then(Datum::as_bool).unwrap_or(false);
-            if !with_implicit {
-                path.retain(|schema| !is_temporary(schema));
-            } else if !path.iter().any(|schema| schema == PG_CATALOG) {
-                let at = usize::from(path.first().is_some_and(|schema| is_temporary(schema)));
-                path.insert(at, PG_CATALOG.to_owned());
-            }
-            let names = path.iter().map(|schema| Datum::text(schema)).collect();
-            Ok(Datum::array(DataType::Name, names))
-        }
+pub(super) fn current_schema(context: &ExecContext) -> Outcome {
+    let path = existing_path(context)?;
+    let first = path.iter().find(|schema| !is_temporary(schema));
+    Ok(first.map_or(Datum::Null, |schema| Datum::text(schema)))
+}
+
+pub(super) fn current_schemas(context: &ExecContext, with_implicit: bool) -> Outcome {
+    let mut path = existing_path(context)?;
+    if !with_implicit {
+        path.retain(|schema| !is_temporary(schema));
+    } else if !path.iter().any(|schema| schema == PG_CATALOG) {
+        let at = usize::from(path.first().is_some_and(|schema| is_temporary(schema)));
+        path.insert(at, PG_CATALOG.to_owned());
     }
+    let names = path.iter().map(|schema| Datum::text(schema)).collect();
+    Ok(Datum::array(DataType::Name, names))
+}
+
+pub(super) fn temporary_schema(context: &ExecContext) -> Outcome {
+    let own = context.facts.temporary.schema();
+    let schema = context.catalog()?.schema(context.facts.database.oid, &own);
+    Ok(Datum::Oid(schema.map_or(0, |schema| schema.oid)))
+}
+
+pub(super) fn is_foreign_temporary_schema(context: &ExecContext, oid: u32) -> Outcome {
+    let (catalog, own) = (context.catalog()?, context.facts.temporary.schema());
+    let found = catalog.schemas(context.facts.database.oid).find(|schema| schema.oid == oid);
+    Ok(Datum::Bool(found.is_some_and(|schema| is_temporary(&schema.name) && schema.name != own)))
 }
 
 /// Returns the schemas of the search path that exist.
@@ -44,24 +49,31 @@ fn existing_path(context: &ExecContext) -> Result<Vec<String>, SqlError> {
     Ok(path.filter(|schema| catalog.has_schema(database, schema)).cloned().collect())
 }
 
-fn current_setting(context: &ExecContext, args: &[Datum]) -> Result<Datum, SqlError> {
-    let Some(name) = args.first().and_then(Datum::as_str) else { return Ok(Datum::Null) };
-    let missing_ok = args.get(1).and_then(Datum::as_bool).unwrap_or(false);
+pub(super) fn current_setting(
+    context: &ExecContext,
+    name: &str,
+    missing_ok: Option<bool>,
+) -> Outcome {
     match context.settings().show_to(name, context.authority(&*context.catalog()?)) {
         Ok(value) => Ok(Datum::text(&value)),
-        Err(_) if missing_ok => Ok(Datum::Null),
+        Err(_) if missing_ok == Some(true) => Ok(Datum::Null),
         Err(error) => Err(error),
     }
 }
 
 /// Changes a setting. NULL restores its initial value.
-fn set_config(context: &ExecContext, args: &[Datum]) -> Result<Datum, SqlError> {
-    let Some(name) = args.first().and_then(Datum::as_str) else {
+pub(super) fn set_config(
+    context: &ExecContext,
+    name: Option<&str>,
+    value: Option<&str>,
+    is_local: Option<bool>,
+) -> Outcome {
+    let Some(name) = name else {
         return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"));
     };
     let name = name.to_ascii_lowercase();
-    let value = args.get(1).and_then(Datum::as_str).map(str::to_owned);
-    let scope = match args.get(2).and_then(Datum::as_bool) {
+    let value = value.map(str::to_owned);
+    let scope = match is_local {
         Some(true) => SettingScope::Local,
         Some(false) | None => SettingScope::Session,
     };

@@ -1,6 +1,8 @@
 //! `has_table_privilege` and its like.
 
+use super::functions::Outcome;
 use super::names;
+use super::rows::fixed_rows;
 use crate::context::execution::ExecContext;
 use shardforge_base::auth::privilege;
 use shardforge_base::auth::privilege::{AclItem, SecuredKind};
@@ -37,53 +39,65 @@ pub(super) fn shown(catalog: &Catalog, owner: u32, list: &[AclItem]) -> Datum {
     Datum::array(DataType::Text, list.iter().map(item).collect())
 }
 
-fn find(context: &ExecContext, kind: &str, given: &Datum) -> Result<u32, SqlError> {
-    let found = match (kind, given.as_str()) {
-        (_, None) => given.clone(),
-        ("role", Some("public")) => Datum::Oid(privilege::EVERY_ROLE),
-        ("role", Some(name)) => names::named(context, "regrolein", name)?,
-        ("schema", Some(name)) => names::named(context, "regnamespacein", &quote_ident(name))?,
-        ("type", Some(name)) => names::named(context, "regtypein", name)?,
-        ("function", Some(name)) => names::named(context, "regprocedurein", name)?,
-        ("database", Some(name)) => Datum::Oid(
-            context
-                .catalog()?
-                .database(name)
-                .ok_or_else(|| {
-                    SqlError::new(
-                        sqlstate::INVALID_CATALOG_NAME,
-                        format!("database \"{name}\" does not exist"),
-                    )
-                })?
-                .oid,
-        ),
-        ("table" | "sequence" | "column" | "any_column", Some(name)) => {
-            names::regclass(context, name)?
-        }
-        _ => Datum::Oid(1), // languages and tablespaces have no lists
-    };
-    Ok(found.as_i64().and_then(|oid| oid.try_into().ok()).unwrap_or(0))
+/// The kind of object whose privileges a function tests.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Inquired {
+    Role,
+    Table,
+    Column,
+    AnyColumn,
+    Database,
+    Schema,
+    Function,
+    Type,
+    Language,
+    Tablespace,
+    Server,
+    ForeignDataWrapper,
 }
 
-pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
+/// Returns the OID of an object that is given by its name or its OID.
+pub(super) fn find(context: &ExecContext, kind: Inquired, given: &Datum) -> Result<u32, SqlError> {
+    let Some(name) = given.as_str() else { return given.get() };
+    let missing = |state, what| SqlError::new(state, format!("{what} \"{name}\" does not exist"));
+    let listed = |table, what| {
+        let row = fixed_rows(table, context)?.into_iter().find(|row| row[1] == *given);
+        row.ok_or_else(|| missing(sqlstate::UNDEFINED_OBJECT, what))?[0].get()
+    };
+    match kind {
+        Inquired::Role if name == "public" => Ok(privilege::EVERY_ROLE),
+        Inquired::Role => names::named(context, &DataType::Regrole, name)?.get(),
+        Inquired::Table | Inquired::Column | Inquired::AnyColumn => {
+            names::regclass(context, name)?.get()
+        }
+        Inquired::Database => {
+            let found = context.catalog()?.database(name).map(|database| database.oid);
+            found.ok_or_else(|| missing(sqlstate::INVALID_CATALOG_NAME, "database"))
+        }
+        Inquired::Schema => {
+            names::named(context, &DataType::Regnamespace, &quote_ident(name))?.get()
+        }
+        Inquired::Function => names::named(context, &DataType::Regproc, name)?.get(),
+        Inquired::Type => names::named(context, &DataType::Regtype, name)?.get(),
+        Inquired::Language => listed("pg_language", "language"),
+        Inquired::Tablespace => listed("pg_tablespace", "tablespace"),
+        Inquired::Server => listed("pg_foreign_server", "server"),
+        Inquired::ForeignDataWrapper => listed("pg_foreign_data_wrapper", "foreign-data wrapper"),
+    }
+}
+
+pub(super) fn row_security_active(context: &ExecContext, table: &Datum) -> Outcome {
+    let (catalog, table) = (context.catalog()?, find(context, Inquired::Table, table)?);
+    Ok(Datum::Bool(context.authority(&catalog).policies(table).is_some()))
+}
+
+/// Tests privileges. The arguments are an optional role, the object, a column for [`Inquired::Column`], and the privileges.
+pub(super) fn has(context: &ExecContext, kind: Inquired, args: &[Datum]) -> Outcome {
     let catalog = context.catalog()?;
     let mut authority = context.authority(&catalog);
-    let kind = match name {
-        "row_security_active" => {
-            return Ok(Datum::Bool(
-                authority.policies(find(context, "table", &args[0])?).is_some(),
-            ));
-        }
-        "acldefault" => return default_acl(context, &catalog, args),
-        "pg_has_role" => "role",
-        _ => name
-            .strip_prefix("has_")
-            .and_then(|rest| rest.strip_suffix("_privilege"))
-            .ok_or_else(|| SqlError::unsupported(format!("function {name}")))?,
-    };
-    let (role, args) = args.split_at(args.len() - if kind == "column" { 3 } else { 2 });
+    let (role, args) = args.split_at(args.len() - if kind == Inquired::Column { 3 } else { 2 });
     if let [role] = role {
-        authority.role = find(context, "role", role)?;
+        authority.role = find(context, Inquired::Role, role)?;
     }
     let oid = find(context, kind, &args[0])?;
     let (object, mut holds) = (catalog.secured(authority.database, oid), authority.is_superuser());
@@ -97,7 +111,7 @@ pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<
                 format!("unrecognized privilege type: \"{word}\""),
             )
         };
-        if kind == "role" {
+        if kind == Inquired::Role {
             let reach = match plain {
                 "member" => Reach::Any,
                 "usage" => Reach::Privileges,
@@ -113,11 +127,11 @@ pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<
         }
         let right = privilege::named(plain).ok_or_else(unknown)?;
         let operation = match (kind, args[1].as_str()) {
-            ("any_column", _) => Operation::AnyColumn(right),
-            ("column", Some(column)) if object.is_some() => {
+            (Inquired::AnyColumn, _) => Operation::AnyColumn(right),
+            (Inquired::Column, Some(column)) if object.is_some() => {
                 Operation::Column(right, catalog.column_number(oid, column)?)
             }
-            ("column", _) => Operation::Column(right, args[1].as_i64().unwrap_or(0) as i16),
+            (Inquired::Column, _) => Operation::Column(right, args[1].as_i64().unwrap_or(0) as i16),
             _ => Operation::Whole(right),
         };
         if object.is_none() && FIRST_USER_OID <= oid {
@@ -134,11 +148,7 @@ pub(super) fn call(context: &ExecContext, name: &str, args: &[Datum]) -> Result<
     Ok(Datum::Bool(holds))
 }
 
-fn default_acl(
-    context: &ExecContext,
-    catalog: &Catalog,
-    args: &[Datum],
-) -> Result<Datum, SqlError> {
+pub(super) fn default_acl(context: &ExecContext, kind: &str, owner: u32) -> Outcome {
     let kinds = [
         ("r", SecuredKind::Table),
         ("s", SecuredKind::Sequence),
@@ -149,7 +159,7 @@ fn default_acl(
     ];
     let list = kinds
         .iter()
-        .find(|(letter, _)| args[0].as_str() == Some(letter))
+        .find(|(letter, _)| *letter == kind)
         .map_or(Vec::new(), |(_, kind)| kind.default_list());
-    Ok(shown(catalog, find(context, "role", &args[1])?, &list))
+    Ok(shown(&*context.catalog()?, owner, &list))
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::functions::Outcome;
 use super::rows::fixed_rows;
 use super::{fixed, names, partitions, system, views};
 use crate::context::execution::ExecContext;
@@ -17,81 +18,48 @@ use shardforge_value::functions::{self, FunctionId};
 /// The result of `pg_relation_is_updatable` if INSERT, UPDATE and DELETE are possible.
 const ALL_CHANGES: i32 = 28;
 
-/// Calls the function with this name. Returns `None` if it belongs elsewhere.
-pub(super) fn call(
-    context: &ExecContext,
-    name: &str,
-    args: &[Datum],
-) -> Result<Option<Datum>, SqlError> {
-    let Some(oid) = args.first().and_then(Datum::as_i64).and_then(|oid| u32::try_from(oid).ok())
-    else {
-        return Ok(None);
-    };
-    let (catalog, number) = (context.catalog()?, args.get(1).and_then(Datum::as_i64).unwrap_or(0));
-    let table = catalog.table_by_oid(oid);
-    let value = match name {
-        "pg_function_is_visible" => routine_is_visible(context, &catalog, oid).map(Datum::Bool),
-        "pg_collation_is_visible" => is_listed(context, "pg_collation", oid)?,
-        "pg_opclass_is_visible" => is_listed(context, "pg_opclass", oid)?,
-        "pg_opfamily_is_visible" => is_listed(context, "pg_opfamily", oid)?,
-        // Conversions, extended statistics and BEGIN ATOMIC do not exist, so no OID has a result.
-        "pg_conversion_is_visible"
-        | "pg_statistics_obj_is_visible"
-        | "pg_get_statisticsobjdef"
-        | "pg_get_statisticsobjdef_columns"
-        | "pg_get_statisticsobjdef_expressions"
-        | "pg_get_function_sqlbody" => None,
-        "pg_get_function_arg_default" => {
-            super::routines::argument_default(context, &catalog, oid, number)
-        }
-        "pg_partition_root" => table.and_then(|table| partitions::root(table)),
-        "pg_get_partition_constraintdef" => {
-            table.and_then(|table| partitions::constraint_text(context, &catalog, table))
-        }
-        "pg_relation_is_updatable" => {
-            Some(Datum::Int4(if changed_columns(context, &catalog, oid).is_some() {
-                ALL_CHANGES
-            } else {
-                0
-            }))
-        }
-        "pg_column_is_updatable" => Some(Datum::Bool(
-            changed_columns(context, &catalog, oid)
-                .is_some_and(|last| (1..=last).contains(&number)),
-        )),
-        "pg_relation_is_publishable" => is_publishable(&catalog, oid).map(Datum::Bool),
-        "pg_relation_filenode" => has_storage(&catalog, oid).then_some(Datum::Oid(oid)),
-        "pg_is_other_temp_schema" => {
-            let (own, mut schemas) =
-                (context.facts.temporary.schema(), catalog.schemas(context.facts.database.oid));
-            Some(Datum::Bool(schemas.any(|schema| {
-                schema.oid == oid && is_temporary(&schema.name) && schema.name != own
-            })))
-        }
-        // The two tablespaces have no directories of their own. 0 stands for that of the database.
-        "pg_tablespace_location"
-            if oid == 0 || is_listed(context, "pg_tablespace", oid)?.is_some() =>
-        {
-            Some(Datum::text(""))
-        }
-        "pg_tablespace_location" => {
-            let message = format!("tablespace with OID {oid} does not exist");
-            return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
-        }
-        _ => return Ok(None),
-    };
-    Ok(Some(value.unwrap_or(Datum::Null)))
+pub(super) fn function_is_visible(context: &ExecContext, oid: u32) -> Outcome {
+    Ok(routine_is_visible(context, &*context.catalog()?, oid).map_or(Datum::Null, Datum::Bool))
 }
 
-/// Whether a relation is a permanent table of a user. Returns `None` if it does not exist.
-fn is_publishable(catalog: &Catalog, oid: u32) -> Option<bool> {
-    match catalog.relation_by_oid(oid) {
+pub(super) fn partition_constraint(context: &ExecContext, oid: u32) -> Outcome {
+    let catalog = context.catalog()?;
+    let Some(table) = catalog.table_by_oid(oid) else { return Ok(Datum::Null) };
+    Ok(partitions::constraint_text(context, &catalog, table).unwrap_or(Datum::Null))
+}
+
+pub(super) fn relation_is_updatable(context: &ExecContext, oid: u32) -> Outcome {
+    Ok(Datum::Int4(changed_columns(context, &*context.catalog()?, oid).map_or(0, |_| ALL_CHANGES)))
+}
+
+pub(super) fn column_is_updatable(context: &ExecContext, oid: u32, number: i64) -> Outcome {
+    let last = changed_columns(context, &*context.catalog()?, oid);
+    Ok(Datum::Bool(last.is_some_and(|last| (1..=last).contains(&number))))
+}
+
+pub(super) fn file_node(context: &ExecContext, oid: u32) -> Outcome {
+    Ok(if has_storage(&*context.catalog()?, oid) { Datum::Oid(oid) } else { Datum::Null })
+}
+
+/// The two tablespaces have no directories of their own. 0 stands for that of the database.
+pub(super) fn tablespace_location(context: &ExecContext, oid: u32) -> Outcome {
+    if oid != 0 && is_listed(context, "pg_tablespace", oid)?.is_null() {
+        let message = format!("tablespace with OID {oid} does not exist");
+        return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
+    }
+    Ok(Datum::text(""))
+}
+
+/// Whether a relation is a permanent table of a user.
+pub(super) fn is_publishable(context: &ExecContext, oid: u32) -> Outcome {
+    let found = match context.catalog()?.relation_by_oid(oid) {
         Some(Relation::Table(table)) => {
             Some(table.materialized.is_none() && !is_temporary(&table.schema))
         }
         Some(Relation::View(_) | Relation::Index(..) | Relation::Sequence(_)) => Some(false),
         None => views::by_oid(oid).map(|_| false),
-    }
+    };
+    Ok(found.map_or(Datum::Null, Datum::Bool))
 }
 
 /// Whether a relation has a file in PostgreSQL.
@@ -142,9 +110,9 @@ fn routine_is_visible(context: &ExecContext, catalog: &Catalog, oid: u32) -> Opt
     )
 }
 
-/// Returns true if a system table with fixed rows has the OID, otherwise `None`.
-fn is_listed(context: &ExecContext, table: &str, oid: u32) -> Result<Option<Datum>, SqlError> {
+/// Returns true if a system table with fixed rows has the OID, otherwise null.
+pub(super) fn is_listed(context: &ExecContext, table: &str, oid: u32) -> Outcome {
     let has_it =
         fixed_rows(table, context)?.iter().any(|row| row.first() == Some(&Datum::Oid(oid)));
-    Ok(has_it.then_some(Datum::Bool(true)))
+    Ok(if has_it { Datum::Bool(true) } else { Datum::Null })
 }

@@ -1,5 +1,6 @@
 //! Routines and triggers in the system views, and their definitions as SQL text.
 
+use super::functions::Outcome;
 use super::line::Line;
 use super::names::{self, scope};
 use super::rows::Source;
@@ -326,44 +327,41 @@ fn routine_definition(context: &ExecContext, own: &RoutineDescriptor) -> String 
     format!("{}\nAS {quote}${}{quote}$\n", lines.join("\n"), options.body)
 }
 
-/// Implements `pg_get_triggerdef` and the functions whose names begin with `pg_get_function`.
-pub(super) fn definition(
-    context: &ExecContext,
-    function: &str,
-    args: &[Datum],
-) -> Result<Datum, SqlError> {
-    let (catalog, oid) =
-        (context.catalog()?, args.first().and_then(Datum::as_i64).unwrap_or(0) as u32);
+pub(super) fn trigger_text(context: &ExecContext, oid: u32, pretty: Option<bool>) -> Outcome {
+    let catalog = context.catalog()?;
     let scope = scope(context, &catalog);
-    let text = match (function, catalog.routine(oid)) {
-        ("pg_get_triggerdef", _) => {
-            let scope = if args.get(1) == Some(&Datum::Bool(true)) {
-                scope
-            } else {
-                CatalogScope { path: &[], ..scope }
-            };
-            each_trigger(&catalog, scope.database)
-                .find(|(_, own)| own.oid == oid)
-                .map(|(table, own)| trigger_definition(context, scope, table, own))
-        }
-        (_, None) => None,
-        ("pg_get_functiondef", Some(own)) => Some(routine_definition(context, own)),
-        ("pg_get_function_result", Some(own)) => result(context, own),
-        (_, Some(own)) => {
-            Some(listed(context, own, false, function == "pg_get_function_arguments"))
-        }
-    };
+    let scope = if pretty == Some(true) { scope } else { CatalogScope { path: &[], ..scope } };
+    let found = each_trigger(&catalog, scope.database).find(|(_, own)| own.oid == oid);
+    let text = found.map(|(table, own)| trigger_definition(context, scope, table, own));
     Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }
 
+pub(super) fn routine_text(context: &ExecContext, oid: u32) -> Outcome {
+    of_routine(context, oid, |own| Some(routine_definition(context, own)))
+}
+
+pub(super) fn result_text(context: &ExecContext, oid: u32) -> Outcome {
+    of_routine(context, oid, |own| result(context, own))
+}
+
+pub(super) fn arguments_text(context: &ExecContext, oid: u32, with_defaults: bool) -> Outcome {
+    of_routine(context, oid, |own| Some(listed(context, own, false, with_defaults)))
+}
+
 /// `pg_get_function_arg_default`. The first parameter has the number 1.
-pub(super) fn argument_default(
+pub(super) fn argument_default(context: &ExecContext, oid: u32, number: i64) -> Outcome {
+    of_routine(context, oid, |own| {
+        let parameter = own.parameters.get(usize::try_from(number - 1).ok()?)?;
+        Some(names::expression(context, parameter.default.as_ref()?))
+    })
+}
+
+/// Returns a text about a routine, or null if there is no such routine.
+fn of_routine(
     context: &ExecContext,
-    catalog: &Catalog,
     oid: u32,
-    number: i64,
-) -> Option<Datum> {
-    let parameter =
-        catalog.routine(oid)?.parameters.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
-    Some(Datum::text(&names::expression(context, parameter.default.as_ref()?)))
+    text: impl FnOnce(&RoutineDescriptor) -> Option<String>,
+) -> Outcome {
+    let text = context.catalog()?.routine(oid).and_then(|own| text(own));
+    Ok(text.as_deref().map_or(Datum::Null, Datum::text))
 }

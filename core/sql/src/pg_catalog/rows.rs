@@ -100,7 +100,6 @@ async fn computed(source: &Source<'_>) -> Result<Vec<Row>, SqlError> {
         (_, "pg_stat_database") => super::telemetry::databases(source),
         (_, "pg_locks") => activity::locks(source).await,
         (_, name) if name.starts_with("shardforge_") => super::topology::rows(source),
-        (_, "pg_language") => cluster::languages(source),
         (_, "pg_cast") => fixed::casts(source),
         (_, "pg_proc") => [fixed::functions(source), super::routines::routines(source)].concat(),
         (_, "pg_rewrite") => super::depend::rules(source),
@@ -135,6 +134,7 @@ pub(super) fn fixed_rows(name: &str, context: &ExecContext) -> Result<Vec<Row>, 
 
 fn of_fixed_table(source: &Source<'_>) -> Vec<Row> {
     match source.view.name {
+        "pg_language" => cluster::languages(source),
         "pg_tablespace" => cluster::tablespaces(source),
         "pg_collation" => cluster::collations(source),
         // There is no such process, so it has done nothing since the start. Exporters fail on NULL here.

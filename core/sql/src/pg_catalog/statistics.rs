@@ -1,11 +1,13 @@
 //! `pg_stats`, and the sizes of relations. Sizes are estimates from the last analysis, without compression.
 
+use super::functions::Outcome;
+use super::privileges::{Inquired, find};
 use super::rows::Source;
 use crate::context::execution::ExecContext;
 use crate::context::wire::text_of;
 use crate::store::rows;
 use shardforge_base::auth::privilege;
-use shardforge_base::error::SqlError;
+use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
@@ -44,36 +46,44 @@ pub(super) fn rows_and_pages(context: &ExecContext, relation: &Relation) -> (f64
     .unwrap_or((-1.0, 0.0))
 }
 
-/// Computes `pg_relation_size` and its relatives.
-pub(super) fn relation_size(
-    context: &ExecContext,
-    name: &str,
-    argument: &Datum,
-) -> Result<Datum, SqlError> {
-    let (catalog, oid) = (context.catalog()?, argument.as_i64().unwrap_or(0) as u32);
-    let own = |relation: &Relation| rows_and_pages(context, relation).1;
-    let indexes = |relation: &Relation| match relation {
-        Relation::Table(table) => table
-            .indexes
-            .iter()
-            .filter_map(|index| extent(context, table, Some(index)))
-            .map(|(_, pages)| pages)
-            .sum(),
-        _ => 0.0,
-    };
-    let pages = match (name, catalog.relation_by_oid(oid)) {
-        ("pg_database_size", _) => catalog
-            .databases()
-            .filter(|database| database.oid == oid || argument.as_str() == Some(&database.name))
-            .flat_map(|database| catalog.relations(database.oid))
-            .map(own)
-            .sum(),
-        (_, None) => 0.0,
-        ("pg_indexes_size", Some(relation)) => indexes(relation),
-        ("pg_total_relation_size", Some(relation)) => own(relation) + indexes(relation),
-        (_, Some(relation)) => own(relation),
-    };
+/// Returns the size of a fork of a relation in bytes. Only the main fork has data.
+pub(super) fn relation_size(context: &ExecContext, oid: u32, fork: Option<&str>) -> Outcome {
+    match fork {
+        None | Some("main") => size(context, oid, |relation| rows_and_pages(context, relation).1),
+        Some("fsm" | "vm" | "init") => size(context, oid, |_| 0.0),
+        Some(_) => Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, "invalid fork name")
+            .hint(r#"Valid fork names are "main", "fsm", "vm", and "init"."#)),
+    }
+}
+
+pub(super) fn indexes_size(context: &ExecContext, oid: u32) -> Outcome {
+    size(context, oid, |relation| index_pages(context, relation))
+}
+
+pub(super) fn total_size(context: &ExecContext, oid: u32) -> Outcome {
+    size(context, oid, |own| rows_and_pages(context, own).1 + index_pages(context, own))
+}
+
+pub(super) fn database_size(context: &ExecContext, database: &Datum) -> Outcome {
+    let (catalog, oid) = (context.catalog()?, find(context, Inquired::Database, database)?);
+    if !catalog.databases().any(|database| database.oid == oid) {
+        return Ok(Datum::Null);
+    }
+    let pages: f64 = catalog.relations(oid).map(|own| rows_and_pages(context, own).1).sum();
     Ok(Datum::Int8((pages * PAGE_BYTES) as i64))
+}
+
+/// Converts pages of a relation to bytes. Returns null if there is no such relation.
+fn size(context: &ExecContext, oid: u32, pages: impl FnOnce(&Relation) -> f64) -> Outcome {
+    let catalog = context.catalog()?;
+    let is_empty = super::views::by_oid(oid).is_some() || catalog.type_by_oid(oid).is_some();
+    let pages = catalog.relation_by_oid(oid).map(pages).or(is_empty.then_some(0.0));
+    Ok(pages.map_or(Datum::Null, |pages| Datum::Int8((pages * PAGE_BYTES) as i64)))
+}
+
+fn index_pages(context: &ExecContext, relation: &Relation) -> f64 {
+    let Relation::Table(table) = relation else { return 0.0 };
+    table.indexes.iter().filter_map(|index| Some(extent(context, table, Some(index))?.1)).sum()
 }
 
 /// Returns the rows of `pg_stats`: the columns that the role may read in all rows.

@@ -117,9 +117,7 @@ fn cast_text(
         | DataType::Regnamespace
         | DataType::Regrole => match parse_text(to, text, &context.moment()) {
             // The text may be a name, which only the catalog can resolve.
-            Err(_) if context.catalog.is_some() => {
-                context.call_catalog(&format!("{}in", to.typname()), &[Datum::text(text)])
-            }
+            Err(_) if let Some(catalog) = context.catalog => catalog.oid_of(to, text),
             other => other,
         },
         _ => parse_text(to, text, &context.moment()),

@@ -5,25 +5,27 @@ use std::cell::RefCell;
 use crate::codec::style::TextStyle;
 use crate::codec::text::{OidNames, RenderOptions};
 use crate::datum::Datum;
+use crate::functions::Arguments;
+use crate::types::DataType;
 use crate::types::datetime::{Moment, Zone};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::rng::SecretRng;
 
 /// Functions that need the catalog or a session. `sql` implements them.
 pub trait Catalog: OidNames {
-    /// Calls a function by name. It is a function without an implementation in the registry
-    /// (`format_type`, `pg_get_indexdef`), or `regclassin` or a similar function that converts a name to an
-    /// OID.
+    /// Calls a function that the registry declares without code, such as `format_type`.
     ///
     /// # Errors
     ///
-    /// Those of the function.
-    fn call(
-        &self,
-        name: &str,
-        args: &[Datum],
-        context: &EvalContext<'_>,
-    ) -> Result<Datum, SqlError>;
+    /// Those of the function; 0A000 if it can wait.
+    fn call(&self, arguments: Arguments<'_>) -> Result<Datum, SqlError>;
+
+    /// Converts the name of an object to a value of `regclass` or a similar type.
+    ///
+    /// # Errors
+    ///
+    /// An error of class 42 or 3F if there is no such object.
+    fn oid_of(&self, ty: &DataType, name: &str) -> Result<Datum, SqlError>;
 }
 
 /// The user and the database of the session.
@@ -92,16 +94,13 @@ impl<'a> EvalContext<'a> {
         }
     }
 
-    /// Calls a function of [`Catalog`].
+    /// Returns the functions of [`Catalog`].
     ///
     /// # Errors
     ///
-    /// 0A000 if the context has no catalog; those of the function.
-    pub fn call_catalog(&self, name: &str, args: &[Datum]) -> Result<Datum, SqlError> {
-        match self.catalog {
-            Some(catalog) => catalog.call(name, args, self),
-            None => Err(SqlError::unsupported(format!("function {name} here"))),
-        }
+    /// 0A000 if the context has no catalog.
+    pub fn catalog(&self) -> Result<&'a dyn Catalog, SqlError> {
+        self.catalog.ok_or_else(|| SqlError::unsupported("a function of the catalog here"))
     }
 
     /// Returns random bits.

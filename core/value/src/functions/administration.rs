@@ -62,14 +62,6 @@ functions!(
         Ok(Box::new(std::iter::empty()))
     }
 
-    #[sql(3354 pg_ls_waldir() -> RECORD {name: TEXT, size: INT8, modification: TIMESTAMPTZ}, Volatile)]
-    fn log_segments(context: &EvalContext<'_>) -> SetOutcome {
-        let values = context.call_catalog("pg_ls_waldir", &[])?;
-        let Datum::Array(values) = values else { return no_rows() };
-        let rows: Vec<_> = values.items.chunks(3).map(|row| Ok(row.to_vec())).collect();
-        Ok(Box::new(rows.into_iter()))
-    }
-
     /// Returns the bytes from the second position to the first.
     #[sql(3165 pg_wal_lsn_diff(PG_LSN, PG_LSN) -> NUMERIC, Immutable)]
     #[sql(3237 pg_lsn_mi(PG_LSN, PG_LSN) -> NUMERIC as "-", Immutable)]
@@ -136,4 +128,7 @@ declarations! {
     #[sql(14600 shardforge_export(BYTEA) -> BYTEA, Volatile)]
     #[sql(14601 shardforge_import(BYTEA) -> INT8, Volatile)]
     => Implementation::Session;
+
+    #[sql(3354 pg_ls_waldir() -> RECORD {name: TEXT, size: INT8, modification: TIMESTAMPTZ}, Volatile)]
+    => Implementation::SessionSet;
 }

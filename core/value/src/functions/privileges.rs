@@ -7,6 +7,7 @@ use shardforge_base::privilege::NAMES;
 use super::registry::{Implementation, SetOutcome};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
+use crate::types::DataType;
 
 functions!(
     /// `aclexplode`: a row for each privilege of each item `grantee=letters/grantor`.
@@ -18,7 +19,7 @@ functions!(
             .unwrap_or(name)
         {
             "" => Ok(Datum::Oid(0)),
-            name => context.call_catalog("regrolein", &[Datum::text(&name.replace("\"\"", "\""))]),
+            name => context.catalog()?.oid_of(&DataType::Regrole, &name.replace("\"\"", "\"")),
         };
         let mut rows = Vec::new();
         for item in items.items.iter().filter_map(Datum::as_str) {

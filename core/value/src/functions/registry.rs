@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
+use super::arguments::Arguments;
 use super::hook::BindHook;
 use super::window::WindowFunction;
 use crate::aggregate::AggregateKind;
@@ -27,6 +28,8 @@ impl FunctionId {
     pub const CHECK_DOMAIN: Self = Self(9204);
     /// Returns the last value of a sequence and whether it was used, as a record.
     pub const SEQUENCE_STATE: Self = Self(9205);
+    /// `current_setting(text)`.
+    pub const CURRENT_SETTING: Self = Self(2077);
     /// `json_populate_record`.
     pub const FROM_JSON: Self = Self(3960);
     /// `json_populate_recordset`.
@@ -79,6 +82,8 @@ pub enum Implementation {
     Window(&'static WindowFunction),
     /// By the layers above, through [`crate::expr::Catalog`].
     Session,
+    /// As `Session`, for a function that returns rows. Its result is one array with the values of all rows, or null.
+    SessionSet,
 }
 
 /// The properties of a function in `pg_proc`.
@@ -129,7 +134,7 @@ impl FunctionDef {
 
     /// Whether the function returns any number of rows.
     pub fn returns_set(&self) -> bool {
-        matches!(self.implementation, Implementation::Set(_))
+        matches!(self.implementation, Implementation::Set(_) | Implementation::SessionSet)
     }
 }
 
@@ -261,7 +266,7 @@ pub fn call(
             Ok(result)
         }
         Implementation::Native(native) => native(def, args, context),
-        Implementation::Set(_) => Err(SqlError::new(
+        Implementation::Set(_) | Implementation::SessionSet => Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "set-valued function called in context that cannot accept a set",
         )),
@@ -274,7 +279,9 @@ pub fn call(
             }
             _ => Ok(Datum::Null), // not two arguments
         },
-        Implementation::Session => context.call_catalog(def.name, args),
+        Implementation::Session => {
+            context.catalog()?.call(Arguments { function: def, values: args, context })
+        }
     }
 }
 
@@ -290,8 +297,17 @@ pub fn call_set(
     context: &EvalContext<'_>,
 ) -> Result<SetRows, SqlError> {
     match def.implementation {
-        Implementation::Set(_) if def.strict && args.iter().any(Datum::is_null) => {
+        Implementation::Set(_) | Implementation::SessionSet
+            if def.strict && args.iter().any(Datum::is_null) =>
+        {
             Ok(Box::new(std::iter::empty()))
+        }
+        Implementation::SessionSet => {
+            let all =
+                context.catalog()?.call(Arguments { function: def, values: args, context })?;
+            let values = if all.is_null() { &[] } else { all.listed() };
+            let rows = values.chunks(def.columns.len().max(1)).map(|row| Ok(row.to_vec()));
+            Ok(Box::new(Vec::from_iter(rows).into_iter()))
         }
         Implementation::Set(rows) => {
             work::charge_bytes(args.iter().map(value_bytes).sum());

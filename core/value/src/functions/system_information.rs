@@ -2,7 +2,6 @@
 //!
 //! The crate `sql` implements those that need a session.
 
-use super::array::unnest;
 use super::hook::BindHook;
 use super::registry::{Implementation, Outcome, SetOutcome, text};
 use super::series::column;
@@ -20,12 +19,6 @@ functions!(
         text(names.collect::<Vec<_>>().join(", "))
     }
 
-    /// The channels on which the session listens.
-    #[sql(3035 pg_listening_channels() -> TEXT, Stable)]
-    fn listening_channels(values: &[Datum], context: &EvalContext<'_>) -> SetOutcome {
-        unnest(&context.call_catalog("pg_listening_channels", values)?)
-    }
-
     /// `pg_options_to_table`: splits options of the form `name=value`.
     #[sql(2289 pg_options_to_table(TEXT_ARRAY) -> RECORD {option_name: TEXT, option_value: TEXT}, Stable)]
     fn options(options: &Datum) -> SetOutcome {
@@ -38,11 +31,6 @@ functions!(
                 None => vec![Datum::text(option), Datum::Null],
             })
         })))
-    }
-
-    #[sql(3425 pg_partition_ancestors(REGCLASS) -> REGCLASS {relid: REGCLASS}, Stable)]
-    fn ancestors(values: &[Datum], context: &EvalContext<'_>) -> SetOutcome {
-        unnest(&context.call_catalog("pg_partition_ancestors", values)?)
     }
 
     #[sql(745 current_user() -> NAME, Stable)]
@@ -150,4 +138,8 @@ declarations! {
     #[sql(3348 txid_current_if_assigned() -> INT8, Stable)]
     #[sql(89 version() -> TEXT, Stable)]
     => Implementation::Session;
+
+    #[sql(3035 pg_listening_channels() -> TEXT, Stable)]
+    #[sql(3425 pg_partition_ancestors(REGCLASS) -> REGCLASS {relid: REGCLASS}, Stable)]
+    => Implementation::SessionSet;
 }

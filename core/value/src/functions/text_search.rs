@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shardforge_base::error::{SqlError, sqlstate};
 
 use super::arguments::{Arguments, FromArguments};
-use super::registry::{Outcome, text};
+use super::registry::{FunctionId, Outcome, by_id, call, text};
 use crate::datum::{Array, Datum};
 use crate::expr::EvalContext;
 use crate::types::bounds::{Allowance, check_size};
@@ -449,7 +449,7 @@ impl FromArguments<'_> for TextConfiguration {
 }
 
 fn default_configuration(context: &EvalContext<'_>) -> Result<TextConfiguration, SqlError> {
-    let name =
-        context.call_catalog("current_setting", &[Datum::text("default_text_search_config")])?;
+    let setting = by_id(FunctionId::CURRENT_SETTING).expect("the function is declared");
+    let name = call(setting, &[Datum::text("default_text_search_config")], context)?;
     TextConfiguration::named(name.get()?)
 }

@@ -31,7 +31,7 @@ from nodes import BIN, cluster, command, free_port, prepared, until
 # The last version without merges.
 OLD_VERSION = 3
 SETTINGS = "cluster.dead_after_sec = 5\n"
-VERSION = 5
+VERSION = 6
 PSQL = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1"]
 
 

@@ -38,6 +38,8 @@ mod objects;
 mod overrides;
 #[path = "sql/packets.rs"]
 mod packets;
+#[path = "sql/padding.rs"]
+mod padding;
 #[cfg(debug_assertions)]
 #[path = "sql/panics.rs"]
 mod panics;

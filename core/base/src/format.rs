@@ -36,8 +36,10 @@ impl ClusterVersion {
     pub const MERGES: Self = Self(4);
     /// Nodes ask each other for their API addresses.
     pub const API: Self = Self(5);
+    /// Stored values of `bpchar` without a length keep their trailing blanks. Adds version 2 of [`ROW`].
+    pub const PADDING: Self = Self(6);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::API;
+    pub const NEWEST: Self = Self::PADDING;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -134,7 +136,7 @@ formats! {
     /// A stored version of a key, without a version byte: `mvcc::version`.
     ROW_VERSION: "row-version", version 1, oldest 1;
     /// A row, without a version byte: `row::codec`.
-    ROW: "row", version 1, oldest 1;
+    ROW: "row", version 2, oldest 1;
     /// The key of a row or of an index entry, without a version byte: `row::codec`.
     ROW_KEY: "row-key", version 1, oldest 1;
 

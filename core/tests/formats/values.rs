@@ -49,6 +49,7 @@ use shardforge_core::value::codec::{
     KeyReader, RowDecoder, RowEncoder, decode_key_column, encode_key_column, encode_key_prefix,
 };
 use shardforge_core::value::datum::Datum;
+use shardforge_core::value::expr::are_identical;
 use shardforge_core::value::types::DataType;
 use shardforge_core::value::types::enums::{EnumLabel, EnumType};
 use shardforge_core::value::types::interval::Interval;
@@ -313,18 +314,30 @@ fn rows() -> [Case; 3] {
         Ok(found.row)
     };
     let (types, row): (Vec<DataType>, Vec<Datum>) = columns().into_iter().unzip();
-    let encoder = RowEncoder::new(types.clone(), 300);
-    let decoder = RowDecoder::new(types.clone(), Vec::new());
-    let encode_row = move |row: &Vec<Datum>| encoder.encode(0xabcd, row).unwrap();
-    let decode_row = move |bytes: &[u8]| {
-        let mut row = Vec::new();
-        decoder.decode(bytes, &mut row).map(|()| row)
-    };
+
     [
         case(format::ROW_VERSION, Bytes::from_static(b"row"), encode_version, decode_version),
-        case(format::ROW, row.clone(), encode_row, decode_row),
+        stored_row(),
         case(format::ROW_KEY, row, |row| encode_key(row), move |bytes| decode_key(&types, bytes)),
     ]
+}
+
+/// The sample of version 2 has two further columns with padding.
+fn stored_row() -> Case {
+    let of_version = |version: u8| -> (Vec<DataType>, Vec<Datum>) {
+        let padded = [Some(4), None].map(|width| (DataType::Char(width), Datum::bpchar("é   ")));
+        columns().into_iter().chain(padded.into_iter().filter(|_| 1 < version)).unzip()
+    };
+    let (types, row) = of_version(format::ROW.version);
+    let encode = move || RowEncoder::new(types.clone(), 300).encode(0xabcd, &row).unwrap();
+    let check = move |version, bytes: &[u8]| {
+        let ((types, expected), mut row) = (of_version(version), Vec::new());
+        match RowDecoder::new(types, Vec::new()).decode(bytes, &mut row) {
+            Ok(()) if are_identical(&row, &expected) => Ok(()),
+            result => Err(format!("{result:?} {row:?}")),
+        }
+    };
+    Case { format: format::ROW, encode: Box::new(encode), check: Box::new(check) }
 }
 
 /// Every second column is descending.

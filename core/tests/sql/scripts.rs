@@ -355,6 +355,16 @@ fn trailing_blanks() {
 }
 
 #[test]
+fn padding_in_queries() {
+    run(include_str!("../slt/padding_queries.slt"));
+}
+
+#[test]
+fn padding_in_tables() {
+    run(include_str!("../slt/padding_tables.slt"));
+}
+
+#[test]
 fn a_routine_does_not_change_the_path_of_the_expression_that_calls_it() {
     run(include_str!("../slt/passes.slt"));
 }

@@ -1,8 +1,6 @@
 //! Representation of an SQL value.
 //!
-//! A datum does not contain its type's modifier, and all string types use [`Datum::Text`]. Values of
-//! `character(n)` are stored without their trailing blanks, so that comparison, hashing and keys need no
-//! special case. The conversion to text adds the blanks again.
+//! A datum does not contain its type's modifier. Strings are [`Datum::Text`], or [`Datum::Char`] if they have padding.
 //!
 //! # Source
 //!
@@ -203,6 +201,9 @@ pub enum Datum {
     Array(Arc<Array>),
     /// A value of an enumerated type.
     Enum(EnumValue),
+    /// `char(n)` and `bpchar`: the string without trailing blanks, and its number of characters with them.
+    /// It equals the [`Self::Text`] of that string. Only temporary files contain its serialized form.
+    Char(Text, u32),
     /// A composite value. It is neither stored nor sent to other nodes.
     #[serde(skip)]
     Record(Arc<Record>),
@@ -235,10 +236,10 @@ impl Datum {
         }
     }
 
-    /// Returns the text of a string or JSON value, otherwise `None`.
+    /// Returns the text of a string or JSON value, otherwise `None`. It does not include the padding of a `char(n)`.
     pub fn as_str(&self) -> Option<&str> {
         match self {
-            Self::Text(text) | Self::Json(text) => Some(text.as_str()),
+            Self::Text(text) | Self::Char(text, _) | Self::Json(text) => Some(text.as_str()),
             _ => None, // null, or not a string
         }
     }
@@ -266,6 +267,7 @@ impl Datum {
             Self::Float8(_) => DataType::Float8,
             Self::Numeric(_) => DataType::NUMERIC,
             Self::Text(_) => DataType::Text,
+            Self::Char(..) => DataType::Char(None),
             Self::Json(_) => DataType::Jsonb,
             Self::Bytea(_) => DataType::Bytea,
             Self::Date(_) => DataType::Date,
@@ -286,6 +288,7 @@ impl Datum {
     pub fn size_bytes(&self) -> usize {
         let heap = match self {
             Self::Text(text) | Self::Json(text) => text.len() + 16,
+            Self::Char(text, width) => text.len().max(*width as usize) + 16, // its output has this size
             Self::Bytea(bytes) => bytes.len() + 16,
             Self::Compound(value) => 48 + value.parts.iter().map(Self::size_bytes).sum::<usize>(),
             Self::Numeric(number) => number.digits().len() * 2 + 16,
@@ -302,7 +305,7 @@ impl Datum {
         match (self, other) {
             (Self::Int4(left), Self::Int4(right)) => left.cmp(right),
             (Self::Int8(left), Self::Int8(right)) => left.cmp(right),
-            (Self::Text(left), Self::Text(right)) => {
+            (Self::Text(left) | Self::Char(left, _), Self::Text(right) | Self::Char(right, _)) => {
                 charge_long(left.len().min(right.len()));
                 left.as_bytes().cmp(right.as_bytes())
             }
@@ -367,7 +370,7 @@ impl Datum {
             Self::Bool(_) => 0,
             Self::Int2(_) | Self::Int4(_) | Self::Int8(_) | Self::Oid(_) => 1,
             Self::Float4(_) | Self::Float8(_) | Self::Numeric(_) => 1,
-            Self::Text(_) => 2,
+            Self::Text(_) | Self::Char(..) => 2,
             Self::Bytea(_) => 3,
             Self::Date(_) | Self::Timestamp(_) => 4,
             Self::Timestamptz(_) => 5,
@@ -455,7 +458,7 @@ impl Hash for Datum {
             Self::Float4(value) => hash_f64(f64::from(*value), state),
             Self::Float8(value) => hash_f64(*value, state),
             Self::Numeric(value) => value.hash(state),
-            Self::Text(text) => {
+            Self::Text(text) | Self::Char(text, _) => {
                 charge_long(text.len());
                 text.hash(state);
             }

@@ -16,6 +16,7 @@ pub mod float;
 pub mod interval;
 pub mod json;
 pub mod numeric;
+pub(crate) mod padding;
 pub mod record;
 mod type_names;
 pub mod type_table;

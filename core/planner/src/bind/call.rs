@@ -9,9 +9,8 @@ use super::registry::{self, Candidate, Choice};
 use super::routine::{self, unnamed};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{FunctionCall, ObjectName};
-use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
-use shardforge_value::functions::{self, BindHook, FunctionDef, FunctionId, Implementation};
+use shardforge_value::functions::{self, BindHook, FunctionDef, Implementation};
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, can_cast};
 
@@ -161,13 +160,12 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let (function, mut candidate) = (candidate.function, candidate.clone());
-        // A function that takes any type sees only the value. So it gets the name for an OID, and the blanks of a `char(n)`.
+        // A function that takes any type sees only the value. So it gets the name for an OID.
         let named = |(arg, ty): (Typed, &DataType)| match ty {
             _ if function.hook == Some(BindHook::TypeOf) => Ok(arg),
             DataType::Any | DataType::AnyNonArray if arg.ty.names_objects() => {
                 cast_to(arg, &DataType::Text, CastContext::Explicit)
             }
-            DataType::Any => Ok(padded(arg)),
             _ => Ok(arg), // has the parameter's type after the cast
         };
         let mut args =
@@ -200,14 +198,6 @@ impl Binder<'_> {
         }
         Ok(exprs)
     }
-}
-
-/// Returns a `char(n)` as text with the spaces at its end, which its value does not contain. Other values do not change.
-pub(super) fn padded(value: Typed) -> Typed {
-    let DataType::Char(Some(length)) = value.ty else { return value };
-    let length = Expr::constant(Datum::Int4(i32::try_from(length).unwrap_or(i32::MAX)));
-    let (function, args) = (FunctionId::PADDED, vec![value.expr, length]);
-    Typed { expr: Expr::Call { function, args, ty: DataType::Text }, ty: DataType::Text, ..value }
 }
 
 pub(super) fn types_of(args: &[Typed]) -> Vec<DataType> {

@@ -10,6 +10,7 @@ use shardforge_parser::ast::{
     Join, JoinConstraint, JoinKind, LockingClause, Name, Query, SetBody, TableRef,
 };
 use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::DataType;
 
 /// While the right side of a join is bound, columns from this number on belong to items of FROM outside of the join.
 /// Each enclosing join adds this number again.
@@ -241,6 +242,13 @@ impl Binder<'_> {
             merged.conditions.push(test.expr);
             let (exprs, ty) = self.unify("JOIN/USING", vec![typed(&l), typed(&r)])?;
             let (index, table_oid, attnum) = match kind {
+                // A cast from or to `char(n)` changes the meaning of trailing blanks.
+                JoinType::Right
+                    if matches!(ty, DataType::Char(_)) != matches!(r.ty, DataType::Char(_)) =>
+                {
+                    merged.computed.extend(exprs.into_iter().skip(1));
+                    (width + merged.computed.len() - 1, 0, 0)
+                }
                 JoinType::Right => (r.index, r.table_oid, r.attnum),
                 JoinType::Full => {
                     merged.computed.push(Expr::Coalesce(exprs));

@@ -10,7 +10,7 @@ use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
 
 use super::binder::{Binder, Typed};
-use super::call::{padded, types_of};
+use super::call::types_of;
 use super::coerce::cast_to;
 use super::registry::Candidate;
 
@@ -29,10 +29,7 @@ impl Binder<'_> {
             BindHook::TypeOf if !last.expr.is_volatile() => {
                 return Ok(Some(Datum::Oid(last.ty.oid())));
             }
-            BindHook::Padded if matches!(last.ty, DataType::Char(Some(_))) => {
-                *args = args.drain(..).map(padded).collect();
-                candidate.args = vec![DataType::Text];
-            }
+
             BindHook::EnumFirst => {
                 return Ok(Some(
                     enum_values(candidate, args)?.into_iter().next().unwrap_or(Datum::Null),
@@ -55,7 +52,6 @@ impl Binder<'_> {
                 let ty = &mut candidate.args[args.len() - 1];
                 *ty = match &last.ty {
                     DataType::Unknown => ty.clone(),
-                    DataType::Char(_) => last.ty.clone(),
                     own => own.without_modifier(),
                 };
                 candidate.returns =
@@ -75,7 +71,7 @@ impl Binder<'_> {
                 candidate.returns = ty;
             }
             BindHook::JsonValue => self.json_arguments(candidate, args)?,
-            BindHook::TypeOf | BindHook::Padded | BindHook::ToRecord | BindHook::ToRecords => {}
+            BindHook::TypeOf | BindHook::ToRecord | BindHook::ToRecords => {}
         }
         Ok(None)
     }
@@ -87,8 +83,13 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         let Some(value) = args.pop() else { return Ok(()) };
         if let Some(key) = args.pop() {
-            let key = padded(self.decided(key)?);
-            args.push(cast_to(key, &DataType::Text, CastContext::Explicit)?);
+            let key = self.decided(key)?;
+            let has_padding = matches!(key.ty, DataType::Char(_));
+            args.push(if has_padding {
+                key
+            } else {
+                cast_to(key, &DataType::Text, CastContext::Explicit)?
+            });
         }
         let convert = if candidate.returns == DataType::Jsonb { "to_jsonb" } else { "to_json" };
         let position = value.position;

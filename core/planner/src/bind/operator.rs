@@ -1,7 +1,6 @@
 //! Binds operators: comparisons by type category, all others by overload.
 
 use super::binder::{Binder, Typed};
-use super::call::padded;
 use super::coerce::cast_to;
 use super::collation::collated;
 use super::expr::boolean;
@@ -80,7 +79,7 @@ impl Binder<'_> {
             let case_insensitive = case_insensitive || left.ty.oid() == oid::CITEXT;
             let is_like = op.contains("~~");
             let pattern = Box::new(self.coerce(right, &DataType::Text)?.expr);
-            let expr = Box::new(self.matched(left, is_like.then_some(&pattern))?);
+            let expr = Box::new(self.matched(left)?);
             let expr = if is_like {
                 Expr::Like { expr, pattern, escape: None, negated, case_insensitive }
             } else {
@@ -103,18 +102,12 @@ impl Binder<'_> {
         }
     }
 
-    /// Converts the value that a pattern is matched against. `like` is the pattern of a LIKE without ESCAPE.
-    pub(super) fn matched(&mut self, value: Typed, like: Option<&Expr>) -> Result<Expr, SqlError> {
-        // Such a pattern matches the blanks of a `char(n)` only with its last `%`.
-        let ignores_blanks = |text: &str| text.ends_with('%') && !text.contains([' ', '_', '\\']);
-        match (&value.ty, like) {
-            (DataType::Char(_), Some(Expr::Const(Datum::Text(text), _)))
-                if ignores_blanks(text) =>
-            {
-                Ok(value.expr)
-            }
-            _ => Ok(self.coerce(padded(value), &DataType::Text)?.expr),
+    /// Converts the value that a pattern is matched against. A `char(n)` keeps its padding.
+    pub(super) fn matched(&mut self, value: Typed) -> Result<Expr, SqlError> {
+        if let DataType::Char(_) = value.ty {
+            return Ok(value.expr);
         }
+        Ok(self.coerce(value, &DataType::Text)?.expr)
     }
 
     /// Binds `op operand`.

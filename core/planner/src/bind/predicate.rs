@@ -129,8 +129,7 @@ impl Binder<'_> {
         let ignores_case = value.ty.oid() == oid::CITEXT;
         let pattern = self.text(pattern)?;
         let escape = escape.map(|escape| self.text(escape)).transpose()?;
-        let is_plain = kind != LikeKind::SimilarTo && escape.is_none();
-        let expr = Box::new(self.matched(value, is_plain.then_some(&pattern))?);
+        let expr = Box::new(self.matched(value)?);
         if kind == LikeKind::SimilarTo {
             let pattern = Box::new(similar_to(pattern, escape));
             return Ok(Expr::Regex { expr, pattern, negated, case_insensitive: false });

@@ -193,7 +193,6 @@ impl Printer<'_> {
             (FunctionId::ROUND_TIME, [value, Expr::Const(Datum::Int4(digits), _)]) => {
                 return cast(value, with_precision(ty, (*digits).into()));
             }
-            (FunctionId::PADDED, [value, _]) => return self.operand(value, Around::Other),
             (FunctionId::SORT_KEY, _) => {
                 return Err(SqlError::unsupported("COLLATE in the catalog"));
             }

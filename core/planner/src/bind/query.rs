@@ -130,8 +130,8 @@ impl Binder<'_> {
     pub(super) fn combine(
         &mut self,
         operation: &SetOperation,
-        mut left: BoundQuery,
-        mut right: BoundQuery,
+        left: BoundQuery,
+        right: BoundQuery,
     ) -> Result<BoundQuery, SqlError> {
         let word = match operation.op {
             SetOperator::Union => "UNION",
@@ -143,15 +143,9 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message));
         }
         let mut fields = Vec::with_capacity(left.fields.len());
-        for (at, (l, r)) in left.fields.iter().zip(&right.fields).enumerate() {
+        for (l, r) in left.fields.iter().zip(&right.fields) {
             let ty = types::common([&l.ty, &r.ty].into_iter())
                 .map_err(|(one, other)| super::special::no_common_type(word, &one, &other, 0))?;
-            let sides = [(l, &mut left.plan), (r, &mut right.plan)].into_iter();
-            let untyped = sides.filter(|(field, _)| field.ty == DataType::Unknown);
-            let ty = types::widened(
-                ty,
-                untyped.filter_map(|(_, plan)| output(plan, at).map(|expr| &*expr)),
-            );
             fields.push(Field { name: l.name.clone(), ty, table_oid: 0, column: 0 });
         }
         let left = self.retype(left, &fields)?;

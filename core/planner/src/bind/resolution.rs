@@ -19,7 +19,7 @@ use shardforge_parser::ast::{Name, ObjectName, TypeName};
 use shardforge_parser::{TextPart, respelled};
 use shardforge_value::codec::{decode_field, encode_field};
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::Expr;
+use shardforge_value::expr::{Expr, is_identical};
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 
@@ -308,6 +308,9 @@ impl<'a> Binder<'a> {
                 _ => error.at(position),
             })?,
         };
+        // The catalog contains no padding, so a literal with it is read at each use.
+        let datum = datum
+            .filter(|datum| !to.stores_padding() || is_identical(datum, &datum.without_padding()));
         let mut bytes = Vec::new();
         let Some(datum) = datum.filter(|datum| encode_field(&mut bytes, to, datum)) else {
             return Ok(cast);

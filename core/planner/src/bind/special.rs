@@ -43,7 +43,13 @@ impl Binder<'_> {
         if let Some(otherwise) = otherwise {
             values.push(self.expr(otherwise)?);
         }
+        // As in PostgreSQL, the type of ELSE decides between `char(n)` and other strings.
+        let first = usize::from(
+            has_else && values.iter().any(|value| matches!(value.ty, DataType::Char(_))),
+        );
+        values.rotate_right(first);
         let (mut values, ty) = self.unify("CASE", values)?;
+        values.rotate_left(first);
         let otherwise = if has_else { values.pop().map(Box::new) } else { None };
         let branches = whens.into_iter().zip(values).collect();
         Ok(locals.around(Typed {
@@ -67,8 +73,6 @@ impl Binder<'_> {
                 return Err(no_common_type(what, &one, &other, position));
             }
         };
-        let untyped = values.iter().filter(|value| value.ty == DataType::Unknown);
-        let ty = types::widened(ty, untyped.map(|value| &value.expr));
         let exprs = values
             .into_iter()
             .map(|value| Ok(self.coerce(value, &ty)?.expr))

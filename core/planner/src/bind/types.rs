@@ -4,7 +4,6 @@ use crate::bind::names::Names;
 use crate::catalog::objects::{TypeRules, TypeShape};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{ObjectName, TypeName, TypeReference};
-use shardforge_value::codec::text::fit_string;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
@@ -128,22 +127,10 @@ pub(super) fn common<'a>(
     }
     match chosen {
         None => Ok(DataType::Text),
-        // With a literal among the values, the result has no type modifier. The exception is `char(n)`, whose
-        // modifier defines the trailing blanks.
-        Some(ty) if same && (!literals || matches!(ty, DataType::Char(_))) => Ok(ty),
+        // With a literal among the values, the result has no type modifier.
+        Some(ty) if same && !literals => Ok(ty),
         Some(ty) => Ok(ty.without_modifier()),
     }
-}
-
-/// Returns a common type without its length, unless all values without a type are literals that fit it.
-pub(super) fn widened<'a>(ty: DataType, mut untyped: impl Iterator<Item = &'a Expr>) -> DataType {
-    let fits = |expr: &Expr| match expr {
-        Expr::Const(value, _) => {
-            value.as_str().is_none_or(|text| fit_string(&ty, text, false).is_ok())
-        }
-        _ => false, // a parameter
-    };
-    if untyped.all(fits) { ty } else { ty.without_modifier() }
 }
 
 /// Returns the precision in the name of a built-in type, or `None` if there is no such type.

@@ -29,6 +29,8 @@ use shardforge_base::limit;
 use shardforge_parser::TableMention;
 use shardforge_parser::ast::{self, ObjectName, TableAlias};
 use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
+use shardforge_value::types::type_table::oid;
 
 /// Length that each use of a view adds to that of its query, in bytes.
 const VIEW_BYTES: usize = 256;
@@ -203,14 +205,20 @@ impl Binder<'_> {
         (self.levels, self.visible_ctes) = (levels, ctes);
         // Positions in the view's query mean nothing to the client.
         let (bound, _) = bound.map_err(SqlError::without_position)?;
-        let types = bound.fields.iter().map(|field| &field.ty);
-        if !types.eq(view.columns.iter().map(|column| &column.ty)) {
+        // Earlier programs derived other string types and lengths from `char(n)`. Their views keep the stored types.
+        let family = |ty: &DataType| if ty.is_string() { oid::TEXT } else { ty.oid() };
+        let types = bound.fields.iter().map(|field| family(&field.ty));
+        if !types.eq(view.columns.iter().map(|column| family(&column.ty))) {
             let message = format!("the columns of view \"{}\" have changed", view.name);
             return Err(
                 SqlError::new(sqlstate::INTERNAL_ERROR, message).hint("Create the view again.")
             );
         }
-        Ok(bound.plan)
+        let stored = bound.fields.iter().zip(&view.columns);
+        let fields: Vec<Field> = stored
+            .map(|(field, column)| Field { ty: column.ty.clone(), ..field.clone() })
+            .collect();
+        self.retype(bound, &fields)
     }
 
     /// Binds the query of a materialized view, or the condition of a policy.

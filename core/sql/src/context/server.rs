@@ -11,6 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use super::telemetry::StatementRecord;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::time::Wall;
 use shardforge_kv::recovery::error::DatabaseError;
 use shardforge_kv::shard::placement::NodeReports;
@@ -118,6 +119,8 @@ pub trait NodeServices {
     fn check_replicas(&self) -> LocalBoxFuture<'static, Result<Vec<String>, SqlError>>;
     /// Returns the newest topology of this node, and what the nodes have reported.
     fn topology(&self) -> (Rc<Topology>, NodeReports);
+    /// Returns the cluster version in that topology.
+    fn cluster_version(&self) -> ClusterVersion;
     /// Returns the current problems of this node.
     fn alarms(&self) -> Vec<DatabaseError>;
     /// Returns the segments of the log as they were last measured.

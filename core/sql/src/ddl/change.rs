@@ -132,7 +132,8 @@ impl<'a> TableChange<'a> {
                 let facts = PlanFacts::of(self.context).await?;
                 let value = bind_default(text, &column.ty, &column.name, &facts)?;
                 let value = restricted(value, &column.ty, column.rules);
-                if value.is_volatile() {
+                // The catalog contains no padding, so such a default is written into the rows.
+                if value.is_volatile() || column.ty.stores_padding() {
                     self.converts = true;
                     value
                 } else {

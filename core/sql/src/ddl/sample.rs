@@ -75,7 +75,7 @@ impl RowSample {
         let wanted: Vec<bool> = (0..decoder.width()).map(|at| at == ordinal).collect();
         let vector = decoder.decode_columns(&rows, &wanted)?.swap_remove(ordinal);
         let comparable = |value| match value {
-            Datum::Json(text) => Datum::Text(text),
+            Datum::Json(text) | Datum::Char(text, _) => Datum::Text(text),
             other => other,
         };
         let mut values: Vec<(usize, Datum)> = (0..rows.len())

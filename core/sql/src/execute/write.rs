@@ -292,7 +292,7 @@ impl<'a> TableWriter<'a> {
     /// Inserts a row that may violate constraints, because they are not valid for all rows.
     pub(crate) async fn insert_unchecked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         let (key, hash) = self.new_key(row)?;
-        let bytes = self.access.encode(hash, row)?;
+        let bytes = self.encode(hash, row)?;
         self.context.open.count_rows(self.access.descriptor.oid, RowEvent::Inserted, 1);
         self.put_new(row, (key, hash), bytes).await
     }
@@ -345,7 +345,7 @@ impl<'a> TableWriter<'a> {
         } else {
             self.access.row_key(new, || context.services.next_rowid())?
         };
-        let bytes = self.access.encode(hash, new)?;
+        let bytes = self.encode(hash, new)?;
         if key == old.key {
             let tag = self.tags[0];
             let put = WriteKind::Put(bytes);

@@ -185,7 +185,7 @@ pub(super) fn format_type(context: &ExecContext, oid: Option<u32>, typmod: Optio
         Some(ty @ (DataType::Enum(_) | DataType::Array(_))) => {
             Datum::text(&type_name(context, &catalog, &ty))
         }
-        Some(ty) if typmod.is_some_and(|typmod| 0 <= typmod) => Datum::text(&ty.name()),
+        Some(ty) if typmod.is_some() => Datum::text(&ty.name()),
         Some(ty) => Datum::text(&ty.base_name()),
     })
 }

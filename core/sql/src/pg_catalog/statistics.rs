@@ -12,6 +12,7 @@ use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_planner::catalog::statistics::TableStatistics;
+use shardforge_value::codec::text::fit_string;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::DataType;
 
@@ -109,7 +110,7 @@ pub(super) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, S
             source.context.tick(own.common.len() + own.bounds.len()).await;
             let (real, text) = (
                 |value: f64| Datum::Float4(value as f32),
-                |value: &Datum| Datum::text(&text_of(value, &column.ty)),
+                |value: &Datum| shown(value, &column.ty),
             );
             let list = |ty, items: Vec<Datum>| {
                 if items.is_empty() { Datum::Null } else { Datum::array(ty, items) }
@@ -153,4 +154,10 @@ pub(super) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, S
         }
     }
     Ok(rows)
+}
+
+/// Returns a value of the statistics as text. They contain a `char(n)` without its padding.
+fn shown(value: &Datum, ty: &DataType) -> Datum {
+    let padded = value.as_str().and_then(|text| fit_string(ty, text, true).ok());
+    Datum::text(&text_of(padded.as_ref().unwrap_or(value), ty))
 }

@@ -225,7 +225,7 @@ fn value(sql: &str, literal: &TextLiteral, ty: &DataType) -> Option<Datum> {
         TextLiteralKind::Numeric => Numeric::parse(&literal.text(sql)).ok().map(Datum::Numeric),
         TextLiteralKind::String => match ty {
             DataType::Text | DataType::Varchar(None) => Some(Datum::text(&literal.text(sql))),
-            DataType::Char(None) => Some(Datum::text(literal.text(sql).trim_end_matches(' '))),
+            DataType::Char(None) => Some(Datum::bpchar(&literal.text(sql))),
             _ => None, // for dates and other types, errors need the literal's position
         },
     }

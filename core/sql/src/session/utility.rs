@@ -357,8 +357,9 @@ impl Session {
         }
         let facts = self.plan_facts(open.catalog().await?);
         let types = prepare.types.iter();
-        let hints: Result<Vec<_>, SqlError> =
-            types.map(|ty| resolve_type(ty, &facts).map(Some)).collect();
+        let hints: Result<Vec<_>, SqlError> = types
+            .map(|ty| resolve_type(ty, &facts).map(|ty| Some(ty.without_modifier())))
+            .collect();
         let statement = Rc::new(prepare.statement.clone());
         let text = Rc::clone(&request.prepared.text);
         let mut prepared = self.prepare_statement(text, statement, hints?).await?;

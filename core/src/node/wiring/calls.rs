@@ -288,6 +288,10 @@ impl NodeServices for NodeCalls {
         self.0.upgrade().map(of).unwrap_or_default()
     }
 
+    fn cluster_version(&self) -> ClusterVersion {
+        self.0.upgrade().map_or(ClusterVersion::FIXED, |shared| shared.topology().version)
+    }
+
     fn alarms(&self) -> Vec<DatabaseError> {
         let Some(shared) = self.0.upgrade() else { return Vec::new() };
         shared.recovery.coordinator.borrow().alarms().cloned().collect()

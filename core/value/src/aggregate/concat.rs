@@ -44,7 +44,7 @@ fn add_element(text: &mut Option<String>, value: &Datum, lines: bool) -> Result<
 
 /// Appends a member to an object.
 fn add_member(text: &mut Option<String>, key: &Datum, value: &Datum) -> Result<(), SqlError> {
-    let Some(key) = key.as_str() else {
+    let Some(key) = key.padded() else {
         let message = "field name must not be null";
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
     };
@@ -53,7 +53,7 @@ fn add_member(text: &mut Option<String>, key: &Datum, value: &Datum) -> Result<(
     if !is_first {
         text.push_str(", ");
     }
-    json::quote(text, key);
+    json::quote(text, &key);
     text.push_str(" : ");
     push(text, value)
 }

@@ -44,12 +44,9 @@ impl Datum {
             Self::Float8(value) => out.put_f64(*value),
             Self::Numeric(value) => write_numeric(out, value),
             Self::Text(text) if text.is_empty() && *ty == DataType::InternalChar => out.put_u8(0),
-            Self::Text(text) => {
+            Self::Text(text) | Self::Char(text, _) => {
                 out.extend_from_slice(text.as_bytes());
-                if let DataType::Char(Some(len)) = ty {
-                    let missing = (*len as usize).saturating_sub(text.chars().count());
-                    out.resize(out.len() + missing, b' ');
-                }
+                out.resize(out.len() + self.blanks(), b' ');
             }
             Self::Json(text) => {
                 if *ty == DataType::Jsonb {
@@ -177,7 +174,7 @@ fn read(ty: &DataType, reader: &mut Reader<'_>) -> Result<Datum, SqlError> {
         }
         DataType::Text | DataType::Unknown => Datum::text(read_text(rest(reader)?)?),
         DataType::Varchar(_) | DataType::Char(_) | DataType::Name => {
-            Datum::Text(fit_string(ty, read_text(rest(reader)?)?, false)?)
+            fit_string(ty, read_text(rest(reader)?)?, false)?
         }
         DataType::InternalChar => Datum::Text(internal_char(fixed::<1>(reader)?[0])?),
         DataType::Bytea => Datum::Bytea(rest(reader)?.into()),

@@ -1,4 +1,6 @@
 //! Format of one column in a stored row. Types of variable length have a length before the value.
+//!
+//! A `char(n)` is stored without its padding, because the type has its width. A `bpchar` is stored with it.
 
 use bytes::BufMut;
 
@@ -55,7 +57,12 @@ pub fn encode_field(out: &mut Vec<u8>, ty: &DataType, datum: &Datum) -> bool {
         (DataType::Float8, Datum::Float8(value)) => out.put_f64_le(*value),
         (DataType::Numeric { .. }, Datum::Numeric(number)) => encode_numeric(out, number),
         (DataType::Json | DataType::Jsonb, Datum::Json(text)) => put_blob(out, text.as_bytes()),
-        (_, Datum::Text(text)) if ty.is_string() => put_blob(out, text.as_bytes()),
+        (DataType::Char(None), Datum::Char(..)) => {
+            put_blob(out, datum.padded().unwrap_or_default().as_bytes())
+        }
+        (_, Datum::Text(text) | Datum::Char(text, _)) if ty.is_string() => {
+            put_blob(out, text.as_bytes())
+        }
         (DataType::Bytea, Datum::Bytea(bytes)) => put_blob(out, bytes),
         (DataType::Interval, Datum::Interval(interval)) => {
             out.put_i32_le(interval.months);
@@ -197,6 +204,12 @@ fn little<const N: usize>(reader: &mut Reader<'_>) -> Result<[u8; N], CodecError
     Ok(out)
 }
 
+#[inline(always)]
+fn string<'a>(reader: &mut Reader<'a>) -> Result<&'a str, CodecError> {
+    std::str::from_utf8(reader.blob(limit::ROW_BYTES_MAX)?)
+        .map_err(|_| CodecError::Malformed("text is not UTF-8"))
+}
+
 /// Decodes a value of a type.
 ///
 /// # Errors
@@ -236,18 +249,12 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
         }
         DataType::Text
         | DataType::Varchar(_)
-        | DataType::Char(_)
         | DataType::InternalChar
         | DataType::Name
-        | DataType::Unknown => {
-            let bytes = reader.blob(limit::ROW_BYTES_MAX)?;
-            let text = std::str::from_utf8(bytes);
-            Datum::text(text.map_err(|_| CodecError::Malformed("text is not UTF-8"))?)
-        }
-        DataType::Json | DataType::Jsonb => {
-            let text = std::str::from_utf8(reader.blob(limit::ROW_BYTES_MAX)?);
-            Datum::Json(text.map_err(|_| CodecError::Malformed("json is not UTF-8"))?.into())
-        }
+        | DataType::Unknown => Datum::text(string(reader)?),
+        DataType::Char(Some(width)) => Datum::Char(string(reader)?.into(), *width),
+        DataType::Char(None) => Datum::bpchar(string(reader)?),
+        DataType::Json | DataType::Jsonb => Datum::Json(string(reader)?.into()),
         DataType::Bytea => Datum::Bytea(reader.blob(limit::ROW_BYTES_MAX)?.into()),
         DataType::Array(_) | DataType::Int2Vector | DataType::OidVector => {
             let element = element_of(ty).ok_or(CodecError::Malformed("array of arrays"))?;
@@ -312,10 +319,8 @@ pub(super) fn decode_to_vector(
         DataType::Int4 => out.push_word(WordKind::Int4, i32::from_le_bytes(little(reader)?).into()),
         DataType::Date => out.push_word(WordKind::Date, i32::from_le_bytes(little(reader)?).into()),
         DataType::Int8 => out.push_word(WordKind::Int8, i64::from_le_bytes(little(reader)?)),
-        DataType::Text | DataType::Varchar(_) | DataType::Char(_) => {
-            let text = std::str::from_utf8(reader.blob(limit::ROW_BYTES_MAX)?);
-            out.push_text(text.map_err(|_| CodecError::Malformed("text is not UTF-8"))?);
-        }
+        DataType::Text | DataType::Varchar(_) => out.push_text(string(reader)?, 0),
+        DataType::Char(Some(width)) => out.push_text(string(reader)?, *width),
         DataType::Numeric { .. } => {
             let bytes = reader.blob(limit::ROW_BYTES_MAX)?;
             if let [sign @ (0 | 1), low, high, scale, 0, digits @ ..] = bytes

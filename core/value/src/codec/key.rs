@@ -20,11 +20,12 @@
 //! ```
 //!
 //! Details that do not affect the order are lost: the display scale of a numeric, the months and days of an
-//! interval, the sign of a zero. If a column needs them, the row's value contains it, too.
+//! interval, the sign of a zero, the padding of a `bpchar`. If a column needs them,
+//! the row's value contains it, too.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::datum::{Array, DAY_MICROS, Datum};
+use crate::datum::{Array, DAY_MICROS, Datum, Text};
 use crate::types::DataType;
 use crate::types::compound::{Compound, CompoundType};
 use crate::types::interval::Interval;
@@ -90,7 +91,9 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
         Datum::Numeric(number) => encode_numeric(out, number),
         // `jsonb` values do not sort like their text. But they are equal if their texts are, except for
         // trailing zeros.
-        Datum::Text(text) | Datum::Json(text) => encode_bytes(out, text.as_bytes()),
+        Datum::Text(text) | Datum::Char(text, _) | Datum::Json(text) => {
+            encode_bytes(out, text.as_bytes())
+        }
         Datum::Bytea(bytes) => encode_bytes(out, bytes),
         Datum::Interval(interval) => {
             let flipped = (interval.span() as u128) ^ (1 << 127);
@@ -191,6 +194,12 @@ impl<'a> KeyReader<'a> {
         Ok((u64::from_be_bytes(self.array()?) ^ (1 << 63)) as i64)
     }
 
+    fn text(&mut self) -> Result<Text, CodecError> {
+        String::from_utf8(self.bytes()?)
+            .map(Text::from)
+            .map_err(|_| CodecError::Malformed("text is not UTF-8"))
+    }
+
     fn bytes(&mut self) -> Result<Vec<u8>, CodecError> {
         let mut out = Vec::new();
         loop {
@@ -248,17 +257,11 @@ fn decode(reader: &mut KeyReader<'_>, ty: &DataType) -> Result<Datum, CodecError
         DataType::Numeric { .. } => Datum::Numeric(decode_numeric(reader)?),
         DataType::Text
         | DataType::Varchar(_)
-        | DataType::Char(_)
         | DataType::InternalChar
         | DataType::Name
-        | DataType::Unknown => {
-            let text = String::from_utf8(reader.bytes()?);
-            Datum::Text(text.map_err(|_| CodecError::Malformed("text is not UTF-8"))?.into())
-        }
-        DataType::Json | DataType::Jsonb => {
-            let text = String::from_utf8(reader.bytes()?);
-            Datum::Json(text.map_err(|_| CodecError::Malformed("json is not UTF-8"))?.into())
-        }
+        | DataType::Unknown => Datum::Text(reader.text()?),
+        DataType::Char(width) => Datum::with_width(reader.text()?, width.unwrap_or(0)),
+        DataType::Json | DataType::Jsonb => Datum::Json(reader.text()?),
         DataType::Bytea => Datum::Bytea(reader.bytes()?.into()),
         DataType::Date => Datum::Date((u32::from_be_bytes(reader.array()?) ^ 0x8000_0000) as i32),
         DataType::Time => Datum::Time(reader.i64()?),

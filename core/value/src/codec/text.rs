@@ -1,6 +1,5 @@
 //! Conversion between values and text, with exactly PostgreSQL 15's output.
 
-use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use super::style::TextStyle;
@@ -53,9 +52,10 @@ impl Datum {
     pub fn render_text(&self, ty: &DataType, options: &RenderOptions<'_>, out: &mut Vec<u8>) {
         match self {
             Self::Null => {}
-            Self::Text(text) => {
+            Self::Text(text) => out.extend_from_slice(text.as_bytes()),
+            Self::Char(text, _) => {
                 out.extend_from_slice(text.as_bytes());
-                pad(ty, text, |blanks| out.resize(out.len() + blanks, b' '));
+                out.resize(out.len() + self.blanks(), b' ');
             }
             Self::Int4(value) => write_integer(out, i64::from(*value)),
             Self::Int8(value) => write_integer(out, *value),
@@ -82,11 +82,8 @@ impl Datum {
                 work::charge_bytes(value.digits().len() * 4);
                 display(out, value);
             }
-            Self::Json(text) => out.push_str(text),
-            Self::Text(text) => {
-                out.push_str(text);
-                pad(ty, text, |blanks| out.extend(std::iter::repeat_n(' ', blanks)));
-            }
+            Self::Text(text) | Self::Json(text) => out.push_str(text),
+            Self::Char(..) => out.extend(self.padded()),
             Self::Bytea(bytes) => write_bytea(out, bytes, options.style.bytea_hex),
             Self::Date(days) => options.style.write_date(out, *days),
             Self::Time(micros) => write_time(out, *micros),
@@ -102,18 +99,6 @@ impl Datum {
             Self::Record(record) => record.write_text(options, out),
             Self::Compound(value) => value.write_text(options, out),
         }
-    }
-
-    /// Returns a `char(n)` value as a string with its trailing blanks, and other values as they are.
-    pub fn padded(&self, ty: &DataType) -> Cow<'_, Self> {
-        let mut value = Cow::Borrowed(self);
-        if let Self::Text(text) = self {
-            pad(ty, text, |blanks| {
-                value =
-                    Cow::Owned(Self::Text([text.as_str(), &" ".repeat(blanks)].concat().into()));
-            });
-        }
-        value
     }
 
     /// Returns the value as text.
@@ -146,16 +131,6 @@ fn write_integer(out: &mut Vec<u8>, value: i64) {
         out.push(b'-');
     }
     out.extend_from_slice(&digits[at..]);
-}
-
-/// Calls `fill` with the number of trailing blanks that a `character(n)` value needs.
-fn pad(ty: &DataType, text: &str, fill: impl FnOnce(usize)) {
-    if let DataType::Char(Some(len)) = ty {
-        let missing = (*len as usize).saturating_sub(text.chars().count());
-        if 0 < missing {
-            fill(missing);
-        }
-    }
 }
 
 fn write_bytea(out: &mut String, bytes: &[u8], hex: bool) {
@@ -262,7 +237,7 @@ pub fn parse_text(
         }
         DataType::Text | DataType::Unknown => Datum::text(text),
         DataType::Varchar(_) | DataType::Char(_) | DataType::Name | DataType::InternalChar => {
-            Datum::Text(fit_string(ty, text, false)?)
+            fit_string(ty, text, false)?
         }
         DataType::Bytea => Datum::Bytea(parse_bytea(text)?.into()),
         DataType::Date => Datum::Date(parse_date(text, *context)?),
@@ -388,17 +363,18 @@ pub(crate) fn internal_char(code: u8) -> Result<Text, SqlError> {
 /// # Errors
 ///
 /// 22001 if the string is too long.
-pub fn fit_string(ty: &DataType, text: &str, explicit: bool) -> Result<Text, SqlError> {
+pub fn fit_string(ty: &DataType, text: &str, explicit: bool) -> Result<Datum, SqlError> {
     let limit = match ty {
         DataType::Varchar(limit) | DataType::Char(limit) => *limit,
-        DataType::Name => return Ok(cut_bytes(text, 63).into()),
+        DataType::Name => return Ok(Datum::text(cut_bytes(text, 63))),
         DataType::InternalChar => {
             return internal_char(match text.as_bytes() {
                 [b'\\', high @ b'0'..=b'3', middle @ b'0'..=b'7', low @ b'0'..=b'7'] => {
                     (high & 7) << 6 | (middle & 7) << 3 | low & 7
                 }
                 bytes => bytes.first().copied().unwrap_or(0),
-            });
+            })
+            .map(Datum::Text);
         }
         _ => None, // no maximum length
     };
@@ -413,8 +389,11 @@ pub fn fit_string(ty: &DataType, text: &str, explicit: bool) -> Result<Text, Sql
         }
         kept = &text[..at];
     }
-    // `char(n)` is stored without trailing blanks; see `datum`.
-    Ok(if matches!(ty, DataType::Char(_)) { kept.trim_end_matches(' ') } else { kept }.into())
+    Ok(match ty {
+        DataType::Char(Some(width)) => Datum::Char(kept.trim_end_matches(' ').into(), *width),
+        DataType::Char(None) => Datum::bpchar(kept),
+        _ => Datum::text(kept), // has no padding
+    })
 }
 
 /// Returns the longest prefix that has at most `len_max` bytes and no partial character.

@@ -15,6 +15,7 @@ use crate::types::interval::Interval;
 use crate::types::json::{self, JsonKind};
 use crate::types::numeric::Numeric;
 use crate::types::record::{Record, RowType};
+use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
 use std::sync::Arc;
 
@@ -43,6 +44,15 @@ pub fn cast(
     let converted = match (datum, to) {
         (Datum::Null, _) => return Ok(Datum::Null),
         (Datum::Text(text), _) => Some(cast_text(text, from, to, explicit, context)?),
+        (Datum::Char(..), DataType::Char(None)) => return Ok(datum.clone()),
+        (Datum::Char(text, _), _)
+            if to.is_string() && *to != DataType::InternalChar || to.oid() == oid::CITEXT =>
+        {
+            Some(cast_text(text, from, to, explicit, context)?)
+        }
+        (Datum::Char(..), _) => {
+            Some(cast_text(&datum.padded().unwrap_or_default(), from, to, explicit, context)?)
+        }
         (Datum::Record(_), DataType::Record) => return Ok(datum.clone()),
         (Datum::Record(record), DataType::Row(ty)) => {
             return cast_record(record, ty, explicit, context);
@@ -70,10 +80,9 @@ pub fn cast(
         (_, to) if to.is_string() => {
             let text = match datum {
                 Datum::Bool(value) => (if *value { "true" } else { "false" }).to_owned(),
-                Datum::Array(_) => datum.to_text(from, &context.render_options()),
-                _ => datum.to_text(&from.without_modifier(), &context.render_options()),
+                _ => datum.to_text(from, &context.render_options()),
             };
-            Some(Datum::Text(fit_string(to, &text, explicit)?))
+            Some(fit_string(to, &text, explicit)?)
         }
         (Datum::Bool(value), DataType::Int4) => Some(Datum::Int4(i32::from(*value))),
         (Datum::Int2(_) | Datum::Int4(_) | Datum::Int8(_) | Datum::Oid(_), _) => {
@@ -104,13 +113,11 @@ fn cast_text(
     match to {
         DataType::Bool => parse_bool(text).map(Datum::Bool),
         DataType::Compound(ty) => ty.parse(text, explicit, &context.moment()),
-        DataType::InternalChar if *from != DataType::Unknown => {
-            Ok(Datum::Text(fit_string(to, text, true)?))
-        }
+        DataType::InternalChar if *from != DataType::Unknown => fit_string(to, text, true),
         DataType::Int4 if *from == DataType::InternalChar => {
             Ok(Datum::Int4(text.bytes().next().map_or(0, i32::from)))
         }
-        _ if to.is_string() => Ok(Datum::Text(fit_string(to, text, explicit)?)),
+        _ if to.is_string() => fit_string(to, text, explicit),
         DataType::Regclass
         | DataType::Regtype
         | DataType::Regproc

@@ -153,7 +153,7 @@ fn is_immutable(expr: &Expr) -> bool {
         Expr::Cast { expr, from, to, .. } => {
             // With `IntervalStyle = sql_standard`, a sign at the start applies to all fields.
             let is_signed_interval = *to == DataType::Interval
-                && matches!(&**expr, Expr::Const(Datum::Text(text), _)
+                && matches!(&**expr, Expr::Const(Datum::Text(text) | Datum::Char(text, _), _)
                     if text.trim_start().starts_with('-'));
             !is_signed_interval && is_immutable_cast(from, to)
         }
@@ -256,7 +256,10 @@ impl Expr {
     pub fn is_indexable(&self) -> bool {
         match self {
             Self::Cast { expr, from: DataType::Unknown, to, .. } => {
-                let Self::Const(value @ Datum::Text(text), _) = &**expr else { return false };
+                let Self::Const(value @ (Datum::Text(text) | Datum::Char(text, _)), _) = &**expr
+                else {
+                    return false;
+                };
                 let read = |offset, transaction_time| {
                     super::cast::cast(
                         value,

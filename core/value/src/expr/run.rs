@@ -15,6 +15,7 @@ use super::tree::{CompareOp, Expr};
 use crate::datum::{Array, Datum};
 use crate::functions::{self, FunctionId};
 use crate::types::DataType;
+use crate::types::padding::ignores_padding;
 use crate::types::record::compare;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -307,9 +308,14 @@ impl<'a> Evaluation<'a> {
             _ => return Ok(None), // the caller passes only these two kinds
         };
         let (string, pattern) = (self.value(string, depth)?, self.value(pattern, depth)?);
-        let (Some(string), Some(pattern)) = (string.as_str(), pattern.as_str()) else {
-            return Ok(None);
+        let Some(pattern) = pattern.as_str() else { return Ok(None) };
+        let string = match (&*string, expr) {
+            (Datum::Char(text, _), Expr::Like { escape: None, .. }) if ignores_padding(pattern) => {
+                Some(text.as_str().into())
+            }
+            (value, _) => value.padded(),
         };
+        let Some(string) = string.as_deref() else { return Ok(None) };
         let found = match expr {
             Expr::Like { escape, case_insensitive, .. } => {
                 let escape = match escape {

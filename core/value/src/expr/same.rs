@@ -89,6 +89,9 @@ pub fn is_identical(one: &Datum, other: &Datum) -> bool {
         (Datum::Interval(a), Datum::Interval(b)) => {
             (a.months, a.days, a.micros) == (b.months, b.days, b.micros)
         }
+        (Datum::Char(..), _) | (_, Datum::Char(..)) => {
+            one == other && one.blanks() == other.blanks()
+        }
         (Datum::Json(a), Datum::Json(b)) => a == b,
         (Datum::Array(a), Datum::Array(b)) => a.lengths == b.lengths && all(&a.items, &b.items),
         (Datum::Record(a), Datum::Record(b)) => all(&a.values, &b.values),

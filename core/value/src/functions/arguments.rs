@@ -1,5 +1,7 @@
 //! Conversion of the arguments of a call to the parameters of a Rust function.
 
+use std::borrow::Cow;
+
 use super::FunctionDef;
 use crate::datum::{Array, Datum, Text};
 use crate::expr::EvalContext;
@@ -96,6 +98,9 @@ pub trait FromDatum<'a>: Sized {
     fn from_datum(value: &'a Datum) -> Option<Self>;
 }
 
+/// A string with the padding of a `char(n)`. A `&str` does not include it.
+pub(super) struct Padded<'a>(pub(super) Cow<'a, str>);
+
 /// A date, in days since 2000-01-01.
 pub(super) struct Days(pub(super) i32);
 
@@ -125,7 +130,8 @@ from_datum! {
     f64 { Datum::Float8(value) => *value, Datum::Float4(value) => f64::from(*value) }
     &'a Numeric { Datum::Numeric(value) => value }
     &'a str { value => value.as_str()? }
-    Text { Datum::Text(value) | Datum::Json(value) => value.clone() }
+    Padded<'a> { value => Self(value.padded()?) }
+    Text { Datum::Text(value) | Datum::Char(value, _) | Datum::Json(value) => value.clone() }
     &'a [u8] { Datum::Bytea(value) => value, Datum::Text(value) => value.as_bytes() }
     Days { Datum::Date(days) => Self(*days) }
     Micros { Datum::Timestamp(micros) | Datum::Timestamptz(micros) | Datum::Time(micros) => Self(*micros) }

@@ -107,7 +107,7 @@ functions!(
             let part = match (item.is_null(), for_null) {
                 (true, None) => continue,
                 (true, Some(word)) => word.to_owned(),
-                (false, _) => shown(&item.padded(&array.element), context),
+                (false, _) => shown(item, context),
             };
             if !first {
                 out.push_str(separator);

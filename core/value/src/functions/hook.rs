@@ -5,8 +5,6 @@
 pub enum BindHook {
     /// The result is the type of the argument. At run time, a null value has no type.
     TypeOf,
-    /// A `char(n)` becomes text with its trailing blanks.
-    Padded,
     /// The result is the first value of the argument's enumerated type.
     EnumFirst,
     /// The result is the last value of that type.
@@ -19,7 +17,7 @@ pub enum BindHook {
     ToRecord,
     /// With a list of columns in FROM, the call becomes one of `json_populate_recordset`.
     ToRecords,
-    /// The result has the type of the last argument. A `char(n)` keeps its length.
+    /// The result has the type of the last argument.
     SameType,
     /// The result is an array of values of that type. If they are arrays, it has one more dimension.
     Stacked,

@@ -3,7 +3,6 @@
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_base::work;
 
-use super::hook::BindHook;
 use super::hstore::hstore_to_json;
 use super::json::json;
 use super::registry::{FunctionDef, Outcome, invalid};
@@ -18,7 +17,7 @@ use crate::types::type_table::oid;
 functions!(
     #[sql(3153 array_to_json(ANYARRAY) -> JSON, Stable)]
     #[sql(3155 row_to_json(RECORD) -> JSON, Stable)]
-    #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable, bind(BindHook::Padded))]
+    #[sql(3176 to_json(ANYELEMENT) -> JSON, Stable)]
     fn to_json(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;
@@ -26,7 +25,7 @@ functions!(
         json(out)
     }
 
-    #[sql(3787 to_jsonb(ANYELEMENT) -> JSONB, Stable, bind(BindHook::Padded))]
+    #[sql(3787 to_jsonb(ANYELEMENT) -> JSONB, Stable)]
     fn to_jsonb(value: &Datum, context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();
         write(&mut out, value, context)?;
@@ -109,19 +108,19 @@ fn write(out: &mut String, datum: &Datum, context: &EvalContext<'_>) -> Result<(
             for (at, item) in array.items.iter().enumerate() {
                 out.push_str(if at == 0 { "" } else { "," });
                 out.extend(std::iter::repeat_n('[', array.boundaries(at)));
-                write(out, &item.padded(&array.element), context)?;
+                write(out, item, context)?;
                 out.extend(std::iter::repeat_n(']', array.boundaries(at + 1)));
             }
             out.push(']');
         }
         Datum::Record(record) => {
             out.push('{');
-            for (at, ((name, ty), value)) in record.ty.fields.iter().zip(&record.values).enumerate()
+            for (at, ((name, _), value)) in record.ty.fields.iter().zip(&record.values).enumerate()
             {
                 out.push_str(if at == 0 { "" } else { "," });
                 quote(out, name);
                 out.push(':');
-                write(out, &value.padded(ty), context)?;
+                write(out, value, context)?;
             }
             out.push('}');
         }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use shardforge_base::error::{SqlError, sqlstate};
 
-use super::arguments::{Arguments, FromArguments};
+use super::arguments::{Arguments, FromArguments, Padded};
 use super::array::unnest;
 use super::registry::{Outcome, SetOutcome, int, text};
 use super::series::column;
@@ -17,57 +17,57 @@ functions!(
     #[sql(850 textlike(TEXT, TEXT) -> BOOL as "~~", Immutable)]
     #[sql(858 namelike(NAME, TEXT) -> BOOL as "~~", Immutable)]
     #[sql(1631 bpcharlike(BPCHAR, TEXT) -> BOOL as "~~", Immutable)]
-    fn like(string: &str, pattern: &str) -> Outcome {
-        like_matches(string, pattern, Some('\\')).map(Datum::Bool)
+    fn like(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        like_matches(&string, pattern, Some('\\')).map(Datum::Bool)
     }
 
     #[sql(851 textnlike(TEXT, TEXT) -> BOOL as "!~~", Immutable)]
     #[sql(859 namenlike(NAME, TEXT) -> BOOL as "!~~", Immutable)]
     #[sql(1632 bpcharnlike(BPCHAR, TEXT) -> BOOL as "!~~", Immutable)]
-    fn not_like(string: &str, pattern: &str) -> Outcome {
-        like_matches(string, pattern, Some('\\')).map(|found| Datum::Bool(!found))
+    fn not_like(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        like_matches(&string, pattern, Some('\\')).map(|found| Datum::Bool(!found))
     }
 
     #[sql(1633 texticlike(TEXT, TEXT) -> BOOL as "~~*", Immutable)]
     #[sql(1635 nameiclike(NAME, TEXT) -> BOOL as "~~*", Immutable)]
     #[sql(1660 bpchariclike(BPCHAR, TEXT) -> BOOL as "~~*", Immutable)]
-    fn ilike(string: &str, pattern: &str) -> Outcome {
-        matches_folded(string, pattern).map(Datum::Bool)
+    fn ilike(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        matches_folded(&string, pattern).map(Datum::Bool)
     }
 
     #[sql(1634 texticnlike(TEXT, TEXT) -> BOOL as "!~~*", Immutable)]
     #[sql(1636 nameicnlike(NAME, TEXT) -> BOOL as "!~~*", Immutable)]
     #[sql(1661 bpcharicnlike(BPCHAR, TEXT) -> BOOL as "!~~*", Immutable)]
-    fn not_ilike(string: &str, pattern: &str) -> Outcome {
-        matches_folded(string, pattern).map(|found| Datum::Bool(!found))
+    fn not_ilike(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        matches_folded(&string, pattern).map(|found| Datum::Bool(!found))
     }
 
     #[sql(79 nameregexeq(NAME, TEXT) -> BOOL as "~", Immutable)]
     #[sql(1254 textregexeq(TEXT, TEXT) -> BOOL as "~", Immutable)]
     #[sql(1658 bpcharregexeq(BPCHAR, TEXT) -> BOOL as "~", Immutable)]
-    fn matches(string: &str, pattern: &str) -> Outcome {
-        found(string, pattern, false).map(Datum::Bool)
+    fn matches(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        found(&string, pattern, false).map(Datum::Bool)
     }
 
     #[sql(1252 nameregexne(NAME, TEXT) -> BOOL as "!~", Immutable)]
     #[sql(1256 textregexne(TEXT, TEXT) -> BOOL as "!~", Immutable)]
     #[sql(1659 bpcharregexne(BPCHAR, TEXT) -> BOOL as "!~", Immutable)]
-    fn not_matches(string: &str, pattern: &str) -> Outcome {
-        found(string, pattern, false).map(|found| Datum::Bool(!found))
+    fn not_matches(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        found(&string, pattern, false).map(|found| Datum::Bool(!found))
     }
 
     #[sql(1238 texticregexeq(TEXT, TEXT) -> BOOL as "~*", Immutable)]
     #[sql(1240 nameicregexeq(NAME, TEXT) -> BOOL as "~*", Immutable)]
     #[sql(1656 bpcharicregexeq(BPCHAR, TEXT) -> BOOL as "~*", Immutable)]
-    fn matches_fold(string: &str, pattern: &str) -> Outcome {
-        found(string, pattern, true).map(Datum::Bool)
+    fn matches_fold(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        found(&string, pattern, true).map(Datum::Bool)
     }
 
     #[sql(1239 texticregexne(TEXT, TEXT) -> BOOL as "!~*", Immutable)]
     #[sql(1241 nameicregexne(NAME, TEXT) -> BOOL as "!~*", Immutable)]
     #[sql(1657 bpcharicregexne(BPCHAR, TEXT) -> BOOL as "!~*", Immutable)]
-    fn not_matches_fold(string: &str, pattern: &str) -> Outcome {
-        found(string, pattern, true).map(|found| Datum::Bool(!found))
+    fn not_matches_fold(Padded(string): Padded<'_>, pattern: &str) -> Outcome {
+        found(&string, pattern, true).map(|found| Datum::Bool(!found))
     }
 
     #[sql(2284 regexp_replace(TEXT, TEXT, TEXT) -> TEXT, Immutable)]

@@ -38,8 +38,6 @@ impl FunctionId {
     pub const SORT_KEY: Self = Self(9213);
     /// Replaces elements of an array or of a `jsonb` value.
     pub const ASSIGN: Self = Self(9214);
-    /// Returns a `char(n)` value as text with its trailing blanks. The second argument is the length.
-    pub const PADDED: Self = Self(9215);
 
     /// Whether the executor computes the result while the evaluation waits.
     pub fn is_routine(self) -> bool {
@@ -321,7 +319,7 @@ pub fn call_set(
 /// not count.
 fn value_bytes(datum: &Datum) -> usize {
     match datum {
-        Datum::Text(text) | Datum::Json(text) => text.len(),
+        Datum::Text(text) | Datum::Char(text, _) | Datum::Json(text) => text.len(),
         Datum::Bytea(bytes) => bytes.len(),
         Datum::Compound(_) | Datum::Record(_) => datum.size_bytes(),
         Datum::Numeric(number) => number.digits().len() * 2,

@@ -3,7 +3,7 @@
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 
-use super::hook::BindHook;
+use super::arguments::Padded;
 use super::registry::{Outcome, int, text};
 use crate::datum::Datum;
 use crate::types::bounds::check_size;
@@ -23,8 +23,8 @@ functions!(
     }
 
     #[sql(1374 octet_length(TEXT) -> INT4, Immutable)]
-    #[sql(1375 octet_length(BPCHAR) -> INT4, Immutable, bind(BindHook::Padded))]
-    fn octet_length(string: &str) -> Outcome {
+    #[sql(1375 octet_length(BPCHAR) -> INT4, Immutable)]
+    fn octet_length(Padded(string): Padded<'_>) -> Outcome {
         Ok(int(string.len()))
     }
 
@@ -174,7 +174,6 @@ functions!(
 
     #[sql(874 rpad(TEXT, INT4, TEXT) -> TEXT, Immutable)]
     #[sql(880 rpad(TEXT, INT4) -> TEXT, Immutable)]
-    #[sql(9215 padded(BPCHAR, INT4) -> TEXT, Immutable, internal)]
     fn rpad(string: &str, length: i64, fill: Option<&str>) -> Outcome {
         pad(string, length, fill, false)
     }

@@ -85,7 +85,8 @@ pub(super) enum VectorData {
     /// All rows have this value.
     Same(Datum),
     Words(WordKind, Vec<i64>),
-    Texts(Vec<u32>, Arc<Strings>),
+    /// Strings without padding, and the width to which all of them are padded, or 0.
+    Texts(Vec<u32>, Arc<Strings>, u32),
     /// Any values, and their size in bytes.
     Datums(Vec<Datum>, usize),
 }
@@ -137,22 +138,24 @@ impl Vector {
             _ if self.nulls.get(row) => Datum::Null,
             VectorData::Same(value) => value.clone(),
             VectorData::Words(kind, words) => kind.datum(words[row]),
-            VectorData::Texts(ids, strings) => Datum::text(strings.get(ids[row])),
+            VectorData::Texts(ids, strings, width) => {
+                Datum::with_width(strings.get(ids[row]).into(), *width)
+            }
             VectorData::Datums(values, _) => values[row].clone(),
         }
     }
 
-    /// Returns the value of a row if it is a string.
+    /// Returns the value of a row if it is a string, without its padding.
     #[inline]
     pub(super) fn text(&self, row: usize) -> Option<&str> {
         let value = match &self.data {
             _ if self.nulls.get(row) => return None,
             VectorData::Words(..) => return None,
-            VectorData::Texts(ids, strings) => return Some(strings.get(ids[row])),
+            VectorData::Texts(ids, strings, _) => return Some(strings.get(ids[row])),
             VectorData::Same(value) => value,
             VectorData::Datums(values, _) => &values[row],
         };
-        if let Datum::Text(text) = value { Some(text) } else { None }
+        if let Datum::Text(text) | Datum::Char(text, _) = value { Some(text) } else { None }
     }
 
     /// Returns all values as words, if they have this form.
@@ -205,7 +208,10 @@ impl Vector {
         match (value, WordKind::of(value)) {
             (_, Some((kind, word))) => self.push_word(kind, word),
             (Datum::Null, _) => self.push_null(),
-            (Datum::Text(text), _) if text.len() <= TEXT_BYTES_MAX => self.push_text(text),
+            (Datum::Text(text), _) if text.len() <= TEXT_BYTES_MAX => self.push_text(text, 0),
+            (Datum::Char(text, width), _) if text.len() <= TEXT_BYTES_MAX => {
+                self.push_text(text, *width)
+            }
             _ => self.push_datum(value.clone()),
         }
     }
@@ -215,8 +221,8 @@ impl Vector {
     pub(super) fn push_owned(&mut self, value: Datum) {
         match (&value, &self.data) {
             (Datum::Null, VectorData::Same(Datum::Null)) => self.len += 1,
-            (Datum::Text(_), VectorData::Datums(..)) => self.push_datum(value),
-            (Datum::Text(_), VectorData::Same(_)) if self.len < SHARED_ROWS => {
+            (Datum::Text(_) | Datum::Char(..), VectorData::Datums(..)) => self.push_datum(value),
+            (Datum::Text(_) | Datum::Char(..), VectorData::Same(_)) if self.len < SHARED_ROWS => {
                 self.push_datum(value)
             }
             _ => self.push(&value), // no string, or the vector has a block of strings
@@ -230,7 +236,7 @@ impl Vector {
                 return;
             }
             VectorData::Words(_, words) => words.push(0),
-            VectorData::Texts(ids, _) => ids.push(0),
+            VectorData::Texts(ids, _, _) => ids.push(0),
             VectorData::Same(_) | VectorData::Datums(..) => {
                 self.nulls.set(self.len);
                 return self.push_datum(Datum::Null);
@@ -248,11 +254,7 @@ impl Vector {
             *bytes += value.size_bytes();
             values.push(value);
             self.len += 1;
-            let fits = |value: &Datum| match value {
-                Datum::Text(text) => text.len() <= TEXT_BYTES_MAX,
-                _ => value.is_null(),
-            };
-            if self.len == SHARED_ROWS && values.iter().all(fits) {
+            if self.len == SHARED_ROWS && fit_one_block(values) {
                 *self = std::mem::take(values).into_iter().collect();
             }
         }
@@ -272,17 +274,20 @@ impl Vector {
         }
     }
 
-    pub(crate) fn push_text(&mut self, text: &str) {
+    /// Appends a string that is padded to `width` characters.
+    pub(crate) fn push_text(&mut self, text: &str, width: u32) {
         let fits = text.len() <= TEXT_BYTES_MAX;
         if fits && matches!(self.data, VectorData::Same(_)) {
-            self.convert(Some(VectorData::Texts(vec![0; self.len], Arc::default())));
+            self.convert(Some(VectorData::Texts(vec![0; self.len], Arc::default(), width)));
         }
         match &mut self.data {
-            VectorData::Texts(ids, strings) if fits && strings.size_bytes() < i32::MAX as usize => {
+            VectorData::Texts(ids, strings, own)
+                if fits && *own == width && strings.size_bytes() < i32::MAX as usize =>
+            {
                 ids.push(Arc::make_mut(strings).push(text));
                 self.len += 1;
             }
-            _ => self.push_datum(Datum::text(text)),
+            _ => self.push_datum(Datum::with_width(text.into(), width)),
         }
     }
 
@@ -292,7 +297,7 @@ impl Vector {
         match &other.data {
             _ if other.is_null(row) => self.push_null(),
             VectorData::Words(kind, words) => self.push_word(*kind, words[row]),
-            VectorData::Texts(ids, strings) => self.push_text(strings.get(ids[row])),
+            VectorData::Texts(ids, strings, width) => self.push_text(strings.get(ids[row]), *width),
             VectorData::Same(value) => self.push(value),
             VectorData::Datums(values, _) => self.push_owned(values[row].clone()),
         }
@@ -320,8 +325,8 @@ impl Vector {
             VectorData::Words(kind, words) => {
                 VectorData::Words(*kind, at.map(|row| words[row]).collect())
             }
-            VectorData::Texts(ids, strings) => {
-                VectorData::Texts(at.map(|row| ids[row]).collect(), Arc::clone(strings))
+            VectorData::Texts(ids, strings, width) => {
+                VectorData::Texts(at.map(|row| ids[row]).collect(), Arc::clone(strings), *width)
             }
             VectorData::Datums(values, _) => {
                 let mut out = Self::default();
@@ -330,6 +335,15 @@ impl Vector {
             }
         };
         Self { len: rows.len(), data, nulls: self.nulls.gather(rows) }
+    }
+
+    /// Casts `char(n)` to text. The result shares the strings.
+    pub(super) fn without_padding(mut self) -> Self {
+        let VectorData::Texts(_, _, width) = &mut self.data else {
+            return (0..self.len).map(|row| self.get(row).without_padding()).collect();
+        };
+        *width = 0;
+        self
     }
 
     /// Compares two values like [`Datum::compare`].
@@ -342,7 +356,7 @@ impl Vector {
                 {
                     return left[row].cmp(&right[other_row]);
                 }
-                (VectorData::Texts(left, a), VectorData::Texts(right, b)) => {
+                (VectorData::Texts(left, a, _), VectorData::Texts(right, b, _)) => {
                     return a.get(left[row]).cmp(b.get(right[other_row]));
                 }
                 _ => {}
@@ -370,10 +384,22 @@ impl Vector {
             VectorData::Same(Datum::Null) => 0,
             VectorData::Same(value) => self.len * value.size_bytes(),
             VectorData::Words(..) => 8 * self.len,
-            VectorData::Texts(_, strings) => {
+            VectorData::Texts(_, strings, _) => {
                 self.len * (4 + strings.size_bytes() / strings.count().max(1))
             }
             VectorData::Datums(_, bytes) => *bytes,
         }
     }
+}
+
+/// Whether all values are NULL or short strings of one width.
+fn fit_one_block(values: &[Datum]) -> bool {
+    let mut first = None;
+    let mut fits =
+        |text: &str, width| text.len() <= TEXT_BYTES_MAX && *first.get_or_insert(width) == width;
+    values.iter().all(|value| match value {
+        Datum::Text(text) => fits(text, 0),
+        Datum::Char(text, width) => fits(text, *width),
+        _ => value.is_null(), // no string
+    })
 }

@@ -13,6 +13,7 @@ use crate::expr::{CompareOp, EvalContext, Expr, Stop, eval, like_matches};
 use crate::functions;
 use crate::functions::FunctionId;
 use crate::types::DataType;
+use crate::types::padding::ignores_padding;
 use crate::types::record::compare;
 use shardforge_base::error::SqlError;
 use shardforge_base::{budget, limit, work};
@@ -117,12 +118,12 @@ impl<'a> BatchEvaluator<'a> {
             _ if batch.len == 0 => Some(Vector::default()),
             Expr::Column(at) => return Ok(batch.vector(*at)),
             Expr::Const(value, _) => Some(Vector::repeated(value.clone(), batch.len)),
-            Expr::Cast {
-                expr,
-                from: DataType::Varchar(_) | DataType::Char(_),
-                to: DataType::Text,
-                ..
-            } => return self.values(expr, batch),
+            Expr::Cast { expr, from: DataType::Varchar(_), to: DataType::Text, .. } => {
+                return self.values(expr, batch);
+            }
+            Expr::Cast { expr, from: DataType::Char(_), to: DataType::Text, .. } => {
+                Some(Arc::unwrap_or_clone(self.values(expr, batch)?).without_padding())
+            }
             Expr::Cast {
                 expr,
                 from:
@@ -293,10 +294,14 @@ impl<'a> BatchEvaluator<'a> {
     ) -> Result<Option<Vector>, Interruption> {
         let Expr::Const(Datum::Text(pattern), _) = pattern else { return Ok(None) };
         let values = self.values(expr, batch)?;
-        let (VectorData::Texts(ids, strings), false) = (&values.data, pattern.contains('\\'))
+        let (VectorData::Texts(ids, strings, width), false) =
+            (&values.data, pattern.contains('\\'))
         else {
             return Ok(None);
         };
+        if *width != 0 && !ignores_padding(pattern) {
+            return Ok(None);
+        }
         // A search for the literal parts excludes most strings.
         let parts: Vec<_> = pattern
             .split(['%', '_'])
@@ -362,7 +367,7 @@ fn mapped<E>(
     mut compute: impl FnMut(usize) -> Result<Datum, E>,
 ) -> Result<Vector, E> {
     let (ids, count) = match &input.data {
-        VectorData::Texts(ids, strings) if 2 * strings.count() <= ids.len() => {
+        VectorData::Texts(ids, strings, _) if 2 * strings.count() <= ids.len() => {
             (ids, strings.count())
         }
         _ => return (0..input.len).map(compute).collect(),

@@ -44,7 +44,7 @@ fn word_code(kind: WordKind, mut word: i64) -> u64 {
 fn datum_code(value: &Datum) -> u64 {
     let word = match value {
         Datum::Null => return NULL_CODE,
-        Datum::Text(text) => return stable_hash(text.as_bytes()),
+        Datum::Text(text) | Datum::Char(text, _) => return stable_hash(text.as_bytes()),
         Datum::Oid(oid) => return (*oid).into(),
         Datum::Numeric(number) => WordKind::of(&Datum::Numeric(number.trim_scale())),
         _ => WordKind::of(value),
@@ -69,13 +69,13 @@ pub(super) fn key_hashes(keys: &[Arc<Vector>], len: usize) -> Vec<u64> {
             VectorData::Words(kind, words) => {
                 mix(&mut hashes, key, |row| word_code(*kind, words[row]))
             }
-            VectorData::Texts(ids, strings) if strings.count() < len => {
+            VectorData::Texts(ids, strings, _) if strings.count() < len => {
                 let codes: Vec<u64> = (0..strings.count() as u32)
                     .map(|id| stable_hash(strings.get(id).as_bytes()))
                     .collect();
                 mix(&mut hashes, key, |row| codes[ids[row] as usize]);
             }
-            VectorData::Texts(ids, strings) => {
+            VectorData::Texts(ids, strings, _) => {
                 mix(&mut hashes, key, |row| stable_hash(strings.get(ids[row]).as_bytes()))
             }
             VectorData::Datums(values, _) => mix(&mut hashes, key, |row| datum_code(&values[row])),

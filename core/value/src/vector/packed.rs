@@ -57,7 +57,7 @@ impl Narrow {
 #[derive(Debug)]
 enum Packing {
     Words(WordKind, i64, Narrow),
-    Texts(Arc<Strings>, Narrow),
+    Texts(Arc<Strings>, Narrow, u32),
     Plain(Vector),
 }
 
@@ -72,7 +72,7 @@ pub struct PackedVector {
 /// Strings with more distinct values are stored without a dictionary.
 const DICTIONARY_MAX: usize = 256;
 
-fn dictionary(ids: &[u32], strings: &Strings) -> Option<Packing> {
+fn dictionary(ids: &[u32], strings: &Strings, width: u32) -> Option<Packing> {
     let (mut known, mut distinct, mut codes) =
         (FixedMap::default(), Strings::default(), Vec::with_capacity(ids.len()));
     for id in ids {
@@ -82,7 +82,7 @@ fn dictionary(ids: &[u32], strings: &Strings) -> Option<Packing> {
             return None;
         }
     }
-    Some(Packing::Texts(Arc::new(distinct), Narrow::new(codes.iter().copied())))
+    Some(Packing::Texts(Arc::new(distinct), Narrow::new(codes.iter().copied()), width))
 }
 
 impl PackedVector {
@@ -98,12 +98,14 @@ impl PackedVector {
                 )
             }
             // A clone has no spare capacity.
-            VectorData::Texts(ids, strings) => dictionary(ids, strings).unwrap_or_else(|| {
-                Packing::Texts(
-                    Arc::new(Strings::clone(strings)),
-                    Narrow::new(ids.iter().map(|id| u64::from(*id))),
-                )
-            }),
+            VectorData::Texts(ids, strings, width) => dictionary(ids, strings, *width)
+                .unwrap_or_else(|| {
+                    Packing::Texts(
+                        Arc::new(Strings::clone(strings)),
+                        Narrow::new(ids.iter().map(|id| u64::from(*id))),
+                        *width,
+                    )
+                }),
             VectorData::Same(_) | VectorData::Datums(..) => Packing::Plain(vector.clone()),
         };
         Self { len: vector.len, nulls: vector.nulls.clone(), packing }
@@ -116,8 +118,8 @@ impl PackedVector {
                 *kind,
                 all.read(rows, |distance| least.wrapping_add_unsigned(distance)),
             ),
-            Packing::Texts(strings, all) => {
-                VectorData::Texts(all.read(rows, |id| id as u32), Arc::clone(strings))
+            Packing::Texts(strings, all, width) => {
+                VectorData::Texts(all.read(rows, |id| id as u32), Arc::clone(strings), *width)
             }
             Packing::Plain(vector) => {
                 return rows.map_or_else(|| vector.clone(), |rows| vector.gather(rows));
@@ -135,7 +137,7 @@ impl PackedVector {
         size_of::<Self>()
             + match &self.packing {
                 Packing::Words(_, _, all) => all.size_bytes(),
-                Packing::Texts(strings, all) => strings.size_bytes() + all.size_bytes(),
+                Packing::Texts(strings, all, _) => strings.size_bytes() + all.size_bytes(),
                 Packing::Plain(vector) => vector.size_bytes(),
             }
     }

@@ -16,7 +16,7 @@ use shardforge_base::codec::{CodecError, from_postcard};
 enum StoredVector {
     Null,
     Words(WordKind, Vec<i64>, NullBitmap),
-    Texts(Vec<u32>, Strings, NullBitmap),
+    Texts(Vec<u32>, Strings, u32, NullBitmap),
     Datums(Vec<StoredDatum>),
 }
 
@@ -78,8 +78,8 @@ impl ColumnBatch {
         let stored = |Vector { data, nulls, .. }| match data {
             VectorData::Same(_) => StoredVector::Null, // a builder repeats no other value
             VectorData::Words(kind, words) => StoredVector::Words(kind, words, nulls),
-            VectorData::Texts(ids, strings) => {
-                StoredVector::Texts(ids, Arc::unwrap_or_clone(strings), nulls)
+            VectorData::Texts(ids, strings, width) => {
+                StoredVector::Texts(ids, Arc::unwrap_or_clone(strings), width, nulls)
             }
             VectorData::Datums(values, _) => StoredVector::Datums(
                 values.iter().map(|value| StoredDatum::new(value, types)).collect(),
@@ -94,8 +94,8 @@ impl ColumnBatch {
         let vector = |stored| match stored {
             StoredVector::Null => Vector::repeated(Datum::Null, len),
             StoredVector::Words(kind, words, nulls) => Vector::of_words(kind, words, nulls),
-            StoredVector::Texts(ids, strings, nulls) => {
-                Vector { len, data: VectorData::Texts(ids, Arc::new(strings)), nulls }
+            StoredVector::Texts(ids, strings, width, nulls) => {
+                Vector { len, data: VectorData::Texts(ids, Arc::new(strings), width), nulls }
             }
             StoredVector::Datums(values) => {
                 values.into_iter().map(|value| value.datum(types)).collect()

@@ -11,6 +11,7 @@ use super::TableWriter;
 use crate::execute::bulk::BulkEntry;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::work;
@@ -116,11 +117,27 @@ impl BatchEncoder {
 }
 
 impl TableWriter<'_> {
+    /// Encodes a row in a format that all nodes of the cluster can read.
+    pub(super) fn encode(&self, hash: u16, row: &[Datum]) -> Result<Bytes, SqlError> {
+        if self.drops_padding() {
+            let row: Vec<Datum> = row.iter().map(Datum::without_padding).collect();
+            return self.access.encode(hash, &row);
+        }
+        self.access.encode(hash, row)
+    }
+
+    fn drops_padding(&self) -> bool {
+        self.access.stores_padding
+            && self.context.services.config.node_services.cluster_version()
+                < ClusterVersion::PADDING
+    }
+
     /// Whether NOT NULL and unique keys are all that an inserted row must be checked for.
     pub(crate) fn accepts_encoded(&self) -> bool {
         let table = &self.access.descriptor;
         (self.is_bulk || self.refusals.is_some())
             && !self.refers
+            && !self.drops_padding()
             && BatchEncoder::supports(table)
             && table.triggers.is_empty()
             && table.checks.is_empty()

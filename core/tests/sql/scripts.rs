@@ -365,6 +365,11 @@ fn padding_in_tables() {
 }
 
 #[test]
+fn collations() {
+    run(include_str!("../slt/collations.slt"));
+}
+
+#[test]
 fn a_routine_does_not_change_the_path_of_the_expression_that_calls_it() {
     run(include_str!("../slt/passes.slt"));
 }

@@ -79,7 +79,7 @@ impl Binder<'_> {
             });
         let expr =
             if depth < innermost { self.capture(depth, column, &ty) } else { Expr::Column(column) };
-        Ok(Typed { expr, ty, position })
+        Ok(Typed::new(expr, ty, position))
     }
 
     /// Returns the level that an aggregate belongs to: the innermost one whose columns it reads, or else the current one.
@@ -191,7 +191,7 @@ impl Binder<'_> {
         let filter =
             call.filter.as_ref().map(|filter| self.condition(filter, "FILTER")).transpose()?;
         let keys =
-            call.order_by.iter().map(|item| Ok(sort_key(item, self.value(&item.expr)?.expr)));
+            call.order_by.iter().map(|item| Ok(sort_key(item, self.sort_value(&item.expr)?.expr)));
         Ok((filter, keys.collect::<Result<_, SqlError>>()?))
     }
 

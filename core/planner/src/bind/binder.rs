@@ -1,6 +1,7 @@
 //! State of the binder: parameters, query levels and common table expressions.
 
 use super::apply::apply;
+use super::collation::Collation;
 use super::resolution::NameResolver;
 use super::statement::BoundRoot;
 use super::target::TargetPart;
@@ -33,7 +34,16 @@ pub(super) const SET_BASE: usize = 1 << 30;
 pub(super) struct Typed {
     pub(super) expr: Expr,
     pub(super) ty: DataType,
+    /// The name after the COLLATE that applies to the value. Without one, strings sort by their bytes.
+    pub(super) collation: Collation,
     pub(super) position: u32,
+}
+
+impl Typed {
+    /// Creates a value without a collation.
+    pub(super) fn new(expr: Expr, ty: DataType, position: u32) -> Self {
+        Self { expr, ty, collation: None, position }
+    }
 }
 
 /// The clause that contains an expression. It decides which expressions are allowed.

@@ -160,6 +160,7 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         let (function, mut candidate) = (candidate.function, candidate.clone());
+        let collation = self.common_collation(&args)?;
         // A function that takes any type sees only the value. So it gets the name for an OID.
         let named = |(arg, ty): (Typed, &DataType)| match ty {
             _ if function.hook == Some(BindHook::TypeOf) => Ok(arg),
@@ -182,7 +183,7 @@ impl Binder<'_> {
         if function.hook == Some(BindHook::PopulateRecord) && !function.returns_set() {
             expr = super::types::restricted_row(expr, &candidate.returns, self.names);
         }
-        Ok(Typed { expr, ty: candidate.returns, position })
+        Ok(Typed::new(expr, candidate.returns, position).collated(collation))
     }
 
     /// Casts the arguments of a call to the types of the parameters.

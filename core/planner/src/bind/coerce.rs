@@ -116,10 +116,11 @@ pub(super) fn cast_to(
     to: &DataType,
     context: CastContext,
 ) -> Result<Typed, SqlError> {
-    let Typed { expr, ty, position } = value;
+    let Typed { expr, ty, position, collation } = value;
     let explicit = context == CastContext::Explicit;
     if let Expr::Const(Datum::Null, _) = expr {
-        return Ok(Typed { expr: Expr::Const(Datum::Null, to.clone()), ty: to.clone(), position });
+        return Ok(Typed::new(Expr::Const(Datum::Null, to.clone()), to.clone(), position)
+            .collated(collation));
     }
     let literal = match &expr {
         Expr::Const(datum, _) => Some(datum.clone()),
@@ -141,7 +142,7 @@ pub(super) fn cast_to(
     {
         return Err(if position == 0 { error } else { error.at(position) });
     }
-    Ok(Typed { expr: folded, ty: to.clone(), position })
+    Ok(Typed::new(folded, to.clone(), position).collated(collation))
 }
 
 /// Whether a type has a maximum length that an implicit cast enforces.

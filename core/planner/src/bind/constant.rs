@@ -17,7 +17,7 @@ pub(super) fn literal(literal: &Literal, position: u32) -> Result<Typed, SqlErro
         Literal::String(text) => (Datum::text(text), DataType::Unknown),
         Literal::Number(digits) => return number(digits, position),
     };
-    Ok(Typed { expr: Expr::Const(datum, ty.clone()), ty, position })
+    Ok(Typed::new(Expr::Const(datum, ty.clone()), ty, position))
 }
 
 fn number(digits: &str, position: u32) -> Result<Typed, SqlError> {
@@ -29,5 +29,5 @@ fn number(digits: &str, position: u32) -> Result<Typed, SqlError> {
         let numeric = Numeric::parse(digits).map_err(|error| error.at(position))?;
         (Datum::Numeric(numeric), DataType::NUMERIC)
     };
-    Ok(Typed { expr: Expr::Const(datum, ty.clone()), ty, position })
+    Ok(Typed::new(Expr::Const(datum, ty.clone()), ty, position))
 }

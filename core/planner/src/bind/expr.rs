@@ -2,7 +2,6 @@
 
 use super::binder::{Binder, Level, Typed};
 use super::coerce::cannot_cast;
-use super::collation::collated;
 use super::constant;
 use super::scope::Lookup;
 use super::types::restricted;
@@ -15,8 +14,17 @@ use shardforge_value::types::record::check_nesting;
 use shardforge_value::types::{CastContext, DataType};
 
 impl Binder<'_> {
-    /// Binds an expression.
+    /// Binds an expression. Fails with 0A000 if it has a collation of ICU.
     pub(super) fn expr(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
+        let bound = self.collatable(expr);
+        if let Ok(value) = &bound {
+            value.check_byte_order()?;
+        }
+        bound
+    }
+
+    /// Binds an expression with any collation. The caller applies the collation, or gives it to its result.
+    pub(super) fn collatable(&mut self, expr: &ast::Expr) -> Result<Typed, SqlError> {
         PanicSite::Binder.pass();
         budget::cover_text(expr.position as usize);
         budget::build(size_of::<ast::Expr>() + size_of::<Expr>());
@@ -79,17 +87,7 @@ impl Binder<'_> {
             ExprKind::Named { .. } => {
                 Err(SqlError::unsupported("a named argument of this function").at(position))
             }
-            ExprKind::Collate { operand, collation } => {
-                let name = collation.name().text.as_str();
-                if collated(expr).is_some() {
-                    let what = format!("collation \"{name}\"");
-                    return Err(SqlError::unsupported(what)
-                        .at(position)
-                        .hint("Use it on an item of ORDER BY or on an operand of a comparison."));
-                }
-                let operand = self.expr(operand)?;
-                self.decided(operand)
-            }
+            ExprKind::Collate { operand, collation } => self.collate(operand, collation.name()),
             ExprKind::Default => {
                 let message = "DEFAULT is not allowed in this context";
                 Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position))
@@ -119,7 +117,7 @@ impl Binder<'_> {
             self.parameters.resize(index + 1, None);
         }
         let ty = self.parameters[index].clone().unwrap_or(DataType::Unknown);
-        Ok(Typed { expr: Expr::Param(index), ty, position })
+        Ok(Typed::new(Expr::Param(index), ty, position))
     }
 
     /// Resolves a column name. Searches this level first, then the outer ones.
@@ -177,7 +175,7 @@ impl Binder<'_> {
         } else {
             self.capture(depth, index, &ty)
         };
-        Typed { expr, ty, position }
+        Typed::new(expr, ty, position)
     }
 
     fn unknown_column(&self, names: &[Name], position: u32) -> SqlError {
@@ -220,7 +218,7 @@ impl Binder<'_> {
                     })
                     .collect::<Result<_, SqlError>>()?;
                 let expr = Expr::Array { element: (**element).clone(), items };
-                return Ok(Typed { expr, ty: to, position });
+                return Ok(Typed::new(expr, to, position));
             }
             // The strings get the element type, and are not text first.
             (ExprKind::Array(items), DataType::Array(element))
@@ -234,9 +232,9 @@ impl Binder<'_> {
                     cast.push(item.ok_or_else(|| cannot_cast(&from, element, position))?.expr);
                 }
                 let expr = Expr::Array { element: (**element).clone(), items: cast };
-                return Ok(Typed { expr, ty: to, position });
+                return Ok(Typed::new(expr, to, position));
             }
-            _ => self.expr(operand)?,
+            _ => self.collatable(operand)?,
         };
         let from = value.ty.clone();
         if from == to {
@@ -287,7 +285,7 @@ fn is_string(expr: &ast::Expr) -> bool {
 
 /// Returns an expression as a value of type boolean.
 pub(super) fn boolean(expr: Expr, position: u32) -> Typed {
-    Typed { expr, ty: DataType::Bool, position }
+    Typed::new(expr, DataType::Bool, position)
 }
 
 fn no_column(names: &[Name], position: u32) -> SqlError {

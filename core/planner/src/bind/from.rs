@@ -233,10 +233,8 @@ impl Binder<'_> {
             let r = find_shared(right, name, "right")?;
             self.note_column((l.table_oid, l.attnum));
             self.note_column((r.table_oid, r.attnum));
-            let typed = |column: &ScopeColumn| Typed {
-                expr: Expr::Column(column.index),
-                ty: column.ty.clone(),
-                position: name.position,
+            let typed = |column: &ScopeColumn| {
+                Typed::new(Expr::Column(column.index), column.ty.clone(), name.position)
             };
             let test = self.compare("=", CompareOp::Eq, typed(&l), typed(&r), name.position)?;
             merged.conditions.push(test.expr);

@@ -186,7 +186,7 @@ impl Binder<'_> {
         let groupings = &mut self.level().groupings;
         groupings.push((args, position));
         let expr = Expr::Column(GROUPING_BASE + groupings.len() - 1);
-        Ok(Typed { expr, ty: DataType::Int4, position })
+        Ok(Typed::new(expr, DataType::Int4, position))
     }
 }
 

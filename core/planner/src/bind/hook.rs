@@ -103,7 +103,7 @@ impl Binder<'_> {
 fn append(candidate: &mut Candidate, args: &mut Vec<Typed>, value: Datum) {
     let ty = value.natural_type();
     candidate.args.push(ty.clone());
-    args.push(Typed { expr: Expr::constant(value), ty, position: args[0].position });
+    args.push(Typed::new(Expr::constant(value), ty, args[0].position));
 }
 
 /// Returns all values of the enumerated type of the first parameter.

@@ -110,7 +110,7 @@ impl Binder<'_> {
         for (index, (field, ordinal)) in bound.fields.iter().zip(targets).enumerate() {
             let column = &table.columns[*ordinal];
             self.require_column(table, *ordinal, privilege::INSERT);
-            let value = Typed { expr: Expr::Column(index), ty: field.ty.clone(), position: 0 };
+            let value = Typed::new(Expr::Column(index), field.ty.clone(), 0);
             if takes_value(column, insert.overriding)? {
                 exprs[*ordinal] = self.assign(value, &column.ty, &column.name)?;
             }

@@ -2,7 +2,6 @@
 
 use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
-use super::collation::collated;
 use super::expr::boolean;
 use super::registry::{self, Choice};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -37,25 +36,15 @@ impl Binder<'_> {
         position: u32,
     ) -> Result<Typed, SqlError> {
         // A chain of operators is as deep as it is long. A loop needs no stack for it.
-        if let (Some(op), Some((_, name))) = (comparison(op), collated(left).or(collated(right))) {
-            return Ok(boolean(
-                Expr::compare(
-                    op,
-                    self.collation_key(left, name)?,
-                    self.collation_key(right, name)?,
-                ),
-                position,
-            ));
-        }
         let mut spine = vec![(op, right, position)];
         let mut leftmost = left;
         while let ExprKind::Binary { op, left, right } = &leftmost.kind {
             spine.push((op.as_str(), right, leftmost.position));
             leftmost = left;
         }
-        let mut value = self.expr(leftmost)?;
+        let mut value = self.collatable(leftmost)?;
         while let Some((op, right, position)) = spine.pop() {
-            let right = self.expr(right)?;
+            let right = self.collatable(right)?;
             value = self.binary_typed(op, value, right, position)?;
         }
         Ok(value)
@@ -71,6 +60,10 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         if let Some(compare) = comparison(op) {
             return self.compare(op, compare, left, right, position);
+        }
+        if op != "||" {
+            left.check_byte_order()?;
+            right.check_byte_order()?;
         }
         if let Some((negated, case_insensitive)) = pattern_flags(op)
             && is_textual(&left.ty)
@@ -122,7 +115,8 @@ impl Binder<'_> {
             && let Ok(value) = format!("-{digits}").parse::<i64>()
         {
             let datum = i32::try_from(value).map_or(Datum::Int8(value), Datum::Int4);
-            return Ok(Typed { ty: datum.natural_type(), expr: Expr::constant(datum), position });
+            let ty = datum.natural_type();
+            return Ok(Typed::new(Expr::constant(datum), ty, position));
         }
         let operand = self.expr(operand)?;
         let types = [operand.ty.clone()];

@@ -92,8 +92,8 @@ impl Binder<'_> {
             }
             ExprKind::Between { operand, low, high, negated } => {
                 let mut locals = Locals::default();
-                let value = locals.small(self.expr(operand)?);
-                let (low, high) = (self.expr(low)?, self.expr(high)?);
+                let value = locals.small(self.collatable(operand)?);
+                let (low, high) = (self.collatable(low)?, self.collatable(high)?);
                 let above = self.compare(">=", CompareOp::Ge, value.clone(), low, position)?;
                 let below = self.compare("<=", CompareOp::Le, value, high, position)?;
                 let both = Expr::And(vec![above.expr, below.expr]);
@@ -212,7 +212,7 @@ impl Binder<'_> {
             }
             // The elements get the type that a comparison with one of them would have.
             Some(element) => {
-                let item = Typed { expr: Expr::Column(0), ty: element, position: right.position };
+                let item = Typed::new(Expr::Column(0), element, right.position);
                 let (left, item) = self.comparable(op, left, item, position)?;
                 if item.expr == Expr::Column(0) {
                     (left, right)
@@ -266,7 +266,7 @@ impl Binder<'_> {
         self.slot_types.extend([left.ty.clone(), array.ty.clone()]);
         let outer = vec![(slot, left.expr), (slot + 1, array.expr)];
         let left = Typed { expr: Expr::Param(slot), ..left };
-        let item = Typed { expr: Expr::Column(0), ty: element, position };
+        let item = Typed::new(Expr::Column(0), element, position);
         let test = self.binary_typed(op, left, item, position)?;
         let test = self.boolean(test, "ANY")?;
         let (function, args) = (Some(FunctionId(UNNEST)), vec![Expr::Param(slot + 1)]);
@@ -303,7 +303,7 @@ impl Binder<'_> {
             };
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         };
-        let column = Typed { expr: Expr::Column(0), ty: field.ty.clone(), position };
+        let column = Typed::new(Expr::Column(0), field.ty.clone(), position);
         let (left, right) = self.comparable(op, left, column, position)?;
         let mut plan = bound.plan;
         if right.expr != Expr::Column(0) {
@@ -340,6 +340,6 @@ impl Binder<'_> {
             _ => (SubqueryKind::Scalar, field.ty.clone()),
         };
         let value = self.add_subquery(kind, bound.plan, outer, Some(query));
-        Ok(Typed { expr: value, ty, position })
+        Ok(Typed::new(value, ty, position))
     }
 }

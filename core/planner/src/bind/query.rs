@@ -183,7 +183,7 @@ impl Binder<'_> {
             if from.ty == DataType::Unknown
                 && let Some(expr) = output(&mut bound.plan, at)
             {
-                let value = Typed { expr: expr.clone(), ty: DataType::Unknown, position: 0 };
+                let value = Typed::new(expr.clone(), DataType::Unknown, 0);
                 *expr = self.coerce(value, &to.ty)?.expr;
                 from.ty = to.ty.clone();
             }
@@ -193,7 +193,7 @@ impl Binder<'_> {
         }
         let mut exprs = Vec::with_capacity(fields.len());
         for (index, (from, to)) in bound.fields.iter().zip(fields).enumerate() {
-            let column = Typed { expr: Expr::Column(index), ty: from.ty.clone(), position: 0 };
+            let column = Typed::new(Expr::Column(index), from.ty.clone(), 0);
             exprs.push(self.coerce(column, &to.ty)?.expr);
         }
         Ok(LogicalPlan::Project { input: Box::new(bound.plan), exprs })

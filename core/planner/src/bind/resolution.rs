@@ -286,8 +286,7 @@ impl<'a> Binder<'a> {
             return cast_to(value, to, context);
         };
         let (key, position) = ((text.to_string(), to.oid(), to.typmod()), value.position);
-        let constant =
-            |datum| Typed { expr: Expr::Const(datum, to.clone()), ty: to.clone(), position };
+        let constant = |datum| Typed::new(Expr::Const(datum, to.clone()), to.clone(), position);
         if let NameResolver::Stored(resolved) = &self.resolver
             && let Some(literal) = resolved.literals.get(&key)
         {
@@ -335,7 +334,7 @@ impl<'a> Binder<'a> {
         let mut fields = ty.fields.clone();
         for ((item, (_, from)), to) in items.iter_mut().zip(&mut fields).zip(to.types()) {
             if matches!(*from, DataType::Unknown | DataType::Row(_)) {
-                let field = Typed { expr: item.clone(), ty: from.clone(), position: 0 };
+                let field = Typed::new(item.clone(), from.clone(), 0);
                 (*item, *from) = (self.converted(field, to, context)?.expr, to.clone());
             }
         }

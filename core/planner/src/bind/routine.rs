@@ -235,11 +235,8 @@ impl Binder<'_> {
         } else {
             chosen.returns
         };
-        let value = Typed {
-            expr: Expr::call(chosen.function, exprs, ty.clone()),
-            ty: ty.clone(),
-            position,
-        };
+        let value =
+            Typed::new(Expr::call(chosen.function, exprs, ty.clone()), ty.clone(), position);
         match registry::choose_function("unnest", &[ty]) {
             Choice::One(unnest) if routine.options.returns_set => {
                 self.set_call(&unnest, vec![value], position)

@@ -84,7 +84,7 @@ impl Binder<'_> {
         let ty = unnamed(values.iter().map(|value| &value.ty));
         let items = values.into_iter().map(|value| value.expr).collect();
         let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: false };
-        Ok(Typed { expr, ty: DataType::Row(ty), position })
+        Ok(Typed::new(expr, DataType::Row(ty), position))
     }
 
     /// Binds `(operand).field`.
@@ -136,7 +136,7 @@ impl Binder<'_> {
                 column.table_oid != 0 && (table.is_none() || column.table.as_deref() == table)
             })?;
         let expr = Expr::Const(Datum::Oid(column.table_oid), DataType::Oid);
-        Some(Typed { expr, ty: DataType::Oid, position })
+        Some(Typed::new(expr, DataType::Oid, position))
     }
 
     /// Returns the whole row of the table or subquery with this name.
@@ -172,7 +172,7 @@ impl Binder<'_> {
             .map(|column| self.found(depth, column.index, column.ty, position).expr)
             .collect();
         let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
-        Some(Typed { expr, ty: DataType::Row(ty), position })
+        Some(Typed::new(expr, DataType::Row(ty), position))
     }
 
     /// Binds a comparison of two rows. It consists of comparisons of their fields, so that these can use an index.
@@ -241,7 +241,7 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let (mut lefts, mut rights, mut types) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (value, field)) in parts(&left).into_iter().zip(&query.fields).enumerate() {
-            let column = Typed { expr: Expr::Column(at), ty: field.ty.clone(), position };
+            let column = Typed::new(Expr::Column(at), field.ty.clone(), position);
             let (value, column) = self.comparable(op, value, column, position)?;
             types.push(column.ty);
             lefts.push(value.expr);
@@ -254,7 +254,7 @@ impl Binder<'_> {
         let ty = DataType::Row(Arc::clone(&ty));
         query.fields =
             vec![Field { name: "row".to_owned(), ty: ty.clone(), table_oid: 0, column: 0 }];
-        Ok(Typed { expr: row(lefts), ty, position: left.position })
+        Ok(Typed::new(row(lefts), ty, left.position))
     }
 
     /// Binds `name[index]`, a character of a `name`. The first has index 0.
@@ -266,11 +266,8 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let index = self.expr(index)?;
         let index = self.coerce(index, &DataType::Int4)?;
-        let one = |n| Typed {
-            expr: Expr::Const(Datum::Int4(n), DataType::Int4),
-            ty: DataType::Int4,
-            position,
-        };
+        let one =
+            |n| Typed::new(Expr::Const(Datum::Int4(n), DataType::Int4), DataType::Int4, position);
         let index = self.binary_typed("+", index, one(1), position)?;
         let args = vec![self.coerce(name, &DataType::Text)?, index, one(1)];
         let types = [DataType::Text, DataType::Int4, DataType::Int4];
@@ -297,7 +294,7 @@ fn part(row: &Typed, at: usize, position: u32) -> Typed {
         Expr::Row { items, .. } if at < items.len() => items[at].clone(),
         record => Expr::Field { record: Box::new(record.clone()), at },
     };
-    Typed { expr, ty, position }
+    Typed::new(expr, ty, position)
 }
 
 /// Returns all fields of a row.

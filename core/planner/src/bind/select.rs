@@ -2,7 +2,6 @@
 
 use super::apply::conjuncts;
 use super::binder::{Binder, BoundQuery, Clause, Typed};
-use super::collation::collated;
 use super::grouping::GroupKeys;
 use super::naming;
 use super::output::SelectClauses;
@@ -179,11 +178,7 @@ impl Binder<'_> {
                         if !level.named.iter().any(|(named, _)| *named == index) {
                             level.named.push((index, *position));
                         }
-                        out.values.push(Typed {
-                            expr: Expr::Column(index),
-                            ty: column.ty,
-                            position: *position,
-                        });
+                        out.values.push(Typed::new(Expr::Column(index), column.ty, *position));
                     }
                 }
                 SelectItem::Expr { expr, alias } => {
@@ -258,15 +253,7 @@ impl Binder<'_> {
         order_by: &[OrderItem],
         items: &Items,
     ) -> Result<Vec<OutputKey>, SqlError> {
-        let key = |item: &OrderItem| match collated(&item.expr) {
-            Some((operand, name)) => {
-                let key =
-                    self.within(Clause::OrderBy, |binder| binder.collation_key(operand, name));
-                Ok(items.key(key?))
-            }
-            None => self.output_value(&item.expr, items, "ORDER BY"),
-        };
-        order_by.iter().map(key).collect()
+        order_by.iter().map(|item| self.output_value(&item.expr, items, "ORDER BY")).collect()
     }
 
     fn output_value(
@@ -296,7 +283,7 @@ impl Binder<'_> {
             }
         }
         budget::search(items.values.len());
-        Ok(items.key(self.within(Clause::OrderBy, |binder| binder.value(expr))?.expr))
+        Ok(items.key(self.within(Clause::OrderBy, |binder| binder.sort_value(expr))?.expr))
     }
 
     fn distinct_keys(

@@ -109,7 +109,7 @@ impl Binder<'_> {
         };
         let sets = &mut self.level().sets;
         sets.push(Some(BoundSet { call, ty: ty.clone(), position }));
-        Ok(Typed { expr: Expr::Column(SET_BASE + sets.len() - 1), ty, position })
+        Ok(Typed::new(Expr::Column(SET_BASE + sets.len() - 1), ty, position))
     }
 
     /// Binds a part of an expression whose operands are not always evaluated. They may not contain set-returning

@@ -37,26 +37,26 @@ impl Binder<'_> {
                 }
             };
             whens.push(when);
-            values.push(self.expr(&branch.then)?);
+            values.push(self.collatable(&branch.then)?);
         }
         let has_else = otherwise.is_some();
         if let Some(otherwise) = otherwise {
-            values.push(self.expr(otherwise)?);
+            values.push(self.collatable(otherwise)?);
         }
         // As in PostgreSQL, the type of ELSE decides between `char(n)` and other strings.
         let first = usize::from(
             has_else && values.iter().any(|value| matches!(value.ty, DataType::Char(_))),
         );
         values.rotate_right(first);
+        let collation = self.common_collation(&values)?;
         let (mut values, ty) = self.unify("CASE", values)?;
         values.rotate_left(first);
         let otherwise = if has_else { values.pop().map(Box::new) } else { None };
         let branches = whens.into_iter().zip(values).collect();
-        Ok(locals.around(Typed {
-            expr: Expr::Case { operand: None, branches, otherwise },
-            ty,
-            position,
-        }))
+        Ok(locals.around(
+            Typed::new(Expr::Case { operand: None, branches, otherwise }, ty, position)
+                .collated(collation),
+        ))
     }
 
     /// Casts values to a common type. `what` is the name of the expression for error messages.
@@ -91,16 +91,18 @@ impl Binder<'_> {
             ("grouping", _) => self.grouping(args, position).map(Some),
             ("coalesce", [_, ..]) => {
                 let values = self.without_sets("COALESCE", |binder| {
-                    args.iter().map(|a| binder.expr(a)).collect::<Result<Vec<_>, _>>()
+                    args.iter().map(|a| binder.collatable(a)).collect::<Result<Vec<_>, _>>()
                 })?;
+                let collation = self.common_collation(&values)?;
                 let (exprs, ty) = self.unify("COALESCE", values)?;
-                Ok(Some(Typed { expr: Expr::Coalesce(exprs), ty, position }))
+                Ok(Some(Typed::new(Expr::Coalesce(exprs), ty, position).collated(collation)))
             }
             ("greatest" | "least", [_, ..]) => {
                 let values = args.iter().map(|a| self.expr(a)).collect::<Result<Vec<_>, _>>()?;
+                let collation = self.common_collation(&values)?;
                 let (args, ty) = self.unify(&name.to_ascii_uppercase(), values)?;
                 let expr = Expr::MinMax { greatest: name == "greatest", args };
-                Ok(Some(Typed { expr, ty, position }))
+                Ok(Some(Typed::new(expr, ty, position).collated(collation)))
             }
             ("current_timestamp" | "current_time" | "localtimestamp" | "localtime", [digits]) => {
                 let (now, digits) = (self.bare_call(name, position)?, self.expr(digits)?);
@@ -113,9 +115,9 @@ impl Binder<'_> {
             ("nullif", [left, right]) => {
                 let (left, right) = (self.expr(left)?, self.expr(right)?);
                 let (left, right) = self.comparable("=", left, right, position)?;
-                let ty = left.ty.clone();
+                let (ty, collation) = (left.ty.clone(), self.common_collation([&left, &right])?);
                 let expr = Expr::NullIf(Box::new(left.expr), Box::new(right.expr));
-                Ok(Some(Typed { expr, ty, position }))
+                Ok(Some(Typed::new(expr, ty, position).collated(collation)))
             }
             _ => Ok(None),
         }
@@ -130,9 +132,10 @@ impl Binder<'_> {
                 .hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
         }
         let values = items.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>, _>>()?;
+        let collation = self.common_collation(&values)?;
         let (items, element) = self.unify("ARRAY", values)?;
         let ty = stacked_type(&element);
-        Ok(Typed { expr: Expr::Array { element, items }, ty, position })
+        Ok(Typed::new(Expr::Array { element, items }, ty, position).collated(collation))
     }
 
     /// Binds the condition `left op right`.
@@ -185,7 +188,12 @@ impl Binder<'_> {
         {
             return self.compare_fields(op, compare, left, right, position);
         }
-        let (left, right) = self.comparable(op, left, right, position)?;
+        let collation = self.common_collation([&left, &right])?;
+        let (mut left, mut right) = self.comparable(op, left, right, position)?;
+        if collation.is_some() {
+            left = self.collation_key(left.collated(collation.clone()))?;
+            right = self.collation_key(right.collated(collation))?;
+        }
         Ok(boolean(Expr::compare(compare, left.expr, right.expr), position))
     }
 }

@@ -251,7 +251,7 @@ pub fn bind_conversion(
             })
         });
     }
-    let value = Typed { expr: Expr::Column(column), ty: old.ty.clone(), position: 0 };
+    let value = Typed::new(Expr::Column(column), old.ty.clone(), 0);
     if old.ty == *to {
         return Ok(value.expr);
     }

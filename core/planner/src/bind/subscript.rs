@@ -101,13 +101,11 @@ impl Binder<'_> {
             (_, Some(index))
                 if brackets.iter().all(|bracket| matches!(bracket, Bracket::Index(_))) =>
             {
-                Typed { expr: Expr::Subscript { array, index, base }, ty: element, position }
+                Typed::new(Expr::Subscript { array, index, base }, element, position)
             }
-            (low, high) => Typed {
-                expr: Expr::Slice { array, low, high },
-                ty: DataType::array_of(element),
-                position,
-            },
+            (low, high) => {
+                Typed::new(Expr::Slice { array, low, high }, DataType::array_of(element), position)
+            }
         })
     }
 }

@@ -74,11 +74,7 @@ impl Binder<'_> {
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
         if let Some(ty) = defined {
-            let record = Typed {
-                expr: exprs[0].clone(),
-                ty: DataType::Record,
-                position: function.position(),
-            };
+            let record = Typed::new(exprs[0].clone(), DataType::Record, function.position());
             exprs[0] = cast_to(record, &ty, CastContext::Assignment)?.expr;
             fields[0].ty = ty;
         }

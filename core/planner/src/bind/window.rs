@@ -141,7 +141,7 @@ impl Binder<'_> {
             windows.push(bound);
             windows.len() - 1
         });
-        Ok(Typed { expr: Expr::Column(WINDOW_BASE + at), ty, position })
+        Ok(Typed::new(Expr::Column(WINDOW_BASE + at), ty, position))
     }
 
     /// Returns an error if the current clause or call cannot contain a window function.
@@ -232,7 +232,7 @@ impl Binder<'_> {
         }
         let (mut order, mut ty) = (Vec::with_capacity(window.order_by.len()), DataType::Unknown);
         for item in &window.order_by {
-            let key = self.value(&item.expr)?;
+            let key = self.sort_value(&item.expr)?;
             ty = key.ty;
             order.push(super::query::sort_key(key.expr, item));
         }

@@ -92,3 +92,25 @@ fn a_schema_is_not_dropped_while_another_session_creates_a_table_in_it() {
     assert!(output.starts_with("ERROR 2BP01: cannot drop schema s"), "{output}");
     assert_eq!(world.query(&two, "select * from s.t"), "SELECT 0\n");
 }
+
+#[test]
+fn a_statement_with_valid_syntax_gets_no_syntax_error() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(
+        &client,
+        "create table t (a int generated always as identity); create type p as (a int, b int)",
+    );
+    for (sql, expected) in [
+        ("select 'w:13*'::tsvector", "ERROR 0A000"),
+        ("select jsonb_path_query('1', '$.datetime(\"HH24\")')", "ERROR 0A000"),
+        ("select * from coalesce(row(1)) as (a int)", "ERROR 0A000"),
+        ("select * from unnest(array[row(1, 2)]) q (a int, b int)", "ERROR 0A000"),
+        ("select * from json_populate_recordset(row(0), '[]') q (a int)", "ERROR 0A000"),
+        ("select row(1, 2)::p < row(1)::t", "ERROR 42804"),
+        ("alter table t alter a drop identity, alter a drop not null", "ALTER TABLE"),
+    ] {
+        let replies = world.query(&client, sql);
+        assert!(replies.starts_with(expected), "{sql}: {replies}");
+    }
+}

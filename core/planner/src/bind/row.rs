@@ -186,6 +186,13 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let (lefts, rights) = (parts(left), parts(right));
         if lefts.len() != rights.len() {
+            if [left, right]
+                .iter()
+                .any(|side| matches!(&side.ty, DataType::Row(row) if row.oid != 0))
+            {
+                let message = "cannot compare record types with different numbers of columns";
+                return Err(SqlError::new(sqlstate::DATATYPE_MISMATCH, message));
+            }
             let message = "unequal number of entries in row expressions";
             return Err(SqlError::new(sqlstate::SYNTAX_ERROR, message).at(position));
         }

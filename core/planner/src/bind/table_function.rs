@@ -146,6 +146,14 @@ impl Binder<'_> {
         let returns_record = fields.iter().any(|field| field.ty == DataType::Record);
         match (returns_record, function.types.as_slice()) {
             (false, []) => return Ok(None),
+            (false, _)
+                if fields
+                    .iter()
+                    .any(|field| matches!(&field.ty, DataType::Row(row) if row.oid == 0)) =>
+            {
+                let what = "a column definition list for a row with known fields";
+                return Err(SqlError::unsupported(what).at(position));
+            }
             (false, _) => {
                 let message =
                     "a column definition list is only allowed for functions returning \"record\"";

@@ -95,13 +95,13 @@ fn pass(action: &AlterTableAction) -> u8 {
             ColumnChange::DropDefault
             | ColumnChange::Storage
             | ColumnChange::Nullable
+            | ColumnChange::DropIdentity { .. }
             | ColumnChange::DropExpression { .. } => 0,
             ColumnChange::Type { .. } => 1,
             ColumnChange::Default(_)
             | ColumnChange::NotNull
             | ColumnChange::AddIdentity { .. }
-            | ColumnChange::SetIdentity { .. }
-            | ColumnChange::DropIdentity { .. } => 3,
+            | ColumnChange::SetIdentity { .. } => 3,
         },
         AlterTableAction::AddColumn { .. } => 2,
         AlterTableAction::AddConstraint(constraint) => match constraint.kind {

@@ -412,10 +412,9 @@ impl Parser<'_> {
         if !self.sign("(") {
             return Ok(Some(PathStep::Member(name)));
         }
-        self.need(")")?;
         match name.as_str() {
             "type" | "size" | "double" | "ceiling" | "floor" | "abs" => {
-                Ok(Some(PathStep::Method(name)))
+                self.need(")").map(|()| Some(PathStep::Method(name)))
             }
             _ => Err(SqlError::unsupported(format!("the jsonpath method {name}()"))),
         }

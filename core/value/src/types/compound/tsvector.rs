@@ -169,6 +169,12 @@ pub(super) fn parse(text: &str) -> Result<Lexemes, SqlError> {
             lexemes.entry(word.filter(|word| !word.is_empty()).ok_or_else(wrong)?).or_default();
         let (list, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         for item in list.strip_prefix(':').into_iter().flat_map(|list| list.split(',')) {
+            let letters = item.trim_start_matches(|c: char| c.is_ascii_digit());
+            if letters == "*" || 1 < letters.len() && letters.starts_with(['d', 'D']) {
+                return Err(SqlError::unsupported(format!(
+                    "the weight \"{letters}\" in a tsvector"
+                )));
+            }
             let weight = item.chars().last().and_then(weight);
             let number = item[..item.len() - usize::from(weight.is_some())]
                 .parse::<u32>()

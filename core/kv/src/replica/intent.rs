@@ -19,7 +19,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 
 use super::request::Participant;
-use super::wait::Event;
+use crate::step::event::Event;
 use shardforge_base::id::{ShardId, TxnId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;

@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::wait::Event;
+use crate::step::event::Event;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
 

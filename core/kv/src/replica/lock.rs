@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 
 use super::error::ReplicaError;
 use super::request::{LockMode, LockToken, TxnRef};
-use super::wait::{Answer, Resolver, promise};
+use crate::step::channel::oneshot;
 use shardforge_base::border::PanicSite;
 use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
@@ -55,7 +55,7 @@ struct Holder {
 struct Waiter {
     txn: TxnRef,
     mode: LockMode,
-    resolver: Resolver<LockResult>,
+    sender: oneshot::Sender<LockResult>,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ pub enum Acquired {
     /// The transaction holds the lock.
     Granted(LockToken),
     /// The transaction waits in the lock's queue. The answer arrives when the wait ends.
-    Queued(Answer<LockResult>),
+    Queued(oneshot::Receiver<LockResult>),
 }
 
 /// The locks of one leader.
@@ -230,14 +230,14 @@ impl LockTable {
         first: bool,
     ) -> Result<Acquired, ReplicaError> {
         let entry = self.locks.entry(key.clone()).or_default();
-        let (resolver, answer) = promise();
+        let (sender, answer) = oneshot::channel();
         if let Some(waiter) = entry.waiters.iter_mut().find(|waiter| waiter.txn.id == txn.id) {
-            waiter.resolver = resolver;
+            waiter.sender = sender;
             waiter.mode = mode;
         } else if limit::LOCK_WAITERS_MAX <= entry.waiters.len() {
             return Err(ReplicaError::Limit("waiters of one lock".to_owned()));
         } else {
-            let waiter = Waiter { txn, mode, resolver };
+            let waiter = Waiter { txn, mode, sender };
             if first { entry.waiters.push_front(waiter) } else { entry.waiters.push_back(waiter) }
         }
         self.elsewhere.remove(&txn.id);
@@ -300,7 +300,7 @@ impl LockTable {
             self.waiting.remove(&waiter.txn.id);
             let token = self.grant(waiter.txn.id, key, waiter.mode);
             // If no request of the transaction waits at the moment, its next one finds the lock granted.
-            waiter.resolver.resolve(Ok(token));
+            let _ = waiter.sender.send(Ok(token));
         }
         self.remove_if_unused(key);
     }
@@ -312,12 +312,12 @@ impl LockTable {
         }
     }
 
-    /// Removes a transaction from the queue in which it waits. Returns the resolver of its request, or `None` if it
+    /// Removes a transaction from the queue in which it waits. Returns the sender of its request, or `None` if it
     /// does not wait.
-    pub fn stop_waiting(&mut self, txn: TxnId) -> Option<Resolver<LockResult>> {
+    pub fn stop_waiting(&mut self, txn: TxnId) -> Option<oneshot::Sender<LockResult>> {
         let (key, waiter) = self.leave_queue(txn)?;
         self.grant_waiters(&key);
-        Some(waiter.resolver)
+        Some(waiter.sender)
     }
 
     fn leave_queue(&mut self, txn: TxnId) -> Option<(Key, Waiter)> {
@@ -349,8 +349,8 @@ impl LockTable {
 
     fn release_keys(&mut self, txn: TxnId) {
         self.elsewhere.remove(&txn);
-        if let Some(resolver) = self.stop_waiting(txn) {
-            resolver.resolve(Err(ReplicaError::Refused("the transaction has ended".to_owned())));
+        if let Some(sender) = self.stop_waiting(txn) {
+            let _ = sender.send(Err(ReplicaError::Refused("the transaction has ended".to_owned())));
         }
         for key in self.held.remove(&txn).unwrap_or_default().keys {
             if let Some(entry) = self.locks.get_mut(&key) {
@@ -418,13 +418,13 @@ impl LockTable {
         self.locks.is_empty()
     }
 
-    /// Removes all waiters and returns the resolvers of their requests, in the order of the transactions. Used when
+    /// Removes all waiters and returns the senders of their requests, in the order of the transactions. Used when
     /// the leader's term ends.
-    pub fn abandon(&mut self) -> Vec<Resolver<LockResult>> {
+    pub fn abandon(&mut self) -> Vec<oneshot::Sender<LockResult>> {
         let entries = self.locks.drain().flat_map(|(_, entry)| entry.waiters);
         let mut waiters: Vec<Waiter> = entries.collect();
         waiters.sort_by_key(|waiter| waiter.txn.id);
-        waiters.into_iter().map(|waiter| waiter.resolver).collect()
+        waiters.into_iter().map(|waiter| waiter.sender).collect()
     }
 
     /// Returns the transactions that `txn` waits for, or that its session waits for.
@@ -492,8 +492,8 @@ impl LockTable {
         }
         let notified = match self.elsewhere.remove(&victim) {
             Some(_) => false, // reported with its next request
-            None => self.stop_waiting(victim).is_none_or(|resolver| {
-                resolver.resolve(Err(ReplicaError::Deadlock(description.clone())))
+            None => self.stop_waiting(victim).is_none_or(|sender| {
+                sender.send(Err(ReplicaError::Deadlock(description.clone()))).is_ok()
             }),
         };
         if !notified && self.victims.len() < ENDED_MAX {

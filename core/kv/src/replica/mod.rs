@@ -60,5 +60,4 @@ mod system;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod tscache;
-pub mod wait;
 mod write;

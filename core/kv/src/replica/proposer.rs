@@ -11,9 +11,9 @@ use super::command::{Command, Part, ScrubOrder};
 use super::error::ReplicaError;
 use super::latch::LatchGuard;
 use super::replica::Replica;
-use super::wait::{Answer, Resolver, promise};
 use crate::raft::{ApplyAnswer, ProposeError};
 use crate::shard::map::FIRST_EPOCH;
+use crate::step::channel::oneshot;
 use shardforge_base::id::TxnId;
 use shardforge_base::limit;
 
@@ -47,7 +47,7 @@ pub(super) struct Tail {
     pub(super) ended: Option<TxnId>,
     /// Whether the part prepares a transaction, whose outcome must be found out later.
     prepares: bool,
-    resolver: Option<Resolver<Result<(), ReplicaError>>>,
+    sender: Option<oneshot::Sender<Result<(), ReplicaError>>>,
 }
 
 impl Tail {
@@ -149,7 +149,7 @@ impl Replica {
         term: u64,
         part: Part,
         mut tail: Tail,
-    ) -> Result<Answer<Result<(), ReplicaError>>, ReplicaError> {
+    ) -> Result<oneshot::Receiver<Result<(), ReplicaError>>, ReplicaError> {
         // The locks that the leader has exported would not cover the part, and no part may follow the last one in its entry.
         let is_last = matches!(part, Part::Retire(_) | Part::Freeze(_));
         if self.handover.successor_in(term).is_some() && !is_last
@@ -165,8 +165,8 @@ impl Replica {
         if QUEUED_BYTES_MAX < proposer.queued_bytes + size {
             return Err(ReplicaError::Limit("bytes that wait to be replicated".to_owned()));
         }
-        let (resolver, answer) = promise();
-        tail.resolver = Some(resolver);
+        let (sender, answer) = oneshot::channel();
+        tail.sender = Some(sender);
         proposer.queued_bytes += size;
         proposer.queue.push_back(Proposal { term, part, tail });
         Ok(answer)
@@ -203,13 +203,13 @@ impl Replica {
             self.watch_prepared(term);
         }
         self.watch_spills(term);
-        for Tail { latch, ended, resolver, .. } in tails {
+        for Tail { latch, ended, sender, .. } in tails {
             if let (Some(txn), Ok(())) = (ended, &result) {
                 self.leader.borrow_mut().locks.release(txn);
             }
             drop(latch);
-            if let Some(resolver) = resolver {
-                resolver.resolve(result.clone());
+            if let Some(sender) = sender {
+                let _ = sender.send(result.clone());
             }
         }
         self.propose_batches();

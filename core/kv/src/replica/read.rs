@@ -20,11 +20,11 @@ use super::request::{
 };
 use super::row_cache::NewestVersion;
 use super::spill::table_of;
-use super::wait::Event;
 use crate::mvcc::read::{
     expect_changed, expect_rows, expect_versions, family_of, scan_at, versions_at,
 };
 use crate::mvcc::version::is_tombstone;
+use crate::step::event::Event;
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};
 use crate::storage::provisional::BatchReader;
 use bytes::Bytes;
@@ -471,12 +471,12 @@ impl Replica {
             );
         }
         match waited {
-            Some(Some(result)) => {
+            Some(Ok(result)) => {
                 let token = result?;
                 self.still(term)?;
                 Ok(token)
             }
-            Some(None) => Err(self.not_leader()),
+            Some(Err(_)) => Err(self.not_leader()),
             None if matches!(wait, Wait::Slice { .. }) => Err(ReplicaError::StillWaiting),
             None => {
                 self.leader.borrow_mut().locks.stop_waiting(txn.id);

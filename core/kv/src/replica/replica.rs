@@ -36,9 +36,9 @@ use super::request::{RequestBody, ShardRequest, ShardResponse};
 use super::sequencer::Sequencer;
 use super::spill::SpillWatch;
 use super::tscache::TsCache;
-use super::wait::Event;
 use crate::shard::split::CommitSample;
 use crate::step::StepHandle;
+use crate::step::event::Event;
 use shardforge_base::bug;
 use shardforge_base::buggify::Faults;
 use shardforge_base::id::{Incarnation, NodeId, SYSTEM_SHARD, ShardId, TxnId};
@@ -510,8 +510,8 @@ impl Replica {
         });
         let events = [old.becoming_ready.take(), old.extending.take(), old.hold_over.take()];
         events.into_iter().flatten().for_each(|event| event.set());
-        for resolver in old.locks.abandon() {
-            resolver.resolve(Err(self.not_leader()));
+        for sender in old.locks.abandon() {
+            let _ = sender.send(Err(self.not_leader()));
         }
         self.ports.machine.newest().borrow_mut().stop();
         self.ports.machine.with_intents(Intents::wake_all);

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ReplicaError;
 use super::replica::Replica;
 use super::request::{ShardResponse, TimestampBody};
-use super::wait::Event;
+use crate::step::event::Event;
 use shardforge_base::id::TxnId;
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;

@@ -13,8 +13,8 @@ use futures_util::future::LocalBoxFuture;
 use super::machine::Machine;
 use super::ports::{Consensus, StoreHandle};
 use super::replica::Replica;
-use super::wait::{Resolver, promise};
 use crate::raft::{ApplyAnswer, ApplyEntry, ApplyPayload, ProposeError, ReadError};
+use crate::step::channel::oneshot;
 use crate::step::{Sleep, StepHandle, Stepper, TaskHandle};
 use crate::storage::log::LogPosition;
 use crate::storage::memory::MemoryStore;
@@ -178,7 +178,7 @@ struct InFlight {
     number: u64,
     term: u64,
     command: Bytes,
-    resolver: Resolver<Result<ApplyAnswer, ProposeError>>,
+    sender: oneshot::Sender<Result<ApplyAnswer, ProposeError>>,
 }
 
 /// A Raft group with one replica. A change of leadership starts a new term with the same leader; entries in flight
@@ -240,7 +240,7 @@ impl SimGroup {
             }
         } {
             let answer = self.apply(entry.term, ApplyPayload::Command(entry.command));
-            entry.resolver.resolve(Ok(answer));
+            let _ = entry.sender.send(Ok(answer));
         }
     }
 
@@ -262,12 +262,12 @@ impl SimGroup {
         for lost in survivors.drain(kept..) {
             let error =
                 if self.sim.chance(0.5) { ProposeError::Lost } else { ProposeError::Unknown };
-            lost.resolver.resolve(Err(error));
+            let _ = lost.sender.send(Err(error));
         }
         let mut commands = Vec::new();
         for survivor in survivors {
             commands.push((survivor.term, survivor.command));
-            survivor.resolver.resolve(Err(ProposeError::Unknown));
+            let _ = survivor.sender.send(Err(ProposeError::Unknown));
         }
         self.notify();
         self.sim.lag().await;
@@ -304,8 +304,8 @@ impl Consensus for SimGroup {
             return Box::pin(async { Err(ProposeError::TermChanged) });
         }
         let number = self.next.replace(self.next.get() + 1);
-        let (resolver, answer) = promise();
-        self.log.borrow_mut().push_back(InFlight { number, term, command, resolver });
+        let (sender, answer) = oneshot::channel();
+        self.log.borrow_mut().push_back(InFlight { number, term, command, sender });
         let (me, lag) = (self.me.clone(), self.sim.lag());
         self.sim.start(async move {
             lag.await;

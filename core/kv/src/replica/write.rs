@@ -25,10 +25,10 @@ use super::request::{
 };
 use super::row_cache::NewestVersion;
 use super::spill::Marker;
-use super::wait::Event;
 use crate::mvcc::load;
 use crate::mvcc::read::{expect_versions, family_of, versions_at};
 use crate::mvcc::version::{self, VersionHeader};
+use crate::step::event::Event;
 use crate::storage::port::Family;
 use crate::storage::provisional::{BatchReader, OWN_VERSION};
 use shardforge_base::bug;

@@ -19,6 +19,7 @@
 
 pub mod ambient;
 pub mod channel;
+pub mod event;
 mod handle;
 mod mutex;
 mod stepper;

@@ -23,7 +23,7 @@ use crate::replica::request::{RequestBody, ShardResponse};
 use crate::replica::sequencer::{
     ListenStart, Notification, NotificationBatch, NotificationNews, RENEW_EVERY,
 };
-use crate::replica::wait::Event;
+use crate::step::event::Event;
 use shardforge_base::id::{SYSTEM_SHARD, TxnId};
 use shardforge_base::timestamp::Timestamp;
 

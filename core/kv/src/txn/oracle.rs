@@ -15,7 +15,7 @@ use super::error::TxnError;
 use super::router::{Repeat, Router, SendError};
 use crate::replica::ports::OtherShards;
 use crate::replica::request::{Grant, RequestBody, ShardResponse, TimestampBody};
-use crate::replica::wait::{Resolver, promise};
+use crate::step::channel::oneshot;
 use shardforge_base::id::{SYSTEM_SHARD, ShardId, TxnId};
 use shardforge_base::time::Mono;
 use shardforge_base::timestamp::Timestamp;
@@ -31,7 +31,7 @@ const CATALOG_LEASE: Duration = Duration::from_millis(20);
 
 type Granted = Result<Grant, TxnError>;
 /// Waiting callers, each with its lowest acceptable timestamp.
-type Waiting = Vec<(Timestamp, Resolver<Granted>)>;
+type Waiting = Vec<(Timestamp, oneshot::Sender<Granted>)>;
 
 #[derive(Default)]
 struct State {
@@ -64,25 +64,25 @@ impl OracleClient {
         if let Some(granted) = self.try_grant(at_least) {
             return Ok(granted);
         }
-        let (resolver, answer) = promise();
+        let (sender, answer) = oneshot::channel();
         let begin = {
             let mut state = self.state.borrow_mut();
             let begin = !std::mem::replace(&mut state.is_requesting, true);
             if !begin {
-                state.waiting.push((at_least, resolver));
+                state.waiting.push((at_least, sender));
                 None
             } else {
-                Some(resolver)
+                Some(sender)
             }
         };
-        if let (Some(resolver), Some(me)) = (begin, self.me.upgrade()) {
+        if let (Some(sender), Some(me)) = (begin, self.me.upgrade()) {
             let request = Box::pin(me.clone().request_many(1, at_least));
-            let first = (vec![(at_least, resolver)], request);
+            let first = (vec![(at_least, sender)], request);
             self.router.clock().spawn_detached(me.serve_waiting(first));
         }
-        match self.router.clock().timeout_at(deadline, answer).await.ok() {
-            Some(Some(granted)) => granted,
-            Some(None) | None => Err(unavailable()),
+        match self.router.clock().timeout_at(deadline, answer).await {
+            Ok(Ok(granted)) => granted,
+            Ok(Err(_)) | Err(_) => Err(unavailable()),
         }
     }
 
@@ -136,8 +136,8 @@ impl OracleClient {
         let (mut batch, request) = first;
         let mut granted = request.await;
         loop {
-            for (number, (_, resolver)) in (0u64..).zip(batch) {
-                resolver.resolve(
+            for (number, (_, sender)) in (0u64..).zip(batch) {
+                let _ = sender.send(
                     granted
                         .clone()
                         .map(|grant| Grant { first: Timestamp(grant.first.0 + number), ..grant }),
@@ -145,7 +145,7 @@ impl OracleClient {
             }
             batch = {
                 let mut state = self.state.borrow_mut();
-                state.waiting.retain(|(_, resolver)| !resolver.is_abandoned());
+                state.waiting.retain(|(_, sender)| !sender.is_closed());
                 let len = state.waiting.len().min(BATCH_MAX);
                 if len == 0 {
                     state.is_requesting = false;

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 
 use crate::replica::request::TableUse;
-use crate::replica::wait::Event;
 use crate::step::StepHandle;
+use crate::step::event::Event;
 use shardforge_base::border::PanicSite;
 use shardforge_base::id::{TableId, TxnId};
 use shardforge_base::map::FixedMap;

@@ -36,8 +36,8 @@ impl LockTable {
     /// held before and has a stronger mode now is kept.
     pub fn release_since(&mut self, txn: TxnId, since: LockToken) {
         self.elsewhere.remove(&txn);
-        if let Some(resolver) = self.stop_waiting(txn) {
-            resolver.resolve(Err(ReplicaError::Refused("the statement has ended".to_owned())));
+        if let Some(sender) = self.stop_waiting(txn) {
+            let _ = sender.send(Err(ReplicaError::Refused("the statement has ended".to_owned())));
         }
         let Some(held) = self.held.get_mut(&txn) else { return };
         // The keys are in the order in which they were locked.

@@ -23,7 +23,7 @@ fn granted(acquired: Acquired) -> bool {
     matches!(acquired, Acquired::Granted(_))
 }
 
-fn wait(acquired: Acquired) -> Answer<LockResult> {
+fn wait(acquired: Acquired) -> oneshot::Receiver<LockResult> {
     match acquired {
         Acquired::Queued(answer) => answer,
         Acquired::Granted(_) => panic!("granted"),
@@ -59,9 +59,9 @@ fn a_request_does_not_wait_for_compatible_ones() {
     let mut four = wait(request(&mut table, 4, 0, Exclusive));
     let mut five = wait(request(&mut table, 5, 0, LockMode::KeyShared));
     table.release(txn(4).id);
-    assert!(matches!((&mut five).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut five).now_or_never(), Some(Ok(Ok(_)))));
     assert_eq!((&mut two).now_or_never(), None);
-    assert!(matches!((&mut four).now_or_never(), Some(Some(Err(_)))));
+    assert!(matches!((&mut four).now_or_never(), Some(Ok(Err(_)))));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_weaker_mode_admits_waiters() {
     assert!(granted(request(&mut table, 1, 0, Exclusive)));
     let mut two = wait(request(&mut table, 2, 0, Shared));
     table.weaken(txn(1).id, &key(0), Shared);
-    assert!(matches!((&mut two).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut two).now_or_never(), Some(Ok(Ok(_)))));
     assert_eq!(table.held_by(txn(1).id), [(key(0), Shared)]);
     table.weaken(txn(1).id, &key(0), LockMode::None);
     table.weaken(txn(2).id, &key(0), LockMode::None);
@@ -105,14 +105,14 @@ fn a_transaction_can_release_its_later_locks() {
     let mut two = wait(request(&mut table, 2, 2, Exclusive));
     let mut three = wait(request(&mut table, 3, 0, Shared));
     table.release_since(txn(1).id, last);
-    assert!(matches!((&mut two).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut two).now_or_never(), Some(Ok(Ok(_)))));
     assert_eq!((&mut three).now_or_never(), None, "an earlier lock was released");
     let mut one = wait(request(&mut table, 1, 2, Exclusive));
     table.release_since(txn(1).id, last);
     let ended = (&mut one).now_or_never();
-    assert!(matches!(ended, Some(Some(Err(ReplicaError::Refused(_))))), "{ended:?}");
+    assert!(matches!(ended, Some(Ok(Err(ReplicaError::Refused(_))))), "{ended:?}");
     table.release(txn(1).id);
-    assert!(matches!((&mut three).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut three).now_or_never(), Some(Ok(Ok(_)))));
 }
 
 #[test]
@@ -125,13 +125,13 @@ fn locks_are_granted_in_order_and_shared_ones_together() {
     let mut five = wait(request(&mut table, 5, 0, Shared));
     assert_eq!((&mut two).now_or_never(), None);
     table.release(txn(1).id);
-    assert!(matches!((&mut two).now_or_never(), Some(Some(Ok(_)))));
-    assert!(matches!((&mut three).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut two).now_or_never(), Some(Ok(Ok(_)))));
+    assert!(matches!((&mut three).now_or_never(), Some(Ok(Ok(_)))));
     assert_eq!((&mut five).now_or_never(), None, "overtook a writer");
     table.release(txn(2).id);
     assert_eq!((&mut four).now_or_never(), None);
     table.release(txn(3).id);
-    assert!(matches!((&mut four).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut four).now_or_never(), Some(Ok(Ok(_)))));
     table.release(txn(4).id);
     table.release(txn(5).id);
     assert!(table.is_empty());
@@ -151,7 +151,7 @@ fn a_repeated_request_keeps_its_place_in_the_queue() {
     assert_eq!((&mut three).now_or_never(), None);
     assert!(granted(request(&mut table, 2, 0, Exclusive)));
     table.release(txn(2).id);
-    assert!(matches!(three.now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!(three.now_or_never(), Some(Ok(Ok(_)))));
 }
 
 #[test]
@@ -163,14 +163,14 @@ fn only_the_youngest_transaction_of_a_deadlock_is_aborted() {
     let mut one = wait(request(&mut table, 1, 2, Exclusive));
     let mut three = wait(request(&mut table, 3, 1, Exclusive));
     let mut two = wait(request(&mut table, 2, 3, Exclusive));
-    let Some(Some(Err(ReplicaError::Deadlock(cycle)))) = (&mut three).now_or_never() else {
+    let Some(Ok(Err(ReplicaError::Deadlock(cycle)))) = (&mut three).now_or_never() else {
         panic!("no victim")
     };
     assert_eq!(cycle.matches("waits for").count(), 3, "{cycle}");
     assert_eq!((&mut one).now_or_never(), None);
     assert_eq!((&mut two).now_or_never(), None);
     table.release(txn(3).id);
-    assert!(matches!(two.now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!(two.now_or_never(), Some(Ok(Ok(_)))));
 }
 
 #[test]
@@ -180,9 +180,9 @@ fn two_shared_holders_that_want_to_write_are_a_deadlock() {
     assert!(granted(request(&mut table, 2, 0, Shared)));
     let mut one = wait(request(&mut table, 1, 0, Exclusive));
     let two = wait(request(&mut table, 2, 0, Exclusive));
-    assert!(matches!(two.now_or_never(), Some(Some(Err(ReplicaError::Deadlock(_))))));
+    assert!(matches!(two.now_or_never(), Some(Ok(Err(ReplicaError::Deadlock(_))))));
     table.release(txn(2).id);
-    assert!(matches!((&mut one).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut one).now_or_never(), Some(Ok(Ok(_)))));
     assert!(table.is_held_by_other(&key(0), txn(9).id));
 }
 
@@ -194,7 +194,7 @@ fn locks_of_a_dead_coordinator_are_released() {
     other.id.node = NodeId::machine(2);
     let mut live = wait(table.acquire(other, &key(0), Exclusive, true, Mono(0)).unwrap());
     table.coordinator_dead(NodeId::default(), Incarnation(0));
-    assert!(matches!((&mut live).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut live).now_or_never(), Some(Ok(Ok(_)))));
     assert_eq!(
         table.acquire(txn(8), &key(0), Shared, false, Mono(0)).unwrap_err(),
         ReplicaError::LockTimeout
@@ -211,7 +211,7 @@ fn an_orphaned_lock_is_released_if_another_transaction_waits() {
     table.expire_blockers(txn(2).id, late(6));
     assert_eq!((&mut two).now_or_never(), None);
     table.expire_blockers(txn(2).id, late(7));
-    assert!(matches!((&mut two).now_or_never(), Some(Some(Ok(_)))));
+    assert!(matches!((&mut two).now_or_never(), Some(Ok(Ok(_)))));
 }
 
 proptest! {

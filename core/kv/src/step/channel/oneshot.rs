@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
+#[derive(Debug)]
 struct State<T> {
     value: Option<T>,
     waker: Option<Waker>,
@@ -14,9 +15,11 @@ struct State<T> {
 }
 
 /// Sends the value. If it is dropped before, the receiver gets an error.
+#[derive(Debug)]
 pub struct Sender<T>(Rc<RefCell<State<T>>>);
 
 /// Waits for the value.
+#[derive(Debug)]
 pub struct Receiver<T>(Rc<RefCell<State<T>>>);
 
 /// Ends the wait of a [`Receiver`] that another task owns. Does not keep the channel alive.

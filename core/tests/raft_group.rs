@@ -2,12 +2,12 @@
 //!
 //! The seeds are fixed. `RAFT_SEEDS` and `RAFT_BASE` select others. A failure prints its seed.
 
+#[path = "raft_group/checker.rs"]
+mod checker;
 #[path = "raft_group/disk.rs"]
 mod disk;
 #[path = "raft_group/machine.rs"]
 mod machine;
-#[path = "raft_group/oracle.rs"]
-mod oracle;
 #[path = "raft_group/plan.rs"]
 mod plan;
 #[path = "raft_group/restart.rs"]

@@ -40,3 +40,4 @@ pub mod tcp;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;
+mod workers;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::api::{self, ApiSettings, Gateway, History};
 use crate::clock::Clock;
-use crate::driver::{Cell, Door, Driver, call};
+use crate::driver::{Cell, Driver, NodeHandle, call};
 use crate::front::pgwire::Admission;
 use crate::front::{http, pgwire};
 use crate::metrics::Metrics;
@@ -107,7 +107,7 @@ where
     let history = History::new(identity.node().machine_number());
     let cell = cell.recorded(setting.security.audit.clone(), keeping(&history, setting.observer));
     let driver = Rc::new(Driver::new(cell, metrics.clone()));
-    let door: Rc<dyn Door> = Rc::clone(&driver) as Rc<dyn Door>;
+    let node_handle: Rc<dyn NodeHandle> = Rc::clone(&driver) as Rc<dyn NodeHandle>;
     let (ended, end) = watch::channel(false);
 
     if let Some(listener) = ports.peer {
@@ -116,17 +116,17 @@ where
         tokio::spawn(serve(listener, server, until(end.clone())));
         let security = Rc::new(setting.security);
         if setting.is_founder {
-            tokio::task::spawn_local(admin::found(Rc::clone(&door), Rc::clone(&security)));
+            tokio::task::spawn_local(admin::found(Rc::clone(&node_handle), Rc::clone(&security)));
         }
-        tokio::task::spawn_local(admin::answer(Rc::clone(&door), inbound.calls, security));
-        tokio::task::spawn_local(receive_frames(Rc::clone(&door), inbound.frames));
+        tokio::task::spawn_local(admin::answer(Rc::clone(&node_handle), inbound.calls, security));
+        tokio::task::spawn_local(receive_frames(Rc::clone(&node_handle), inbound.frames));
     }
     if let Some(listener) = ports.http {
-        let serving = door.serving();
+        let serving = node_handle.serving();
         tokio::spawn(http::serve(listener, metrics.registry(), serving, until(end.clone())));
     }
     let api = ports.api.map(|(listener, settings, runtime)| {
-        let states = [door.serving(), setting.stop.clone()];
+        let states = [node_handle.serving(), setting.stop.clone()];
         let rules = (settings, setting.admission.clone());
         let (gateway, errands) = Gateway::new(rules, (metrics.registry(), history), states);
         (
@@ -138,10 +138,10 @@ where
         tokio::task::spawn_local(mirror(mirrors, Rc::clone(&driver), setting.stop.clone()));
     }
     let clients =
-        pgwire::serve(ports.sql, Rc::clone(&door), setting.admission, setting.stop.clone());
+        pgwire::serve(ports.sql, Rc::clone(&node_handle), setting.admission, setting.stop.clone());
     tokio::task::spawn_local(clients);
-    tokio::task::spawn_local(announce(door.serving(), on_serving));
-    let drained = drain(door, setting.stop, setting.drain_timeout);
+    tokio::task::spawn_local(announce(node_handle.serving(), on_serving));
+    let drained = drain(node_handle, setting.stop, setting.drain_timeout);
     let reason = drive(&driver, parts.boot, completed, drained).await;
     // This fails only if no listener is left to stop.
     let _ = ended.send(true);
@@ -208,7 +208,7 @@ async fn mirror<N: CoreNode + 'static, S: Stores + 'static, L: LogDisk + 'static
 ) {
     let (errands, inbox) = mpsc::unbounded_channel();
     tokio::select! {
-        () = mirrors.keep(Rc::clone(&driver) as Rc<dyn Door>, errands) => {}
+        () = mirrors.keep(Rc::clone(&driver) as Rc<dyn NodeHandle>, errands) => {}
         () = driver.run_errands(inbox) => {}
         () = until(stop) => {}
     }
@@ -220,10 +220,10 @@ async fn until(mut end: watch::Receiver<bool>) {
     let _ = end.wait_for(|end| *end).await;
 }
 
-async fn receive_frames(door: Rc<dyn Door>, mut frames: Frames) {
+async fn receive_frames(node_handle: Rc<dyn NodeHandle>, mut frames: Frames) {
     while let Some(frame) = frames.recv().await {
-        door.metrics().peer_frames_received.inc();
-        door.give(Input::PeerMessageReceived(frame));
+        node_handle.metrics().peer_frames_received.inc();
+        node_handle.give(Input::PeerMessageReceived(frame));
     }
 }
 
@@ -248,12 +248,17 @@ async fn announce(mut serving: watch::Receiver<bool>, on_serving: impl Fn()) {
 }
 
 /// Asks the node to drain once `stop` is true. Returns an error if it has not halted after `timeout`.
-async fn drain(door: Rc<dyn Door>, stop: watch::Receiver<bool>, timeout: Duration) -> HaltReason {
+async fn drain(
+    node_handle: Rc<dyn NodeHandle>,
+    stop: watch::Receiver<bool>,
+    timeout: Duration,
+) -> HaltReason {
     until(stop).await;
     tracing::info!("draining: new clients are refused, running statements are finished");
     let draining = async {
         let answer =
-            call(&*door, Drain, |progress| tracing::info!("still draining: {progress}")).await;
+            call(&*node_handle, Drain, |progress| tracing::info!("still draining: {progress}"))
+                .await;
         drop(answer);
         // The node halts after its answer, and this future is dropped then.
         std::future::pending::<()>().await;

@@ -17,7 +17,7 @@ use crate::world::{Event, World};
 
 /// A step of a schema change or of a commit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum StrikeStep {
+pub enum ProtocolStep {
     /// The table's fence is placed.
     Fence,
     /// Rows or index entries are written for the new descriptor.
@@ -36,7 +36,7 @@ pub enum StrikeStep {
 
 /// The node that fails.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum StrikeTarget {
+pub enum FaultTarget {
     /// The node whose client runs the transaction.
     Gateway,
     /// The leader of the shard that holds the rows.
@@ -62,11 +62,11 @@ pub enum Blow {
 
 /// A failure of one node at a chosen step of the next transaction that has this step.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct AimedStrike {
+pub struct AimedFault {
     /// The step that triggers the failure.
-    pub step: StrikeStep,
+    pub step: ProtocolStep,
     /// The node that fails.
-    pub target: StrikeTarget,
+    pub target: FaultTarget,
     /// The kind of failure.
     pub blow: Blow,
     /// Delay between the step's log entry and the failure.
@@ -75,7 +75,7 @@ pub struct AimedStrike {
     pub down: Duration,
 }
 
-impl StrikeStep {
+impl ProtocolStep {
     /// The steps of a schema change.
     pub const OF_SCHEMA: [Self; 3] = [Self::Fence, Self::Fill, Self::Publish];
     /// The steps of a commit.
@@ -106,10 +106,10 @@ impl StrikeStep {
     }
 }
 
-impl AimedStrike {
+impl AimedFault {
     /// Draws a random failure.
-    pub(crate) fn draw(rng: &mut Rng, steps: [StrikeStep; 3]) -> Self {
-        let targets = [StrikeTarget::Gateway, StrikeTarget::ShardLeader, StrikeTarget::Oracle];
+    pub(crate) fn draw(rng: &mut Rng, steps: [ProtocolStep; 3]) -> Self {
+        let targets = [FaultTarget::Gateway, FaultTarget::ShardLeader, FaultTarget::Oracle];
         let blows = [Blow::Crash, Blow::Kill, Blow::Pause];
         // Each order of magnitude up to some milliseconds is equally likely.
         let delay_max_us = 1 << rng.below(13);
@@ -125,9 +125,9 @@ impl AimedStrike {
     /// Draws a split in the middle of a transaction, which its gateway misses.
     pub fn split(rng: &mut Rng) -> Self {
         Self {
-            target: StrikeTarget::Gateway,
+            target: FaultTarget::Gateway,
             blow: Blow::Split,
-            ..Self::draw(rng, StrikeStep::OF_DATA)
+            ..Self::draw(rng, ProtocolStep::OF_DATA)
         }
     }
 }
@@ -135,39 +135,39 @@ impl AimedStrike {
 impl World {
     /// Triggers the pending failure if the log writes of a node contain its step.
     pub(crate) fn watch_steps(&mut self, writes: &[LogWrite]) {
-        let Some(strike) = self.aimed_strike else { return };
+        let Some(aimed) = self.aimed_fault else { return };
         let records = writes.iter().flat_map(|write| batch_records(&write.bytes).0);
         let gateway = records.into_iter().find_map(|(shard, record)| {
             let LogRecord::Entry(entry) = record else { return None };
             // Entries of other kinds do not decode as commands.
             let command = Command::decode(&entry.payload).ok()?;
-            command.parts.iter().find_map(|part| Some((shard, strike.step.gateway(shard, part)?)))
+            command.parts.iter().find_map(|part| Some((shard, aimed.step.gateway(shard, part)?)))
         });
         let Some((shard, gateway)) = gateway else { return };
-        self.aimed_strike = None;
-        let target = match strike.target {
-            StrikeTarget::Gateway => gateway.or_else(|| self.leader_of(shard)),
-            StrikeTarget::ShardLeader => {
+        self.aimed_fault = None;
+        let target = match aimed.target {
+            FaultTarget::Gateway => gateway.or_else(|| self.leader_of(shard)),
+            FaultTarget::ShardLeader => {
                 let shard = self.present(shard.max(ShardId(1)));
                 self.leader_of(shard)
             }
-            StrikeTarget::Oracle => self.leader_of(SYSTEM_SHARD),
+            FaultTarget::Oracle => self.leader_of(SYSTEM_SHARD),
         };
         let Some(target) = target.map(|id| NodeId::machine(id.machine_number())) else { return };
-        let fault = match strike.blow {
-            Blow::Crash => Fault::Crash(target, strike.down),
+        let fault = match aimed.blow {
+            Blow::Crash => Fault::Crash(target, aimed.down),
             Blow::CrashOthers => Fault::Outage(
                 self.ids().into_iter().filter(|id| *id != target).collect(),
-                strike.down,
+                aimed.down,
             ),
-            Blow::Kill => Fault::Kill(target, strike.down),
-            Blow::Pause => Fault::Pause(target, strike.down),
+            Blow::Kill => Fault::Kill(target, aimed.down),
+            Blow::Pause => Fault::Pause(target, aimed.down),
             Blow::Split => {
                 self.ask_any(SplitShard { shard, border: None });
-                self.after(strike.delay + strike.down, Event::Fault(Fault::Heal));
+                self.after(aimed.delay + aimed.down, Event::Fault(Fault::Heal));
                 Fault::Partition(vec![target])
             }
         };
-        self.after(strike.delay, Event::Fault(fault));
+        self.after(aimed.delay, Event::Fault(fault));
     }
 }

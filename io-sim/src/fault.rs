@@ -6,8 +6,8 @@ use std::time::Duration;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 
-use crate::ailment::Ailment;
-use crate::aimed::AimedStrike;
+use crate::aimed::AimedFault;
+use crate::degradation::Degradation;
 use crate::net::Weather;
 use crate::topology::Change;
 
@@ -74,7 +74,7 @@ pub enum Fault {
     /// The wall clock is stepped by the given number of microseconds.
     StepWall(NodeId, i64),
     /// A node that takes part in a schema change fails when the change reaches a step.
-    AimedStrike(AimedStrike),
+    Aimed(AimedFault),
     /// These nodes lose power and stay down for longer than the timeouts of the core.
     Outage(Vec<NodeId>, Duration),
     /// A disk is damaged while the only other replica that holds its newest entries is unreachable.
@@ -82,7 +82,7 @@ pub enum Fault {
     /// The leader of a shard is cut off. Its last replies arrive with this delay, and then its wall clock jumps back.
     LateReplies(ShardId, Duration),
     /// The machine keeps running in a new state.
-    Ail(NodeId, Ailment),
+    Degrade(NodeId, Degradation),
     /// An operator changes the cluster, or a machine loses its disk.
     Topology(Change),
 }
@@ -97,7 +97,7 @@ impl Fault {
             | Self::PauseLeader(shard, _)
             | Self::IsolateLeader(shard)
             | Self::LateReplies(shard, _)
-            | Self::Ail(_, Ailment::Store(shard, _)) => Some(shard),
+            | Self::Degrade(_, Degradation::Store(shard, _)) => Some(shard),
             _ => None,
         }
     }
@@ -178,8 +178,8 @@ pub enum FaultClass {
     Tail,
     /// Clocks run at different rates.
     Drift,
-    /// [`Fault::AimedStrike`].
-    AimedStrike,
+    /// [`Fault::Aimed`].
+    AimedFault,
     /// [`Fault::Outage`].
     Outage,
     /// [`Fault::LoneHolder`].
@@ -235,7 +235,7 @@ impl FaultClass {
         Self::DamagedStore,
         Self::Gray,
         Self::Reload,
-        Self::AimedStrike,
+        Self::AimedFault,
         Self::Outage,
         Self::LoneHolder,
         Self::LateReplies,
@@ -390,7 +390,7 @@ fn draw_one(rng: &mut Rng, nodes: &[NodeId], victim: NodeId, class: FaultClass) 
         | FaultClass::Duplication
         | FaultClass::Tail
         | FaultClass::Drift
-        | FaultClass::AimedStrike
+        | FaultClass::AimedFault
         | FaultClass::Outage
         | FaultClass::LoneHolder
         | FaultClass::LateReplies
@@ -432,16 +432,16 @@ impl fmt::Display for Fault {
             }
             Self::IsolateLeader(shard) => write!(f, "the leader of {shard} is cut off"),
             Self::KillFollowers(shard, _) => write!(f, "the followers of {shard} restart"),
-            Self::Ail(id, Ailment::Space(percent)) => {
+            Self::Degrade(id, Degradation::Space(percent)) => {
                 write!(f, "the disk of {id} is used to {percent} %")
             }
-            Self::Ail(id, Ailment::Store(shard, damage)) => {
+            Self::Degrade(id, Degradation::Store(shard, damage)) => {
                 write!(f, "{shard} is damaged on {id} ({damage:?})")
             }
-            Self::Ail(id, Ailment::SlowNode(time)) => {
+            Self::Degrade(id, Degradation::SlowNode(time)) => {
                 write!(f, "an input takes {time:?} longer on {id}")
             }
-            Self::Ail(id, Ailment::Reload(low, full)) => {
+            Self::Degrade(id, Degradation::Reload(low, full)) => {
                 write!(f, "{id} gets the watermarks {low} % and {full} %")
             }
             Self::Topology(change) => change.fmt(f),

@@ -15,8 +15,8 @@ use shardforge_core::raft::Ballot;
 use shardforge_core::raft::message::{RaftMessage, RaftReply};
 use shardforge_core::storage::memory::MemoryStores;
 
-use crate::ailment::Ailments;
 use crate::clock::SkewedClock;
+use crate::degradation::Degradations;
 use crate::disk::Disk;
 use crate::shadow::Shadow;
 
@@ -90,7 +90,7 @@ pub struct Host {
     pub(crate) sync_fails: bool,
     pub(crate) sessions: BTreeMap<SessionId, usize>,
     /// Lasting faults.
-    pub ailments: Ailments,
+    pub degradations: Degradations,
 }
 
 impl Host {
@@ -125,7 +125,7 @@ impl Host {
             wake_at: None,
             turn_planned: false,
             sync_time: SYNC_TIME,
-            ailments: Ailments::default(),
+            degradations: Degradations::default(),
             sync_fails: false,
             sessions: BTreeMap::new(),
         }

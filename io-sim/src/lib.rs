@@ -5,23 +5,23 @@
 
 #![forbid(unsafe_code)]
 
-pub mod ailment;
 pub mod aimed;
 pub mod callers;
 pub mod client;
 mod clients;
 pub mod clock;
+pub mod degradation;
 pub mod disk;
 pub mod fault;
-mod fault_extra;
-pub mod film;
 pub mod host;
 pub mod machines;
 pub mod net;
+mod optional_faults;
 mod orders;
 mod perform;
+pub mod recording;
 pub mod shadow;
-mod strike;
+mod targeted;
 pub mod topology;
 pub mod trace;
 mod turn;

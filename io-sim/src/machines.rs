@@ -1,6 +1,6 @@
 //! The machines of a cluster that another scheduler runs: madsim or turmoil.
 //!
-//! They are the same [`Host`]s as in a [`World`](crate::World). So they have the same disks and ailments, and the same checkers can
+//! They are the same [`Host`]s as in a [`World`](crate::World). So they have the same disks and degradations, and the same checkers can
 //! inspect them. Time, tasks and the network belong to the scheduler.
 
 use std::cell::{Ref, RefCell, RefMut};
@@ -14,8 +14,8 @@ use shardforge_core::node::effect::Effect;
 use shardforge_core::node::input::Input;
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
-use crate::ailment::Ailment;
 use crate::clock::SkewedClock;
+use crate::degradation::Degradation;
 use crate::host::Host;
 use crate::world::{Cluster, Observer};
 
@@ -86,8 +86,8 @@ impl Machines {
         let seed = Rng::stream(self.seed, "nodes").next_u64() ^ u64::from(id.0) << 32;
         let image = self.host(id).start(now, seed);
         self.inlets.borrow_mut().insert(id, inlet);
-        let used_percent = self.host(id).ailments.used_percent;
-        self.ail(id, Ailment::Space(used_percent));
+        let used_percent = self.host(id).degradations.used_percent;
+        self.degrade(id, Degradation::Space(used_percent));
         Input::Booted(image)
     }
 
@@ -119,7 +119,7 @@ impl Machines {
         effects
     }
 
-    /// Performs an effect on the stores, as far as their ailments allow. Returns its answer, if it has one.
+    /// Performs an effect on the stores, as far as their degradations allow. Returns its answer, if it has one.
     pub fn perform_storage(&self, id: NodeId, effect: StorageEffect) -> Option<StorageEvent> {
         let mut host = self.host(id);
         host.ailing_storage(&effect, &mut self.rng.borrow_mut())
@@ -137,8 +137,8 @@ impl Machines {
     }
 
     /// Changes the state of a machine, and reports the change to its node.
-    pub fn ail(&self, id: NodeId, ailment: Ailment) {
-        let input = self.host(id).ail(ailment);
+    pub fn degrade(&self, id: NodeId, degradation: Degradation) {
+        let input = self.host(id).degrade(degradation);
         input.into_iter().for_each(|input| self.give(id, input));
     }
 

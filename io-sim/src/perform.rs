@@ -36,7 +36,7 @@ impl World {
             Effect::Count(_) | Effect::Audit(_) | Effect::Observed(_) => {}
             Effect::PeersChanged(_) => {} // addresses never change here
             Effect::AppendLog { ticket, writes } => {
-                if self.aimed_strike.is_some() {
+                if self.aimed_fault.is_some() {
                     self.watch_steps(&writes);
                 }
                 let Some(host) = self.hosts.get_mut(&id) else { return };
@@ -55,8 +55,8 @@ impl World {
                 let latency = self.net.latency(&mut self.net_rng);
                 let latency = self.in_order(id, session, latency);
                 self.crash_after_ack(id, &replies, latency);
-                if let Some(film) = &mut self.film {
-                    film.replies(self.now, &replies);
+                if let Some(recording) = &mut self.recording {
+                    recording.replies(self.now, &replies);
                 }
                 self.after(latency, Event::Replies(id, session, replies));
                 ready.push_back(Input::ClientDrained { session, unsent_bytes: 0 });
@@ -104,8 +104,8 @@ impl World {
         }
         let late = self.net.lateness(&mut self.late_rng);
         let arrivals = self.net.send(&mut self.net_rng, from, to);
-        if let Some(film) = &mut self.film {
-            film.frame(self.now, (from, to), arrivals.first().map(|latency| *latency + late));
+        if let Some(recording) = &mut self.recording {
+            recording.frame(self.now, (from, to), arrivals.first().map(|latency| *latency + late));
         }
         for (frame, latency) in std::iter::repeat_n(frame, arrivals.len()).zip(arrivals) {
             self.after(latency + late, Event::Frame(to, frame));

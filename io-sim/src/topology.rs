@@ -15,7 +15,7 @@ use shardforge_core::node::admin::{MergeShards, SplitShard};
 use shardforge_core::shard::topology::{NodeState, Topology};
 use shardforge_core::storage::memory::MemoryStores;
 
-use crate::ailment::Ailments;
+use crate::degradation::Degradations;
 use crate::fault::Fault;
 use crate::host::Host;
 use crate::world::World;
@@ -90,7 +90,7 @@ impl World {
             Change::Install(id, version) => {
                 if let Some(host) = self.hosts.get_mut(&id) {
                     host.config.version_max = version;
-                    self.strike(Fault::Kill(id, Duration::from_millis(200)));
+                    self.inject(Fault::Kill(id, Duration::from_millis(200)));
                 }
             }
         }
@@ -176,7 +176,7 @@ impl World {
         let disk = std::mem::take(&mut host.disk);
         host.destroyed.push((host.member, disk.shadow().clone()));
         host.stores = MemoryStores::new(host.config.faults.clone());
-        (host.ailments, host.exclusions) = (Ailments::default(), 0);
+        (host.degradations, host.exclusions) = (Degradations::default(), 0);
         (host.config.join, host.config.single_node) = (join, false);
         host.down_until = self.now + down;
         self.restart_after(id, down);

@@ -114,7 +114,7 @@ impl World {
         let given = if long { effects.iter().map(bytes_out).sum() } else { 0 };
         host.last_turn = Turn { units, bytes: taken.max(given) };
         host.work(self.now, units + INPUT_UNITS);
-        host.free_at += host.ailments.input_time;
+        host.free_at += host.degradations.input_time;
         true
     }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 
-use crate::ailment::{Ailment, Damage};
-use crate::aimed::{AimedStrike, Blow, StrikeStep, StrikeTarget};
+use crate::aimed::{AimedFault, Blow, FaultTarget, ProtocolStep};
+use crate::degradation::{Damage, Degradation};
 use crate::fault::{Fault, FaultPlan, LoneHolder};
 use crate::topology::Change;
 
@@ -24,7 +24,7 @@ impl Fault {
             Self::CutAndKill { leader, spared, .. } => {
                 format!("the leader {leader} is cut off, and its followers except {spared} restart")
             }
-            Self::AimedStrike(strike) => strike.sentence(),
+            Self::Aimed(aimed) => aimed.sentence(),
             Self::LoneHolder(LoneHolder::CutOff { third, .. }) => {
                 format!("{third} is cut off and misses new entries")
             }
@@ -35,11 +35,17 @@ impl Fault {
                 "the leader of {shard} is cut off, and its replies are {} ms late",
                 delay.as_millis()
             ),
-            Self::Ail(id, Ailment::Space(0)) => format!("the disk of {id} has space again"),
-            Self::Ail(id, Ailment::SlowNode(Duration::ZERO)) => format!("{id} is fast again"),
-            Self::Ail(id, Ailment::Congested(true)) => format!("the stores of {id} are congested"),
-            Self::Ail(id, Ailment::Congested(false)) => format!("the congestion of {id} ends"),
-            Self::Ail(id, Ailment::Store(shard, damage)) => {
+            Self::Degrade(id, Degradation::Space(0)) => format!("the disk of {id} has space again"),
+            Self::Degrade(id, Degradation::SlowNode(Duration::ZERO)) => {
+                format!("{id} is fast again")
+            }
+            Self::Degrade(id, Degradation::Congested(true)) => {
+                format!("the stores of {id} are congested")
+            }
+            Self::Degrade(id, Degradation::Congested(false)) => {
+                format!("the congestion of {id} ends")
+            }
+            Self::Degrade(id, Degradation::Store(shard, damage)) => {
                 let what = match damage {
                     Damage::Block => "a damaged block",
                     Damage::Compaction => "a failed compaction",
@@ -58,14 +64,14 @@ impl Fault {
             Self::Crash(id, _)
             | Self::Kill(id, _)
             | Self::Pause(id, _)
-            | Self::Ail(id, Ailment::SlowNode(_)) => ("process", Some(*id)),
+            | Self::Degrade(id, Degradation::SlowNode(_)) => ("process", Some(*id)),
             Self::CrashAll(_)
             | Self::Outage(..)
             | Self::CrashLeader(..)
             | Self::KillFollowers(..)
             | Self::PauseLeader(..)
             | Self::CrashAtAck { .. }
-            | Self::AimedStrike(_) => ("process", None),
+            | Self::Aimed(_) => ("process", None),
             Self::OneWay(_, id)
             | Self::CutClients(id)
             | Self::CutAndKill { leader: id, .. }
@@ -81,31 +87,32 @@ impl Fault {
             | Self::Flip(id, _)
             | Self::LoneHolder(LoneHolder::Damage { damaged: id, .. })
             | Self::Topology(Change::Destroy(id, _))
-            | Self::Ail(id, Ailment::Space(_) | Ailment::Store(..) | Ailment::Congested(_)) => {
-                ("disk", Some(*id))
-            }
+            | Self::Degrade(
+                id,
+                Degradation::Space(_) | Degradation::Store(..) | Degradation::Congested(_),
+            ) => ("disk", Some(*id)),
             Self::StepWall(id, _) => ("clock", Some(*id)),
-            Self::Ail(id, Ailment::Reload(..)) => ("operator", Some(*id)),
+            Self::Degrade(id, Degradation::Reload(..)) => ("operator", Some(*id)),
             Self::Topology(_) => ("operator", None),
         }
     }
 }
 
-impl AimedStrike {
+impl AimedFault {
     fn sentence(&self) -> String {
         let step = match self.step {
-            StrikeStep::Fence => "a schema change begins",
-            StrikeStep::Fill => "a schema change writes rows",
-            StrikeStep::Publish => "a schema change commits",
-            StrikeStep::Prepare => "a commit is prepared",
-            StrikeStep::Settle => "a commit is settled",
-            StrikeStep::Spill => "a transaction spills",
-            StrikeStep::Commit => "a transaction commits",
+            ProtocolStep::Fence => "a schema change begins",
+            ProtocolStep::Fill => "a schema change writes rows",
+            ProtocolStep::Publish => "a schema change commits",
+            ProtocolStep::Prepare => "a commit is prepared",
+            ProtocolStep::Settle => "a commit is settled",
+            ProtocolStep::Spill => "a transaction spills",
+            ProtocolStep::Commit => "a transaction commits",
         };
         let target = match self.target {
-            StrikeTarget::Gateway => "its gateway",
-            StrikeTarget::ShardLeader => "the leader of its shard",
-            StrikeTarget::Oracle => "the leader of the system shard",
+            FaultTarget::Gateway => "its gateway",
+            FaultTarget::ShardLeader => "the leader of its shard",
+            FaultTarget::Oracle => "the leader of the system shard",
         };
         let blow = match self.blow {
             Blow::Crash => "loses power",

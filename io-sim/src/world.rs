@@ -22,17 +22,17 @@ use shardforge_core::node::input::{Input, PeerFrame};
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_core::storage::port::{StorageEffect, StorageEvent};
 
-use crate::ailment::Ailment;
-use crate::aimed::AimedStrike;
+use crate::aimed::AimedFault;
 use crate::callers::{CallerEvent, Callers};
 use crate::client::{Client, ClientScript, Link, Next, Outcome};
 use crate::clock::SkewedClock;
+use crate::degradation::Degradation;
 use crate::fault::{Fault, FaultPlan};
-use crate::film::Film;
 use crate::host::{Host, SYNC_TIME};
 use crate::net::Net;
 use crate::orders::Orders;
-use crate::strike::AckCrash;
+use crate::recording::Recording;
+use crate::targeted::AckCrash;
 use crate::trace::Trace;
 use crate::turn::draw_slowness;
 
@@ -148,7 +148,7 @@ pub struct World {
     /// Crash to trigger at the next acknowledged change.
     pub(crate) ack_crash: Option<AckCrash>,
     /// Fault to trigger when a schema change reaches a step.
-    pub(crate) aimed_strike: Option<AimedStrike>,
+    pub(crate) aimed_fault: Option<AimedFault>,
     /// Added to the time of every flush.
     pub(crate) flush_time: Duration,
     pub(crate) late_rng: Rng,
@@ -164,7 +164,7 @@ pub struct World {
     /// The number of faults that were injected.
     pub fault_count: u64,
     /// Set it to record the run for a page.
-    pub film: Option<Film>,
+    pub recording: Option<Recording>,
 }
 
 impl World {
@@ -212,7 +212,7 @@ impl World {
             observers: Vec::new(),
             effects: Vec::new(),
             ack_crash: None,
-            aimed_strike: None,
+            aimed_fault: None,
             flush_time: Duration::ZERO,
             late_rng: Rng::stream(seed, "late frames"),
             orders: Orders::new(),
@@ -220,7 +220,7 @@ impl World {
             real_times: cluster.real_times,
             panics_are_crashes: false,
             handled: 0,
-            film: None,
+            recording: None,
             fault_count: 0,
         };
         for id in world.ids() {
@@ -335,19 +335,19 @@ impl World {
         self.queue.retain(|Reverse(planned)| !matches!(*planned.event, Event::Fault(_)));
         self.net.heal();
         self.ack_crash = None;
-        self.aimed_strike = None;
+        self.aimed_fault = None;
         self.net.weather = crate::net::Weather::default();
         for id in self.ids() {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             host.sync_time = SYNC_TIME;
-            host.ailments.input_time = Duration::ZERO;
+            host.degradations.input_time = Duration::ZERO;
             host.sync_fails = false;
             host.down_until = Mono::ZERO;
             if host.paused_until.is_some() {
                 let life = host.life;
                 self.after(Duration::ZERO, Event::Resume(id, life));
             }
-            self.ail(id, Ailment::Space(0));
+            self.degrade(id, Degradation::Space(0));
             if !self.hosts[&id].is_up() {
                 self.restart(id);
             }
@@ -394,8 +394,8 @@ impl World {
 
     pub(crate) fn note(&mut self, event: std::fmt::Arguments<'_>) {
         self.trace.note(self.now, event);
-        if let Some(film) = &mut self.film {
-            film.notes.push((self.now.0 / 1_000, event.to_string()));
+        if let Some(recording) = &mut self.recording {
+            recording.notes.push((self.now.0 / 1_000, event.to_string()));
         }
     }
 
@@ -407,8 +407,8 @@ impl World {
     fn step(&mut self) {
         let Some(Reverse(Planned { at, event, .. })) = self.queue.pop() else { return };
         self.now = self.now.max(at);
-        if let Some(film) = &mut self.film {
-            film.sample(self.now, &self.hosts, &self.net);
+        if let Some(recording) = &mut self.recording {
+            recording.sample(self.now, &self.hosts, &self.net);
         }
         match *event {
             Event::Frame(to, frame) => {
@@ -441,7 +441,7 @@ impl World {
             Event::Resume(id, life) if self.is_current(id, life) => self.resume(id),
             Event::Free(id, life) if self.is_current(id, life) => self.free(id),
             Event::Restart(id) => self.restart(id),
-            Event::Fault(fault) => self.strike(fault),
+            Event::Fault(fault) => self.inject(fault),
             Event::Request(id, life, session, request) if self.is_current(id, life) => {
                 self.deliver(id, Input::ClientRequested { session, request });
             }
@@ -506,7 +506,7 @@ impl World {
         let life = host.life;
         self.note(format_args!("{id} starts, incarnation {life}"));
         self.input(id, Input::Booted(image));
-        self.ail(id, Ailment::Space(self.hosts[&id].ailments.used_percent));
+        self.degrade(id, Degradation::Space(self.hosts[&id].degradations.used_percent));
     }
 
     /// Cleans up after a node's process has ended and schedules the end of its client connections.

@@ -1,6 +1,6 @@
 //! An application of a user: a schema, and clients that repeat scripts of pgbench. `docs/SIM.md` describes the scripts.
 //!
-//! A mistake in a script ends the run with [`Oracle::AllowedErrors`], a broken invariant with [`Oracle::Answers`].
+//! A mistake in a script ends the run with [`Checker::AllowedErrors`], a broken invariant with [`Checker::Answers`].
 
 mod anomaly;
 mod client;
@@ -19,9 +19,9 @@ use shardforge_core::base::time::Mono;
 use self::anomaly::Journal;
 use self::client::User;
 pub use self::script::{Script, Source};
-use crate::extra::Setting;
-use crate::finding::{Oracle, Violation};
-use crate::insist::insist;
+use crate::finding::{Checker, Violation};
+use crate::optional_workloads::Setting;
+use crate::retry::retry;
 use crate::simulator::Simulator;
 
 /// A schema with the scripts of its clients.
@@ -97,8 +97,8 @@ impl Application {
         world: &mut impl Simulator,
         setting: &Setting,
     ) -> Result<Rc<RefCell<Experience>>, Violation> {
-        insist(world, std::slice::from_ref(&self.sql)).map_err(|error| {
-            Violation::new(Oracle::AllowedErrors, error.what.replace(&self.sql, &self.schema.name))
+        retry(world, std::slice::from_ref(&self.sql)).map_err(|error| {
+            Violation::new(Checker::AllowedErrors, error.what.replace(&self.sql, &self.schema.name))
         })?;
         let seen = Rc::<RefCell<Experience>>::default();
         for client in 0..self.clients {
@@ -113,6 +113,6 @@ impl Application {
             return Ok(());
         }
         let too_long = "no run of a script has reached its end in time; shorten the script";
-        Err(Violation::new(Oracle::AllowedErrors, seen.first_error.as_deref().unwrap_or(too_long)))
+        Err(Violation::new(Checker::AllowedErrors, seen.first_error.as_deref().unwrap_or(too_long)))
     }
 }

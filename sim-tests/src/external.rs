@@ -12,17 +12,17 @@ use std::time::Duration;
 use shardforge_core::base::buggify::Faults;
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::time::Mono;
-use shardforge_io_sim::ailment::Ailment;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::host::Host;
 use shardforge_io_sim::machines::Machines;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, Next, Outcome};
 
 use crate::checker::watch::Watch;
 use crate::checker::{converged, unlocked};
-use crate::extra::Setting;
-use crate::finding::{Judge, Oracle, Violation};
-use crate::insist::{insist, wait};
+use crate::finding::{Checker, Judge, Violation};
 use crate::named::Named;
+use crate::optional_workloads::Setting;
+use crate::retry::{retry, wait};
 use crate::scenario::{self, AFTER_HEAL, Depth, Observers, Report, Run};
 use crate::simulator::Simulator;
 
@@ -91,14 +91,14 @@ pub fn run(
     let judge = Judge::default();
     scheduler.init();
     let world = &mut External { scheduler, clients: 0, ended: Rc::default() };
-    insist(world, &scenario::standard_schema())?;
+    retry(world, &scenario::standard_schema())?;
     CLIENTS.into_iter().for_each(|client| world.add_client(scenario::script(setting, client)));
     let observers = Observers::start(&run, world, setting)?;
     world.follow(named);
     world.run_for(AFTER_HEAL);
     *setting.stop.borrow_mut() = true;
     let answered = wait(world, |world| world.ended.get() == world.clients);
-    judge.admit(answered, Oracle::Liveness, || "a client got no answer".to_owned())?;
+    judge.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
     let history = setting.history.borrow();
     scenario::check_clients(&judge, world, &history)?;
     unlocked::check(world)?;
@@ -125,7 +125,7 @@ impl External<'_> {
     fn follow(&mut self, named: &Named) {
         let mut steps = Vec::new();
         for (at, fault) in named.plan(NODES as usize).events {
-            steps.push((at, Step::Strike(fault.clone())));
+            steps.push((at, Step::Inject(fault.clone())));
             if let Fault::Crash(id, down) = fault {
                 steps.push((at + down, Step::Restart(id)));
             }
@@ -137,13 +137,13 @@ impl External<'_> {
                 self.run_for((began + at).since(self.now()));
             }
             match step {
-                Step::Strike(fault) => self.strike(fault),
+                Step::Inject(fault) => self.inject(fault),
                 Step::Restart(id) => self.scheduler.restart(id),
             }
         }
     }
 
-    fn strike(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         self.scheduler.machines().note(self.now(), format!("fault: {fault}"));
         match fault {
             Fault::Crash(id, _) => self.scheduler.crash(id),
@@ -157,8 +157,8 @@ impl External<'_> {
             }
             Fault::OneWay(from, to) => self.scheduler.cut(from, to),
             Fault::Heal => self.scheduler.heal(),
-            Fault::Ail(id, ailment) if !matches!(ailment, Ailment::SlowNode(_)) => {
-                self.scheduler.machines().ail(id, ailment);
+            Fault::Degrade(id, degradation) if !matches!(degradation, Degradation::SlowNode(_)) => {
+                self.scheduler.machines().degrade(id, degradation);
             }
             other => panic!("an external scheduler cannot inject this fault: {other}"),
         }
@@ -171,7 +171,7 @@ impl External<'_> {
         let most = hosts.values().map(shards).max().flatten();
         match hosts.values().find(|host| !host.serving || shards(host) < most) {
             Some(host) => Err(Violation::new(
-                Oracle::Convergence,
+                Checker::Convergence,
                 format!("{} does not serve, or lacks a replica", host.id),
             )),
             None => converged::check_replicas(hosts.values().collect()),
@@ -180,7 +180,7 @@ impl External<'_> {
 }
 
 enum Step {
-    Strike(Fault),
+    Inject(Fault),
     Restart(NodeId),
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 /// The checkers of a run, named after the property that they check.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
-pub enum Oracle {
+pub enum Checker {
     /// At most one incarnation of a node leads a term.
     ElectionSafety,
     /// Every committed entry is in the log of every later leader.
@@ -81,7 +81,7 @@ pub enum Oracle {
     Contract,
 }
 
-impl Oracle {
+impl Checker {
     /// All checkers, in the order of the tables.
     pub const ALL: [Self; 35] = [
         Self::Contract,
@@ -128,7 +128,7 @@ impl Oracle {
     }
 }
 
-impl fmt::Display for Oracle {
+impl fmt::Display for Checker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -138,40 +138,40 @@ impl fmt::Display for Oracle {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Violation {
     /// The checker that reports it.
-    pub oracle: Oracle,
+    pub checker: Checker,
     /// Details.
     pub what: String,
 }
 
 impl Violation {
     /// Creates a violation.
-    pub fn new(oracle: Oracle, what: impl Into<String>) -> Self {
-        Self { oracle, what: what.into() }
+    pub fn new(checker: Checker, what: impl Into<String>) -> Self {
+        Self { checker, what: what.into() }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.oracle, self.what)
+        write!(f, "{}: {}", self.checker, self.what)
     }
 }
 
 /// Collects violations. The first one of a checker that is not muted ends the run.
 #[derive(Clone, Debug, Default)]
 pub struct Judge {
-    muted: Rc<BTreeSet<Oracle>>,
-    heard: Rc<RefCell<BTreeSet<Oracle>>>,
+    muted: Rc<BTreeSet<Checker>>,
+    heard: Rc<RefCell<BTreeSet<Checker>>>,
 }
 
 impl Judge {
     /// Creates a judge that only records the violations of the muted checkers.
-    pub fn muting(muted: BTreeSet<Oracle>) -> Self {
+    pub fn muting(muted: BTreeSet<Checker>) -> Self {
         Self { muted: Rc::new(muted), heard: Rc::default() }
     }
 
     /// Ends the run with a violation unless `right` holds. Call it from callbacks that cannot return an error.
-    pub fn expect(&self, right: bool, oracle: Oracle, what: impl FnOnce() -> String) {
-        if let Err(violation) = self.admit(right, oracle, what) {
+    pub fn expect(&self, right: bool, checker: Checker, what: impl FnOnce() -> String) {
+        if let Err(violation) = self.admit(right, checker, what) {
             resume_unwind(Box::new(violation));
         }
     }
@@ -184,13 +184,13 @@ impl Judge {
     pub fn admit(
         &self,
         right: bool,
-        oracle: Oracle,
+        checker: Checker,
         what: impl FnOnce() -> String,
     ) -> Result<(), Violation> {
         if right {
             return Ok(());
         }
-        self.hear(Err(Violation::new(oracle, what())))
+        self.hear(Err(Violation::new(checker, what())))
     }
 
     /// Records the violation of a muted checker and returns `Ok`. Passes all other results on.
@@ -200,8 +200,8 @@ impl Judge {
     /// The violation, if its checker is not muted.
     pub fn hear(&self, verdict: Result<(), Violation>) -> Result<(), Violation> {
         match verdict {
-            Err(violation) if self.muted.contains(&violation.oracle) => {
-                self.heard.borrow_mut().insert(violation.oracle);
+            Err(violation) if self.muted.contains(&violation.checker) => {
+                self.heard.borrow_mut().insert(violation.checker);
                 Ok(())
             }
             other => other,
@@ -209,7 +209,7 @@ impl Judge {
     }
 
     /// Returns the muted checkers that reported a violation.
-    pub fn heard(&self) -> BTreeSet<Oracle> {
+    pub fn heard(&self) -> BTreeSet<Checker> {
         self.heard.borrow().clone()
     }
 }

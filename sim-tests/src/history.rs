@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shardforge_core::base::time::Mono;
 
-use crate::workload::backups::Archivist;
+use crate::workload::backups::BackupsClient;
 
 /// One operation of a list-append transaction.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -17,7 +17,7 @@ pub enum Op {
 
 /// The outcome of a transaction, as far as its client could observe it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Fate {
+pub enum TxnOutcome {
     /// The commit was acknowledged.
     Committed,
     /// The transaction had no effect.
@@ -49,7 +49,7 @@ pub struct Record {
     /// Its operations, in order. Reads may be missing unless the transaction is known to have committed.
     pub ops: Vec<Op>,
     /// Its outcome.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// A transaction of the bank workload.
@@ -78,7 +78,7 @@ pub struct SlotOp {
     /// The number of rows in the group, as the transaction saw it.
     pub seen: u64,
     /// Its outcome.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// A row of a small table, without its id.
@@ -102,7 +102,7 @@ pub struct RowChange {
     /// The time of the transaction.
     pub span: Span,
     /// The outcome of the transaction. Aborted ones are not recorded.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// The removal of all rows from a small table by TRUNCATE or DROP TABLE.
@@ -113,7 +113,7 @@ pub struct Clearing {
     /// The time of the transaction.
     pub span: Span,
     /// The outcome of the transaction. Aborted ones are not recorded.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// A committed read of a small table.
@@ -168,7 +168,7 @@ pub struct Call {
     /// The time of the transaction.
     pub span: Span,
     /// The outcome of the transaction. Aborted ones are not recorded.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// The history of notifications.
@@ -188,7 +188,7 @@ pub struct Count {
     /// What was added.
     pub amount: i64,
     /// The outcome of the transaction. Aborted ones are not recorded.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// An attempt to insert a row that only one client can insert.
@@ -201,7 +201,7 @@ pub struct Claim {
     /// Whether the server reported an inserted row.
     pub is_won: bool,
     /// The outcome of the transaction. Aborted ones are not recorded.
-    pub fate: Fate,
+    pub fate: TxnOutcome,
 }
 
 /// The history of the upsert workload.
@@ -219,7 +219,7 @@ pub struct History {
     /// List-append transactions, ordered by their end.
     pub records: Vec<Record>,
     /// Bank transactions.
-    pub bank: Vec<(Fate, BankOp)>,
+    pub bank: Vec<(TxnOutcome, BankOp)>,
     /// Slots transactions.
     pub slots: Vec<SlotOp>,
     /// Transactions on the small tables.
@@ -233,7 +233,7 @@ pub struct History {
     /// Upserts.
     pub upserts: UpsertHistory,
     /// The receipts of the transfers of the routine workload.
-    pub receipts: Vec<(u64, Fate)>,
+    pub receipts: Vec<(u64, TxnOutcome)>,
     /// Rows that referred to a missing one when a client read them.
     pub orphans: Vec<String>,
     /// Statements with a constant result that returned another one.
@@ -245,7 +245,7 @@ pub struct History {
     /// Errors that neither an operation nor a fault can cause: SQLSTATE and message.
     pub odd_errors: BTreeSet<(String, String)>,
     /// The last complete backup.
-    pub backup: Option<Archivist>,
+    pub backup: Option<BackupsClient>,
 }
 
 impl History {
@@ -255,6 +255,11 @@ impl History {
         let bank = self.bank.iter().map(|(fate, _)| *fate);
         let slots = self.slots.iter().map(|op| op.fate);
         let rows = self.tables.changes.iter().map(|change| change.fate);
-        lists.chain(bank).chain(slots).chain(rows).filter(|fate| *fate == Fate::Committed).count()
+        lists
+            .chain(bank)
+            .chain(slots)
+            .chain(rows)
+            .filter(|fate| *fate == TxnOutcome::Committed)
+            .count()
     }
 }

@@ -5,13 +5,13 @@
 pub mod application;
 pub mod checker;
 pub mod external;
-pub mod extra;
 pub mod finding;
 pub mod history;
-mod insist;
 pub mod named;
+pub mod optional_workloads;
 pub mod page;
 pub mod planted;
+mod retry;
 pub mod scale;
 pub mod scenario;
 pub mod simulator;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use shardforge_core::base::id::{NodeId, ShardId};
-use shardforge_io_sim::ailment::{Ailment, Damage};
+use shardforge_io_sim::degradation::{Damage, Degradation};
 use shardforge_io_sim::host::SYNC_TIME;
 use shardforge_io_sim::{Fault, FaultClass, FaultPlan};
 
 use crate::application::{Application, Experience};
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 
 macro_rules! files { ($($name:literal),+) => { [$(($name, include_str!(concat!("../scenarios/", $name, ".toml")))),+] }; }
 
@@ -147,8 +147,9 @@ impl Named {
             let nodes: Vec<_> =
                 period.nodes.iter().map(|number| NodeId::machine((*number).into())).collect();
             for &id in &nodes {
-                let ail = |from, to| (Fault::Ail(id, from), Some(Fault::Ail(id, to)));
-                let damage = |damage| (Fault::Ail(id, Ailment::Store(ShardId(1), damage)), None);
+                let degrade = |from, to| (Fault::Degrade(id, from), Some(Fault::Degrade(id, to)));
+                let damage =
+                    |damage| (Fault::Degrade(id, Degradation::Store(ShardId(1), damage)), None);
                 let (begin, end) = match period.kind {
                     Trouble::Deaf => {
                         let others = (1..=9).map(NodeId::machine).filter(|other| *other != id);
@@ -161,8 +162,8 @@ impl Named {
                     Trouble::Crash => (Fault::Crash(id, time), None),
                     Trouble::Pause => (Fault::Pause(id, time), None),
                     Trouble::Partition => (Fault::Partition(nodes.clone()), Some(Fault::Heal)),
-                    Trouble::DiskFull => ail(Ailment::Space(95), Ailment::Space(0)),
-                    Trouble::NoSpace => ail(Ailment::Space(100), Ailment::Space(0)),
+                    Trouble::DiskFull => degrade(Degradation::Space(95), Degradation::Space(0)),
+                    Trouble::NoSpace => degrade(Degradation::Space(100), Degradation::Space(0)),
                     Trouble::DamagedBlock => damage(Damage::Block),
                     Trouble::DamagedManifest => damage(Damage::Manifest),
                     Trouble::ExtraRow => damage(Damage::ExtraRow),
@@ -170,12 +171,12 @@ impl Named {
                         Fault::SlowDisk(id, Duration::from_millis(300)),
                         Some(Fault::SlowDisk(id, SYNC_TIME)),
                     ),
-                    Trouble::SlowNode => ail(
-                        Ailment::SlowNode(Duration::from_millis(5)),
-                        Ailment::SlowNode(Duration::ZERO),
+                    Trouble::SlowNode => degrade(
+                        Degradation::SlowNode(Duration::from_millis(5)),
+                        Degradation::SlowNode(Duration::ZERO),
                     ),
                     Trouble::InvalidConfiguration => {
-                        ail(Ailment::Reload(95, 0), Ailment::Reload(85, 92))
+                        degrade(Degradation::Reload(95, 0), Degradation::Reload(85, 92))
                     }
                 };
                 plan.events.push((at, begin));
@@ -192,7 +193,7 @@ impl Named {
         probe: &Experience,
         seen: &Experience,
     ) -> Result<Vec<String>, Violation> {
-        let missed = |what: String| Err(Violation::new(Oracle::Contract, what));
+        let missed = |what: String| Err(Violation::new(Checker::Contract, what));
         let gap = probe.gaps().max().unwrap_or(Duration::MAX);
         if self.unavailable_ms.is_some_and(|ms| Duration::from_millis(ms) < gap) {
             return missed(format!("no node took a write for {} ms", gap.as_millis()));

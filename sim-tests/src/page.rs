@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use shardforge_io_sim::Fault;
-use shardforge_io_sim::film::Film;
+use shardforge_io_sim::recording::Recording;
 
-use crate::finding::Oracle;
+use crate::finding::Checker;
 use crate::scenario;
 use crate::scenario::{Report, Run, make};
 
@@ -25,21 +25,21 @@ pub struct Shown {
     pub replay: Option<String>,
     /// The faults, with their times after the start of the clients, which is shortly after that of the run.
     pub schedule: Vec<String>,
-    film: Film,
+    recording: Recording,
 }
 
 /// Leaves out ever smaller groups of faults, as long as the same checker fails (delta debugging).
-fn shrink(mut run: Run, oracle: Oracle) -> Run {
+fn shrink(mut run: Run, checker: Checker) -> Run {
     let count = make(&run).1.events.len();
     let (mut size, mut runs) = (count, 0);
     // A contract fails without its faults too.
-    while 0 < size && oracle != Oracle::Contract {
+    while 0 < size && checker != Checker::Contract {
         let kept: Vec<usize> = (0..count).filter(|at| !run.skipped.contains(at)).collect();
         for group in kept.chunks(size).take(RUNS_MAX - runs) {
             let mut smaller = run.clone();
             smaller.skipped.extend(group);
             runs += 1;
-            if scenario::run(&smaller).is_err_and(|finding| finding.violation.oracle == oracle) {
+            if scenario::run(&smaller).is_err_and(|finding| finding.violation.checker == checker) {
                 run = smaller;
             }
         }
@@ -83,13 +83,13 @@ impl Shown {
                 report.committed, report.simulated_s
             ));
         }
-        let film = report.film.unwrap_or_default();
-        Self { title, failure: None, summary, conditions, replay: None, schedule, film }
+        let recording = report.recording.unwrap_or_default();
+        Self { title, failure: None, summary, conditions, replay: None, schedule, recording }
     }
 
     /// Shrinks and shows a run in which this checker has found something.
-    pub fn of_failure(run: &Run, oracle: Oracle) -> Self {
-        let run = Run { film: true, ..shrink(run.clone(), oracle) };
+    pub fn of_failure(run: &Run, checker: Checker) -> Self {
+        let run = Run { recording: true, ..shrink(run.clone(), checker) };
         let finding = scenario::run(&run).expect_err("the same seed gives the same run");
         let (at, dropped) = (finding.at.0 as f64 / 1e9, run.skipped.len());
         let summary = vec![match make(&run).1.events.len() {
@@ -97,24 +97,27 @@ impl Shown {
             _ => format!("Found after {at:.3} s. {dropped} other faults were not needed for it."),
         }];
         let what = &finding.violation.what;
-        let failure = match oracle {
-            Oracle::Answers if run.application.is_some() => what.clone(),
-            Oracle::Contract => format!("the scenario's contract is broken: {what}"),
-            _ => format!("the checker {oracle} has found a defect of ShardForge: {what}"),
+        let failure = match checker {
+            Checker::Answers if run.application.is_some() => what.clone(),
+            Checker::Contract => format!("the scenario's contract is broken: {what}"),
+            _ => format!("the checker {checker} has found a defect of ShardForge: {what}"),
         };
         Self {
             failure: Some(failure),
-            ..Self::of_report(&run, Report { summary, film: finding.film, ..Report::default() })
+            ..Self::of_report(
+                &run,
+                Report { summary, recording: finding.recording, ..Report::default() },
+            )
         }
     }
 
     /// The page.
     pub fn html(&self) -> String {
-        let Self { title, failure, summary, conditions, replay, schedule, film } = self;
+        let Self { title, failure, summary, conditions, replay, schedule, recording } = self;
         let data = serde_json::json!({
             "title": title, "failure": failure, "summary": summary, "schedule": schedule,
-            "conditions": conditions, "replay": replay, "faults": film.faults,
-            "notes": film.notes.iter().filter_map(readable).collect::<Vec<_>>(), "frames": film.frames, "nodes": film.nodes, "statements": film.statements,
+            "conditions": conditions, "replay": replay, "faults": recording.faults,
+            "notes": recording.notes.iter().filter_map(readable).collect::<Vec<_>>(), "frames": recording.frames, "nodes": recording.nodes, "statements": recording.statements,
         });
         include_str!("page.html").replace("RUN_AS_JSON", &data.to_string().replace('<', "\\u003c"))
     }

@@ -1,6 +1,6 @@
 //! Planted bugs: their list, the search for them with the simulator, and the tables of results.
 //!
-//! A bug is found when a checker that counts ([`Oracle::counts`]) reports a violation. Three disjoint ranges of
+//! A bug is found when a checker that counts ([`Checker::counts`]) reports a violation. Three disjoint ranges of
 //! seeds are searched, and the median number of seeds must be within the budget. The same seeds must pass
 //! without the bug.
 
@@ -11,8 +11,8 @@ use std::sync::Mutex;
 
 use shardforge_io_sim::FaultClass;
 
-use crate::extra::Extras;
-use crate::finding::Oracle;
+use crate::finding::Checker;
+use crate::optional_workloads::Extras;
 use crate::scenario::{self, Depth, Finding, Report, Run};
 
 /// A bug that the core contains under the feature `planted`.
@@ -173,7 +173,7 @@ pub struct Hunt {
     /// The violation that revealed the bug.
     pub found: Option<Box<Finding>>,
     /// All checkers that reported a violation for that seed.
-    pub oracles: BTreeSet<Oracle>,
+    pub checkers: BTreeSet<Checker>,
     /// The number of seeds that ended in a panic of the core. Panics do not count as found.
     pub panics: u64,
 }
@@ -205,23 +205,23 @@ fn traced(run: &Run, campaign: &Campaign) -> Result<Report, Box<Finding>> {
 
 /// Searches for one bug in one range of seeds.
 fn hunt(bug: u16, base: u64, campaign: &Campaign) -> Hunt {
-    let mut hunt = Hunt { bug, base, tried: 0, found: None, oracles: BTreeSet::new(), panics: 0 };
+    let mut hunt = Hunt { bug, base, tried: 0, found: None, checkers: BTreeSet::new(), panics: 0 };
     for seed in base..base + campaign.seeds {
         hunt.tried += 1;
         let run = Run { bug: Some(bug), ..campaign.clean_run(seed) };
         let mut result = traced(&run, campaign);
-        if result.as_ref().is_err_and(|finding| finding.violation.oracle == Oracle::NoPanic) {
+        if result.as_ref().is_err_and(|finding| finding.violation.checker == Checker::NoPanic) {
             // Repeat the run with nodes that restart after a panic. Another checker may find the consequences.
             hunt.panics += 1;
             result =
-                traced(&Run { muted: BTreeSet::from([Oracle::NoPanic]), ..run.clone() }, campaign);
+                traced(&Run { muted: BTreeSet::from([Checker::NoPanic]), ..run.clone() }, campaign);
         }
         match result {
             Ok(_) => {}
-            Err(finding) if finding.violation.oracle.counts() => {
-                hunt.oracles.insert(finding.violation.oracle);
+            Err(finding) if finding.violation.checker.counts() => {
+                hunt.checkers.insert(finding.violation.checker);
                 if campaign.deep {
-                    hunt.oracles.extend(others(&run, finding.violation.oracle));
+                    hunt.checkers.extend(others(&run, finding.violation.checker));
                 }
                 hunt.found = Some(finding);
                 break;
@@ -233,12 +233,12 @@ fn hunt(bug: u16, base: u64, campaign: &Campaign) -> Hunt {
 }
 
 /// Repeats a run with muted checkers. Returns all checkers that report a violation.
-fn others(run: &Run, finder: Oracle) -> BTreeSet<Oracle> {
+fn others(run: &Run, finder: Checker) -> BTreeSet<Checker> {
     let mut muted = BTreeSet::from([finder]);
     loop {
         match scenario::run(&Run { muted: muted.clone(), ..run.clone() }) {
-            Err(finding) if finding.violation.oracle.counts() => {
-                muted.insert(finding.violation.oracle);
+            Err(finding) if finding.violation.checker.counts() => {
+                muted.insert(finding.violation.checker);
             }
             Ok(_) | Err(_) => return muted,
         }
@@ -369,7 +369,7 @@ impl Results {
             writeln!(out, "B{bug:02}  {median:>6}  {:<19}  {what}", each.join(" "))?;
         }
         writeln!(out, "\nbug x checker: ranges in which it reported a violation")?;
-        self.matrix(out, &Oracle::ALL, |hunt, oracle| hunt.oracles.contains(oracle))?;
+        self.matrix(out, &Checker::ALL, |hunt, checker| hunt.checkers.contains(checker))?;
         writeln!(
             out,
             "\nbug x fault: ranges in which the class was enabled when the bug was found"
@@ -426,9 +426,9 @@ mod tests {
     use super::*;
 
     fn hunt(tried: u64, found: bool) -> Hunt {
-        let violation = crate::finding::Violation::new(Oracle::Bank, "");
+        let violation = crate::finding::Violation::new(Checker::Bank, "");
         let finding = Finding {
-            film: None,
+            recording: None,
             violation,
             classes: Vec::new(),
             heard: BTreeSet::new(),
@@ -436,7 +436,7 @@ mod tests {
             lines: Vec::new(),
         };
         let found = found.then(|| Box::new(finding));
-        Hunt { bug: 7, base: 0, tried, found, oracles: BTreeSet::new(), panics: 0 }
+        Hunt { bug: 7, base: 0, tried, found, checkers: BTreeSet::new(), panics: 0 }
     }
 
     #[test]

@@ -12,26 +12,26 @@ use shardforge_core::base::id::NodeId;
 use shardforge_core::base::limit;
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
-use shardforge_io_sim::film::Film;
+use shardforge_io_sim::recording::Recording;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, FaultClass, FaultPlan, Rows, World};
 
 use crate::application::{Application, Experience};
 use crate::checker::watch::Watch;
 use crate::checker::{bank, converged, predicate, retained, serial, unlocked};
-use crate::extra::{Extra, Extras, Setting};
-use crate::finding::{Judge, Oracle, Violation};
+use crate::finding::{Checker, Judge, Violation};
 use crate::history::History;
-use crate::insist::{insist, wait};
 use crate::named::Named;
+use crate::optional_workloads::{Extra, Extras, Setting};
+use crate::retry::{retry, wait};
 use crate::simulator::Simulator;
 use crate::workload::api::{self, OverApi};
-use crate::workload::bank::Teller;
+use crate::workload::bank::BankClient;
 
-use crate::workload::list_append::Appender;
-use crate::workload::slots::Booker;
+use crate::workload::list_append::ListAppendClient;
+use crate::workload::slots::SlotsClient;
 use crate::workload::splits;
-use crate::workload::two_phase::Manager;
+use crate::workload::two_phase::TwoPhaseClient;
 use crate::workload::{analytics, backups, bank as bank_work, list_append, slots, topology};
 
 /// The number of clients of the standard workloads.
@@ -55,11 +55,11 @@ pub struct Run {
     /// The checkers that run.
     pub depth: Depth,
     /// Checkers whose violations are recorded without ending the run.
-    pub muted: BTreeSet<Oracle>,
+    pub muted: BTreeSet<Checker>,
     /// Workloads and faults in addition to the standard ones.
     pub extras: Extras,
     /// Record the run for a page.
-    pub film: bool,
+    pub recording: bool,
     /// Faults and a contract instead of drawn faults.
     pub named: Option<Named>,
     /// Clients instead of the standard workloads.
@@ -81,7 +81,7 @@ impl Run {
             depth,
             muted,
             extras,
-            film: false,
+            recording: false,
             named: None,
             application: None,
             nodes: None,
@@ -113,13 +113,13 @@ pub struct Report {
     /// The number of errors by SQLSTATE.
     pub errors: BTreeMap<String, u64>,
     /// Muted checkers that reported a violation.
-    pub heard: BTreeSet<Oracle>,
+    pub heard: BTreeSet<Checker>,
     /// The lines of the trace, if they were kept.
     pub lines: Vec<String>,
     /// What the clients of a scenario or an application have seen.
     pub summary: Vec<String>,
     /// The recording, if one was made.
-    pub film: Option<Film>,
+    pub recording: Option<Recording>,
 }
 
 /// The set of checkers that run.
@@ -139,13 +139,13 @@ pub struct Finding {
     /// The enabled fault classes.
     pub classes: Vec<FaultClass>,
     /// Muted checkers that reported a violation before.
-    pub heard: BTreeSet<Oracle>,
+    pub heard: BTreeSet<Checker>,
     /// The simulated time.
     pub at: Mono,
     /// The lines of the trace, if they were kept.
     pub lines: Vec<String>,
     /// The recording, if one was made.
-    pub film: Option<Film>,
+    pub recording: Option<Recording>,
 }
 
 /// Runs one seed and all checkers of the run's depth.
@@ -162,14 +162,14 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
         &plan,
         if run.record { Trace::recording() } else { Trace::default() },
     );
-    world.film = (run.film || run.named.is_some()).then(Film::default);
+    world.recording = (run.recording || run.named.is_some()).then(Recording::default);
     let attacked = AssertUnwindSafe(|| attack(run, &judge, &mut world, &plan));
     let verdict = catch_unwind(attacked).unwrap_or_else(|thrown| Err(violation(thrown.as_ref())));
     let lines = world.trace().lines().to_vec();
     match verdict {
         Ok(report) => Ok(Report {
             lines,
-            film: world.film.take(),
+            recording: world.recording.take(),
             heard: judge.heard(),
             classes: plan.classes,
             ..report
@@ -179,7 +179,7 @@ pub fn run(run: &Run) -> Result<Report, Box<Finding>> {
             classes: plan.classes,
             heard: judge.heard(),
             at: world.now(),
-            film: world.film.take(),
+            recording: world.recording.take(),
             lines,
         })),
     }
@@ -192,7 +192,7 @@ pub(crate) fn violation(thrown: &(dyn Any + Send)) -> Violation {
     }
     let text = thrown.downcast_ref::<String>().cloned();
     let text = text.or_else(|| thrown.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-    Violation::new(Oracle::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
+    Violation::new(Checker::NoPanic, text.unwrap_or_else(|| "a panic without a message".to_owned()))
 }
 
 pub(crate) fn make(run: &Run) -> (Cluster, FaultPlan) {
@@ -260,7 +260,7 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
         cluster.config.spill_bytes = [200, 500, 5_000][size as usize];
     }
     if [Extra::Shards, Extra::Spills, Extra::TwoPhase].iter().any(|extra| extras.contains(extra)) {
-        plan.add_commit_strikes(run.seed, SAFETY_PHASE);
+        plan.add_commit_faults(run.seed, SAFETY_PHASE);
     }
     plan.add_extra(run.seed, ids, SAFETY_PHASE, extras.contains(&Extra::Schema));
     if extras.contains(&Extra::Large) {
@@ -287,7 +287,7 @@ fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan)
         cluster.config.initial_shard_count = 2;
     } else if run.application.is_some() {
         cluster.real_times = true;
-        plan.add_ailments(run.seed, ids, SAFETY_PHASE);
+        plan.add_degradations(run.seed, ids, SAFETY_PHASE);
     }
     if plan.classes.contains(&FaultClass::DamagedStore) {
         cluster.config.tuning.scrub_every = Duration::from_secs(2);
@@ -300,7 +300,7 @@ fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan)
 fn add_clients(world: &mut World, setting: &Setting, extras: &BTreeSet<Extra>, is_standard: bool) {
     let managed = |client, script| -> Box<dyn ClientScript> {
         match extras.contains(&Extra::TwoPhase) {
-            true => Box::new(Manager::new(setting, client, script)),
+            true => Box::new(TwoPhaseClient::new(setting, client, script)),
             false => script,
         }
     };
@@ -327,7 +327,7 @@ fn attack(
     world: &mut World,
     plan: &FaultPlan,
 ) -> Result<Report, Violation> {
-    world.panics_are_crashes = run.muted.contains(&Oracle::NoPanic);
+    world.panics_are_crashes = run.muted.contains(&Checker::NoPanic);
     if run.extras != Extras::None {
         world.divide_messages();
     }
@@ -338,10 +338,10 @@ fn attack(
     world.init();
     let is_standard = run.application.is_none();
     if is_standard {
-        insist(world, &standard_schema())?;
+        retry(world, &standard_schema())?;
     }
     for extra in &extras {
-        insist(world, &extra.schema())?;
+        retry(world, &extra.schema())?;
     }
     let setting = Setting { is_light: extras.contains(&Extra::Light), ..Setting::new(run.seed) };
     let Setting { history, stop, .. } = &setting;
@@ -358,7 +358,7 @@ fn attack(
     *stop.borrow_mut() = true;
     let answered = wait(world, World::clients_done);
     if run.depth == Depth::Everything && is_standard {
-        judge.admit(answered, Oracle::Liveness, || "a client got no answer".to_owned())?;
+        judge.admit(answered, Checker::Liveness, || "a client got no answer".to_owned())?;
         check_clients(judge, world, &history.borrow())?;
         extras.iter().try_for_each(|extra| extra.check(judge, world, &history.borrow()))?;
         judge.hear(unlocked::check(world))?;
@@ -378,7 +378,7 @@ fn attack(
 /// Slow disks stay slow after the faults. A split then takes seconds, one runs at a time, and a snapshot takes up to 2 s for each
 /// chunk. So a further split, merge or slow chunk renews the time limit, a few times.
 fn await_convergence(world: &mut World) {
-    let slow = |violation: &Violation| violation.oracle == Oracle::Convergence;
+    let slow = |violation: &Violation| violation.checker == Checker::Convergence;
     let progress = |world: &World| {
         let chunks: u64 = world.hosts().values().map(|host| host.slow_installs).sum();
         (world.topology().splits.len(), world.topology().merges.decided.len(), chunks)
@@ -401,11 +401,11 @@ pub(crate) fn standard_schema() -> [String; 3] {
 /// Returns a client of the standard workloads.
 pub(crate) fn script(setting: &Setting, client: usize) -> Box<dyn ClientScript> {
     if client < TELLERS {
-        setting.client(client, Teller::new(client), &setting.stop)
+        setting.client(client, BankClient::new(client), &setting.stop)
     } else if client < TELLERS + BOOKERS {
-        setting.client(client, Booker::new(client), &setting.stop)
+        setting.client(client, SlotsClient::new(client), &setting.stop)
     } else {
-        setting.client(client, Appender::new(setting.seed, client), &setting.stop)
+        setting.client(client, ListAppendClient::new(setting.seed, client), &setting.stop)
     }
 }
 
@@ -417,7 +417,7 @@ pub(crate) fn check_clients(
 ) -> Result<(), Violation> {
     let mut last: [Rows; 4] = Default::default();
     for (rows, query) in last.iter_mut().zip(FINAL_READS) {
-        *rows = insist(world, &[query.to_owned()])?;
+        *rows = retry(world, &[query.to_owned()])?;
     }
     check_history(judge, history, &last)
 }
@@ -446,7 +446,7 @@ pub fn check_history(judge: &Judge, history: &History, last: &[Rows; 4]) -> Resu
     let groups = bank_work::balances(groups);
     let groups = groups.into_iter().map(|(group, count)| (group, count.unsigned_abs())).collect();
     judge.hear(predicate::check(history, &groups))?;
-    judge.admit(history.odd_errors.is_empty(), Oracle::AllowedErrors, || {
+    judge.admit(history.odd_errors.is_empty(), Checker::AllowedErrors, || {
         format!("{:?}", history.odd_errors)
     })
 }
@@ -472,7 +472,7 @@ fn report(world: &World, history: &History) -> Report {
 fn lists(rows: &Rows) -> Result<BTreeMap<u32, Vec<u64>>, Violation> {
     let bad = || {
         let what = format!("the final read gave {rows:?}");
-        Violation::new(Oracle::StrictSerializability, what)
+        Violation::new(Checker::StrictSerializability, what)
     };
     let mut lists = BTreeMap::new();
     for row in rows {
@@ -511,12 +511,12 @@ impl Observers {
         run: &Run,
         world: &mut impl Simulator,
     ) -> Result<Vec<String>, Violation> {
-        let stored = id(&insist(world, &["SELECT count(*) FROM shardforge_probe".to_owned()])?[0]);
+        let stored = id(&retry(world, &["SELECT count(*) FROM shardforge_probe".to_owned()])?[0]);
         backups::check_indexes(world)?;
         let (probe, seen) = (self.probe.borrow(), self.seen.borrow());
         if stored < probe.completed.len() as u64 {
             return Err(Violation::new(
-                Oracle::AcknowledgedWrites,
+                Checker::AcknowledgedWrites,
                 "rows of the probe are missing",
             ));
         }

@@ -37,6 +37,6 @@ impl Simulator for World {
     }
 
     fn notes(&self) -> Vec<(u64, String)> {
-        self.film.as_ref().map(|film| film.notes.clone()).unwrap_or_default()
+        self.recording.as_ref().map(|recording| recording.notes.clone()).unwrap_or_default()
     }
 }

@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use crate::extra::Extras;
+use crate::optional_workloads::Extras;
 use crate::scenario::{Depth, Report, Run, run};
 
 /// Seeds with fewer acknowledged transactions per simulated second are not counted.

@@ -17,9 +17,9 @@ use shardforge_core::raft::{
 use shardforge_core::step::Stepper;
 use shardforge_core::storage::log::LogPosition;
 
+use crate::checker::Checker;
 use crate::disk::{Disk, replay};
 use crate::machine::{Machine, MachineHandle};
-use crate::oracle::Oracle;
 use crate::plan::{Plan, Summary};
 
 const GROUP: ShardId = ShardId(1);
@@ -83,7 +83,7 @@ pub(crate) struct World {
     commands: u64,
     /// Clients do not write before this time.
     writes_from: Mono,
-    oracle: Oracle,
+    checker: Checker,
     summary: Summary,
 }
 
@@ -118,7 +118,7 @@ impl World {
             ended: false,
             commands: 0,
             writes_from: Mono::ZERO,
-            oracle: Oracle::default(),
+            checker: Checker::default(),
             summary: Summary::default(),
         };
         for node in 0..world.nodes.len() {
@@ -136,7 +136,7 @@ impl World {
     }
 
     pub(crate) fn summary(&self) -> Summary {
-        Summary { elections: self.oracle.elections, ..self.summary.clone() }
+        Summary { elections: self.checker.elections, ..self.summary.clone() }
     }
 
     fn after(&mut self, delay: Duration, event: Event) {
@@ -195,7 +195,7 @@ impl World {
         node.machine.crash();
         node.outbox.0.borrow_mut().clear();
         node.learned.borrow_mut().clear();
-        self.oracle.crashed(node.id);
+        self.checker.crashed(node.id);
         self.summary.crashes += 1;
     }
 
@@ -260,7 +260,7 @@ impl World {
                     }
                 }
                 self.summary.acknowledged += 1;
-                self.oracle.acknowledged = self.oracle.acknowledged.max(Some(0));
+                self.checker.acknowledged = self.checker.acknowledged.max(Some(0));
                 self.after(Duration::from_secs(5), Event::End);
             }
             Event::End => self.end(),
@@ -283,12 +283,12 @@ impl World {
         let Some((_, group)) = &node.alive else { return };
         group.check_invariants();
         let status = group.status();
-        self.oracle.observe(node.id, &status, |index| group.term_at(index));
-        let acknowledged = self.oracle.acknowledged;
+        self.checker.observe(node.id, &status, |index| group.term_at(index));
+        let acknowledged = self.checker.acknowledged;
         if group.lease_valid(self.now) {
             self.summary.lease_reads += 1;
             let seen = group.applied().map(|at| at.index);
-            self.oracle.read(node.id, acknowledged, seen, "lease");
+            self.checker.read(node.id, acknowledged, seen, "lease");
         }
     }
 
@@ -305,7 +305,7 @@ impl World {
         let disk = node.disk.clone();
         for batch in batches {
             for record in &batch.records {
-                self.oracle.log_written(id, &disk.believed.borrow(), record);
+                self.checker.log_written(id, &disk.believed.borrow(), record);
                 replay(&mut disk.believed.borrow_mut(), record);
             }
             disk.syncing.borrow_mut().push_back(batch);
@@ -314,16 +314,16 @@ impl World {
         }
         for (place, chain) in installed {
             self.summary.snapshots += 1;
-            self.oracle.installed(id, place, chain);
+            self.checker.installed(id, place, chain);
         }
         let disks: Vec<Rc<Disk>> = self.nodes.iter().map(|node| node.disk.clone()).collect();
         let disks: Vec<&Disk> = disks.iter().map(|disk| &**disk).collect();
         let term = self.nodes[at].alive.as_ref().map_or(0, |(_, group)| group.term());
         for entry in &news {
-            self.oracle.applied(id, term, entry, &disks);
+            self.checker.applied(id, term, entry, &disks);
         }
         for (to, message) in messages {
-            self.oracle.message_sent(id, to, &disk, &message);
+            self.checker.message_sent(id, to, &disk, &message);
             self.send(at, to, message);
         }
         for item in learned {
@@ -336,16 +336,16 @@ impl World {
         match item {
             Learned::Proposed { payload, outcome: Ok(position) } => {
                 self.summary.acknowledged += 1;
-                self.oracle.acknowledge(position, payload, disks);
+                self.checker.acknowledge(position, payload, disks);
             }
             Learned::Proposed { payload, outcome: Err(error) } if error.is_definite() => {
                 self.summary.refused += 1;
-                self.oracle.refuse(payload);
+                self.checker.refuse(payload);
             }
             Learned::Proposed { .. } => self.summary.unknown += 1,
             Learned::Barrier { acknowledged, seen } => {
                 self.summary.barrier_reads += 1;
-                self.oracle.read(node, acknowledged, seen, "barrier");
+                self.checker.read(node, acknowledged, seen, "barrier");
             }
         }
     }
@@ -401,7 +401,7 @@ impl World {
         let pause = self.rng.between(500, 8_000);
         self.after(Duration::from_micros(pause), Event::Client);
         let command = self.commands;
-        let acknowledged = self.oracle.acknowledged;
+        let acknowledged = self.checker.acknowledged;
         let node = &self.nodes[at];
         let Some((stepper, group)) = &node.alive else { return };
         let learned = node.learned.clone();
@@ -539,7 +539,7 @@ impl World {
             group.applied()
         });
         assert!(
-            self.oracle.acknowledged <= applied.map(|at| at.index),
+            self.checker.acknowledged <= applied.map(|at| at.index),
             "liveness: the leader lacks acknowledged writes"
         );
         for node in &self.nodes {

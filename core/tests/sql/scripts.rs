@@ -103,7 +103,7 @@ fn wide() {
 
 #[test]
 fn more() {
-    run(include_str!("../slt/more.slt"));
+    run(include_str!("../slt/defaults_and_errors.slt"));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn alter_references() {
 
 #[test]
 fn tools_more() {
-    run(include_str!("../slt/tools_more.slt"));
+    run(include_str!("../slt/django_and_pg_dump.slt"));
 }
 
 #[test]

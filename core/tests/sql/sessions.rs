@@ -118,7 +118,7 @@ fn open_transactions_have_the_newest_privileges() {
 
 #[test]
 fn a_role_holds_only_locks_and_sees_only_sessions_that_its_privileges_permit() {
-    run(include_str!("../sessions/other_roles.txt"));
+    run(include_str!("../sessions/foreign_roles.txt"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::start::{Failure, exit_of, open_stores, raise_file_limit, read_disk, s
 use crate::clock::{BootClock, Clock};
 use crate::config::{self, Layer, Places, Settings};
 use crate::disk::{DataDirectory, LogSync};
-use crate::driver::{Cell, Door, Driver};
+use crate::driver::{Cell, Driver, NodeHandle};
 use crate::logs;
 use crate::metrics::Metrics;
 use crate::peer::{Identity, Links};
@@ -34,7 +34,7 @@ pub(super) struct Stopped {
 }
 
 /// Runs `work` with the node. It ends early if the node cannot use its data directory.
-pub(super) fn run(flags: &Stopped, work: impl AsyncFnOnce(&dyn Door) -> Exit) -> Exit {
+pub(super) fn run(flags: &Stopped, work: impl AsyncFnOnce(&dyn NodeHandle) -> Exit) -> Exit {
     let mut layer = Layer::default();
     let data = flags
         .data
@@ -55,7 +55,7 @@ pub(super) fn run(flags: &Stopped, work: impl AsyncFnOnce(&dyn Door) -> Exit) ->
 
 async fn drive(
     settings: &Settings,
-    work: impl AsyncFnOnce(&dyn Door) -> Exit,
+    work: impl AsyncFnOnce(&dyn NodeHandle) -> Exit,
 ) -> Result<Exit, Failure> {
     let node = DataDirectory::owner(&settings.data).map(NodeId::machine).ok_or_else(|| {
         Failure(

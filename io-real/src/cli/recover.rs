@@ -11,7 +11,7 @@ use shardforge_core::node::salvage::{Inventory, Loss, SalvagePlan, ShardSalvage}
 
 use super::exit::{Exit, fail};
 use super::offline::{self, Stopped};
-use crate::driver::{Door, call};
+use crate::driver::{NodeHandle, call};
 
 /// The inventory of a node with 1,024 replicas has less than a megabyte.
 const INVENTORY_BYTES_MAX: u64 = 16 << 20;
@@ -54,14 +54,14 @@ impl RecoverCommand {
             | Self::Plan(Left { node, .. })
             | Self::Apply { left: Left { node, .. }, .. } => node,
         };
-        offline::run(node, async |door| match self.perform(door).await {
+        offline::run(node, async |node_handle| match self.perform(node_handle).await {
             Ok(()) => Exit::Ok,
             Err(sentence) => fail(Exit::Error, sentence),
         })
     }
 
-    async fn perform(&self, door: &dyn Door) -> Result<(), String> {
-        let own = *ask(door, TakeInventory).await?;
+    async fn perform(&self, node_handle: &dyn NodeHandle) -> Result<(), String> {
+        let own = *ask(node_handle, TakeInventory).await?;
         let (Self::Plan(left) | Self::Apply { left, .. }) = self else {
             println!("{}", serde_json::to_string(&own).map_err(|error| error.to_string())?);
             return Ok(());
@@ -84,15 +84,18 @@ impl RecoverCommand {
             if !lose_shards && plan.shards.iter().any(|shard| shard.loss == Loss::Everything) {
                 return Err(LOSES_SHARDS.to_owned());
             }
-            ask(door, Salvage(all)).await?;
+            ask(node_handle, Salvage(all)).await?;
             println!("shardforge recovered cluster={}", plan.cluster);
         }
         Ok(())
     }
 }
 
-async fn ask<C: OperatorCall>(door: &dyn Door, request: C) -> Result<C::Answer, String> {
-    let answer = call(door, request, drop).await.ok_or("the node has stopped")?;
+async fn ask<C: OperatorCall>(
+    node_handle: &dyn NodeHandle,
+    request: C,
+) -> Result<C::Answer, String> {
+    let answer = call(node_handle, request, drop).await.ok_or("the node has stopped")?;
     answer.map_err(|error| error.into_fields().message)
 }
 

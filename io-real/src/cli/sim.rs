@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
 use sim_tests::application::{Application, Script, Source};
-use sim_tests::finding::Oracle;
+use sim_tests::finding::Checker;
 use sim_tests::named::Named;
 use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Run};
@@ -141,14 +141,14 @@ impl Sim {
             Ok(report) => return Ok(Shown::of_report(run, report)),
             Err(finding) => finding.violation,
         };
-        if finding.oracle == Oracle::AllowedErrors && run.application.is_some() {
+        if finding.checker == Checker::AllowedErrors && run.application.is_some() {
             return Err(finding.what);
         }
         eprintln!(
             "shardforge: seed {} has failed; searching for the faults that it needs",
             run.seed
         );
-        let mut shown = Shown::of_failure(run, finding.oracle);
+        let mut shown = Shown::of_failure(run, finding.checker);
         shown.replay = Some(self.replay(run.seed));
         Ok(shown)
     }
@@ -160,8 +160,9 @@ impl Sim {
         }
         let (named, application) = (self.named()?, self.application()?);
         let base = if named.is_some() || application.is_some() { Run::plain } else { Run::of };
-        let (nodes, film) = (self.nodes, self.html.is_some());
-        let run = Run { named, application, nodes, film, ..base(self.seed, Depth::Everything) };
+        let (nodes, recording) = (self.nodes, self.html.is_some());
+        let run =
+            Run { named, application, nodes, recording, ..base(self.seed, Depth::Everything) };
         for done in 1..=self.seeds {
             let seed = self.seed.wrapping_add(u64::from(done - 1));
             let shown = self.show(&Run { seed, ..run.clone() })?;

@@ -2,15 +2,15 @@
 //! of its effects.
 //!
 //! One thread runs a node and its sockets and reads its stores. A task that has decoded a request calls the node
-//! directly ([`Door::give`]) instead of sending it to another task. So a point read needs no task switch: one socket
+//! directly ([`NodeHandle::give`]) instead of sending it to another task. So a point read needs no task switch: one socket
 //! read, one turn of the core, one socket write. [`Driver::run`] waits for deadlines and for answers of other
 //! threads. [`Driver::hand_over`] passes on the log writes and replies of several turns together.
 
+mod busy_poll;
 mod cell;
-mod door;
-mod linger;
+mod node_handle;
 #[cfg(test)]
 mod tests;
 
 pub use cell::{Cell, PeerSender};
-pub use door::{Door, Driver, call};
+pub use node_handle::{Driver, NodeHandle, call};

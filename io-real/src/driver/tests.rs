@@ -20,7 +20,7 @@ use shardforge_core::storage::port::{Family, ReadReply, ReadRequest, StorageEffe
 use tokio::io::{AsyncReadExt, duplex};
 use tokio::task::LocalSet;
 
-use super::{Cell, Door, Driver, PeerSender, call};
+use super::{Cell, Driver, NodeHandle, PeerSender, call};
 use crate::clock::{Clock, RuntimeClock};
 use crate::front::Connection;
 use crate::metrics::Metrics;
@@ -160,8 +160,8 @@ fn endless_ready_answers_do_not_starve_other_inputs() {
             Input::OperatorRequested { .. } => vec![Effect::Halt(HaltReason::Drained)],
             _ => vec![],
         });
-        let door = Rc::clone(&world.driver);
-        tokio::task::spawn_local(async move { drop(door.ask(Drain.into())) });
+        let node_handle = Rc::clone(&world.driver);
+        tokio::task::spawn_local(async move { drop(node_handle.ask(Drain.into())) });
         assert_eq!(world.run().await, HaltReason::Drained);
     });
 }

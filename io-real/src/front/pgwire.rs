@@ -29,7 +29,7 @@ use super::admission::Negotiated;
 use super::connection::{Connection, Event, Login};
 use super::scram::{Scram, Step};
 use crate::config::is_loopback;
-use crate::driver::Door;
+use crate::driver::NodeHandle;
 use crate::ports::{AnyStream, ByteStream, Listener};
 use crate::security::tls::Handshake;
 
@@ -51,7 +51,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Accepts clients until `stop` is true. Open connections stay open.
 pub async fn serve<L: Listener>(
     mut listener: L,
-    door: Rc<dyn Door>,
+    node_handle: Rc<dyn NodeHandle>,
     admission: Admission,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -70,27 +70,31 @@ pub async fn serve<L: Listener>(
                 continue;
             }
         };
-        door.metrics().connections.inc();
+        node_handle.metrics().connections.inc();
         if open.connections_max < Rc::strong_count(&open) {
-            door.metrics().connections_refused.inc();
+            node_handle.metrics().connections_refused.inc();
             tracing::warn!(client = stream.peer_name(), "client refused: too many connections");
             continue;
         }
-        tokio::task::spawn_local(admit(Box::new(stream), Rc::clone(&door), Rc::clone(&open)));
+        tokio::task::spawn_local(admit(
+            Box::new(stream),
+            Rc::clone(&node_handle),
+            Rc::clone(&open),
+        ));
     }
 }
 
-async fn admit(stream: AnyStream, door: Rc<dyn Door>, admission: Rc<Admission>) {
+async fn admit(stream: AnyStream, node_handle: Rc<dyn NodeHandle>, admission: Rc<Admission>) {
     let (client, deadline) = (stream.peer_name(), Instant::now() + admission.login_timeout);
     // In a box, so that an idle connection does not keep the memory of its handshake.
     match timeout_at(deadline, Box::pin(admission.negotiate(stream)))
         .await
         .unwrap_or_else(|_| Err("login timed out".into()))
     {
-        Ok(Some(negotiated)) => Client::new(negotiated, door, admission).run(deadline).await,
+        Ok(Some(negotiated)) => Client::new(negotiated, node_handle, admission).run(deadline).await,
         Ok(None) => {}
         Err(reason) => {
-            door.metrics().connections_refused.inc();
+            node_handle.metrics().connections_refused.inc();
             tracing::warn!(client, %reason, "client refused");
         }
     }
@@ -99,7 +103,7 @@ async fn admit(stream: AnyStream, door: Rc<dyn Door>, admission: Rc<Admission>) 
 struct Client {
     /// Its references count the open connections.
     admission: Rc<Admission>,
-    door: Rc<dyn Door>,
+    node_handle: Rc<dyn NodeHandle>,
     connection: Rc<Connection>,
     name: String,
     user: String,
@@ -127,25 +131,25 @@ enum Then {
 
 /// Reports the end of the session to the core when it is dropped.
 struct OpenSession {
-    door: Rc<dyn Door>,
+    node_handle: Rc<dyn NodeHandle>,
     id: SessionId,
 }
 
 impl Drop for OpenSession {
     fn drop(&mut self) {
-        self.door.close_session(self.id);
+        self.node_handle.close_session(self.id);
     }
 }
 
 impl Client {
     fn new(
         Negotiated { stream, received, handshake }: Negotiated,
-        door: Rc<dyn Door>,
+        node_handle: Rc<dyn NodeHandle>,
         admission: Rc<Admission>,
     ) -> Self {
         let name = stream.peer_name();
         Self {
-            door,
+            node_handle,
             connection: Rc::new(Connection::new(stream)),
             name,
             user: String::new(),
@@ -281,7 +285,7 @@ impl Client {
             match self.next_event().await {
                 Event::Read => {
                     let received = self.buffer.len().saturating_sub(held);
-                    self.door.metrics().client_received_bytes.inc_by(received as u64);
+                    self.node_handle.metrics().client_received_bytes.inc_by(received as u64);
                 }
                 Event::Finished if self.done => {}
                 Event::Finished => {
@@ -360,7 +364,7 @@ impl Client {
     async fn wait_for_room(&self) -> bool {
         let Some(session) = &self.session else { return false };
         let mut pauses = 0u32;
-        while !self.connection.is_closing() && !self.door.wants_input(session.id) {
+        while !self.connection.is_closing() && !self.node_handle.wants_input(session.id) {
             // This happens only if the client sends faster than the session works, for example with COPY.
             tokio::time::sleep(ROOM_PAUSE).await;
             pauses += 1;
@@ -373,7 +377,7 @@ impl Client {
 
     fn drained(&self, unsent_bytes: usize) {
         if let Some(session) = &self.session {
-            self.door.give(Input::ClientDrained { session: session.id, unsent_bytes });
+            self.node_handle.give(Input::ClientDrained { session: session.id, unsent_bytes });
         }
     }
 
@@ -384,8 +388,8 @@ impl Client {
             has_tls: self.handshake.is_some(),
             identity: self.handshake.as_ref().and_then(|handshake| handshake.identity.clone()),
         };
-        let id = self.door.open_session(Rc::clone(&self.connection), origin);
-        self.session = Some(OpenSession { door: Rc::clone(&self.door), id });
+        let id = self.node_handle.open_session(Rc::clone(&self.connection), origin);
+        self.session = Some(OpenSession { node_handle: Rc::clone(&self.node_handle), id });
     }
 
     /// Passes requests to the session. Several are passed as one input, so that the replies need one write.
@@ -394,23 +398,25 @@ impl Client {
         let session = session.id;
         match (requests.pop(), requests.is_empty()) {
             (None, _) => {}
-            (Some(request), true) => self.door.give(Input::ClientRequested { session, request }),
+            (Some(request), true) => {
+                self.node_handle.give(Input::ClientRequested { session, request })
+            }
             (Some(last), false) => {
                 requests.push(last);
-                self.door.give(Input::ClientPipelined { session, requests });
+                self.node_handle.give(Input::ClientPipelined { session, requests });
             }
         }
     }
 
     fn request(&self, request: ClientRequest) {
         if let Some(session) = &self.session {
-            self.door.give(Input::ClientRequested { session: session.id, request });
+            self.node_handle.give(Input::ClientRequested { session: session.id, request });
         }
     }
 
     /// Reports a protocol violation to the session, or to the client if it is not logged in.
     fn break_off(&mut self, error: ProtocolError) {
-        self.door.metrics().connections_refused.inc();
+        self.node_handle.metrics().connections_refused.inc();
         tracing::warn!(client = self.name, reason = %error, "client disconnected: protocol violation");
         if self.connection.login() == Login::Done {
             self.request(ClientRequest::ProtocolViolation(error.message));
@@ -420,7 +426,7 @@ impl Client {
     }
 
     fn refuse(&mut self, error: SqlError) {
-        self.door.metrics().connections_refused.inc();
+        self.node_handle.metrics().connections_refused.inc();
         tracing::warn!(
             client = self.name,
             user = self.user,

@@ -17,7 +17,7 @@ use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Connection, Sessions, pgwire};
-use crate::driver::Door;
+use crate::driver::NodeHandle;
 use crate::metrics::Metrics;
 
 const SESSION: SessionId = SessionId(1);
@@ -52,7 +52,7 @@ impl Scripted {
     }
 }
 
-impl Door for Scripted {
+impl NodeHandle for Scripted {
     fn give(&self, input: Input) {
         let requests = match input {
             Input::ClientRequested { request, .. } => vec![request],
@@ -96,11 +96,11 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 /// Connects a client and logs it in.
-async fn client(door: &Rc<Scripted>) -> TcpStream {
+async fn client(node_handle: &Rc<Scripted>) -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stopper, stop) = watch::channel(false);
-    let served: Rc<dyn Door> = Rc::clone(door) as _;
+    let served: Rc<dyn NodeHandle> = Rc::clone(node_handle) as _;
     tokio::task::spawn_local(async move {
         pgwire::serve(listener, served, pgwire::Admission::of(9), stop).await;
         drop(stopper);
@@ -138,29 +138,33 @@ fn the_last_statement_is_answered_for_each_kind_of_ending() {
     ];
     for (what, bytes, closes, last) in endings {
         local(async {
-            let door = Scripted::new();
-            let mut client = client(&door).await;
+            let node_handle = Scripted::new();
+            let mut client = client(&node_handle).await;
             client.write_all(&[QUERY, bytes].concat()).await.unwrap();
             if closes {
                 client.shutdown().await.unwrap();
             }
-            until(what, || 3 <= door.requests.borrow().len()).await;
-            let requests = door.requests.borrow().clone();
+            until(what, || 3 <= node_handle.requests.borrow().len()).await;
+            let requests = node_handle.requests.borrow().clone();
             assert_eq!(requests[1], ClientRequest::Query("SELECT 1".into()), "{what}");
             match &requests[2] {
                 ClientRequest::ProtocolViolation(_) => assert_eq!(last, ClientRequest::Flush),
                 request => assert_eq!(*request, last, "{what}"),
             }
             sleep(Duration::from_millis(20)).await;
-            door.answer(&large_answer());
-            door.sessions.borrow_mut().close(SESSION);
+            node_handle.answer(&large_answer());
+            node_handle.sessions.borrow_mut().close(SESSION);
             let mut answers = Vec::new();
             client.read_to_end(&mut answers).await.unwrap();
             assert_eq!(answers.len(), (20 << 20) + 5 + 14 + 6, "{what}");
             assert!(answers.ends_with(b"Z\0\0\0\x05I"), "{what}");
             drop(client);
-            until(what, || door.closed.get()).await;
-            assert_eq!(door.requests.borrow().len(), 3, "{what}: the last request is given once");
+            until(what, || node_handle.closed.get()).await;
+            assert_eq!(
+                node_handle.requests.borrow().len(),
+                3,
+                "{what}: the last request is given once"
+            );
         });
     }
 }
@@ -175,20 +179,20 @@ fn a_reset_ends_the_session_in_every_state() {
     ];
     for (what, bytes, closes, has_room) in states {
         local(async {
-            let door = Scripted::new();
-            let mut client = client(&door).await;
+            let node_handle = Scripted::new();
+            let mut client = client(&node_handle).await;
             client.write_all(QUERY).await.unwrap();
-            until(what, || 2 <= door.requests.borrow().len()).await;
-            door.has_room.set(has_room);
+            until(what, || 2 <= node_handle.requests.borrow().len()).await;
+            node_handle.has_room.set(has_room);
             client.write_all(bytes).await.unwrap();
             if closes {
                 client.shutdown().await.unwrap();
             }
             sleep(Duration::from_millis(20)).await;
-            assert!(!door.closed.get(), "{what}: the statement runs");
+            assert!(!node_handle.closed.get(), "{what}: the statement runs");
             client.set_zero_linger().unwrap();
             drop(client);
-            let ended = timeout(Duration::from_secs(2), until(what, || door.closed.get()));
+            let ended = timeout(Duration::from_secs(2), until(what, || node_handle.closed.get()));
             assert!(ended.await.is_ok(), "{what}");
         });
     }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::folder::{Files, Folder};
 use super::{layout, schema};
 use crate::api::Errand;
-use crate::driver::{Door, call};
+use crate::driver::{NodeHandle, call};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a failure.
@@ -43,25 +43,29 @@ pub struct Mirrors {
 
 impl Mirrors {
     /// Keeps the files current. Never returns.
-    pub(crate) async fn keep(self, door: Rc<dyn Door>, errands: mpsc::UnboundedSender<Errand>) {
-        tokio::join!(self.keep_layout(&*door), self.keep_schemas(&errands));
+    pub(crate) async fn keep(
+        self,
+        node_handle: Rc<dyn NodeHandle>,
+        errands: mpsc::UnboundedSender<Errand>,
+    ) {
+        tokio::join!(self.keep_layout(&*node_handle), self.keep_schemas(&errands));
     }
 
     fn folder(&self, name: &str) -> Folder {
         Folder::new(self.data.join("cluster").join(name))
     }
 
-    async fn keep_layout(&self, door: &dyn Door) {
+    async fn keep_layout(&self, node_handle: &dyn NodeHandle) {
         let mut folders = ["config", "config/nodes", "metadata"].map(|name| self.folder(name));
         let mut shown = None;
         loop {
             sleep(CHECK_EVERY).await;
-            let Some(Ok(pulse)) = call(door, GetPulse, |_| ()).await else { continue };
+            let Some(Ok(pulse)) = call(node_handle, GetPulse, |_| ()).await else { continue };
             let state = (pulse, self.keys.borrow().clone());
             if shown.as_ref() == Some(&state) {
                 continue;
             }
-            let Some(Ok(all)) = call(door, GetLayout, |_| ()).await else { continue };
+            let Some(Ok(all)) = call(node_handle, GetLayout, |_| ()).await else { continue };
             if all.cluster == ClusterId::default() || !layout::is_complete(&all) {
                 continue;
             }

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::stream::Remote;
-use crate::driver::Door;
+use crate::driver::NodeHandle;
 use crate::password::{NewPassword, existing};
 use crate::ports::Network;
 use crate::security::Security;
@@ -85,7 +85,7 @@ fn failed(what: &str, error: &io::Error) -> SqlError {
 
 /// Performs calls on the node's thread, each in its own task.
 pub async fn answer(
-    door: Rc<dyn Door>,
+    node_handle: Rc<dyn NodeHandle>,
     mut calls: mpsc::Receiver<AdminCall>,
     security: Rc<Security>,
 ) {
@@ -104,7 +104,7 @@ pub async fn answer(
             let _ = events.try_send(Err(status(denial)));
             continue;
         }
-        let (door, security) = (Rc::clone(&door), Rc::clone(&security));
+        let (node_handle, security) = (Rc::clone(&node_handle), Rc::clone(&security));
         tokio::task::spawn_local(async move {
             let report = async |event| -> Result<(), SqlError> {
                 let event = Some(event_to_wire(&call, event)?);
@@ -113,7 +113,7 @@ pub async fn answer(
                 let _ = events.send(Ok(v1::AdminEvent { event })).await;
                 Ok(())
             };
-            if let Err(error) = perform(&*door, request, &security, report).await {
+            if let Err(error) = perform(&*node_handle, request, &security, report).await {
                 // As above.
                 let _ = events.send(Err(status(error))).await;
             }
@@ -122,16 +122,16 @@ pub async fn answer(
 }
 
 /// Repeats `init` until this node belongs to a cluster. The core refuses it unless all members are empty.
-pub(crate) async fn found(door: Rc<dyn Door>, security: Rc<Security>) {
+pub(crate) async fn found(node_handle: Rc<dyn NodeHandle>, security: Rc<Security>) {
     loop {
         tokio::time::sleep(FOUND_EVERY).await;
-        let status = crate::driver::call(&*door, GetStatus, |_| ()).await;
+        let status = crate::driver::call(&*node_handle, GetStatus, |_| ()).await;
         if !matches!(status, Some(Ok(status)) if status.cluster_id == ClusterId::default()) {
             return;
         }
         let init = Init { timeout: INIT_TIMEOUT_MAX, ..Init::default() };
         tracing::info!("the cluster is created when all members run with empty directories");
-        if let Err(error) = perform(&*door, init.into(), &security, async |_| Ok(())).await {
+        if let Err(error) = perform(&*node_handle, init.into(), &security, async |_| Ok(())).await {
             tracing::error!("cannot create the cluster: {}", error.message);
         }
     }
@@ -139,7 +139,7 @@ pub(crate) async fn found(door: Rc<dyn Door>, security: Rc<Security>) {
 
 /// Performs a call, and passes its events to `report`.
 async fn perform(
-    door: &dyn Door,
+    node_handle: &dyn NodeHandle,
     mut request: OperatorRequest,
     security: &Security,
     report: impl AsyncFn(OperatorEvent) -> Result<(), SqlError>,
@@ -148,7 +148,7 @@ async fn perform(
         OperatorRequest::Init(init) => prepare_init(init, security)?,
         _ => None, // the other calls need nothing from the shell
     };
-    let mut answers = door.ask(request);
+    let mut answers = node_handle.ask(request);
     loop {
         let event = answers.recv().await;
         let mut event = event.ok_or_else(|| stopping(sqlstate::STATEMENT_COMPLETION_UNKNOWN))?;

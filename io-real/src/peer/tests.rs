@@ -19,11 +19,11 @@ use crate::metrics::Metrics;
 use crate::ports::{Completions, Listener, Network};
 use crate::testing::Pipe;
 
-type Doors = Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>;
+type NodeHandles = Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>;
 
 /// A network within the process: listeners by their addresses.
 #[derive(Clone, Default)]
-struct Wires(Doors);
+struct Wires(NodeHandles);
 
 struct Wire(mpsc::Receiver<DuplexStream>);
 
@@ -38,10 +38,10 @@ impl Network for Wires {
     }
 
     async fn connect(&self, address: String) -> io::Result<Pipe> {
-        let door = self.0.lock().unwrap().get(&address).cloned();
-        let door = door.ok_or(io::ErrorKind::ConnectionRefused)?;
+        let node_handle = self.0.lock().unwrap().get(&address).cloned();
+        let node_handle = node_handle.ok_or(io::ErrorKind::ConnectionRefused)?;
         let (here, there) = duplex(1 << 16);
-        door.send(there).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        node_handle.send(there).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
         Ok(Pipe(here))
     }
 }

@@ -16,8 +16,9 @@ use shardforge_core::base::limit;
 use shardforge_core::storage::chunk::ChunkInstaller;
 use shardforge_core::storage::port::StorageError;
 
-use super::store::{RocksStore, explain_io};
+use super::store::RocksStore;
 use crate::security::encryption::KeyRing;
+use crate::workers::explain_io;
 
 const PREFIX: &str = "incoming-";
 /// Size of the length before each chunk.

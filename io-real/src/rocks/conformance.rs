@@ -28,7 +28,7 @@ use shardforge_core::storage::port::{
 use shardforge_core::storage::provisional::{BatchReader, BatchState, FilteredRead};
 use shardforge_core::storage::versioned::{answer, physical_key};
 
-use super::behind::touches;
+use super::async_writer::touches;
 use super::{RocksConfig, RocksStores};
 use crate::disk::tests::TempDir;
 

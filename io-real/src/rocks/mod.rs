@@ -14,13 +14,12 @@
 //! * No write goes to RocksDB's own log.
 
 mod arrival;
-mod behind;
+mod async_writer;
 #[cfg(test)]
 mod conformance;
 mod encrypted;
 mod memtables;
 mod options;
-mod pool;
 mod snapshot;
 mod store;
 mod stores;

@@ -9,8 +9,9 @@ use shardforge_core::storage::versioned::Cursor;
 
 use bytes::Bytes;
 
-use super::behind::WriteBehind;
-use super::store::{Report, RocksCursor, RocksStore, explain_io, walking};
+use super::async_writer::AsyncWriter;
+use super::store::{RocksCursor, RocksStore, walking};
+use crate::workers::{Report, explain_io};
 
 /// An open snapshot. Dropping it releases the state.
 pub(super) struct Pinned {
@@ -22,7 +23,7 @@ impl Pinned {
     pub(super) fn open(
         token: Token,
         store: RocksStore,
-        behind: &WriteBehind,
+        behind: &AsyncWriter,
         report: Report,
     ) -> Result<Self, StorageError> {
         let (requests, inbox) = channel();

@@ -1,6 +1,5 @@
 //! The RocksDB database of one shard.
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -12,14 +11,11 @@ use rocksdb::{
 };
 use shardforge_core::base::id::ShardId;
 use shardforge_core::base::limit;
-use shardforge_core::storage::port::{Family, StorageError, StorageEvent, WriteBatch, WriteOp};
+use shardforge_core::storage::port::{Family, StorageError, WriteBatch, WriteOp};
 use shardforge_core::storage::versioned::{Cursor, Readable};
 
 use super::memtables::Memtables;
 use super::options::{Shared, family_name};
-
-/// Callback for answers from other threads.
-pub(super) type Report = Arc<dyn Fn(StorageEvent) + Send + Sync>;
 
 /// A key greater than all keys of a family.
 pub(super) fn past_all_keys() -> Vec<u8> {
@@ -49,14 +45,6 @@ pub(super) fn explain(store: ShardId, error: &Error) -> StorageError {
         ErrorKind::Incomplete | ErrorKind::Busy | ErrorKind::TryAgain => StorageError::Stalled,
         _ if text.contains("No space left on device") => StorageError::DiskFull,
         _ => StorageError::Io(text),
-    }
-}
-
-/// Converts an error of the operating system.
-pub(super) fn explain_io(error: &io::Error) -> StorageError {
-    match error.kind() {
-        io::ErrorKind::StorageFull => StorageError::DiskFull,
-        _ => StorageError::Io(error.to_string()),
     }
 }
 

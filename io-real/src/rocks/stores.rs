@@ -13,14 +13,15 @@ use shardforge_core::storage::port::{
 };
 use shardforge_core::storage::versioned::answer;
 
-use super::behind::WriteBehind;
+use super::async_writer::AsyncWriter;
 use super::options::{RocksConfig, Shared};
-use super::pool::WorkerPool;
 use super::snapshot::Pinned;
-use super::store::{Report, RocksStore, explain_io};
+use super::store::RocksStore;
 use super::worker::{DROPPED, Job, work};
 use super::{arrival, upkeep};
 use crate::disk::{make_directory, sync_directory, write_durably};
+use crate::workers::WorkerPool;
+use crate::workers::{Report, explain_io};
 
 /// The stores of a node with their threads. See the module.
 pub struct RocksStores {
@@ -31,7 +32,7 @@ pub struct RocksStores {
     opening: Vec<(ShardId, Receiver<RocksStore>)>,
     snapshots: BTreeMap<Token, (ShardId, Pinned)>,
     report: Report,
-    behind: WriteBehind,
+    behind: AsyncWriter,
     worker: Option<JoinHandle<()>>,
     pool: WorkerPool,
 }
@@ -54,7 +55,7 @@ impl RocksStores {
         let to = Arc::clone(&report);
         let run = move || work(&inbox, &to);
         let worker = thread::Builder::new().name("stores".into()).spawn(run)?;
-        let behind = WriteBehind::start(jobs, Arc::clone(&report))?;
+        let behind = AsyncWriter::start(jobs, Arc::clone(&report))?;
         Ok(Self {
             directory: directory.to_owned(),
             pool: WorkerPool::start(

@@ -15,8 +15,9 @@ use shardforge_core::storage::garbage;
 use shardforge_core::storage::port::{Collected, Collection, StorageError, StorageEvent};
 
 use super::arrival::{self, Installation};
-use super::store::{Report, RocksStore, explain_io};
+use super::store::RocksStore;
 use crate::disk::sync_directory;
+use crate::workers::{Report, explain_io};
 
 /// A long job.
 pub(super) enum Job {

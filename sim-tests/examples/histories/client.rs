@@ -44,7 +44,7 @@ impl Target {
     }
 
     /// Repeats a query until it succeeds.
-    pub(crate) async fn insist(&self, sql: &str) -> Result<Rows, String> {
+    pub(crate) async fn retry(&self, sql: &str) -> Result<Rows, String> {
         let (mut node, mut last) = (0, Outcome::Lost);
         for _ in 0..10 {
             last = query(&self.connect(&mut node).await, sql).await;

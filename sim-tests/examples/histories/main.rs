@@ -13,12 +13,12 @@ use clap::{Parser, ValueEnum};
 use client::Target;
 use shardforge_benches::cluster::Cluster;
 use shardforge_io_sim::{ClientScript, Rows};
-use sim_tests::extra::Setting;
 use sim_tests::finding::Judge;
+use sim_tests::optional_workloads::Setting;
 use sim_tests::scenario::{FINAL_READS, check_history};
-use sim_tests::workload::bank::{self, Teller};
-use sim_tests::workload::list_append::{self, Appender, Shape};
-use sim_tests::workload::slots::{self, Booker};
+use sim_tests::workload::bank::{self, BankClient};
+use sim_tests::workload::list_append::{self, ListAppendClient, Shape};
+use sim_tests::workload::slots::{self, SlotsClient};
 
 /// The workloads have few rows. With more clients most transactions end with a conflict.
 const CLIENTS: usize = 5;
@@ -60,14 +60,16 @@ struct Options {
 
 fn script(workload: Workload, setting: &Setting, client: usize) -> Box<dyn ClientScript> {
     let shape = match workload {
-        Workload::Bank => return setting.client(client, Teller::new(client), &setting.stop),
-        Workload::Predicate => return setting.client(client, Booker::new(client), &setting.stop),
+        Workload::Bank => return setting.client(client, BankClient::new(client), &setting.stop),
+        Workload::Predicate => {
+            return setting.client(client, SlotsClient::new(client), &setting.stop);
+        }
         Workload::Append => Shape::Random,
         Workload::Register => Shape::Register,
         Workload::WriteSkew => Shape::WriteSkew,
         Workload::LongFork => Shape::LongFork,
     };
-    setting.client(client, Appender::new(setting.seed, client).shaped(shape), &setting.stop)
+    setting.client(client, ListAppendClient::new(setting.seed, client).shaped(shape), &setting.stop)
 }
 
 fn commits(setting: &Setting) -> usize {
@@ -83,7 +85,7 @@ async fn round(
 ) -> Result<(Setting, [Rows; 4]), Box<dyn Error>> {
     let schema = [list_append::schema(), bank::schema(), slots::schema()].join("; ");
     target
-        .insist(&format!("DROP TABLE IF EXISTS lists, accounts, transfers, slots; {schema}"))
+        .retry(&format!("DROP TABLE IF EXISTS lists, accounts, transfers, slots; {schema}"))
         .await?;
     let setting = Setting::new(*faults as u64);
     let spawn = |client| {
@@ -104,7 +106,7 @@ async fn round(
     }
     let mut last: [Rows; 4] = Default::default();
     for (rows, query) in last.iter_mut().zip(FINAL_READS) {
-        *rows = target.insist(query).await?;
+        *rows = target.retry(query).await?;
     }
     Ok((setting, last))
 }

@@ -30,11 +30,11 @@ pub(super) struct Exchange {
 pub(super) struct Answer {
     pub(super) at: Mono,
     pub(super) text: String,
-    pub(super) fate: Fate,
+    pub(super) fate: TxnOutcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Fate {
+pub(super) enum TxnOutcome {
     Done,
     Failed,
     Unknown,
@@ -66,11 +66,11 @@ impl Exchange {
     }
 
     fn is_read(&self) -> bool {
-        !self.is_check && self.begins_with(&["select"]) && self.fate() == Fate::Done
+        !self.is_check && self.begins_with(&["select"]) && self.fate() == TxnOutcome::Done
     }
 
-    fn fate(&self) -> Fate {
-        self.answer.as_ref().map_or(Fate::Unknown, |answer| answer.fate)
+    fn fate(&self) -> TxnOutcome {
+        self.answer.as_ref().map_or(TxnOutcome::Unknown, |answer| answer.fate)
     }
 
     fn ended(&self) -> Mono {
@@ -111,7 +111,7 @@ impl Pass {
             let ends = |next: &&Exchange| !next.in_block || next.begins_with(&["commit", "end"]);
             let commit = self.exchanges[at..].iter().find(ends)?;
             let is_own = !write.in_block || commit.in_block;
-            (is_own && commit.fate() != Fate::Failed).then_some((write, commit))
+            (is_own && commit.fate() != TxnOutcome::Failed).then_some((write, commit))
         })
     }
 
@@ -181,14 +181,15 @@ fn write_skew(one: &Pass, other: &Pass) -> Option<Cause> {
 
 fn interruption(pass: &Pass) -> Option<Cause> {
     let last = pass.exchanges.last().filter(|last| !last.is_check && last.answer.is_some())?;
-    let is_before = |commit: &Exchange| commit.sent < last.sent && commit.fate() == Fate::Done;
+    let is_before =
+        |commit: &Exchange| commit.sent < last.sent && commit.fate() == TxnOutcome::Done;
     let (write, _) = pass.writes().find(|(_, commit)| is_before(commit))?;
     let cause = format!(
         "a partial change. Client {} committed line {}, and its script then failed at line {}.",
         pass.client, write.line, last.line
     );
     let remedy = "put the statements that belong together between one BEGIN and COMMIT.";
-    (last.fate() != Fate::Done).then_some((cause, remedy))
+    (last.fate() != TxnOutcome::Done).then_some((cause, remedy))
 }
 
 impl Journal {
@@ -209,7 +210,7 @@ impl Journal {
         };
         let all = || self.open.values().chain(self.ended.iter().rev());
         let passed = all().flat_map(|pass| &pass.exchanges).filter(|other| {
-            other.sql == check.sql && other.fate() == Fate::Done && other.sent < check.sent
+            other.sql == check.sql && other.fate() == TxnOutcome::Done && other.sent < check.sent
         });
         let held = passed.map(|other| other.sent).max().unwrap_or(Mono::ZERO);
         let is_recent = |pass: &&Pass| pass.exchanges.last().is_some_and(|it| held < it.ended());

@@ -10,12 +10,12 @@ use shardforge_core::base::time::Mono;
 use shardforge_core::sql::protocol::{ClientReply, ClientRequest, TransactionStatus};
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
 
-use super::anomaly::{Answer, Exchange, Fate, Pass};
+use super::anomaly::{Answer, Exchange, Pass, TxnOutcome};
 use super::expression::{Variables, is_name_part};
 use super::script::{Script, Step, brief};
 use super::{Application, Experience, rehearsal};
-use crate::extra::Setting;
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
+use crate::optional_workloads::Setting;
 
 /// Errors that no fault and no other client causes: wrong syntax, names or types, and unsupported features.
 const MISTAKES: [&str; 8] =
@@ -87,10 +87,10 @@ impl User {
     }
 
     /// Ends the simulation with a message about the present step.
-    fn abort(&self, oracle: Oracle, lines_below: usize, message: &str) -> Next {
+    fn abort(&self, checker: Checker, lines_below: usize, message: &str) -> Next {
         let script = &self.scripts[self.script];
         let line = script.steps[self.next - 1].0 + lines_below;
-        Judge::default().expect(false, oracle, || script.source.mistake(line, message));
+        Judge::default().expect(false, checker, || script.source.mistake(line, message));
         Next::Done
     }
 
@@ -129,7 +129,7 @@ impl User {
     }
 
     /// Records the answer to the running statement. Returns its text, or `None` if no statement runs.
-    fn answered(&self, at: Mono, text: String, fate: Fate) -> Option<String> {
+    fn answered(&self, at: Mono, text: String, fate: TxnOutcome) -> Option<String> {
         let mut seen = self.seen.borrow_mut();
         let last = seen.journal.open.get_mut(&self.number)?.exchanges.last_mut()?;
         last.answer.is_none().then(|| {
@@ -140,7 +140,7 @@ impl User {
 
     fn failed(&mut self, now: Mono, state: &str, message: &str) -> Next {
         let is_unknown = state == "40003" || state == "08006";
-        let fate = if is_unknown { Fate::Unknown } else { Fate::Failed };
+        let fate = if is_unknown { TxnOutcome::Unknown } else { TxnOutcome::Failed };
         let script = &self.scripts[self.script];
         if let (line, Step::Sleep(..)) = script.steps[self.next - 1] {
             self.record(line, "\\sleep".to_owned(), false);
@@ -163,9 +163,9 @@ impl User {
         if !MISTAKES.contains(&error.state.as_str()) || error.is_raised {
             return self.failed(now, error.state.as_str(), &error.message);
         }
-        let sql = self.answered(now, String::new(), Fate::Failed).unwrap_or_default();
+        let sql = self.answered(now, String::new(), TxnOutcome::Failed).unwrap_or_default();
         let below = rehearsal::line_breaks_before(&sql, error).unwrap_or(0);
-        self.abort(Oracle::AllowedErrors, below, &rehearsal::advice(error))
+        self.abort(Checker::AllowedErrors, below, &rehearsal::advice(error))
     }
 
     fn proceed(&mut self, now: Mono) -> Next {
@@ -179,13 +179,13 @@ impl User {
             match self.perform(*line, step) {
                 Ok(None) => {}
                 Ok(Some(next)) => return next,
-                Err(message) => return self.abort(Oracle::AllowedErrors, 0, &message),
+                Err(message) => return self.abort(Checker::AllowedErrors, 0, &message),
             }
         }
         if self.in_block {
             let message = "the script ends inside a transaction; add COMMIT";
             self.next = scripts[self.script].steps.len();
-            return self.abort(Oracle::AllowedErrors, 0, message);
+            return self.abort(Checker::AllowedErrors, 0, message);
         }
         self.seen.borrow_mut().completed.push(now);
         self.end_run()
@@ -237,14 +237,18 @@ impl User {
             1 => brief(&shown.collect::<Vec<_>>().join(", ")),
             count => format!("{count} rows"),
         };
-        self.answered(now, text, if tag == "ROLLBACK" { Fate::Failed } else { Fate::Done });
+        self.answered(
+            now,
+            text,
+            if tag == "ROLLBACK" { TxnOutcome::Failed } else { TxnOutcome::Done },
+        );
         let is_true =
             |row: &Vec<Option<String>>| matches!(row.first(), Some(Some(it)) if it == "t");
         match &self.scripts[self.script].steps[self.next - 1].1 {
             Step::Check(_) if rows.is_empty() || !rows.iter().all(is_true) => {
                 let story = self.seen.borrow().journal.explain(self.number);
                 let message = format!("this invariant does not hold\n{story}");
-                return self.abort(Oracle::Answers, 0, &message);
+                return self.abort(Checker::Answers, 0, &message);
             }
             Step::Query(_, Some(capture)) if capture.needs_row && rows.len() != 1 => {
                 let message =

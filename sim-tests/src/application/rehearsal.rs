@@ -14,9 +14,9 @@ use shardforge_io_sim::{ClientScript, Cluster, FaultPlan, Next, Outcome, World};
 use super::client::User;
 use super::script::{Script, brief, pieces};
 use super::{Application, Experience, expression};
-use crate::extra::Setting;
-use crate::finding::Oracle;
-use crate::insist::wait;
+use crate::finding::Checker;
+use crate::optional_workloads::Setting;
+use crate::retry::wait;
 use crate::scenario::violation;
 
 /// How long each script is repeated.
@@ -37,7 +37,7 @@ impl Application {
         }));
         rehearsed.unwrap_or_else(|thrown| {
             let found = violation(thrown.as_ref());
-            if found.oracle != Oracle::Answers {
+            if found.checker != Checker::Answers {
                 return Err(found.what);
             }
             let place: Vec<&str> = found.what.lines().take(2).collect();

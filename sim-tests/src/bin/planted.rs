@@ -11,7 +11,7 @@
 
 use std::process::ExitCode;
 
-use sim_tests::extra::Extras;
+use sim_tests::optional_workloads::Extras;
 use sim_tests::planted::{BUGS, Campaign, run};
 use sim_tests::speed::{COMMITS_MIN, Speed, measure};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::finding::{Oracle, Violation};
-use crate::history::{BankOp, Fate, History};
+use crate::finding::{Checker, Violation};
+use crate::history::{BankOp, History, TxnOutcome};
 use crate::workload::bank::{ACCOUNTS, INITIAL};
 
 /// The final state of the bank's tables.
@@ -22,7 +22,7 @@ pub struct Books {
 /// Balances have the wrong total or do not match the transfers, or a transfer is missing or unexpected.
 pub fn check(history: &History, last: &Books) -> Result<(), Violation> {
     for (fate, op) in &history.bank {
-        if let (Fate::Committed, BankOp::Audit(seen)) = (fate, op) {
+        if let (TxnOutcome::Committed, BankOp::Audit(seen)) = (fate, op) {
             sums_up(seen)?;
         }
     }
@@ -40,7 +40,7 @@ pub fn check(history: &History, last: &Books) -> Result<(), Violation> {
     let balances: BTreeMap<u32, i64> = last.balances.iter().copied().collect();
     if balances != expected {
         let what = format!("balances are {balances:?}, the transfers there make {expected:?}");
-        return Err(Violation::new(Oracle::Bank, what));
+        return Err(Violation::new(Checker::Bank, what));
     }
     Ok(())
 }
@@ -52,7 +52,7 @@ fn sums_up(balances: &[(u32, i64)]) -> Result<(), Violation> {
         return Ok(());
     }
     let what = format!("{balances:?} sums to {sum}, there is {total}");
-    Err(Violation::new(Oracle::Bank, what))
+    Err(Violation::new(Checker::Bank, what))
 }
 
 /// Returns the transfers that took effect. Fails if an acknowledged one is missing, or if one is aborted,
@@ -67,23 +67,24 @@ fn transfers(history: &History, last: &[u64]) -> Result<BTreeSet<u64>, Violation
     let there: BTreeSet<u64> = last.iter().copied().collect();
     for id in &there {
         let foreign = match fates.get(id) {
-            Some(Fate::Committed | Fate::Unknown) => continue,
-            Some(Fate::Aborted) => "was aborted",
+            Some(TxnOutcome::Committed | TxnOutcome::Unknown) => continue,
+            Some(TxnOutcome::Aborted) => "was aborted",
             None => "comes from nowhere",
         };
         let what = format!("transfer {id} is there and {foreign}");
-        return Err(Violation::new(Oracle::OnlyCommittedWrites, what));
+        return Err(Violation::new(Checker::OnlyCommittedWrites, what));
     }
     if there.len() != last.len() {
         let what = "a transfer is there twice";
-        return Err(Violation::new(Oracle::OnlyCommittedWrites, what));
+        return Err(Violation::new(Checker::OnlyCommittedWrites, what));
     }
-    let lost = fates.iter().find(|(id, fate)| **fate == Fate::Committed && !there.contains(id));
+    let lost =
+        fates.iter().find(|(id, fate)| **fate == TxnOutcome::Committed && !there.contains(id));
     match lost {
         None => Ok(there),
         Some((id, _)) => {
             let what = format!("acknowledged transfer {id} is lost");
-            Err(Violation::new(Oracle::AcknowledgedWrites, what))
+            Err(Violation::new(Checker::AcknowledgedWrites, what))
         }
     }
 }
@@ -104,39 +105,43 @@ mod tests {
     }
 
     fn verdict(
-        bank: Vec<(Fate, BankOp)>,
+        bank: Vec<(TxnOutcome, BankOp)>,
         balances: Vec<(u32, i64)>,
         transfers: &[u64],
-    ) -> Option<Oracle> {
+    ) -> Option<Checker> {
         let history = History { bank, ..History::default() };
         let last = Books { balances, transfers: transfers.to_vec() };
-        check(&history, &last).err().map(|violation| violation.oracle)
+        check(&history, &last).err().map(|violation| violation.checker)
     }
 
     fn transfer(id: u64) -> BankOp {
         BankOp::Transfer { id, from: 0, to: 1, amount: 7 }
     }
 
-    use Fate::{Aborted, Committed, Unknown};
+    use TxnOutcome::{Aborted, Committed, Unknown};
 
     #[test]
     fn bad_books_are_flagged() {
         let mut short = even();
         short[2].1 -= 1;
         let audit = vec![(Committed, BankOp::Audit(short.clone()))];
-        assert_eq!(verdict(audit, even(), &[]), Some(Oracle::Bank), "an audit saw half a transfer");
-        assert_eq!(verdict(vec![], short, &[]), Some(Oracle::Bank), "money is lost");
+        assert_eq!(
+            verdict(audit, even(), &[]),
+            Some(Checker::Bank),
+            "an audit saw half a transfer"
+        );
+        assert_eq!(verdict(vec![], short, &[]), Some(Checker::Bank), "money is lost");
         let gone = even()[1..].to_vec();
-        assert_eq!(verdict(vec![], gone, &[]), Some(Oracle::Bank), "an account is lost");
+        assert_eq!(verdict(vec![], gone, &[]), Some(Checker::Bank), "an account is lost");
         let lost = vec![(Committed, transfer(1))];
-        assert_eq!(verdict(lost, even(), &[]), Some(Oracle::AcknowledgedWrites));
+        assert_eq!(verdict(lost, even(), &[]), Some(Checker::AcknowledgedWrites));
         let aborted = vec![(Aborted, transfer(1))];
-        assert_eq!(verdict(aborted, moved(7), &[1]), Some(Oracle::OnlyCommittedWrites));
-        assert_eq!(verdict(vec![], even(), &[9]), Some(Oracle::OnlyCommittedWrites), "nowhere");
+        assert_eq!(verdict(aborted, moved(7), &[1]), Some(Checker::OnlyCommittedWrites));
+        assert_eq!(verdict(vec![], even(), &[9]), Some(Checker::OnlyCommittedWrites), "nowhere");
         let half = vec![(Committed, transfer(1))];
-        assert_eq!(verdict(half, even(), &[1]), Some(Oracle::Bank), "its row without its money");
+        assert_eq!(verdict(half, even(), &[1]), Some(Checker::Bank), "its row without its money");
         let twice = vec![(Committed, transfer(1))];
-        assert_eq!(verdict(twice, moved(14), &[1]), Some(Oracle::Bank), "paid twice");
+        assert_eq!(verdict(twice, moved(14), &[1]), Some(Checker::Bank), "paid twice");
     }
 
     #[test]

@@ -7,22 +7,22 @@ use shardforge_core::base::timestamp::Timestamp;
 use shardforge_core::node::Node;
 use shardforge_core::replica::replica::Replica;
 
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// Checker of closed timestamps.
 #[derive(Debug, Default)]
-pub struct ClosedOracle {
+pub struct ClosedChecker {
     /// The newest term of each shard, and the newest timestamp that a replica of it or of a parent has taken for closed.
     shards: BTreeMap<ShardId, (u64, Timestamp)>,
 }
 
-impl ClosedOracle {
+impl ClosedChecker {
     /// Checks a replica of `node` that is in `term`.
     pub fn check(&mut self, judge: &Judge, node: &Node, replica: &Replica, term: u64) {
         let (id, shard) = (node.id(), replica.shard());
         let (readable, intent) = (replica.readable(), replica.machine().oldest_prepared());
         let is_decided = intent.is_none_or(|at| *readable.end() < at);
-        judge.expect(is_decided, Oracle::ClosedTimestamps, || {
+        judge.expect(is_decided, Checker::ClosedTimestamps, || {
             format!("{id} reads {shard} at {readable:?}, and has an intent at {intent:?}")
         });
         let inherited = match self.shards.get(&shard) {
@@ -34,7 +34,7 @@ impl ClosedOracle {
         *closed = replica.closed_timestamp().unwrap_or_default().max(inherited).max(*closed);
         // A deposed leader cannot commit.
         if let Some(floor) = replica.commit_floor().filter(|_| term == *newest) {
-            judge.expect(*closed < floor, Oracle::ClosedTimestamps, || {
+            judge.expect(*closed < floor, Checker::ClosedTimestamps, || {
                 format!("{id} accepts commits in {shard} from {floor:?}, and {closed:?} is closed")
             });
         }

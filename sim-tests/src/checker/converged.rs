@@ -18,13 +18,13 @@ use shardforge_io_sim::World;
 use shardforge_io_sim::host::Host;
 
 use super::placed;
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 
 /// Compares the replicas of all shards.
 ///
 /// # Errors
 ///
-/// [`Oracle::ReplicaChecksums`] if replicas at the same applied index differ, otherwise [`Oracle::Convergence`]
+/// [`Checker::ReplicaChecksums`] if replicas at the same applied index differ, otherwise [`Checker::Convergence`]
 /// if a replica lags or is down.
 pub fn check(world: &World) -> Result<(), Violation> {
     placed::check(world)?;
@@ -34,37 +34,38 @@ pub fn check(world: &World) -> Result<(), Violation> {
 /// Compares the replicas on these machines. The errors are those of [`check`].
 pub(crate) fn check_replicas(hosts: Vec<&Host>) -> Result<(), Violation> {
     let mut seen: BTreeMap<ShardId, Vec<(NodeId, u64, u64)>> = BTreeMap::new();
-    let slow = |what: String| Err(Violation::new(Oracle::Convergence, what));
+    let slow = |what: String| Err(Violation::new(Checker::Convergence, what));
     for host in hosts {
         let Some(node) = &host.node else {
             return slow(format!("{} is down", host.id));
         };
-        if host.ailments.has_diverged {
+        if host.degradations.has_diverged {
             return Err(Violation::new(
-                Oracle::ReplicaChecksums,
+                Checker::ReplicaChecksums,
                 format!("a scrub has found other rows on {}", host.id),
             ));
         }
         for (shard, status) in node.raft_status() {
-            if node.is_damaged(shard) || host.ailments.damage.contains_key(&shard) {
+            if node.is_damaged(shard) || host.degradations.damage.contains_key(&shard) {
                 return slow(format!("{shard} is not repaired on {}", host.id));
             }
             let Ok(store) = host.stores.store(shard) else {
                 return slow(format!("{} has no store of {shard}", host.id));
             };
-            check_trimmed(shard, store).map_err(|(oracle, what)| {
-                Violation::new(oracle, format!("{shard} on {} {what}", host.id))
+            check_trimmed(shard, store).map_err(|(checker, what)| {
+                Violation::new(checker, format!("{shard} on {} {what}", host.id))
             })?;
             let applied = status.applied.map_or(0, |at| at.index);
             let checksum = checksum(store).map_err(|error| {
                 let what = format!("{} cannot read its store of {shard}: {error}", host.id);
-                Violation::new(Oracle::ReplicaChecksums, what)
+                Violation::new(Checker::ReplicaChecksums, what)
             })?;
             seen.entry(shard).or_default().push((host.id, applied, checksum));
         }
     }
     seen.iter().try_for_each(|(shard, replicas)| {
-        equal(replicas).map_err(|(oracle, what)| Violation::new(oracle, format!("{shard}: {what}")))
+        equal(replicas)
+            .map_err(|(checker, what)| Violation::new(checker, format!("{shard}: {what}")))
     })
 }
 
@@ -80,18 +81,18 @@ pub(super) fn pairs_of(store: &MemoryStore, family: Family) -> Vec<(Bytes, Bytes
 }
 
 /// Checks that the store of a child has no row outside its interval.
-pub(super) fn check_trimmed(shard: ShardId, store: &MemoryStore) -> Result<(), (Oracle, String)> {
+pub(super) fn check_trimmed(shard: ShardId, store: &MemoryStore) -> Result<(), (Checker, String)> {
     let machine = Machine::load(shard, &pairs_of(store, Family::Meta), Faults::default());
-    let machine = machine.map_err(|error| (Oracle::ReplicaChecksums, error.to_string()))?;
+    let machine = machine.map_err(|error| (Checker::ReplicaChecksums, error.to_string()))?;
     let Some(hashes) = machine.inherited_hashes() else { return Ok(()) };
     if machine.untrimmed_hashes().is_some() {
-        return Err((Oracle::Convergence, "is not trimmed".to_owned()));
+        return Err((Checker::Convergence, "is not trimmed".to_owned()));
     }
     let mut all =
         [Family::Data, Family::Index].into_iter().flat_map(|family| pairs_of(store, family));
     match all.find(|(key, value)| !belongs_to(hashes, key, value)) {
         Some((key, _)) => {
-            Err((Oracle::ReplicaChecksums, format!("has {} of another shard", Key(key))))
+            Err((Checker::ReplicaChecksums, format!("has {} of another shard", Key(key))))
         }
         None => Ok(()),
     }
@@ -121,12 +122,12 @@ fn checksum(store: &MemoryStore) -> Result<u64, String> {
 }
 
 /// Compares the replicas of one shard.
-fn equal(replicas: &[(NodeId, u64, u64)]) -> Result<(), (Oracle, String)> {
+fn equal(replicas: &[(NodeId, u64, u64)]) -> Result<(), (Checker, String)> {
     for (number, (one, applied, checksum)) in replicas.iter().enumerate() {
         for (other, theirs, sum) in &replicas[..number] {
             if applied == theirs && checksum != sum {
                 let what = format!("{one} and {other} hold different data at index {applied}");
-                return Err((Oracle::ReplicaChecksums, what));
+                return Err((Checker::ReplicaChecksums, what));
             }
         }
     }
@@ -136,7 +137,7 @@ fn equal(replicas: &[(NodeId, u64, u64)]) -> Result<(), (Oracle, String)> {
         Some(pair) => {
             let [(one, applied, _), (other, theirs, _)] = [pair[0], pair[1]];
             let what = format!("{one} has applied to {applied}, {other} to {theirs}");
-            Err((Oracle::Convergence, what))
+            Err((Checker::Convergence, what))
         }
     }
 }
@@ -145,21 +146,21 @@ fn equal(replicas: &[(NodeId, u64, u64)]) -> Result<(), (Oracle, String)> {
 mod tests {
     use super::*;
 
-    fn verdict(replicas: &[(u64, u64)]) -> Option<Oracle> {
+    fn verdict(replicas: &[(u64, u64)]) -> Option<Checker> {
         let of = |(n, (applied, sum)): (usize, &(u64, u64))| {
             (NodeId::machine(n as u32 + 1), *applied, *sum)
         };
         let replicas: Vec<_> = replicas.iter().enumerate().map(of).collect();
-        equal(&replicas).err().map(|(oracle, _)| oracle)
+        equal(&replicas).err().map(|(checker, _)| checker)
     }
 
     #[test]
     fn replicas_that_differ_are_flagged() {
-        assert_eq!(verdict(&[(9, 1), (9, 2)]), Some(Oracle::ReplicaChecksums));
-        assert_eq!(verdict(&[(9, 1), (9, 1), (9, 2)]), Some(Oracle::ReplicaChecksums));
+        assert_eq!(verdict(&[(9, 1), (9, 2)]), Some(Checker::ReplicaChecksums));
+        assert_eq!(verdict(&[(9, 1), (9, 1), (9, 2)]), Some(Checker::ReplicaChecksums));
         // Two replicas at the same index differ, although the third only lags.
-        assert_eq!(verdict(&[(9, 1), (8, 3), (9, 2)]), Some(Oracle::ReplicaChecksums));
-        assert_eq!(verdict(&[(9, 1), (8, 3), (9, 1)]), Some(Oracle::Convergence));
+        assert_eq!(verdict(&[(9, 1), (8, 3), (9, 2)]), Some(Checker::ReplicaChecksums));
+        assert_eq!(verdict(&[(9, 1), (8, 3), (9, 1)]), Some(Checker::Convergence));
     }
 
     #[test]

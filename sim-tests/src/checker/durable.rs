@@ -17,11 +17,11 @@ use shardforge_io_sim::host::Host;
 use shardforge_io_sim::shadow::{Durable, Shadow};
 
 use super::raft::index;
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// Checker of durability.
 #[derive(Debug, Default)]
-pub struct DurableOracle {
+pub struct DurableChecker {
     /// The payload hash of every entry that was ever durable, by shard, term and index.
     contents: BTreeMap<(ShardId, u64, u64), u64>,
     /// The number of journal entries read from each host.
@@ -34,7 +34,7 @@ pub struct DurableOracle {
     granted: BTreeMap<(NodeId, ShardId, u64), NodeId>,
 }
 
-impl DurableOracle {
+impl DurableChecker {
     /// Checks the entries that became durable on a host since the last call.
     pub fn journals(&mut self, judge: &Judge, host: &Host) {
         let read = self.read.entry(host.id).or_default();
@@ -49,7 +49,7 @@ impl DurableOracle {
     fn matching(&mut self, judge: &Judge, id: NodeId, entry: &Durable) {
         let Durable { shard, index, term, hash } = *entry;
         let known = *self.contents.entry((shard, term, index)).or_insert(hash);
-        judge.expect(known == hash, Oracle::LogMatching, || {
+        judge.expect(known == hash, Checker::LogMatching, || {
             format!("{id} made {shard} {term}.{index} durable with other bytes than another node")
         });
     }
@@ -67,7 +67,7 @@ impl DurableOracle {
             if !ballot.committed {
                 let first =
                     *self.granted.entry((host.member, *shard, ballot.term)).or_insert(ballot.node);
-                judge.expect(first == ballot.node, Oracle::Monotony, || {
+                judge.expect(first == ballot.node, Checker::Monotony, || {
                     format!(
                         "{} voted for {first} and then granted {ballot} in {shard}",
                         host.member
@@ -76,7 +76,7 @@ impl DurableOracle {
             }
             let began = self.began.get(&(host.id, *shard)).copied().flatten();
             let right = vote_is_durable(host.disk.shadow().vote(*shard), began, *ballot);
-            judge.expect(right, Oracle::DurableVote, || {
+            judge.expect(right, Checker::DurableVote, || {
                 let durable = host.disk.shadow().vote(*shard);
                 format!("{} granted {ballot} in {shard}, durable is {durable:?}", host.id)
             });
@@ -100,7 +100,7 @@ impl DurableOracle {
         let shadow = host.disk.shadow();
         let vote = shadow.vote(shard);
         let found = status.vote.map(|vote| vote.term);
-        judge.expect(vote.map(|vote| vote.term) <= found, Oracle::Recovery, || {
+        judge.expect(vote.map(|vote| vote.term) <= found, Checker::Recovery, || {
             format!("{} restarts {shard} with vote {found:?}, durable was {vote:?}", host.id)
         });
         self.whole(judge, host, shard, status, committed);
@@ -124,7 +124,7 @@ impl DurableOracle {
                 || node.term_at(shard, at).is_some()
         };
         let lost = committed.and_then(|committed| lost_entry(shadow, shard, committed, have));
-        judge.expect(lost.is_none(), Oracle::Recovery, || {
+        judge.expect(lost.is_none(), Checker::Recovery, || {
             format!(
                 "{} votes in {shard} without {lost:?}, which is committed and was durable here; its \
                  log ends at {:?}",
@@ -148,7 +148,7 @@ impl DurableOracle {
         let holders = logs.filter(|(_, shadow)| shadow.has_held(shard, index, term));
         let holders: BTreeSet<NodeId> = holders.map(|(node, _)| node).collect();
         let is_durable = members.iter().any(|members| members.is_quorum(&holders));
-        judge.expect(is_durable, Oracle::DurableCommit, || {
+        judge.expect(is_durable, Checker::DurableCommit, || {
             format!("{shard} {term}.{index} is called committed, only {holders:?} hold it")
         });
     }
@@ -195,13 +195,13 @@ mod tests {
     }
 
     fn matches(entries: &[Durable]) -> bool {
-        let (mut oracle, judge) = (DurableOracle::default(), Judge::default());
-        let all = || entries.iter().for_each(|e| oracle.matching(&judge, NodeId::machine(1), e));
+        let (mut checker, judge) = (DurableChecker::default(), Judge::default());
+        let all = || entries.iter().for_each(|e| checker.matching(&judge, NodeId::machine(1), e));
         match catch_unwind(AssertUnwindSafe(all)) {
             Ok(()) => true,
             Err(thrown) => {
                 let violation = thrown.downcast_ref::<Violation>().expect("a violation");
-                assert_eq!(violation.oracle, Oracle::LogMatching);
+                assert_eq!(violation.checker, Checker::LogMatching);
                 false
             }
         }

@@ -14,7 +14,7 @@ use shardforge_core::storage::port::Family;
 use shardforge_io_sim::host::Host;
 
 use super::converged::{check_trimmed, pairs_of};
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// The keys of a parent's state that its children must not have.
 const OWN_KEYS: [&[u8]; 2] = [b"retirement", b"freeze"];
@@ -38,10 +38,10 @@ pub fn check(judge: &Judge, host: &Host, shard: ShardId, status: &RaftStatus) {
             false => missing(whole, store, [own, hashes]),
         };
         let problem = problem.or_else(|| {
-            let (oracle, what) = check_trimmed(shard, store).err()?;
-            (oracle != Oracle::Convergence).then_some(what)
+            let (checker, what) = check_trimmed(shard, store).err()?;
+            (checker != Checker::Convergence).then_some(what)
         });
-        judge.expect(problem.is_none(), Oracle::Inheritance, || {
+        judge.expect(problem.is_none(), Checker::Inheritance, || {
             format!(
                 "{} has created {shard} from {parent}: {}",
                 host.id,

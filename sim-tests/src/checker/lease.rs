@@ -10,16 +10,16 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::raft::{RaftStatus, Role};
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// Checker of leader leases.
 #[derive(Debug, Default)]
-pub struct LeaseOracle {
+pub struct LeaseChecker {
     /// The newest term of each group that had a leader.
     led: BTreeMap<ShardId, u64>,
 }
 
-impl LeaseOracle {
+impl LeaseChecker {
     /// Checks the leases of all other replicas if this replica has just become leader.
     pub fn check(
         &mut self,
@@ -39,7 +39,7 @@ impl LeaseOracle {
         };
         let others = hosts.values().filter(|host| host.id != id);
         let reader = overlap(others.map(|host| (host.id, alone(host))));
-        judge.expect(reader.is_none(), Oracle::Lease, || {
+        judge.expect(reader.is_none(), Checker::Lease, || {
             format!("{id} leads {shard} in term {}, {reader:?} still reads alone", status.term)
         });
         let Some(hashes) = hosts[&id].node.as_ref().and_then(|node| node.hashes(shard)) else {
@@ -54,7 +54,7 @@ impl LeaseOracle {
                     && node.reads_alone(*other, host.clock.now(truth).mono)
             };
             let ancestor = node.raft_status().into_iter().map(|(other, _)| other).find(serves);
-            judge.expect(ancestor.is_none(), Oracle::Lease, || {
+            judge.expect(ancestor.is_none(), Checker::Lease, || {
                 format!(
                     "{id} leads {shard}, and {} still serves its hashes in {ancestor:?}",
                     host.id
@@ -88,10 +88,10 @@ mod tests {
     /// Checks a sequence of terms, each with the other replicas and whether they serve reads without a quorum.
     /// Returns the first violating replica.
     fn verdict(begins: &[(u64, &[(u32, bool)])]) -> Option<NodeId> {
-        let mut oracle = LeaseOracle::default();
+        let mut checker = LeaseChecker::default();
         begins.iter().find_map(|(term, others)| {
             let others = others.iter().map(|(machine, alone)| (n(*machine), *alone));
-            oracle.is_news(ShardId(1), *term).then(|| overlap(others))?
+            checker.is_news(ShardId(1), *term).then(|| overlap(others))?
         })
     }
 

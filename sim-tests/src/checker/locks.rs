@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 use crate::history::Increment;
 
 /// Checks all acknowledged increments. Two clients that have written the same value had both read the one before it,
@@ -17,7 +17,7 @@ pub fn check(increments: &[Increment]) -> Result<(), Violation> {
         if let Some(other) = seen.insert((increment.counter, increment.value), increment.span) {
             let Increment { counter, value, span } = increment;
             let what = format!("counter {counter} became {value} twice: {other:?}, {span:?}");
-            return Err(Violation::new(Oracle::AdvisoryLocks, what));
+            return Err(Violation::new(Checker::AdvisoryLocks, what));
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shardforge_core::base::time::Mono;
 
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 use crate::history::CallHistory;
 
 /// Checks what all listeners received. `committed` are the ids of all committed transactions.
@@ -14,7 +14,7 @@ use crate::history::CallHistory;
 ///
 /// The first violation.
 pub fn check(history: &CallHistory, committed: &BTreeSet<u64>) -> Result<(), Violation> {
-    let wrong = |what: String| Err(Violation::new(Oracle::Notifications, what));
+    let wrong = |what: String| Err(Violation::new(Checker::Notifications, what));
     let mut places: Vec<BTreeMap<u64, usize>> = Vec::new();
     for received in &history.received {
         let mut place = BTreeMap::new();
@@ -50,12 +50,12 @@ pub fn check(history: &CallHistory, committed: &BTreeSet<u64>) -> Result<(), Vio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Call, Fate, Span};
+    use crate::history::{Call, Span, TxnOutcome};
 
     /// Transaction `id` began at `id` and took `length`.
     fn passes(length: u64, received: &[&[u64]]) -> bool {
         let span = |id| Span { client: 0, began: Mono(id), ended: Mono(id + length) };
-        let sent = (1..9).map(|id| (id, Call { span: span(id), fate: Fate::Committed }));
+        let sent = (1..9).map(|id| (id, Call { span: span(id), fate: TxnOutcome::Committed }));
         let received = received.iter().map(|list| list.to_vec()).collect();
         check(&CallHistory { sent: sent.collect(), received }, &(1..9).collect()).is_ok()
     }

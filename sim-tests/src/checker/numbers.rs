@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 use crate::history::NumberHistory;
 
 /// Checks all numbers that clients received.
@@ -11,7 +11,7 @@ use crate::history::NumberHistory;
 ///
 /// A number was drawn twice, or after `setval` had moved the sequence past it.
 pub fn check(history: &NumberHistory) -> Result<(), Violation> {
-    let wrong = |what: String| Err(Violation::new(Oracle::UniqueNumbers, what));
+    let wrong = |what: String| Err(Violation::new(Checker::UniqueNumbers, what));
     let mut seen = BTreeMap::new();
     for (number, span) in &history.drawn {
         if let Some(other) = seen.insert(number, span) {

@@ -7,17 +7,17 @@ use shardforge_core::shard::topology::{NodeState, Topology};
 use shardforge_io_sim::World;
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 
 /// Checks that each shard has its factor and no move, and that each node has exactly its replicas.
 ///
 /// # Errors
 ///
-/// [`Oracle::Convergence`] if that is not so yet. [`Oracle::Contract`] if a node has met a version that it lacks.
+/// [`Checker::Convergence`] if that is not so yet. [`Checker::Contract`] if a node has met a version that it lacks.
 pub fn check(world: &World) -> Result<(), Violation> {
     if let Some(host) = world.hosts().values().find(|host| host.was_outdated) {
         let what = format!("the cluster has finalized a version that {} lacks", host.member);
-        return Err(Violation::new(Oracle::Contract, what));
+        return Err(Violation::new(Checker::Contract, what));
     }
     let topology = world.topology();
     if topology.revision == 0 {
@@ -30,12 +30,12 @@ pub fn check(world: &World) -> Result<(), Violation> {
             Some((host.member, groups.into_iter().find(|(of, _)| of == shard)?.1))
         });
         let what = format!("{shard} is moving: {record:?}, {:?}", replicas.collect::<Vec<_>>());
-        return Err(Violation::new(Oracle::Convergence, what));
+        return Err(Violation::new(Checker::Convergence, what));
     }
     let checked = check_topology(&topology).and_then(|()| {
         world.members().into_iter().try_for_each(|host| check_node(&topology, host))
     });
-    checked.map_err(|what| Violation::new(Oracle::Convergence, what))
+    checked.map_err(|what| Violation::new(Checker::Convergence, what))
 }
 
 fn check_topology(topology: &Topology) -> Result<(), String> {

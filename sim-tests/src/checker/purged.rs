@@ -13,17 +13,17 @@ use shardforge_core::replica::machine::Machine;
 use shardforge_core::storage::port::Family;
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// Checker of purged logs.
 #[derive(Debug, Default)]
-pub struct PurgeOracle {
+pub struct PurgeChecker {
     /// The incarnation of each node, the number of its purges, and the purged index of each shard at the last
     /// check.
     seen: BTreeMap<NodeId, (u64, u64, BTreeMap<ShardId, u64>)>,
 }
 
-impl PurgeOracle {
+impl PurgeChecker {
     /// Checks the shards of a node whose logs were purged further since the last call.
     pub fn check(&mut self, judge: &Judge, host: &Host) {
         let shadow = host.disk.shadow();
@@ -47,7 +47,7 @@ impl PurgeOracle {
             }
             let applied = Machine::applied_of(&store.durable_pairs(Family::Meta));
             let flushed = applied.ok().and_then(|state| state.position).map(|last| last.index);
-            judge.expect(is_covered(purged, flushed), Oracle::PurgedIsFlushed, || {
+            judge.expect(is_covered(purged, flushed), Checker::PurgedIsFlushed, || {
                 format!(
                     "{} purged {shard} to {purged}, its store is flushed to {flushed:?}",
                     host.id

@@ -15,7 +15,7 @@ use shardforge_core::raft::{RaftStatus, Role};
 use shardforge_core::storage::log::LogPosition;
 use shardforge_io_sim::host::Host;
 
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// The history of one group.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ struct Group {
 
 /// Checker of Raft's invariants.
 #[derive(Debug, Default)]
-pub struct RaftOracle {
+pub struct RaftChecker {
     groups: BTreeMap<ShardId, Group>,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn index(at: Option<LogPosition>) -> u64 {
     at.map_or(0, |at| at.index)
 }
 
-impl RaftOracle {
+impl RaftChecker {
     /// Checks one replica. Returns the index and term of each entry that is newly committed.
     pub fn check(
         &mut self,
@@ -79,10 +79,10 @@ impl Look<'_> {
         let Self { shard, node, status, .. } = self;
         let (purged, applied) = (index(status.purged), index(status.applied));
         let committed = index(status.committed);
-        self.judge.expect(purged <= applied, Oracle::IndexOrder, || {
+        self.judge.expect(purged <= applied, Checker::IndexOrder, || {
             format!("{node} has purged {shard} to {purged}, applied to {applied}")
         });
-        self.judge.expect(applied <= committed, Oracle::IndexOrder, || {
+        self.judge.expect(applied <= committed, Checker::IndexOrder, || {
             format!("{node} has applied {shard} to {applied}, committed is {committed}")
         });
     }
@@ -94,14 +94,14 @@ impl Look<'_> {
             return; // the durability checker covers restarts
         }
         let ballot = |status: &RaftStatus| status.vote.map(|vote| vote.term);
-        self.judge.expect(ballot(old) <= ballot(status), Oracle::Monotony, || {
+        self.judge.expect(ballot(old) <= ballot(status), Checker::Monotony, || {
             format!("the vote of {node} in {shard} went from {:?} to {:?}", old.vote, status.vote)
         });
-        self.judge.expect(index(old.applied) <= index(status.applied), Oracle::Monotony, || {
+        self.judge.expect(index(old.applied) <= index(status.applied), Checker::Monotony, || {
             format!("{node} applied {shard} to {:?}, now {:?}", old.applied, status.applied)
         });
         let went_on = index(old.committed) <= index(status.committed);
-        self.judge.expect(went_on, Oracle::Monotony, || {
+        self.judge.expect(went_on, Checker::Monotony, || {
             format!("{node} committed {shard} to {:?}, now {:?}", old.committed, status.committed)
         });
     }
@@ -115,7 +115,7 @@ impl Group {
         }
         let term = status.term;
         let (leader, first_life) = *self.leaders.entry(term).or_insert((*node, *life));
-        judge.expect((leader, first_life) == (*node, *life), Oracle::ElectionSafety, || {
+        judge.expect((leader, first_life) == (*node, *life), Checker::ElectionSafety, || {
             format!(
                 "{leader} (incarnation {first_life}) and {node} (incarnation {life}) both lead {shard} in \
                  term {term}"
@@ -124,7 +124,7 @@ impl Group {
         // The leader's log must reach beyond all entries that were committed in earlier terms.
         let last = index(status.last_log);
         let missing = self.commit_terms.range(last + 1..).find(|(_, of)| **of < term);
-        judge.expect(missing.is_none(), Oracle::LeaderCompleteness, || {
+        judge.expect(missing.is_none(), Checker::LeaderCompleteness, || {
             format!(
                 "{node} leads {shard} in term {term} with a log to {last}, committed was {missing:?}"
             )
@@ -165,7 +165,7 @@ impl Group {
                 self.commit_terms.insert(index, newest.map_or(term, |at| at.term));
                 term
             });
-            look.judge.expect(agreed == term, Oracle::StateMachineSafety, || {
+            look.judge.expect(agreed == term, Checker::StateMachineSafety, || {
                 let Look { shard, node, .. } = look;
                 format!("{shard} index {index} was committed in term {agreed}, {node} has {term}")
             });
@@ -214,7 +214,7 @@ mod tests {
         Seen { machine, life: 1, status, log: log.to_vec() }
     }
 
-    fn verdict(looks: &[Seen]) -> Option<Oracle> {
+    fn verdict(looks: &[Seen]) -> Option<Checker> {
         let judge = Judge::default();
         let (mut group, mut old) = (Group::default(), BTreeMap::new());
         let thrown = catch_unwind(AssertUnwindSafe(|| {
@@ -238,7 +238,7 @@ mod tests {
             }
         }));
         let thrown = thrown.err()?;
-        Some(thrown.downcast_ref::<Violation>().expect("a violation").oracle)
+        Some(thrown.downcast_ref::<Violation>().expect("a violation").checker)
     }
 
     use Role::{Follower, Leader};
@@ -246,24 +246,24 @@ mod tests {
     #[test]
     fn broken_histories_are_flagged() {
         let two = [seen(1, 3, Leader, &[], 0), seen(2, 3, Leader, &[], 0)];
-        assert_eq!(verdict(&two), Some(Oracle::ElectionSafety), "two leaders of a term");
+        assert_eq!(verdict(&two), Some(Checker::ElectionSafety), "two leaders of a term");
         let restarted = Seen { life: 2, ..seen(1, 3, Leader, &[], 0) };
         let restored = [seen(1, 3, Leader, &[], 0), restarted];
-        assert_eq!(verdict(&restored), Some(Oracle::ElectionSafety), "a leader restored itself");
+        assert_eq!(verdict(&restored), Some(Checker::ElectionSafety), "a leader restored itself");
         let lost = [seen(1, 1, Leader, &[1, 1], 2), seen(2, 2, Leader, &[1], 1)];
-        assert_eq!(verdict(&lost), Some(Oracle::LeaderCompleteness));
+        assert_eq!(verdict(&lost), Some(Checker::LeaderCompleteness));
         let split = [seen(1, 1, Leader, &[1, 1], 2), seen(2, 2, Follower, &[1, 2], 2)];
-        assert_eq!(verdict(&split), Some(Oracle::StateMachineSafety));
+        assert_eq!(verdict(&split), Some(Checker::StateMachineSafety));
         let mut eager = seen(1, 1, Follower, &[1, 1], 1);
         eager.status.applied = at(1, 2);
-        assert_eq!(verdict(&[eager]), Some(Oracle::IndexOrder), "applied before committed");
+        assert_eq!(verdict(&[eager]), Some(Checker::IndexOrder), "applied before committed");
         let mut greedy = seen(1, 1, Follower, &[1, 1], 1);
         greedy.status.purged = at(1, 2);
-        assert_eq!(verdict(&[greedy]), Some(Oracle::IndexOrder), "purged before applied");
+        assert_eq!(verdict(&[greedy]), Some(Checker::IndexOrder), "purged before applied");
         let back = [seen(1, 1, Follower, &[1, 1], 2), seen(1, 1, Follower, &[1, 1], 1)];
-        assert_eq!(verdict(&back), Some(Oracle::Monotony), "committed went back");
+        assert_eq!(verdict(&back), Some(Checker::Monotony), "committed went back");
         let older = [seen(1, 4, Follower, &[], 0), seen(1, 3, Follower, &[], 0)];
-        assert_eq!(verdict(&older), Some(Oracle::Monotony), "the vote went back");
+        assert_eq!(verdict(&older), Some(Checker::Monotony), "the vote went back");
     }
 
     #[test]

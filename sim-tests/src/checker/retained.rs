@@ -8,8 +8,8 @@ use shardforge_core::base::error::sqlstate;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome, World};
 
-use crate::finding::{Oracle, Violation};
-use crate::insist::{insist, wait};
+use crate::finding::{Checker, Violation};
+use crate::retry::{retry, wait};
 
 const READ: &str = "SELECT count(*) FROM accounts";
 
@@ -52,13 +52,13 @@ pub fn check(world: &mut World) -> Result<(), Violation> {
         dialogue.borrow_mut().outcome.take()
     };
     ask(world, format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {READ}"));
-    insist(world, &["VACUUM".to_owned()])?;
+    retry(world, &["VACUUM".to_owned()])?;
     let second = ask(world, format!("{READ}; COMMIT"));
     dialogue.borrow_mut().is_over = true;
     match second {
         Some(Outcome::Failed { error, .. }) if error.state == sqlstate::SNAPSHOT_TOO_OLD => {
             let what = format!("VACUUM has removed versions that {newest} was reading");
-            Err(Violation::new(Oracle::AllowedErrors, what))
+            Err(Violation::new(Checker::AllowedErrors, what))
         }
         _ => Ok(()),
     }

@@ -14,8 +14,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::finding::{Oracle, Violation};
-use crate::history::{Fate, History, Op, Record};
+use crate::finding::{Checker, Violation};
+use crate::history::{History, Op, Record, TxnOutcome};
 
 /// Checks a history against the final lists of all keys.
 ///
@@ -42,16 +42,16 @@ pub fn check(history: &History, last: &BTreeMap<u32, Vec<u64>>) -> Result<(), Vi
 
 /// The violation if no order of the transactions explains the reads.
 fn disorder(what: String) -> Violation {
-    Violation::new(Oracle::StrictSerializability, what)
+    Violation::new(Checker::StrictSerializability, what)
 }
 
 /// The violation if a value was not written by a committed transaction.
 fn foreign(what: String) -> Violation {
-    Violation::new(Oracle::OnlyCommittedWrites, what)
+    Violation::new(Checker::OnlyCommittedWrites, what)
 }
 
 fn committed(history: &History) -> impl Iterator<Item = &Record> {
-    history.records.iter().filter(|record| record.fate == Fate::Committed)
+    history.records.iter().filter(|record| record.fate == TxnOutcome::Committed)
 }
 
 /// Returns the transaction that appended each element.
@@ -85,7 +85,7 @@ fn orders(
                 None => {
                     return Err(foreign(format!("element {element} of key {key} is from nowhere")));
                 }
-                Some(writer) if history.records[*writer].fate == Fate::Aborted => {
+                Some(writer) if history.records[*writer].fate == TxnOutcome::Aborted => {
                     return Err(foreign(format!(
                         "element {element} of key {key} was appended by an aborted transaction"
                     )));
@@ -120,7 +120,7 @@ fn acknowledged_are_there(
                 && !orders.get(key).is_some_and(|order| order.contains(element))
             {
                 let what = format!("acknowledged append of {element} to key {key} is lost");
-                return Err(Violation::new(Oracle::AcknowledgedWrites, what));
+                return Err(Violation::new(Checker::AcknowledgedWrites, what));
             }
         }
     }
@@ -162,7 +162,7 @@ fn dependencies(
         }
     }
     for (number, record) in history.records.iter().enumerate() {
-        if record.fate != Fate::Committed {
+        if record.fate != TxnOutcome::Committed {
             continue;
         }
         for op in &record.ops {
@@ -190,7 +190,7 @@ fn real_time(history: &History, graph: &mut [BTreeSet<usize>]) {
     let mut by_begin: Vec<usize> = (0..history.records.len()).collect();
     by_begin.sort_by_key(|n| history.records[*n].began);
     for (number, record) in history.records.iter().enumerate() {
-        if record.fate != Fate::Committed {
+        if record.fate != TxnOutcome::Committed {
             continue;
         }
         let later = by_begin.partition_point(|n| history.records[*n].began <= record.ended);
@@ -200,11 +200,11 @@ fn real_time(history: &History, graph: &mut [BTreeSet<usize>]) {
             if horizon < successor.began {
                 break;
             }
-            if successor.fate == Fate::Aborted {
+            if successor.fate == TxnOutcome::Aborted {
                 continue;
             }
             graph[number].insert(*next);
-            if successor.fate == Fate::Committed {
+            if successor.fate == TxnOutcome::Committed {
                 horizon = horizon.min(successor.ended);
             }
         }
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
     use shardforge_core::base::time::Mono;
 
-    fn txn(began: u64, ended: u64, fate: Fate, ops: Vec<Op>) -> Record {
+    fn txn(began: u64, ended: u64, fate: TxnOutcome, ops: Vec<Op>) -> Record {
         Record { client: 0, began: Mono(began), ended: Mono(ended), ops, fate }
     }
 
@@ -265,8 +265,8 @@ mod tests {
         check(&History { records, ..History::default() }, &last)
     }
 
-    use Fate::{Aborted, Committed, Unknown};
     use Op::{Append, Read};
+    use TxnOutcome::{Aborted, Committed, Unknown};
 
     #[test]
     fn bad_histories_are_flagged() {

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::finding::{Oracle, Violation};
-use crate::history::{Clearing, Fate, Look, RowChange, Span, TableHistory};
+use crate::finding::{Checker, Violation};
+use crate::history::{Clearing, Look, RowChange, Span, TableHistory, TxnOutcome};
 
 /// The changes of each row in order, by table and id.
 type Changes<'a> = BTreeMap<(u32, u64), Vec<&'a RowChange>>;
@@ -21,7 +21,7 @@ type Changes<'a> = BTreeMap<(u32, u64), Vec<&'a RowChange>>;
 /// An index disagrees with its table, an acknowledged row is missing, or a removed row is returned.
 pub fn check(history: &TableHistory) -> Result<(), Violation> {
     if let Some(what) = history.disagreements.first() {
-        return Err(Violation::new(Oracle::IndexAgreement, what.clone()));
+        return Err(Violation::new(Checker::IndexAgreement, what.clone()));
     }
     let mut changes = Changes::new();
     for change in &history.changes {
@@ -33,7 +33,7 @@ pub fn check(history: &TableHistory) -> Result<(), Violation> {
 fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<(), Violation> {
     let table = look.table;
     let clearings: Vec<&Clearing> = all.iter().filter(|c| c.table == table).collect();
-    let seen = |oracle, what: &str, id: u64| {
+    let seen = |checker, what: &str, id: u64| {
         let changes = changes.get(&(table, id));
         let what = format!(
             "row {id} of table {table} {what} for a read of {:?}, which saw {:?}; its changes are \
@@ -41,14 +41,14 @@ fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<()
             look.span,
             look.rows.get(&id)
         );
-        Err(Violation::new(oracle, what))
+        Err(Violation::new(checker, what))
     };
     for (id, row) in &look.rows {
         let changes = changes.get(&(table, *id)).map(Vec::as_slice).unwrap_or_default();
         let mut written = (0..changes.len()).filter(|at| changes[*at].row == Some(*row));
         if !written.any(|at| may_show(look.span, changes, at, &clearings)) {
             return seen(
-                Oracle::OnlyCommittedWrites,
+                Checker::OnlyCommittedWrites,
                 "has a value that is gone or was never there",
                 *id,
             );
@@ -60,7 +60,7 @@ fn check_look(look: &Look, changes: &Changes<'_>, all: &[Clearing]) -> Result<()
     };
     for ((_, id), changes) in changes.range(ids) {
         if !look.rows.contains_key(id) && must_exist(look.span, changes, &clearings) {
-            return seen(Oracle::AcknowledgedWrites, "is missing", *id);
+            return seen(Checker::AcknowledgedWrites, "is missing", *id);
         }
     }
     Ok(())
@@ -75,7 +75,7 @@ fn before(first: Span, second: Span) -> bool {
 fn may_show(read: Span, changes: &[&RowChange], at: usize, clearings: &[&Clearing]) -> bool {
     let change = changes[at].span;
     let is_between =
-        |fate, span| fate == Fate::Committed && before(change, span) && before(span, read);
+        |fate, span| fate == TxnOutcome::Committed && before(change, span) && before(span, read);
     !before(read, change)
         && !changes[at + 1..].iter().any(|later| is_between(later.fate, later.span))
         && !clearings.iter().any(|clearing| is_between(clearing.fate, clearing.span))
@@ -83,7 +83,8 @@ fn may_show(read: Span, changes: &[&RowChange], at: usize, clearings: &[&Clearin
 
 /// Returns whether the read must return the row, with any value.
 fn must_exist(read: Span, changes: &[&RowChange], clearings: &[&Clearing]) -> bool {
-    let known = |change: &&RowChange| change.fate == Fate::Committed && before(change.span, read);
+    let known =
+        |change: &&RowChange| change.fate == TxnOutcome::Committed && before(change.span, read);
     let Some(last) = changes.iter().rposition(known) else { return false };
     let may_be_between = |span: Span| !before(span, changes[last].span) && !before(read, span);
     changes[last].row.is_some()
@@ -97,22 +98,22 @@ mod tests {
 
     use super::*;
     use crate::history::Row;
-    use Fate::{Committed, Unknown};
+    use TxnOutcome::{Committed, Unknown};
 
     fn span(began: u64, ended: u64) -> Span {
         Span { client: 0, began: Mono(began), ended: Mono(ended) }
     }
 
-    fn put(b: u64, (began, ended): (u64, u64), fate: Fate) -> RowChange {
+    fn put(b: u64, (began, ended): (u64, u64), fate: TxnOutcome) -> RowChange {
         let row = Some(Row { b, c: 0 });
         RowChange { table: 0, id: 7, row, span: span(began, ended), fate }
     }
 
-    fn delete(times: (u64, u64), fate: Fate) -> RowChange {
+    fn delete(times: (u64, u64), fate: TxnOutcome) -> RowChange {
         RowChange { row: None, ..put(0, times, fate) }
     }
 
-    fn clear((began, ended): (u64, u64), fate: Fate) -> Clearing {
+    fn clear((began, ended): (u64, u64), fate: TxnOutcome) -> Clearing {
         Clearing { table: 0, span: span(began, ended), fate }
     }
 
@@ -121,18 +122,18 @@ mod tests {
         changes: Vec<RowChange>,
         clearings: Vec<Clearing>,
         b: Option<u64>,
-    ) -> Option<Oracle> {
+    ) -> Option<Checker> {
         let rows = b.map(|b| (7, Row { b, c: 0 })).into_iter().collect();
         let looks = vec![Look { table: 0, span: span(100, 110), only: None, rows }];
         let history = TableHistory { changes, clearings, looks, disagreements: Vec::new() };
-        check(&history).err().map(|violation| violation.oracle)
+        check(&history).err().map(|violation| violation.checker)
     }
 
     #[test]
     fn bad_reads_are_flagged() {
         let first = put(1, (0, 9), Committed);
-        assert_eq!(verdict(vec![first], vec![], None), Some(Oracle::AcknowledgedWrites), "lost");
-        let foreign = Some(Oracle::OnlyCommittedWrites);
+        assert_eq!(verdict(vec![first], vec![], None), Some(Checker::AcknowledgedWrites), "lost");
+        let foreign = Some(Checker::OnlyCommittedWrites);
         assert_eq!(verdict(vec![], vec![], Some(1)), foreign, "from nowhere");
         assert_eq!(verdict(vec![first], vec![], Some(2)), foreign, "another value");
         let updated = vec![first, put(2, (10, 19), Committed)];
@@ -143,12 +144,12 @@ mod tests {
         assert_eq!(verdict(vec![first], truncated, Some(1)), foreign, "truncated, and back");
         let earlier = vec![clear((10, 19), Committed)];
         let later = vec![put(1, (20, 29), Committed)];
-        let lost = Some(Oracle::AcknowledgedWrites);
+        let lost = Some(Checker::AcknowledgedWrites);
         assert_eq!(verdict(later, earlier, None), lost, "inserted after the TRUNCATE");
         let future = vec![put(1, (120, 129), Committed)];
         assert_eq!(verdict(future, vec![], Some(1)), foreign, "not written yet");
         let tables = TableHistory { disagreements: vec!["row 1".to_owned()], ..Default::default() };
-        assert_eq!(check(&tables).unwrap_err().oracle, Oracle::IndexAgreement);
+        assert_eq!(check(&tables).unwrap_err().checker, Checker::IndexAgreement);
     }
 
     #[test]

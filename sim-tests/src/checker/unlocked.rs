@@ -7,8 +7,8 @@ use shardforge_core::base::error::sqlstate;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome};
 
-use crate::finding::{Oracle, Violation};
-use crate::insist::{insist, wait};
+use crate::finding::{Checker, Violation};
+use crate::retry::{retry, wait};
 use crate::simulator::Simulator;
 use crate::workload::bank::ACCOUNTS;
 
@@ -35,9 +35,9 @@ impl ClientScript for RingMember {
 ///
 /// # Errors
 ///
-/// [`Oracle::Liveness`] if a row stays locked, or if the deadlock remains or has several victims.
+/// [`Checker::Liveness`] if a row stays locked, or if the deadlock remains or has several victims.
 pub fn check(world: &mut impl Simulator) -> Result<(), Violation> {
-    insist(
+    retry(
         world,
         &["lists", "accounts", "slots"].map(|table| format!("SELECT 1 FROM {table} FOR UPDATE")),
     )?;
@@ -58,7 +58,7 @@ pub fn check(world: &mut impl Simulator) -> Result<(), Violation> {
     match victims <= 1 && victims + done == ACCOUNTS as usize {
         true => Ok(()),
         false => {
-            Err(Violation::new(Oracle::Liveness, format!("a deadlock ended with {outcomes:?}")))
+            Err(Violation::new(Checker::Liveness, format!("a deadlock ended with {outcomes:?}")))
         }
     }
 }

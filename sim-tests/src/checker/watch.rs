@@ -6,14 +6,14 @@ use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::raft::RaftStatus;
 use shardforge_io_sim::host::Host;
 
-use super::closed::ClosedOracle;
-use super::durable::DurableOracle;
-use super::handover::HandoverOracle;
-use super::lease::LeaseOracle;
-use super::purged::PurgeOracle;
-use super::raft::RaftOracle;
+use super::closed::ClosedChecker;
+use super::durable::DurableChecker;
+use super::handover::HandoverChecker;
+use super::lease::LeaseChecker;
+use super::purged::PurgeChecker;
+use super::raft::RaftChecker;
 use super::{busy, inheritance};
-use crate::finding::{Judge, Oracle};
+use crate::finding::{Checker, Judge};
 
 /// Closed timestamps rise without a change in Raft. So all replicas of a node are checked once in so many inputs.
 const CLOSED_EVERY: u64 = 100;
@@ -24,12 +24,12 @@ pub struct Watch {
     judge: Judge,
     /// Size of the largest rows, or 0 if rows are small.
     row_bytes: usize,
-    raft: RaftOracle,
-    durable: DurableOracle,
-    lease: LeaseOracle,
-    purge: PurgeOracle,
-    closed: ClosedOracle,
-    handover: HandoverOracle,
+    raft: RaftChecker,
+    durable: DurableChecker,
+    lease: LeaseChecker,
+    purge: PurgeChecker,
+    closed: ClosedChecker,
+    handover: HandoverChecker,
     inputs: u64,
     /// The last incarnation and status of each replica.
     seen: BTreeMap<(ShardId, NodeId), (u64, RaftStatus)>,
@@ -41,12 +41,12 @@ impl Watch {
         Self {
             judge,
             row_bytes,
-            raft: RaftOracle::default(),
-            durable: DurableOracle::default(),
-            lease: LeaseOracle::default(),
-            purge: PurgeOracle::default(),
-            closed: ClosedOracle::default(),
-            handover: HandoverOracle::default(),
+            raft: RaftChecker::default(),
+            durable: DurableChecker::default(),
+            lease: LeaseChecker::default(),
+            purge: PurgeChecker::default(),
+            closed: ClosedChecker::default(),
+            handover: HandoverChecker::default(),
             inputs: 0,
             seen: BTreeMap::new(),
         }
@@ -72,7 +72,7 @@ impl Watch {
             // The node has removed its replica and created another one.
             if let Some((_, old)) = old.take_if(|(_, old)| old.since != status.since) {
                 let [before, after] = [old, &status].map(|status| (status.term, status.since));
-                self.judge.expect(before.0 <= after.0 && before.1 < after.1, Oracle::Monotony, || {
+                self.judge.expect(before.0 <= after.0 && before.1 < after.1, Checker::Monotony, || {
                     format!("{id} had term and membership {before:?} in {shard}, its new replica {after:?}")
                 });
             }

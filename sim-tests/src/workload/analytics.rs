@@ -11,7 +11,7 @@ use shardforge_core::sql::context::server::AnalyticSettings;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 const ROWS: u64 = 60;
 const LOADED: u64 = 12;
@@ -73,13 +73,13 @@ pub fn audits() -> [String; 10] {
 
 /// A client that runs all kinds of transactions of this workload.
 #[derive(Debug, Default)]
-pub struct Analyst {
+pub struct AnalyticsClient {
     statements: Vec<String>,
     found: Rows,
     loads: u64,
 }
 
-impl Work for Analyst {
+impl Work for AnalyticsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         let audit =
             audits()[[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8][rng.below(13) as usize]].clone();
@@ -113,9 +113,9 @@ impl Work for Analyst {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         let found = std::mem::take(&mut self.found);
-        if fate == Fate::Committed && !found.is_empty() {
+        if fate == TxnOutcome::Committed && !found.is_empty() {
             history
                 .wrong_answers
                 .push(format!("{span:?}: {:?} returned {found:?}", self.statements));

@@ -20,17 +20,17 @@ use shardforge_io_sim::callers::{CallerScript, CallerStep, PlannedCall};
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows, World, decode_rows};
 
 use super::driver::Work;
-use crate::extra::Setting;
-use crate::finding::{Oracle, Violation};
-use crate::history::{Fate, History, Span};
-use crate::insist::insist;
+use crate::finding::{Checker, Violation};
+use crate::history::{History, Span, TxnOutcome};
+use crate::optional_workloads::Setting;
+use crate::retry::retry;
 
-/// The table of [`Poster`]. It has no key, so a repeated write shows.
+/// The table of [`ApiClient`]. It has no key, so a repeated write shows.
 pub const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS postings (id bigint, amount int)";
 /// Returns the batches that are incomplete or repeated.
 pub const AUDIT: &str =
     "SELECT id, count(*) FROM postings GROUP BY id HAVING count(*) <> 2 OR sum(amount) <> 0";
-/// [`Poster`] writes this before the id of a batch that is sent as a load.
+/// [`ApiClient`] writes this before the id of a batch that is sent as a load.
 const LOAD: &str = "LOAD ";
 /// The start of the query that may be sent as an export.
 const DOWNLOAD: &str = "SELECT g, repeat('x', 10000)";
@@ -47,17 +47,17 @@ pub fn idle_timeout(seed: u64) -> Duration {
 ///
 /// # Errors
 ///
-/// [`Oracle::Liveness`] if one does.
+/// [`Checker::Liveness`] if one does.
 pub fn check_idle(world: &mut World) -> Result<(), Violation> {
     world.run_for(Duration::from_millis(2 * IDLE_MS_MAX));
-    let left = insist(
+    let left = retry(
         world,
         &["SELECT state, query FROM pg_stat_activity WHERE application_name = 'api'".to_owned()],
     )?;
     if left.is_empty() {
         Ok(())
     } else {
-        Err(Violation::new(Oracle::Liveness, format!("sessions of the API remain: {left:?}")))
+        Err(Violation::new(Checker::Liveness, format!("sessions of the API remain: {left:?}")))
     }
 }
 
@@ -281,29 +281,31 @@ fn rows_of(results: &[ApiResult], export: Option<RowFormat>) -> Rows {
 #[derive(Clone, Copy, Debug)]
 enum Task {
     Post,
-    Verify(Fate),
+    Verify(TxnOutcome),
     Download,
 }
 
 /// Writes two rows with a batch or a load. After an error it checks that they are missing. Sometimes it reads a large result.
 #[derive(Debug)]
-pub struct Poster {
+pub struct ApiClient {
     id: u64,
     task: Task,
     wrong: Option<String>,
 }
 
-impl Poster {
+impl ApiClient {
     /// Creates the client with this number.
     pub fn new(client: usize) -> Self {
         Self { id: client as u64 * 1_000_000, task: Task::Post, wrong: None }
     }
 }
 
-impl Work for Poster {
+impl Work for ApiClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.task = match self.task {
-            Task::Verify(fate) if fate == Fate::Aborted || rng.chance(0.1) => Task::Verify(fate),
+            Task::Verify(fate) if fate == TxnOutcome::Aborted || rng.chance(0.1) => {
+                Task::Verify(fate)
+            }
             _ if rng.chance(0.05) => Task::Download,
             _ => Task::Post,
         };
@@ -326,8 +328,8 @@ impl Work for Poster {
             (Task::Download, 0) => {
                 return Some(format!("{DOWNLOAD} FROM generate_series(1, {STREAM_ROWS}) g"));
             }
-            (Task::Post | Task::Verify(Fate::Unknown), _) => true,
-            (Task::Verify(fate), _) => rows.len() == 2 * usize::from(fate == Fate::Committed),
+            (Task::Post | Task::Verify(TxnOutcome::Unknown), _) => true,
+            (Task::Verify(fate), _) => rows.len() == 2 * usize::from(fate == TxnOutcome::Committed),
             (Task::Download, _) => rows
                 .iter()
                 .map(|row| row[0].clone())
@@ -338,11 +340,11 @@ impl Work for Poster {
         None
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
         history.wrong_answers.extend(self.wrong.take());
         self.task = match self.task {
             Task::Post => Task::Verify(fate),
-            Task::Verify(_) if fate != Fate::Committed => self.task,
+            Task::Verify(_) if fate != TxnOutcome::Committed => self.task,
             Task::Verify(_) | Task::Download => Task::Post,
         };
     }

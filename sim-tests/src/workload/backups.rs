@@ -9,9 +9,9 @@ use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, Rows, World};
 
 use super::driver::Work;
-use crate::finding::{Oracle, Violation};
-use crate::history::{Fate, History, Span};
-use crate::insist::insist;
+use crate::finding::{Checker, Violation};
+use crate::history::{History, Span, TxnOutcome};
+use crate::retry::retry;
 use crate::simulator::Simulator;
 
 const DIGEST: &str = "SELECT (SELECT string_agg(balance::text, ',' ORDER BY id) FROM accounts), \
@@ -21,7 +21,7 @@ const IMPORT_BYTES: usize = 200_000;
 
 /// A backup, and what its transaction has read with SQL.
 #[derive(Clone, Debug, Default)]
-pub struct Archivist {
+pub struct BackupsClient {
     digest: Rows,
     rows: Vec<(Bytes, Bytes)>,
 }
@@ -34,7 +34,7 @@ fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-impl Work for Archivist {
+impl Work for BackupsClient {
     fn begin(&mut self, _: &mut Rng) -> bool {
         self.rows.clear();
         false
@@ -58,8 +58,8 @@ impl Work for Archivist {
         ))
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
-        if fate == Fate::Committed {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
+        if fate == TxnOutcome::Committed {
             history.backup = Some(self.clone());
         }
     }
@@ -72,15 +72,15 @@ impl Work for Archivist {
 /// Compares all indexes with their tables, as `shardforge check` does.
 pub(crate) fn check_indexes(world: &mut impl Simulator) -> Result<(), Violation> {
     let query = "SELECT unnest(shardforge_check_table(oid)) FROM pg_class WHERE relkind = 'r' AND 16384 <= oid";
-    let problems = insist(world, &[query.to_owned()])?;
+    let problems = retry(world, &[query.to_owned()])?;
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(Violation::new(Oracle::IndexAgreement, format!("{problems:?}")))
+        Err(Violation::new(Checker::IndexAgreement, format!("{problems:?}")))
     }
 }
 
-impl Archivist {
+impl BackupsClient {
     /// Restores the backup and compares the result.
     pub(crate) fn check(&self) -> Result<(), Violation> {
         let mut cluster = Cluster::of(1);
@@ -98,11 +98,11 @@ impl Archivist {
             queries.push(format!("SELECT shardforge_import('\\x{}')", hex(&block.0)));
         }
         queries.extend(["COMMIT", DIGEST].map(str::to_owned));
-        let digest = insist(&mut world, &queries)
+        let digest = retry(&mut world, &queries)
             .map_err(|error| error.what.rsplit(';').next().map(str::to_owned));
         if digest.as_ref() != Ok(&self.digest) {
             return Err(Violation::new(
-                Oracle::Answers,
+                Checker::Answers,
                 format!("restored {digest:?} instead of {:?}", self.digest),
             ));
         }

@@ -6,7 +6,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{BankOp, Fate, History, Span};
+use crate::history::{BankOp, History, Span, TxnOutcome};
 
 /// The number of accounts.
 pub const ACCOUNTS: u32 = 5;
@@ -27,7 +27,7 @@ pub fn schema() -> String {
 
 /// A client of the bank workload.
 #[derive(Debug)]
-pub struct Teller {
+pub struct BankClient {
     client: usize,
     count: u64,
     op: BankOp,
@@ -35,7 +35,7 @@ pub struct Teller {
     payee: i64,
 }
 
-impl Teller {
+impl BankClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         Self { client, count: 0, op: BankOp::Audit(Vec::new()), payer: 0, payee: 0 }
@@ -56,7 +56,7 @@ pub fn balances(rows: &Rows) -> Vec<(u32, i64)> {
     rows.iter().filter_map(parse).collect()
 }
 
-impl Work for Teller {
+impl Work for BankClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         if rng.chance(0.25) {
             self.op = BankOp::Audit(Vec::new());
@@ -102,7 +102,7 @@ impl Work for Teller {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
         history.bank.push((fate, self.op.clone()));
     }
 }

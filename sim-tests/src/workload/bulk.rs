@@ -10,7 +10,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// More rows than the first batch of a scan, so that a statement changes them in portions.
 const ROWS: u64 = 140;
@@ -38,13 +38,13 @@ pub fn audit(way: &str) -> String {
 
 /// A client of the bulk workload.
 #[derive(Debug, Default)]
-pub struct Sweeper {
+pub struct BulkClient {
     statements: Vec<String>,
     found: Rows,
     reads_past: bool,
 }
 
-impl Work for Sweeper {
+impl Work for BulkClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         let level = format!("SET TRANSACTION ISOLATION LEVEL {}", LEVELS[rng.below(3) as usize]);
         let audit = audit(WAYS[rng.below(3) as usize]);
@@ -78,9 +78,9 @@ impl Work for Sweeper {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         let found = std::mem::take(&mut self.found);
-        if fate == Fate::Committed && !found.is_empty() {
+        if fate == TxnOutcome::Committed && !found.is_empty() {
             history
                 .wrong_answers
                 .push(format!("{span:?}: {:?} returned {found:?}", self.statements));

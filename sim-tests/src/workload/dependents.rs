@@ -9,7 +9,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// The longest time between a statement and its commit, in milliseconds.
 const HOLD_MS_MAX: u64 = 2_500;
@@ -65,14 +65,14 @@ const KINDS: [Kind; 5] = [
 
 /// A client that creates and drops either the object or its dependent.
 #[derive(Debug)]
-pub struct Definer {
+pub struct DependentsClient {
     kind: &'static Kind,
     refers: bool,
     hold_ms: u64,
     wrong: Option<String>,
 }
 
-impl Definer {
+impl DependentsClient {
     /// Returns the two clients of a seed.
     pub fn pair(seed: u64) -> [Self; 2] {
         let kind = &KINDS[Rng::stream(seed, "dependents").below(KINDS.len() as u64) as usize];
@@ -80,7 +80,7 @@ impl Definer {
     }
 }
 
-impl Work for Definer {
+impl Work for DependentsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.hold_ms = rng.below(HOLD_MS_MAX);
         false
@@ -109,7 +109,7 @@ impl Work for Definer {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, _: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, _: TxnOutcome) {
         history.wrong_answers.extend(self.wrong.take());
     }
 

@@ -14,7 +14,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
 
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// Probability that a client disconnects before a statement of a transaction.
 const VANISH: f64 = 0.005;
@@ -43,7 +43,7 @@ pub trait Work {
     /// result. `None`: commit.
     fn statement(&mut self, number: usize, rows: &Rows, tag: &str) -> Option<String>;
     /// Records the outcome of the transaction.
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate);
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome);
     /// Returns whether this workload may receive an error that other workloads may not.
     fn allows(&self, _error: &SqlError) -> bool {
         false
@@ -138,7 +138,7 @@ impl<W: Work> Driver<W> {
 
     fn run(&mut self, now: Mono, number: usize, rows: &Rows, tag: &str) -> Next {
         if self.rng.chance(VANISH) {
-            self.end(now, Fate::Aborted);
+            self.end(now, TxnOutcome::Aborted);
             return Next::Reconnect;
         }
         match self.work.statement(number, rows, tag) {
@@ -153,8 +153,8 @@ impl<W: Work> Driver<W> {
         }
     }
 
-    fn end(&mut self, now: Mono, fate: Fate) {
-        let ended = if fate == Fate::Unknown { Mono::MAX } else { now };
+    fn end(&mut self, now: Mono, fate: TxnOutcome) {
+        let ended = if fate == TxnOutcome::Unknown { Mono::MAX } else { now };
         let span = Span { client: self.client, began: self.began, ended };
         self.work.end(&mut self.history.borrow_mut(), span, fate);
         self.stage = Stage::Free;
@@ -186,7 +186,7 @@ impl<W: Work> Driver<W> {
         }
         let committing = self.stage == Stage::Committing;
         let unknown = state == "40003" || state == "08006" || state.starts_with("57P");
-        let fate = if committing && unknown { Fate::Unknown } else { Fate::Aborted };
+        let fate = if committing && unknown { TxnOutcome::Unknown } else { TxnOutcome::Aborted };
         if self.stage != Stage::RollingBack && self.stage != Stage::Free {
             self.end(now, fate);
         }
@@ -203,8 +203,8 @@ impl<W: Work> Driver<W> {
         match self.stage {
             Stage::Free | Stage::RollingBack => {}
             // A COMMIT that was sent may have taken effect.
-            Stage::Committing => self.end(now, Fate::Unknown),
-            Stage::Began | Stage::Ran(_) => self.end(now, Fate::Aborted),
+            Stage::Committing => self.end(now, TxnOutcome::Unknown),
+            Stage::Began | Stage::Ran(_) => self.end(now, TxnOutcome::Aborted),
         }
         self.stage = Stage::Free;
         self.pause()
@@ -216,7 +216,7 @@ impl<W: Work> Driver<W> {
             Stage::Ran(number) => self.run(now, number, rows, tag),
             // The server answers COMMIT in a failed block with ROLLBACK.
             Stage::Committing if tag == "ROLLBACK" => {
-                self.end(now, Fate::Aborted);
+                self.end(now, TxnOutcome::Aborted);
                 self.pause()
             }
             Stage::Committing => {
@@ -224,7 +224,7 @@ impl<W: Work> Driver<W> {
                     let more = self.work.statement(1, rows, tag);
                     debug_assert!(more.is_none(), "a single statement is followed by another");
                 }
-                self.end(now, Fate::Committed);
+                self.end(now, TxnOutcome::Committed);
                 self.pause()
             }
             Stage::RollingBack | Stage::Free => {

@@ -11,7 +11,7 @@ use shardforge_io_sim::Rows;
 
 use super::driver::Work;
 use super::list_append;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// The maximum number of rows that a statement generates.
 const ROWS_MAX: u64 = 200_000;
@@ -36,12 +36,12 @@ pub fn schema() -> Vec<String> {
 
 /// A client that reads the whole table.
 #[derive(Debug, Default)]
-pub struct Auditor {
+pub struct HeavyReadClient {
     writes: bool,
     counted: Option<String>,
 }
 
-impl Work for Auditor {
+impl Work for HeavyReadClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.writes = rng.chance(0.1);
         self.counted = None;
@@ -60,9 +60,10 @@ impl Work for Auditor {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
         let expected = WIDE_ROWS.to_string();
-        if self.writes && fate == Fate::Committed && self.counted.as_ref() != Some(&expected) {
+        if self.writes && fate == TxnOutcome::Committed && self.counted.as_ref() != Some(&expected)
+        {
             history.wrong_answers.push(format!("{:?} rows, not {expected}", self.counted));
         }
     }
@@ -70,7 +71,7 @@ impl Work for Auditor {
 
 /// A client that runs long computations.
 #[derive(Debug, Default)]
-pub struct Cruncher {
+pub struct HeavyComputeClient {
     statement: String,
     expected: String,
     timeout_ms: u64,
@@ -78,7 +79,7 @@ pub struct Cruncher {
     answer: Option<String>,
 }
 
-impl Work for Cruncher {
+impl Work for HeavyComputeClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         let count = rng.between(ROWS_MAX / 100, ROWS_MAX);
         let rows = u64::from(list_append::ROWS);
@@ -120,8 +121,8 @@ impl Work for Cruncher {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
-        if fate == Fate::Committed && self.answer.as_ref() != Some(&self.expected) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
+        if fate == TxnOutcome::Committed && self.answer.as_ref() != Some(&self.expected) {
             let Self { statement, expected, answer, .. } = self;
             history.wrong_answers.push(format!("{statement} gave {answer:?}, not {expected}"));
         }

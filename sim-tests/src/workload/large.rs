@@ -8,7 +8,7 @@ use shardforge_io_sim::Rows;
 
 use super::driver::Work;
 use super::schema::by_id;
-use crate::history::{Fate, History, Look, Row, RowChange, Span};
+use crate::history::{History, Look, Row, RowChange, Span, TxnOutcome};
 
 /// The table's number in the history.
 pub const TABLE: u32 = 1_000;
@@ -39,7 +39,7 @@ enum Task {
 
 /// A client of this workload.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct LargeClient {
     client: usize,
     task: Task,
     /// Ids of this client's rows, except those whose last change has an unknown outcome.
@@ -49,14 +49,14 @@ pub struct Keeper {
     read: Rows,
 }
 
-impl Keeper {
+impl LargeClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         Self { client, task: Task::Read, own: Vec::new(), count: 0, written: 0, read: Rows::new() }
     }
 }
 
-impl Work for Keeper {
+impl Work for LargeClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         // 1 KiB to 8 MiB. Each power of two is equally likely.
         let largest = limit::ROW_BYTES_MAX as u64 - OVERHEAD;
@@ -90,18 +90,18 @@ impl Work for Keeper {
         })
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         match self.task {
-            Task::Read if fate == Fate::Committed => match by_id(&self.read) {
+            Task::Read if fate == TxnOutcome::Committed => match by_id(&self.read) {
                 Ok(rows) => {
                     history.tables.looks.push(Look { table: TABLE, span, only: None, rows });
                 }
                 Err(what) => history.tables.disagreements.push(what),
             },
-            Task::Write(id, row, _) if fate != Fate::Aborted => {
+            Task::Write(id, row, _) if fate != TxnOutcome::Aborted => {
                 self.written += row.b;
                 self.own.retain(|own| *own != id);
-                if fate == Fate::Committed {
+                if fate == TxnOutcome::Committed {
                     self.own.push(id);
                 }
                 let change = RowChange { table: TABLE, id, row: Some(row), span, fate };

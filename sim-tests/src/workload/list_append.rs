@@ -13,7 +13,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Op, Record, Span};
+use crate::history::{History, Op, Record, Span, TxnOutcome};
 
 /// The number of keys in use at a time.
 const KEYS: u32 = 8;
@@ -58,7 +58,7 @@ pub enum Shape {
 
 /// A client of the list-append workload.
 #[derive(Debug)]
-pub struct Appender {
+pub struct ListAppendClient {
     client: usize,
     keys: u32,
     shape: Shape,
@@ -68,7 +68,7 @@ pub struct Appender {
     next_element: u64,
 }
 
-impl Appender {
+impl ListAppendClient {
     /// Creates the workload of one client.
     pub fn new(seed: u64, client: usize) -> Self {
         let hot = Rng::stream(seed, "hot keys").chance(0.3);
@@ -112,7 +112,7 @@ impl Appender {
     }
 }
 
-impl Work for Appender {
+impl Work for ListAppendClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.ops.clear();
         let (first, keys) = (self.generation * KEYS, self.keys);
@@ -152,11 +152,13 @@ impl Work for Appender {
         })
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         let ops = match fate {
-            Fate::Committed => std::mem::take(&mut self.ops),
+            TxnOutcome::Committed => std::mem::take(&mut self.ops),
             // Record the planned appends: if the outcome is unknown, others may read them.
-            Fate::Aborted | Fate::Unknown => self.plan.iter().filter_map(append).collect(),
+            TxnOutcome::Aborted | TxnOutcome::Unknown => {
+                self.plan.iter().filter_map(append).collect()
+            }
         };
         let Span { client, began, ended } = span;
         history.records.push(Record { client, began, ended, ops, fate });

@@ -7,7 +7,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Increment, Span};
+use crate::history::{History, Increment, Span, TxnOutcome};
 
 /// The number of counters with an advisory lock. One more counter has a table of its own.
 const COUNTERS: u64 = 2;
@@ -82,11 +82,11 @@ impl Work for Counter {
         }
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         if self.unlocks {
             // After an error the lock may be left. After a lost connection it is not.
-            self.must_unlock = fate == Fate::Aborted;
-        } else if let (Some(value), Fate::Committed) = (self.next, fate) {
+            self.must_unlock = fate == TxnOutcome::Aborted;
+        } else if let (Some(value), TxnOutcome::Committed) = (self.next, fate) {
             history.increments.push(Increment { counter: self.id, value, span });
         }
     }

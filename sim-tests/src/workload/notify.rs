@@ -13,7 +13,7 @@ use shardforge_core::replica::sequencer::Notification;
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
 
 use super::driver::Work;
-use crate::history::{Call, Fate, History, Span};
+use crate::history::{Call, History, Span, TxnOutcome};
 
 /// Distance between the first ids of two clients.
 const IDS: u64 = 1_000_000;
@@ -72,8 +72,8 @@ impl Work for Caller {
         })
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
-        if fate != Fate::Aborted {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
+        if fate != TxnOutcome::Aborted {
             history.calls.sent.insert(self.id, Call { span, fate });
         }
     }

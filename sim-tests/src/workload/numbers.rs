@@ -8,7 +8,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// Distance of the importer's numbers from the sequence. Buyers draw a few hundred numbers per second.
 const AHEAD: i64 = 100_000;
@@ -26,21 +26,21 @@ fn number(rows: &Rows) -> Option<i64> {
 
 /// A client that draws numbers.
 #[derive(Debug)]
-pub struct Buyer {
+pub struct SequenceClient {
     client: usize,
     inserts: bool,
     drawn: Vec<i64>,
     wanted: usize,
 }
 
-impl Buyer {
+impl SequenceClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         Self { client, inserts: true, drawn: Vec::new(), wanted: 1 }
     }
 }
 
-impl Work for Buyer {
+impl Work for SequenceClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.drawn.clear();
         self.inserts = rng.chance(0.7);
@@ -60,20 +60,20 @@ impl Work for Buyer {
     }
 
     /// Records all numbers that the server returned, because even an aborted transaction uses them up.
-    fn end(&mut self, history: &mut History, span: Span, _: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, _: TxnOutcome) {
         history.numbers.drawn.extend(self.drawn.drain(..).map(|number| (number, span)));
     }
 }
 
 /// The client that imports rows.
 #[derive(Debug, Default)]
-pub struct Importer {
+pub struct SequenceImportClient {
     /// The last imported number, until `setval` has moved the sequence past it.
     imported: Option<i64>,
     next: i64,
 }
 
-impl Work for Importer {
+impl Work for SequenceImportClient {
     fn begin(&mut self, _: &mut Rng) -> bool {
         self.imported.is_some()
     }
@@ -92,9 +92,9 @@ impl Work for Importer {
         }
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         match self.imported {
-            Some(last) if fate == Fate::Committed => {
+            Some(last) if fate == TxnOutcome::Committed => {
                 history.numbers.set.push((last, span));
                 self.imported = None;
             }
@@ -102,7 +102,7 @@ impl Work for Importer {
             // the sequence back.
             Some(last) => self.imported = Some(last + AHEAD),
             // If the outcome is unknown, the rows may exist.
-            None if fate != Fate::Aborted => self.imported = Some(self.next + IMPORTED - 1),
+            None if fate != TxnOutcome::Aborted => self.imported = Some(self.next + IMPORTED - 1),
             None => {}
         }
     }

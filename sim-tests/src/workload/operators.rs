@@ -10,7 +10,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// A key that nodes apply while they run. All values are so high that other workloads do not notice them.
 const KEY: &str = "sql.max_prepared_transactions";
@@ -39,7 +39,7 @@ struct Overrides {
 
 /// A client that either raises a value with ALTER SYSTEM, or reloads and reads it.
 #[derive(Debug, Default)]
-pub struct Tuner {
+pub struct AlterSystemClient {
     overrides: Rc<RefCell<Overrides>>,
     writes: bool,
     /// The acknowledged value at the beginning of the transaction.
@@ -47,7 +47,7 @@ pub struct Tuner {
     wrong: Option<String>,
 }
 
-impl Tuner {
+impl AlterSystemClient {
     /// Returns one writer and two readers.
     pub fn team() -> [Self; 3] {
         let overrides = Rc::default();
@@ -59,7 +59,7 @@ impl Tuner {
     }
 }
 
-impl Work for Tuner {
+impl Work for AlterSystemClient {
     fn begin(&mut self, _: &mut Rng) -> bool {
         self.least = self.overrides.borrow().acknowledged;
         self.writes
@@ -88,11 +88,11 @@ impl Work for Tuner {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
         let overrides = &mut *self.overrides.borrow_mut();
         match (self.writes, fate) {
-            (true, Fate::Committed) => overrides.acknowledged = overrides.sent,
-            (true, Fate::Unknown) => drop(overrides.unknown.insert(overrides.sent)),
+            (true, TxnOutcome::Committed) => overrides.acknowledged = overrides.sent,
+            (true, TxnOutcome::Unknown) => drop(overrides.unknown.insert(overrides.sent)),
             _ => history.wrong_answers.extend(self.wrong.take()),
         }
     }
@@ -104,12 +104,12 @@ impl Work for Tuner {
 
 /// A client that copies a table, drops the copy, and renames the copied column. The lineage must agree with the catalog.
 #[derive(Debug, Default)]
-pub struct Copier {
+pub struct LineageClient {
     renames: bool,
     wrong: Option<String>,
 }
 
-impl Work for Copier {
+impl Work for LineageClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.renames = rng.chance(0.3);
         false
@@ -139,7 +139,7 @@ impl Work for Copier {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, _: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, _: TxnOutcome) {
         history.wrong_answers.extend(self.wrong.take());
     }
 
@@ -155,7 +155,7 @@ impl Work for Copier {
 
 /// The only client that inserts into a table. The counter of its node must grow by the rows that it commits.
 #[derive(Debug, Default)]
-pub struct Tallier {
+pub struct TableCountersClient {
     /// The session and the counter that the next transaction must find in it.
     expected: Option<(String, u64)>,
     /// A commit has had an unknown outcome, so its rows may be counted later.
@@ -165,7 +165,7 @@ pub struct Tallier {
     wrong: Option<String>,
 }
 
-impl Work for Tallier {
+impl Work for TableCountersClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         (self.rows, self.inserted) = (rng.between(1, 5), 0);
         false
@@ -193,9 +193,9 @@ impl Work for Tallier {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
-        self.is_uncertain |= fate == Fate::Unknown;
-        if let (Some((_, count)), Fate::Committed) = (&mut self.expected, fate) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
+        self.is_uncertain |= fate == TxnOutcome::Unknown;
+        if let (Some((_, count)), TxnOutcome::Committed) = (&mut self.expected, fate) {
             *count += self.inserted;
         }
         history.wrong_answers.extend(self.wrong.take());

@@ -11,7 +11,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// The query for rows that refer to a missing row. It must return none.
 pub const AUDIT: &str =
@@ -30,14 +30,17 @@ pub fn schema() -> Vec<String> {
 }
 
 /// Returns the two clients.
-pub fn pair() -> (Remover, Adopter) {
+pub fn pair() -> (OrphanDeleteClient, OrphanInsertClient) {
     let removed = Rc::new(Cell::new(0));
-    (Remover { removed: Rc::clone(&removed), ..Remover::default() }, Adopter(removed))
+    (
+        OrphanDeleteClient { removed: Rc::clone(&removed), ..OrphanDeleteClient::default() },
+        OrphanInsertClient(removed),
+    )
 }
 
 /// The client that inserts a row in one transaction and removes it in the next.
 #[derive(Debug, Default)]
-pub struct Remover {
+pub struct OrphanDeleteClient {
     /// The last row whose DELETE has returned.
     removed: Rc<Cell<u64>>,
     id: u64,
@@ -45,7 +48,7 @@ pub struct Remover {
     hold_ms: u64,
 }
 
-impl Work for Remover {
+impl Work for OrphanDeleteClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.inserts = !self.inserts;
         self.id += u64::from(self.inserts);
@@ -68,14 +71,14 @@ impl Work for Remover {
         }
     }
 
-    fn end(&mut self, _: &mut History, _: Span, _: Fate) {}
+    fn end(&mut self, _: &mut History, _: Span, _: TxnOutcome) {}
 }
 
 /// The client that refers to the last removed row.
 #[derive(Debug)]
-pub struct Adopter(Rc<Cell<u64>>);
+pub struct OrphanInsertClient(Rc<Cell<u64>>);
 
-impl Work for Adopter {
+impl Work for OrphanInsertClient {
     fn begin(&mut self, _: &mut Rng) -> bool {
         false
     }
@@ -86,7 +89,7 @@ impl Work for Adopter {
         (step == 0).then(|| format!("{settings}; INSERT INTO wards VALUES ({})", self.0.get()))
     }
 
-    fn end(&mut self, _: &mut History, _: Span, _: Fate) {}
+    fn end(&mut self, _: &mut History, _: Span, _: TxnOutcome) {}
 
     fn allows(&self, error: &SqlError) -> bool {
         error.state == sqlstate::FOREIGN_KEY_VIOLATION

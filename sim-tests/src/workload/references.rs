@@ -7,7 +7,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// The number of referenced rows, and of codes that each of them takes in turn.
 const PARENTS: u64 = 4;
@@ -51,7 +51,7 @@ pub fn orphans() -> String {
 
 /// A client that changes rows with references.
 #[derive(Debug)]
-pub struct Relative {
+pub struct ReferencesClient {
     client: u64,
     /// The number of rows that the client has inserted.
     count: u64,
@@ -60,7 +60,7 @@ pub struct Relative {
     found: Rows,
 }
 
-impl Relative {
+impl ReferencesClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         let (statements, found) = (Vec::new(), Rows::new());
@@ -98,7 +98,7 @@ impl Relative {
     }
 }
 
-impl Work for Relative {
+impl Work for ReferencesClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.found.clear();
         self.is_audit = rng.chance(0.15);
@@ -129,8 +129,8 @@ impl Work for Relative {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
-        if self.is_audit && fate == Fate::Committed && !self.found.is_empty() {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
+        if self.is_audit && fate == TxnOutcome::Committed && !self.found.is_empty() {
             history.orphans.push(format!("{span:?}: {:?}", self.found));
         }
     }

@@ -9,7 +9,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// The statements that create the roles and tables.
 pub fn schema() -> Vec<String> {
@@ -29,7 +29,7 @@ const DENIED: &str = "permission denied for table secret";
 
 /// Reads as a tenant, or changes its privilege.
 #[derive(Debug, Default)]
-pub struct Tenant {
+pub struct RolesClient {
     number: u64,
     change: Option<bool>,
     /// The tenant's row of `granted`, as the last reader has found it.
@@ -39,7 +39,7 @@ pub struct Tenant {
     wrong: Option<String>,
 }
 
-impl Tenant {
+impl RolesClient {
     fn read_row(&self) -> String {
         format!("SELECT has, changes FROM granted WHERE tenant = {}", self.number)
     }
@@ -49,7 +49,7 @@ impl Tenant {
     }
 }
 
-impl Work for Tenant {
+impl Work for RolesClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         if !self.is_in_doubt {
             *self = Self {
@@ -96,7 +96,7 @@ impl Work for Tenant {
         })
     }
 
-    fn end(&mut self, history: &mut History, _: Span, _: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, _: TxnOutcome) {
         history.wrong_answers.extend(self.wrong.take());
     }
 

@@ -9,7 +9,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// As in `routines.sql`.
 const PURSES: u64 = 12;
@@ -115,7 +115,7 @@ fn define_pay(factor: u64) -> String {
 
 /// A client of the routine workload.
 #[derive(Debug, Default)]
-pub struct Treasurer {
+pub struct RoutinesClient {
     /// The last identifier of a receipt or a member.
     id: u64,
     statements: Vec<String>,
@@ -125,7 +125,7 @@ pub struct Treasurer {
     found: Rows,
 }
 
-impl Treasurer {
+impl RoutinesClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         Self { id: client as u64 * 1_000_000, ..Self::default() }
@@ -204,7 +204,7 @@ _ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket
     }
 }
 
-impl Work for Treasurer {
+impl Work for RoutinesClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         let level = format!("TRANSACTION ISOLATION LEVEL {}", LEVELS[rng.below(3) as usize]);
         self.statements = match rng.below(20) {
@@ -226,10 +226,10 @@ impl Work for Treasurer {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         history.receipts.extend(self.receipts.drain(..).map(|id| (id, fate)));
         let found = std::mem::take(&mut self.found);
-        if fate == Fate::Committed && !found.is_empty() {
+        if fate == TxnOutcome::Committed && !found.is_empty() {
             history.wrong_answers.push(format!("{found:?} from {:?}, {span:?}", self.statements));
         }
     }

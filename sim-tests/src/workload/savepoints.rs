@@ -13,7 +13,7 @@ use shardforge_io_sim::Rows;
 
 use super::driver::Work;
 use super::schema;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// The tables of this workload.
 pub const TABLES: Range<u32> = 20..21;
@@ -32,7 +32,7 @@ pub fn schema() -> Vec<String> {
 
 /// A client that runs another workload, and writes and undoes something else in between.
 #[derive(Debug)]
-pub struct Reverter<W> {
+pub struct SavepointsClient<W> {
     inner: W,
     rng: Rng,
     client: u64,
@@ -49,7 +49,7 @@ pub struct Reverter<W> {
     savepoints: usize,
 }
 
-impl<W> Reverter<W> {
+impl<W> SavepointsClient<W> {
     /// Wraps the workload of one client.
     pub fn new(seed: u64, client: usize, inner: W) -> Self {
         Self {
@@ -98,7 +98,7 @@ impl<W> Reverter<W> {
     }
 }
 
-impl<W: Work> Work for Reverter<W> {
+impl<W: Work> Work for SavepointsClient<W> {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         (self.sent, self.is_undoing) = (0, false);
         self.undone.clear();
@@ -130,7 +130,7 @@ impl<W: Work> Work for Reverter<W> {
         self.inner.statement(self.sent - 1, rows, tag)
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         self.inner.end(history, span, fate);
     }
 
@@ -153,11 +153,11 @@ impl<W: Work> Work for Reverter<W> {
 
 /// A client that changes the schema of the table, and rolls back to a savepoint.
 #[derive(Debug, Default)]
-pub struct SchemaReverter {
+pub struct SchemaSavepointsClient {
     statements: Vec<String>,
 }
 
-impl Work for SchemaReverter {
+impl Work for SchemaSavepointsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         let table = format!("small{}", TABLES.start);
         let change = match rng.below(4) {
@@ -178,7 +178,7 @@ impl Work for SchemaReverter {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, _: &mut History, _: Span, _: Fate) {}
+    fn end(&mut self, _: &mut History, _: Span, _: TxnOutcome) {}
 
     fn allows(&self, error: &SqlError) -> bool {
         error.state == sqlstate::UNIQUE_VIOLATION

@@ -13,7 +13,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Clearing, Fate, History, Look, Row, RowChange, Span};
+use crate::history::{Clearing, History, Look, Row, RowChange, Span, TxnOutcome};
 
 /// The tables whose schema changes. Those with an even number are created with a primary key.
 pub const TABLES: Range<u32> = 0..2;
@@ -164,24 +164,24 @@ impl Writer {
         id: u64,
         row: Option<Row>,
         span: Span,
-        fate: Fate,
+        fate: TxnOutcome,
     ) {
         let table = self.table;
         match (fate, self.hit) {
-            (Fate::Aborted, _) => return,
-            (Fate::Committed, Some(0)) => {
+            (TxnOutcome::Aborted, _) => return,
+            (TxnOutcome::Committed, Some(0)) => {
                 self.own.remove(&(table, id));
                 let rows = BTreeMap::new();
                 return history.tables.looks.push(Look { table, span, only: Some(id), rows });
             }
-            (Fate::Unknown, Some(0)) => return,
-            (Fate::Committed, Some(1)) | (Fate::Unknown, _) => {}
-            (Fate::Committed, hit) => {
+            (TxnOutcome::Unknown, Some(0)) => return,
+            (TxnOutcome::Committed, Some(1)) | (TxnOutcome::Unknown, _) => {}
+            (TxnOutcome::Committed, hit) => {
                 let what = format!("{hit:?} rows of table {table} have id {id}");
                 history.tables.disagreements.push(what);
             }
         }
-        match row.filter(|_| fate == Fate::Committed) {
+        match row.filter(|_| fate == TxnOutcome::Committed) {
             Some(row) => self.own.insert((table, id), row),
             None => self.own.remove(&(table, id)),
         };
@@ -246,7 +246,7 @@ impl Work for Writer {
         }
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         match self.task.clone() {
             Task::Insert(id, row) => {
                 self.hit = Some(1);
@@ -254,7 +254,7 @@ impl Work for Writer {
             }
             Task::Update(id, _, row) => self.changed(history, id, Some(row), span, fate),
             Task::Delete(id, _) => self.changed(history, id, None, span, fate),
-            Task::Compare(column) if fate == Fate::Committed => {
+            Task::Compare(column) if fate == TxnOutcome::Committed => {
                 self.compared(history, column, span);
             }
             Task::Compare(_) => {}
@@ -355,12 +355,12 @@ impl Work for Builder {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, history: &mut History, span: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, span: Span, fate: TxnOutcome) {
         let created = self.statements.first() == Some(&create(self.table));
-        if created && fate == Fate::Committed {
+        if created && fate == TxnOutcome::Committed {
             self.missing = None;
         }
-        if self.clears && fate != Fate::Aborted {
+        if self.clears && fate != TxnOutcome::Aborted {
             history.tables.clearings.push(Clearing { table: self.table, span, fate });
         }
     }

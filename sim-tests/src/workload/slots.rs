@@ -7,7 +7,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Fate, History, SlotOp, Span};
+use crate::history::{History, SlotOp, Span, TxnOutcome};
 
 /// The number of groups in use at a time.
 const GROUPS: u32 = 2;
@@ -23,7 +23,7 @@ pub fn schema() -> String {
 
 /// A client of the slots workload.
 #[derive(Debug)]
-pub struct Booker {
+pub struct SlotsClient {
     client: usize,
     count: u64,
     generation: u32,
@@ -31,14 +31,14 @@ pub struct Booker {
     seen: Option<u64>,
 }
 
-impl Booker {
+impl SlotsClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         Self { client, count: 0, generation: 0, group: 0, seen: None }
     }
 }
 
-impl Work for Booker {
+impl Work for SlotsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         self.group = self.generation * GROUPS + rng.below(u64::from(GROUPS)) as u32;
         self.seen = None;
@@ -64,7 +64,7 @@ impl Work for Booker {
         }
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
         let Some(seen) = self.seen else { return };
         history.slots.push(SlotOp { group: self.group, seen, fate });
         self.generation = u32::try_from(history.slots.len() / GENERATION).unwrap_or(u32::MAX);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use shardforge_core::base::id::NodeId;
 use shardforge_core::base::rng::Rng;
-use shardforge_io_sim::aimed::AimedStrike;
+use shardforge_io_sim::aimed::AimedFault;
 use shardforge_io_sim::topology::Change;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan};
 
@@ -27,7 +27,7 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
     }
     for _ in 0..rng.below(4) {
         let at = length * rng.below(1_000) as u32 / 1_000;
-        plan.events.push((at, Fault::AimedStrike(AimedStrike::split(&mut rng))));
+        plan.events.push((at, Fault::Aimed(AimedFault::split(&mut rng))));
     }
     let mut rng = Rng::stream(seed, "merges");
     cluster.config.tuning.placement.merge_after =

@@ -10,7 +10,7 @@ use shardforge_io_sim::Rows;
 
 use super::bank::INITIAL;
 use super::driver::Work;
-use crate::history::{Fate, History, Span};
+use crate::history::{History, Span, TxnOutcome};
 
 /// So many stale reads come between a read and its repetition.
 const KEPT_READS: usize = 3;
@@ -25,14 +25,14 @@ fn summary() -> String {
 
 /// A client that alternates between stale reads and their repetitions.
 #[derive(Debug, Default)]
-pub struct Historian {
+pub struct StaleReadClient {
     /// The results of earlier reads. The first value is the snapshot.
     earlier: VecDeque<Vec<Option<String>>>,
     is_repetition: bool,
     wrong: Option<String>,
 }
 
-impl Work for Historian {
+impl Work for StaleReadClient {
     fn begin(&mut self, _: &mut Rng) -> bool {
         self.is_repetition = KEPT_READS < self.earlier.len() && !self.is_repetition;
         true
@@ -71,7 +71,7 @@ impl Work for Historian {
         None
     }
 
-    fn end(&mut self, history: &mut History, _: Span, _: Fate) {
+    fn end(&mut self, history: &mut History, _: Span, _: TxnOutcome) {
         if self.is_repetition {
             self.earlier.pop_back();
         }

@@ -13,7 +13,7 @@ use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::checker::placed;
 use crate::finding::Violation;
-use crate::insist::wait;
+use crate::retry::wait;
 
 /// Machines that may join. The faults of a plan hit them too.
 pub const SPARE_MACHINES: u32 = 3;

@@ -12,8 +12,8 @@ use shardforge_core::base::rng::Rng;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
 
-use crate::extra::Setting;
 use crate::history::History;
+use crate::optional_workloads::Setting;
 
 /// Probability that a commit has two phases.
 const TWO_PHASES: f64 = 0.1;
@@ -28,7 +28,7 @@ enum Phase {
 }
 
 /// A client whose commits may have two phases.
-pub struct Manager {
+pub struct TwoPhaseClient {
     script: Box<dyn ClientScript>,
     client: usize,
     count: u64,
@@ -38,7 +38,7 @@ pub struct Manager {
     stop: Rc<RefCell<bool>>,
 }
 
-impl Manager {
+impl TwoPhaseClient {
     /// Wraps a client.
     pub fn new(setting: &Setting, client: usize, script: Box<dyn ClientScript>) -> Self {
         let rng = Rng::stream(setting.seed, &format!("manager {client}"));
@@ -88,7 +88,7 @@ fn done(tag: &str) -> Outcome {
     Outcome::Done { rows: Rows::new(), tags: vec![tag.to_owned()] }
 }
 
-impl ClientScript for Manager {
+impl ClientScript for TwoPhaseClient {
     fn next(&mut self, now: Mono, outcome: Outcome) -> Next {
         let may_be_done = match self.phase {
             Phase::Working => return self.report(now, outcome),
@@ -113,7 +113,7 @@ impl ClientScript for Manager {
 }
 
 /// A client that rolls back the prepared transactions that their managers have abandoned.
-pub struct Janitor {
+pub struct TwoPhaseRecoveryClient {
     /// The history, which contains their names.
     pub history: Rc<RefCell<History>>,
     /// Set when clients must stop.
@@ -122,7 +122,7 @@ pub struct Janitor {
     pub rounds_left: u32,
 }
 
-impl ClientScript for Janitor {
+impl ClientScript for TwoPhaseRecoveryClient {
     fn next(&mut self, _: Mono, outcome: Outcome) -> Next {
         match outcome {
             Outcome::Connected | Outcome::Awake => {

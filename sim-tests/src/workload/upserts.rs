@@ -6,7 +6,7 @@ use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::Rows;
 
 use super::driver::Work;
-use crate::history::{Claim, Count, Fate, History, Span};
+use crate::history::{Claim, Count, History, Span, TxnOutcome};
 
 /// The number of tables with counters, and of counters in each.
 const TABLES: u64 = 2;
@@ -31,7 +31,7 @@ pub fn read_all() -> ([String; TABLES as usize], String) {
     (counts, "SELECT id, client FROM claims".to_owned())
 }
 
-/// What a transaction of an [`Upserter`] does.
+/// What a transaction of an [`UpsertsClient`] does.
 #[derive(Clone, Copy, Debug)]
 enum Task {
     /// Increments counters of one table.
@@ -44,7 +44,7 @@ enum Task {
 
 /// A client that counts and claims.
 #[derive(Debug)]
-pub struct Upserter {
+pub struct UpsertsClient {
     client: u64,
     task: Task,
     table: u64,
@@ -57,7 +57,7 @@ pub struct Upserter {
     is_won: bool,
 }
 
-impl Upserter {
+impl UpsertsClient {
     /// Creates the workload of one client.
     pub fn new(client: usize) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl Upserter {
     }
 }
 
-impl Work for Upserter {
+impl Work for UpsertsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         (self.removed, self.is_won) = (0, false);
         self.task = match rng.below(10) {
@@ -127,8 +127,8 @@ impl Work for Upserter {
         self.statements.get(step).cloned()
     }
 
-    fn end(&mut self, history: &mut History, _: Span, fate: Fate) {
-        if fate == Fate::Aborted {
+    fn end(&mut self, history: &mut History, _: Span, fate: TxnOutcome) {
+        if fate == TxnOutcome::Aborted {
             return;
         }
         let (first, ids) = (self.table * COUNTERS, self.ids.clone());

@@ -2,8 +2,8 @@
 
 use shardforge_core::base::rng::Rng;
 use shardforge_io_sim::net::Weather;
-use sim_tests::extra::Setting;
 use sim_tests::named::{Named, Period, Trouble};
+use sim_tests::optional_workloads::Setting;
 use sim_tests::scenario::Report;
 
 use crate::recovery::{check, in_own_thread, seeds};

@@ -8,8 +8,8 @@ use std::process::Command;
 
 use shardforge_io_sim::trace::Trace;
 use sim_tests::external::{self, Scheduler};
-use sim_tests::extra::Setting;
 use sim_tests::named::Named;
+use sim_tests::optional_workloads::Setting;
 use sim_tests::scenario::Report;
 
 use crate::simulator::Cluster;

@@ -11,7 +11,7 @@ use shardforge_core::base::id::NodeId;
 use shardforge_io_real::ports::Network;
 use sim_tests::external::Scheduler;
 
-use crate::client::insist;
+use crate::client::retry;
 use crate::cluster::API_PORT;
 use crate::network::{self, Simulated};
 use crate::recovery::{in_own_thread, seeds};
@@ -56,7 +56,7 @@ fn run(seed: u64) {
         cluster.run_for(SECOND / 10);
     }
     let counts = "SELECT id, count(*) FROM ledger GROUP BY id";
-    let rows = cluster.block_on(insist("n2", counts, 20 * SECOND));
+    let rows = cluster.block_on(retry("n2", counts, 20 * SECOND));
     let number = |value: &Option<String>| value.as_ref().unwrap().parse::<i64>().unwrap();
     let stored: BTreeMap<_, _> =
         rows.iter().map(|row| (number(&row[0]), number(&row[1]))).collect();
@@ -108,7 +108,7 @@ fn inject_faults(cluster: &mut Cluster, writes: &Writes) {
 /// Connects to one node, from which the manager finds the others, and creates the table.
 async fn connect(seed: u64) -> Arc<ConnectionManager> {
     // The table has no key, so a repeated write shows.
-    insist("n1", "CREATE TABLE ledger (id bigint, amount int)", 20 * SECOND).await;
+    retry("n1", "CREATE TABLE ledger (id bigint, amount int)", 20 * SECOND).await;
     let mut config = ClientConfig::new([format!("n1:{API_PORT}")], "postgres", "");
     config.seed = seed;
     config.dialer = Arc::new(|address| {

@@ -106,7 +106,7 @@ async fn converse(script: &mut impl ClientScript, client: &mut Client, greeting:
 /// # Panics
 ///
 /// Panics if it does not succeed within `limit`.
-pub(crate) async fn insist(host: &str, sql: &str, limit: Duration) -> Rows {
+pub(crate) async fn retry(host: &str, sql: &str, limit: Duration) -> Rows {
     let began = tokio::time::Instant::now();
     let attempt = async || {
         let mut client = Client::connect(host).await.map_err(|error| error.to_string())?;

@@ -10,11 +10,11 @@ use shardforge_io_sim::Rows;
 use sim_tests::checker::serial;
 use sim_tests::history::History;
 use sim_tests::workload::driver::Driver;
-use sim_tests::workload::list_append::{Appender, schema};
+use sim_tests::workload::list_append::{ListAppendClient, schema};
 use tokio::time::{sleep, timeout};
 
 use crate::backend::lists;
-use crate::client::{Client, drive, insist};
+use crate::client::{Client, drive, retry};
 use crate::cluster::{HOSTS, init, run, simulation};
 use crate::network::{self, Traced};
 use crate::recovery::{in_own_thread, seed_or};
@@ -38,15 +38,15 @@ fn partition_of_one_node_loses_nothing_and_heals() {
 
 async fn cut_one_off() -> turmoil::Result {
     init().await;
-    insist("n1", "CREATE TABLE t (id int PRIMARY KEY)", TIMEOUT).await;
+    retry("n1", "CREATE TABLE t (id int PRIMARY KEY)", TIMEOUT).await;
     for (id, host) in HOSTS.into_iter().enumerate() {
-        insist(host, &format!("INSERT INTO t VALUES ({id})"), TIMEOUT).await;
+        retry(host, &format!("INSERT INTO t VALUES ({id})"), TIMEOUT).await;
     }
     for other in ["n2", "n3"] {
         turmoil::partition("n1", other);
     }
-    insist("n2", "INSERT INTO t VALUES (10)", TIMEOUT).await;
-    insist("n3", "INSERT INTO t VALUES (11)", TIMEOUT).await;
+    retry("n2", "INSERT INTO t VALUES (10)", TIMEOUT).await;
+    retry("n3", "INSERT INTO t VALUES (11)", TIMEOUT).await;
     let alone = async {
         let mut client = Client::connect("n1").await?;
         client.query("SET statement_timeout = '3s'").await?;
@@ -58,10 +58,10 @@ async fn cut_one_off() -> turmoil::Result {
     for other in ["n2", "n3"] {
         turmoil::repair("n1", other);
     }
-    insist("n1", "INSERT INTO t VALUES (13)", TIMEOUT).await;
+    retry("n1", "INSERT INTO t VALUES (13)", TIMEOUT).await;
     for host in HOSTS {
         // The insert of 12 has an unknown outcome.
-        let rows = insist(host, "SELECT id FROM t WHERE id <> 12 ORDER BY id", TIMEOUT).await;
+        let rows = retry(host, "SELECT id FROM t WHERE id <> 12 ORDER BY id", TIMEOUT).await;
         let ids: Vec<_> = rows.iter().map(|row| row[0].as_deref().unwrap_or_default()).collect();
         assert_eq!(ids, ["0", "1", "2", "10", "11", "13"], "{host}");
     }
@@ -87,7 +87,7 @@ fn appends_under_cuts(seed: u64, cuts: u32) -> Outcome {
         let last = Rc::new(RefCell::new(Rows::new()));
         let mut sim = simulation(seed);
         for number in 0..CLIENTS {
-            let work = Appender::new(seed, number);
+            let work = ListAppendClient::new(seed, number);
             let script = Driver::new(seed, number, work, Rc::clone(&history), Rc::clone(&stop));
             let (started, busy) = (Rc::clone(&started), Rc::clone(&busy));
             sim.0.client(format!("c{number}"), async move {
@@ -102,7 +102,7 @@ fn appends_under_cuts(seed: u64, cuts: u32) -> Outcome {
         let (ended, read) = (Rc::clone(&stop), Rc::clone(&last));
         sim.0.client("operator", async move {
             init().await;
-            insist("n1", &schema(), TIMEOUT).await;
+            retry("n1", &schema(), TIMEOUT).await;
             started.set(true);
             cut_links(seed, cuts).await;
             sleep(Duration::from_secs(2)).await;
@@ -110,7 +110,7 @@ fn appends_under_cuts(seed: u64, cuts: u32) -> Outcome {
             while 0 < busy.get() {
                 sleep(Duration::from_millis(20)).await;
             }
-            let lists = insist("n2", "SELECT k, v FROM lists ORDER BY k", TIMEOUT).await;
+            let lists = retry("n2", "SELECT k, v FROM lists ORDER BY k", TIMEOUT).await;
             *read.borrow_mut() = lists;
             Ok(())
         });

@@ -12,12 +12,12 @@ use shardforge_io_sim::Rows;
 use sim_tests::checker::serial;
 use sim_tests::history::History;
 use sim_tests::workload::driver::Driver;
-use sim_tests::workload::list_append::{Appender, schema};
+use sim_tests::workload::list_append::{ListAppendClient, schema};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use crate::backend::lists;
-use crate::client::{drive, insist};
+use crate::client::{drive, retry};
 use crate::cluster::{HOSTS, run, simulation};
 use crate::network;
 use crate::udp::{Secured, UDP, Udp};
@@ -93,11 +93,11 @@ async fn operate(
     let operator = Secured(Some(with_udp(|udp| udp.tls(OPERATOR))));
     let init = Init { timeout: TIMEOUT, ..Init::default() };
     admin::operator(operator, ["n1:7432"]).call(init, TIMEOUT, |_| {}).await?;
-    insist("n1", &schema(), TIMEOUT).await;
+    retry("n1", &schema(), TIMEOUT).await;
     await_links("quic", 0).await;
     let stop = Rc::new(RefCell::new(false));
     let clients = (0..CLIENTS).map(|number| {
-        let work = Appender::new(seed, number);
+        let work = ListAppendClient::new(seed, number);
         let script = Driver::new(seed, number, work, Rc::clone(&history), Rc::clone(&stop));
         spawn_local(drive(script, number))
     });
@@ -107,7 +107,7 @@ async fn operate(
     for client in clients {
         client.await?;
     }
-    last.replace(insist("n2", "SELECT k, v FROM lists ORDER BY k", TIMEOUT).await);
+    last.replace(retry("n2", "SELECT k, v FROM lists ORDER BY k", TIMEOUT).await);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use shardforge_core::base::time::Mono;
-use shardforge_io_sim::aimed::{AimedStrike, Blow, StrikeStep, StrikeTarget};
+use shardforge_io_sim::aimed::{AimedFault, Blow, FaultTarget, ProtocolStep};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
 
@@ -32,28 +32,28 @@ impl ClientScript for Builder {
 }
 
 /// Returns how many nodes restarted after a schema change had reached the step.
-fn restarted(step: StrikeStep, target: StrikeTarget) -> usize {
+fn restarted(step: ProtocolStep, target: FaultTarget) -> usize {
     let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
     world.init();
     fill(&mut world, 1, 10);
     let (delay, down) = (Duration::from_micros(100), Duration::from_millis(50));
-    let strike = AimedStrike { step, target, blow: Blow::Kill, delay, down };
+    let aimed = AimedFault { step, target, blow: Blow::Kill, delay, down };
     let mut plan = FaultPlan::none();
-    plan.events.push((Duration::ZERO, Fault::AimedStrike(strike)));
+    plan.events.push((Duration::ZERO, Fault::Aimed(aimed)));
     world.schedule(&plan);
     world.run_for(Duration::from_secs(1));
     assert!(world.hosts().values().all(|host| host.life == 1), "it struck without a schema change");
     let answers = Rc::new(Cell::new(0));
     world.add_client(Box::new(Builder { step: 0, answers: Rc::clone(&answers) }));
     world.run_for(Duration::from_secs(5));
-    assert!(2 < answers.get(), "schema changes do not go on after {strike:?}");
+    assert!(2 < answers.get(), "schema changes do not go on after {aimed:?}");
     world.hosts().values().filter(|host| 1 < host.life).count()
 }
 
 #[test]
 fn a_strike_waits_for_its_step_and_hits_one_node() {
-    for step in [StrikeStep::Fence, StrikeStep::Fill, StrikeStep::Publish] {
-        for target in [StrikeTarget::Gateway, StrikeTarget::ShardLeader, StrikeTarget::Oracle] {
+    for step in [ProtocolStep::Fence, ProtocolStep::Fill, ProtocolStep::Publish] {
+        for target in [FaultTarget::Gateway, FaultTarget::ShardLeader, FaultTarget::Oracle] {
             assert_eq!(restarted(step, target), 1, "{step:?} {target:?}");
         }
     }

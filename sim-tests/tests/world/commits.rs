@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use shardforge_core::base::format::ClusterVersion;
 use shardforge_core::base::id::{NodeId, ShardId};
-use shardforge_io_sim::ailment::Ailment;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
-use crate::filler::strike;
+use crate::filler::aimed;
 use crate::remote::Remote;
 
 const FIRST: NodeId = NodeId::machine(1);
@@ -35,10 +35,10 @@ fn a_single_node_waits_for_the_outcome_of_a_commit_on_a_slow_disk() {
         client.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
         client.rows(&mut world, "BEGIN; INSERT INTO t SELECT generate_series(1, 20)");
         client.send("COMMIT");
-        strike(&mut world, Fault::Ail(FIRST, Ailment::Space(100)));
+        aimed(&mut world, Fault::Degrade(FIRST, Degradation::Space(100)));
         world.run_for(Duration::from_secs(13));
         assert!(client.is_waiting(), "{:?}", client.outcome(&mut world));
-        strike(&mut world, Fault::Ail(FIRST, Ailment::Space(0)));
+        aimed(&mut world, Fault::Degrade(FIRST, Degradation::Space(0)));
         let outcome = client.outcome(&mut world);
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
     }
@@ -57,9 +57,9 @@ fn a_commit_with_many_references_succeeds_on_a_slow_node() {
         ] {
             client.rows(&mut world, sql);
         }
-        strike(&mut world, Fault::Ail(FIRST, Ailment::SlowNode(Duration::from_millis(18))));
+        aimed(&mut world, Fault::Degrade(FIRST, Degradation::SlowNode(Duration::from_millis(18))));
         client.rows(&mut world, "COMMIT");
-        strike(&mut world, Fault::Ail(FIRST, Ailment::SlowNode(Duration::ZERO)));
+        aimed(&mut world, Fault::Degrade(FIRST, Degradation::SlowNode(Duration::ZERO)));
         let count = client.rows(&mut world, "SELECT count(*) FROM children");
         assert_eq!(count, [[Some(PARENTS.to_string())]]);
     }
@@ -117,7 +117,7 @@ fn congested_stores_delay_writes_but_no_reads_and_cause_no_election() {
     writer.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     let congest = |world: &mut World, is_congested| {
         for id in world.ids() {
-            strike(world, Fault::Ail(id, Ailment::Congested(is_congested)));
+            aimed(world, Fault::Degrade(id, Degradation::Congested(is_congested)));
         }
     };
     let leader = world.leader_of(ShardId(1));

@@ -68,7 +68,7 @@ pub(crate) fn keep_writing(world: &mut World, clients: u32, row_bytes: usize) {
 }
 
 /// Injects a fault now.
-pub(crate) fn strike(world: &mut World, fault: Fault) {
+pub(crate) fn inject(world: &mut World, fault: Fault) {
     let mut plan = FaultPlan::none();
     plan.events.push((Duration::ZERO, fault));
     world.schedule(&plan);

@@ -1,9 +1,9 @@
 //! The named scenarios, applications of users, and the page of a failure.
 
 use sim_tests::application::Application;
-use sim_tests::extra::Extras;
-use sim_tests::finding::Oracle;
+use sim_tests::finding::Checker;
 use sim_tests::named::{FILES, Named};
+use sim_tests::optional_workloads::Extras;
 use sim_tests::page::Shown;
 use sim_tests::scenario::{self, Depth, Run};
 
@@ -22,7 +22,7 @@ fn each_scenario_keeps_its_contract() {
 fn a_contract_fails_without_its_recovery() {
     let without_faults =
         Run { skipped: (0..2).collect(), ..named(Named::find("slow-disk").unwrap()) };
-    assert_eq!(scenario::run(&without_faults).unwrap_err().violation.oracle, Oracle::Contract);
+    assert_eq!(scenario::run(&without_faults).unwrap_err().violation.checker, Checker::Contract);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_failure_of_an_application_is_shrunk_to_the_fault_that_it_needs() {
         }
     };
     assert!(crate::smoke::run(run("BEGIN;")).summary.iter().any(|line| line.contains("08006")));
-    let shown = Shown::of_failure(&run(""), Oracle::Answers);
+    let shown = Shown::of_failure(&run(""), Checker::Answers);
     assert!(matches!(&shown.schedule[..], [only] if only.contains("loses power")), "{shown}");
     assert!(shown.to_string().contains("a partial change"), "{shown}");
     assert_eq!(shown.html().matches("</script>").count(), 1);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, FaultPlan, World};
-use sim_tests::extra::{Extra, Extras};
+use sim_tests::optional_workloads::{Extra, Extras};
 use sim_tests::scenario::{self, Depth, Run};
 use sim_tests::workload::routines;
 
@@ -20,7 +20,7 @@ fn a_seed_fails_only_with_a_planted_bug() {
         panic!("{}", finding.violation);
     }
     let found = scenario::run(&Run { bug: Some(77), ..run }).expect_err("no checker reports B77");
-    assert!(found.violation.oracle.counts(), "{}", found.violation);
+    assert!(found.violation.checker.counts(), "{}", found.violation);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sim_tests::extra::{Extra, Extras};
+use sim_tests::optional_workloads::{Extra, Extras};
 use sim_tests::scenario::{self, Depth, Run};
 
 fn run(seed: u64, bug: Option<u16>) -> Run {
@@ -15,7 +15,7 @@ fn run(seed: u64, bug: Option<u16>) -> Run {
 fn an_undone_index_entry_that_stays_is_found() {
     let found = (1..=8).find_map(|seed| scenario::run(&run(seed, Some(25))).err());
     let found = found.expect("no checker reports B25");
-    assert!(found.violation.oracle.counts(), "{}", found.violation);
+    assert!(found.violation.checker.counts(), "{}", found.violation);
     for seed in 1..=2 {
         let result = scenario::run(&run(seed, None));
         assert!(result.is_ok(), "seed {seed}: {}", result.unwrap_err().violation);

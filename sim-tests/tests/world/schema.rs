@@ -10,7 +10,7 @@ use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, 
 use crate::filler::fill;
 use crate::remote::Remote;
 
-fn strike(world: &mut World, fault: Fault) {
+fn inject(world: &mut World, fault: Fault) {
     let mut plan = FaultPlan::none();
     plan.events.push((Duration::ZERO, fault));
     world.schedule(&plan);
@@ -57,7 +57,7 @@ fn a_table_can_be_written_to_after_the_node_of_its_schema_change_has_failed() {
         world.run_for(Duration::from_micros(500 + 250 * step));
         // Half of the restarts come before other nodes notice the failure.
         let down = Duration::from_millis(if step % 2 == 0 { 10 } else { 3_000 });
-        strike(&mut world, Fault::Kill(node, down));
+        aimed(&mut world, Fault::Kill(node, down));
         let began = world.now();
         insert(&mut world, &writer, step);
         let waited = world.now().since(began);

@@ -27,7 +27,7 @@ pub(crate) fn run(run: Run) -> Report {
         // The search for the necessary faults can take minutes.
         eprintln!("seed {seed} has failed: {}", finding.violation);
         let (shown, page) = (
-            Shown::of_failure(&run, finding.violation.oracle),
+            Shown::of_failure(&run, finding.violation.checker),
             format!("{}/seed-{seed}.html", env!("CARGO_TARGET_TMPDIR")),
         );
         std::fs::write(&page, shown.html()).expect("the folder is writable");

@@ -5,15 +5,15 @@ use std::time::Duration;
 use shardforge_core::base::id::ShardId;
 use shardforge_core::storage::memory::MemoryStore;
 use shardforge_core::storage::port::Family;
-use shardforge_io_sim::ailment::Ailment;
+use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
-use crate::filler::{execute, fill, strike};
+use crate::filler::{aimed, execute, fill};
 
 fn use_disks(world: &mut World, percent: u8) {
     for id in world.ids() {
-        strike(world, Fault::Ail(id, Ailment::Space(percent)));
+        aimed(world, Fault::Degrade(id, Degradation::Space(percent)));
     }
     world.run_for(Duration::from_secs(1));
 }

@@ -29,14 +29,14 @@ pub(crate) struct AckCrash {
 }
 
 impl World {
-    pub(crate) fn strike(&mut self, mut fault: Fault) {
+    pub(crate) fn inject(&mut self, mut fault: Fault) {
         if let Some(shard) = fault.shard_mut() {
             *shard = self.present(*shard);
         }
         self.fault_count += u64::from(!matches!(fault, Fault::Heal));
         self.note(format_args!("fault: {fault}"));
-        if let Some(film) = &mut self.film {
-            film.fault(self.now, &fault);
+        if let Some(recording) = &mut self.recording {
+            recording.fault(self.now, &fault);
         }
         match fault {
             Fault::Crash(id, down) => {
@@ -76,12 +76,12 @@ impl World {
             }
             Fault::Heal => self.net.heal(),
             Fault::Compact(id) => self.compact(id),
-            other => self.strike_more(other),
+            other => self.inject_targeted(other),
         }
     }
 
-    /// Injects the faults that [`World::strike`] does not handle itself.
-    pub(crate) fn strike_more(&mut self, fault: Fault) {
+    /// Injects the faults that [`World::inject`] does not handle itself.
+    pub(crate) fn inject_targeted(&mut self, fault: Fault) {
         match fault {
             Fault::Kill(id, down) => self.kill(id, down),
             Fault::KillFollowers(shard, down) => {
@@ -113,7 +113,7 @@ impl World {
             }
             Fault::PauseLeader(shard, time) => {
                 if let Some(id) = self.leader_of(shard) {
-                    self.strike(Fault::Pause(id, time));
+                    self.inject(Fault::Pause(id, time));
                 }
             }
             Fault::IsolateLeader(shard) => {
@@ -135,7 +135,7 @@ impl World {
                     host.clock.wall_offset_us += us;
                 }
             }
-            Fault::AimedStrike(strike) => self.aimed_strike = Some(strike),
+            Fault::Aimed(aimed) => self.aimed_fault = Some(aimed),
             Fault::Outage(nodes, down) => {
                 for id in nodes {
                     self.crash(id);
@@ -143,7 +143,7 @@ impl World {
                 }
             }
             Fault::LateReplies(shard, delay) => self.late_replies(shard, delay),
-            Fault::Ail(id, ailment) => self.ail(id, ailment),
+            Fault::Degrade(id, degradation) => self.degrade(id, degradation),
             Fault::Topology(change) => self.change(change),
             Fault::LoneHolder(stage) => self.lone_holder(stage),
             other => unreachable!("{other:?} is handled in World::strike"),

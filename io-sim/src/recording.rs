@@ -24,7 +24,7 @@ pub type NodeSample = (u64, &'static str, Vec<ReplicaSample>, Vec<String>);
 
 /// The recorded events.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Film {
+pub struct Recording {
     /// Faults and log lines.
     pub notes: Vec<(u64, String)>,
     /// Each fault: the time, the part that fails, the node if there is exactly one, and a sentence.
@@ -43,9 +43,9 @@ fn fault(host: &Host, net: &Net, nodes: usize) -> &'static str {
         (!host.is_up(), "down"),
         (host.paused_until.is_some(), "paused"),
         (net.is_cut_off(host.id, nodes - 1), "cut off"),
-        (92 < host.ailments.used_percent, "disk full"),
-        (!host.ailments.damage.is_empty(), "damaged store"),
-        (!host.ailments.input_time.is_zero(), "slow processor"),
+        (92 < host.degradations.used_percent, "disk full"),
+        (!host.degradations.damage.is_empty(), "damaged store"),
+        (!host.degradations.input_time.is_zero(), "slow processor"),
         (10 * SYNC_TIME < host.sync_time, "slow disk"),
         (!net.clients_reach(host.id), "no clients"),
         (net.is_cut_off(host.id, 0), "some links cut"),
@@ -53,7 +53,7 @@ fn fault(host: &Host, net: &Net, nodes: usize) -> &'static str {
     faults.into_iter().find(|(applies, _)| *applies).map_or("", |(_, name)| name)
 }
 
-impl Film {
+impl Recording {
     pub(crate) fn fault(&mut self, now: Mono, fault: &Fault) {
         let (part, node) = fault.place();
         let node = node.map(|id| id.machine_number());

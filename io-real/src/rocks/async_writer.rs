@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Batches are applied completely and in the order of [`WriteBehind::write`]. A job begins after all batches before
+//! * Batches are applied completely and in the order of [`AsyncWriter::write`]. A job begins after all batches before
 //!   it.
 //! * After a failure no batch is applied, no job begins, and reads fail. Damage affects only its own store.
 //! * No call waits for the thread. Above [`BYTES_MAX`] the node gets [`StorageEvent::Congested`], and applies no
@@ -26,8 +26,9 @@ use shardforge_core::storage::port::{
 };
 use shardforge_core::storage::versioned::split_physical;
 
-use super::store::{Report, RocksStore};
+use super::store::RocksStore;
 use super::worker::Job;
+use crate::workers::Report;
 
 /// The stores are congested from when more bytes are waiting until half of them are applied.
 const BYTES_MAX: usize = 16 << 20;
@@ -71,7 +72,7 @@ struct State {
 }
 
 /// Queues batches and jobs for the thread. See the module.
-pub(super) struct WriteBehind {
+pub(super) struct AsyncWriter {
     steps: Option<Sender<Step>>,
     thread: Option<JoinHandle<()>>,
     progress: Arc<Progress>,
@@ -79,7 +80,7 @@ pub(super) struct WriteBehind {
     last: u64,
 }
 
-impl WriteBehind {
+impl AsyncWriter {
     /// Starts the thread. It passes jobs on to `jobs` and reports congestion and failed writes to `report`.
     ///
     /// # Errors
@@ -168,7 +169,7 @@ impl WriteBehind {
     }
 }
 
-impl Drop for WriteBehind {
+impl Drop for AsyncWriter {
     fn drop(&mut self) {
         self.close();
     }
@@ -328,7 +329,7 @@ mod tests {
     use crate::disk::tests::TempDir;
 
     /// Queues a read that returns whether the batches before it were applied.
-    fn reached(behind: &WriteBehind) -> Receiver<Result<(), StorageError>> {
+    fn reached(behind: &AsyncWriter) -> Receiver<Result<(), StorageError>> {
         let (sender, written) = channel();
         behind.read(move |result| drop(sender.send(result)));
         written
@@ -341,7 +342,7 @@ mod tests {
         let store = RocksStore::open(&shared, &dir.path().join("1"), ShardId(1)).unwrap();
         let (sender, reports) = channel();
         let report: Report = Arc::new(move |event| drop(sender.send(event)));
-        let mut behind = WriteBehind::start(channel().0, report).unwrap();
+        let mut behind = AsyncWriter::start(channel().0, report).unwrap();
         let (stall, end) = channel::<()>();
         behind.read(move |_| assert!(end.recv().is_err()));
         let mut batch = WriteBatch::default();
@@ -367,7 +368,7 @@ mod tests {
         let (jobs, worker) = channel();
         let (sender, reports) = channel();
         let report: Report = Arc::new(move |event| drop(sender.send(event)));
-        let mut behind = WriteBehind::start(jobs, report).unwrap();
+        let mut behind = AsyncWriter::start(jobs, report).unwrap();
         let mut batch = WriteBatch::default();
         batch.put(Family::Lock, "key", "value");
         let question = ReadRequest::Get { family: Family::Lock, key: "key".into() };

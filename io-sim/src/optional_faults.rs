@@ -6,14 +6,14 @@ use std::time::Duration;
 use shardforge_core::base::id::{NodeId, ShardId};
 use shardforge_core::base::rng::Rng;
 
-use crate::aimed::{AimedStrike, Blow, StrikeStep, StrikeTarget};
+use crate::aimed::{AimedFault, Blow, FaultTarget, ProtocolStep};
 use crate::fault::{Fault, FaultClass, FaultPlan, LoneHolder};
 use crate::world::{Event, World};
 
 /// Probability that a class is enabled in a seed.
 const CLASS_ON: f64 = 0.25;
 /// Probability of faults during schema changes, for seeds that change schemas.
-const SCHEMA_STRIKES_ON: f64 = 0.75;
+const SCHEMA_FAULTS_ON: f64 = 0.75;
 /// Durations in seconds. The longest timeouts of the core are 10 seconds and, between flushes, 60 seconds.
 const OUTAGE_S: [u64; 4] = [11, 12, 25, 65];
 /// Milliseconds until the two connected replicas have entries that the third lacks.
@@ -37,8 +37,12 @@ impl FaultPlan {
             self.store_times.install = Duration::from_millis(rng.between(50, 2_000));
             self.classes.push(FaultClass::SlowInstall);
         }
-        if has_schema && Rng::stream(seed, "schema strikes").chance(SCHEMA_STRIKES_ON) {
-            self.add_strikes(Rng::stream(seed, "schema strikes"), StrikeStep::OF_SCHEMA, length);
+        if has_schema && Rng::stream(seed, "schema strikes").chance(SCHEMA_FAULTS_ON) {
+            self.add_aimed_faults(
+                Rng::stream(seed, "schema strikes"),
+                ProtocolStep::OF_SCHEMA,
+                length,
+            );
         }
         // Only if no other fault damages disks, because that could destroy the last good copy.
         let three = <[NodeId; 3]>::try_from(nodes).ok();
@@ -52,7 +56,7 @@ impl FaultPlan {
         }
         self.add_late_replies(seed, length);
         self.add_stranded_commit(seed, length);
-        self.add_ailments(seed, nodes, length);
+        self.add_degradations(seed, nodes, length);
         self.events.sort_by_key(|(at, _)| *at);
         if rng.chance(CLASS_ON) {
             self.add_outage(&mut rng, nodes, length);
@@ -60,18 +64,18 @@ impl FaultPlan {
     }
 
     /// Adds faults at the steps of commits, in half of the seeds. Call it before [`Self::add_extra`].
-    pub fn add_commit_strikes(&mut self, seed: u64, length: Duration) {
+    pub fn add_commit_faults(&mut self, seed: u64, length: Duration) {
         let mut rng = Rng::stream(seed, "commit strikes");
         if rng.chance(0.5) {
-            self.add_strikes(rng, StrikeStep::OF_COMMIT, length);
+            self.add_aimed_faults(rng, ProtocolStep::OF_COMMIT, length);
         }
     }
 
-    fn add_strikes(&mut self, mut rng: Rng, steps: [StrikeStep; 3], length: Duration) {
-        self.classes.push(FaultClass::AimedStrike);
+    fn add_aimed_faults(&mut self, mut rng: Rng, steps: [ProtocolStep; 3], length: Duration) {
+        self.classes.push(FaultClass::AimedFault);
         let mut at = Duration::from_millis(rng.between(200, 2_000));
         while at < length {
-            self.events.push((at, Fault::AimedStrike(AimedStrike::draw(&mut rng, steps))));
+            self.events.push((at, Fault::Aimed(AimedFault::draw(&mut rng, steps))));
             at += Duration::from_millis(rng.between(1_000, 6_000));
         }
     }
@@ -94,16 +98,16 @@ impl FaultPlan {
     fn add_stranded_commit(&mut self, seed: u64, length: Duration) {
         let mut rng = Rng::stream(seed, "stranded commit");
         if rng.chance(CLASS_ON / 2.0) {
-            self.classes.push(FaultClass::AimedStrike);
+            self.classes.push(FaultClass::AimedFault);
             let down = Duration::from_secs(OUTAGE_S[0]);
-            let strike = AimedStrike {
-                step: StrikeStep::Commit,
-                target: StrikeTarget::Gateway,
+            let aimed = AimedFault {
+                step: ProtocolStep::Commit,
+                target: FaultTarget::Gateway,
                 blow: Blow::CrashOthers,
                 delay: Duration::from_micros(rng.below(1_500)),
                 down,
             };
-            self.events.push((length.saturating_sub(down), Fault::AimedStrike(strike)));
+            self.events.push((length.saturating_sub(down), Fault::Aimed(aimed)));
         }
     }
 

@@ -14,29 +14,29 @@ use crate::checker::{
     locks as locks_check, notify as notify_check, numbers as numbers_check, tables,
     upserts as upserts_check,
 };
-use crate::finding::{Judge, Oracle, Violation};
-use crate::history::{Fate, History, Look, Span};
-use crate::insist::{ATTEMPT, insist};
+use crate::finding::{Checker, Judge, Violation};
+use crate::history::{History, Look, Span, TxnOutcome};
+use crate::retry::{ATTEMPT, retry};
 use crate::scenario::{CLIENTS, id};
-use crate::workload::analytics::Analyst;
-use crate::workload::backups::Archivist;
-use crate::workload::bulk::{self, Sweeper};
-use crate::workload::dependents::Definer;
+use crate::workload::analytics::AnalyticsClient;
+use crate::workload::backups::BackupsClient;
+use crate::workload::bulk::{self, BulkClient};
+use crate::workload::dependents::DependentsClient;
 use crate::workload::driver::{Driver, Work};
-use crate::workload::heavy::{self, Auditor, Cruncher};
-use crate::workload::large::{self, Keeper};
+use crate::workload::heavy::{self, HeavyComputeClient, HeavyReadClient};
+use crate::workload::large::{self, LargeClient};
 use crate::workload::locks::{self, Counter};
 use crate::workload::notify::{self, Caller, Listener};
-use crate::workload::numbers::{self, Buyer, Importer};
-use crate::workload::operators::{self, Copier, Tallier, Tuner};
-use crate::workload::references::{self, Relative};
-use crate::workload::roles::Tenant;
-use crate::workload::routines::{self, Treasurer};
-use crate::workload::savepoints::{self, Reverter, SchemaReverter};
+use crate::workload::numbers::{self, SequenceClient, SequenceImportClient};
+use crate::workload::operators::{self, AlterSystemClient, LineageClient, TableCountersClient};
+use crate::workload::references::{self, ReferencesClient};
+use crate::workload::roles::RolesClient;
+use crate::workload::routines::{self, RoutinesClient};
+use crate::workload::savepoints::{self, SavepointsClient, SchemaSavepointsClient};
 use crate::workload::schema::{self, Builder, Writer};
-use crate::workload::stale::Historian;
-use crate::workload::two_phase::Janitor;
-use crate::workload::upserts::{self, Upserter};
+use crate::workload::stale::StaleReadClient;
+use crate::workload::two_phase::TwoPhaseRecoveryClient;
+use crate::workload::upserts::{self, UpsertsClient};
 use crate::workload::{analytics, api, orphans, roles};
 
 /// An extra workload.
@@ -322,8 +322,8 @@ impl Extra {
                 builders.map(builder).chain(writers.take(WRITERS).map(writer)).collect()
             }
             Self::Numbers => {
-                let buyer = |n| setting.client(n, Buyer::new(n), stop);
-                let importer = setting.client(first, Importer::default(), stop);
+                let buyer = |n| setting.client(n, SequenceClient::new(n), stop);
+                let importer = setting.client(first, SequenceImportClient::default(), stop);
                 (first + 1..first + 4).map(buyer).chain([importer]).collect()
             }
             Self::Heap => {
@@ -331,35 +331,35 @@ impl Extra {
                 (first..first + 2).map(writer).collect()
             }
             Self::Large => {
-                (first..first + 2).map(|n| setting.client(n, Keeper::new(n), stop)).collect()
+                (first..first + 2).map(|n| setting.client(n, LargeClient::new(n), stop)).collect()
             }
             Self::Heavy => {
-                let auditor = |n| setting.client(n, Auditor::default(), stop);
-                let cruncher = setting.client(first, Cruncher::default(), stop);
+                let auditor = |n| setting.client(n, HeavyReadClient::default(), stop);
+                let cruncher = setting.client(first, HeavyComputeClient::default(), stop);
                 (first + 1..first + 3).map(auditor).chain([cruncher]).collect()
             }
-            Self::Spills => setting.clients::<Sweeper>(first, 3),
+            Self::Spills => setting.clients::<BulkClient>(first, 3),
             Self::TwoPhase => {
                 let (history, stop) = (Rc::clone(&setting.history), Rc::clone(stop));
-                vec![Box::new(Janitor { history, stop, rounds_left: 40 })]
+                vec![Box::new(TwoPhaseRecoveryClient { history, stop, rounds_left: 40 })]
             }
-            Self::Roles => setting.clients::<Tenant>(first, 3),
-            Self::Dependents => setting.numbered(first, Definer::pair(setting.seed)),
+            Self::Roles => setting.clients::<RolesClient>(first, 3),
+            Self::Dependents => setting.numbered(first, DependentsClient::pair(setting.seed)),
             Self::Operators => {
-                let mut clients = setting.numbered(first, Tuner::team());
-                clients.extend(setting.clients::<Copier>(first + 3, 2));
-                clients.extend(setting.clients::<Tallier>(first + 5, 1));
+                let mut clients = setting.numbered(first, AlterSystemClient::team());
+                clients.extend(setting.clients::<LineageClient>(first + 3, 2));
+                clients.extend(setting.clients::<TableCountersClient>(first + 5, 1));
                 clients
             }
-            Self::Analytics => setting.clients::<Analyst>(first, 4),
-            Self::Backups => vec![setting.client(first, Archivist::default(), &setting.healed)],
-            Self::Api => setting.numbered(first, (first..first + 3).map(api::Poster::new)),
-            Self::Stale => setting.clients::<Historian>(first, 3),
+            Self::Analytics => setting.clients::<AnalyticsClient>(first, 4),
+            Self::Backups => vec![setting.client(first, BackupsClient::default(), &setting.healed)],
+            Self::Api => setting.numbered(first, (first..first + 3).map(api::ApiClient::new)),
+            Self::Stale => setting.clients::<StaleReadClient>(first, 3),
             Self::Shards | Self::Topology | Self::Splits | Self::Light => Vec::new(),
             Self::Savepoints => {
                 let writer = |n| Writer::new(n, savepoints::TABLES);
-                let work = |n| Reverter::new(setting.seed, n, writer(n));
-                let schema = setting.client(first + 3, SchemaReverter::default(), stop);
+                let work = |n| SavepointsClient::new(setting.seed, n, writer(n));
+                let schema = setting.client(first + 3, SchemaSavepointsClient::default(), stop);
                 let writers = (first..first + 3).map(|n| setting.client(n, work(n), stop));
                 writers.chain([schema]).collect()
             }
@@ -373,7 +373,7 @@ impl Extra {
                 let listeners = (first + CALLERS..first + CALLERS + LISTENERS).map(listener);
                 (first..first + CALLERS).map(caller).chain(listeners).collect()
             }
-            Self::Upserts => setting.numbered(first, (first..first + 5).map(Upserter::new)),
+            Self::Upserts => setting.numbered(first, (first..first + 5).map(UpsertsClient::new)),
             Self::References => {
                 let (remover, adopter) = orphans::pair();
                 let slow = [
@@ -381,11 +381,11 @@ impl Extra {
                     setting.client(first + 6, adopter, stop),
                 ];
                 (first..first + 5)
-                    .map(|n| setting.client(n, Relative::new(n), stop))
+                    .map(|n| setting.client(n, ReferencesClient::new(n), stop))
                     .chain(slow)
                     .collect()
             }
-            Self::Routines => setting.numbered(first, (first..first + 5).map(Treasurer::new)),
+            Self::Routines => setting.numbered(first, (first..first + 5).map(RoutinesClient::new)),
         }
     }
 
@@ -408,7 +408,7 @@ impl Extra {
             Self::Large => check_large(judge, world, history),
             Self::Locks => judge.hear(locks_check::check(&history.increments)),
             Self::Notify => {
-                let rows = insist(world, &[notify::read_all()])?;
+                let rows = retry(world, &[notify::read_all()])?;
                 let committed = rows.iter().map(|row| id(row)).collect();
                 judge.hear(notify_check::check(&history.calls, &committed))
             }
@@ -416,29 +416,31 @@ impl Extra {
                 let (counts, claims) = upserts::read_all();
                 let mut counters = BTreeMap::new();
                 for query in counts {
-                    counters.extend(numbers_by_id(&insist(world, &[query])?));
+                    counters.extend(numbers_by_id(&retry(world, &[query])?));
                 }
-                let owners = numbers_by_id(&insist(world, &[claims])?);
+                let owners = numbers_by_id(&retry(world, &[claims])?);
                 judge.hear(upserts_check::check(&history.upserts, &counters, &owners))
             }
             Self::References => {
-                let mut last = insist(world, &[references::orphans()])?;
-                last.extend(insist(world, &[orphans::AUDIT.to_owned()])?);
+                let mut last = retry(world, &[references::orphans()])?;
+                last.extend(retry(world, &[orphans::AUDIT.to_owned()])?);
                 judge.admit(
                     history.orphans.is_empty() && last.is_empty(),
-                    Oracle::References,
+                    Checker::References,
                     || format!("{}; at the end {last:?}", history.orphans.join("; ")),
                 )
             }
             Self::Roles | Self::Heavy | Self::Stale | Self::Dependents | Self::Operators => judge
-                .admit(history.wrong_answers.is_empty(), Oracle::Answers, || {
+                .admit(history.wrong_answers.is_empty(), Checker::Answers, || {
                     history.wrong_answers.join("; ")
                 }),
             Self::Spills => check_audits(judge, world, history, bulk::WAYS.map(bulk::audit)),
             Self::Api => check_audits(judge, world, history, [api::AUDIT.to_owned()])
                 .and_then(|()| judge.hear(api::check_idle(world))),
             Self::Analytics => check_audits(judge, world, history, analytics::audits()),
-            Self::Backups => judge.hear(history.backup.as_ref().map_or(Ok(()), Archivist::check)),
+            Self::Backups => {
+                judge.hear(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
+            }
             Self::Routines => check_routines(judge, world, history),
             Self::Shards | Self::TwoPhase | Self::Topology | Self::Splits | Self::Light => Ok(()),
         }
@@ -463,8 +465,8 @@ fn check_tables(
         let values = format!("({ATTEMPT}, {ATTEMPT}, 1000 + {ATTEMPT})");
         let insert = format!("INSERT INTO small{table} VALUES {values}");
         let delete = format!("DELETE FROM small{table} WHERE 1000 <= c + 0");
-        let written = insist(world, &[schema::create(table), insert, delete]);
-        judge.admit(written.is_ok(), Oracle::Fences, || {
+        let written = retry(world, &[schema::create(table), insert, delete]);
+        judge.admit(written.is_ok(), Checker::Fences, || {
             format!("table {table} takes no writes: {written:?}")
         })?;
         // Dropping the index that the query used makes the next query use another one.
@@ -472,7 +474,7 @@ fn check_tables(
             for column in ["b", "c"] {
                 let [by_index, by_table] = schema::both_ways(table, column);
                 let began = world.now();
-                let read = [insist(world, &[by_index])?, insist(world, &[by_table])?];
+                let read = [retry(world, &[by_index])?, retry(world, &[by_table])?];
                 let span = Span { client: 0, began, ended: world.now() };
                 match schema::compare(&read) {
                     Ok(rows) => seen.looks.push(Look { table, span, only: None, rows }),
@@ -482,7 +484,7 @@ fn check_tables(
                     }
                 }
             }
-            insist(world, &[format!("DROP INDEX IF EXISTS {index}")])?;
+            retry(world, &[format!("DROP INDEX IF EXISTS {index}")])?;
         }
     }
     judge.hear(tables::check(&seen))
@@ -491,13 +493,14 @@ fn check_tables(
 /// Checks that no audit has a row, and that each committed transfer has written its receipt once.
 fn check_routines(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
     check_audits(judge, world, history, routines::audits())?;
-    let counts = numbers_by_id(&insist(world, &[routines::RECEIPTS.to_owned()])?);
+    let counts = numbers_by_id(&retry(world, &[routines::RECEIPTS.to_owned()])?);
     for (id, fate) in &history.receipts {
         let count = counts.get(id).copied().unwrap_or(0);
         let what = || format!("receipt {id} is {fate:?} and has {count} rows");
-        let (min, max) = (i64::from(*fate == Fate::Committed), i64::from(*fate != Fate::Aborted));
-        judge.admit(min <= count, Oracle::AcknowledgedWrites, what)?;
-        judge.admit(count <= max, Oracle::OnlyCommittedWrites, what)?;
+        let (min, max) =
+            (i64::from(*fate == TxnOutcome::Committed), i64::from(*fate != TxnOutcome::Aborted));
+        judge.admit(min <= count, Checker::AcknowledgedWrites, what)?;
+        judge.admit(count <= max, Checker::OnlyCommittedWrites, what)?;
     }
     Ok(())
 }
@@ -506,7 +509,7 @@ fn check_routines(judge: &Judge, world: &mut World, history: &History) -> Result
 fn check_large(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
     let mut seen = history.tables.clone();
     let began = world.now();
-    let rows = insist(world, &[large::read_all()])?;
+    let rows = retry(world, &[large::read_all()])?;
     let span = Span { client: 0, began, ended: world.now() };
     match schema::by_id(&rows) {
         Ok(rows) => seen.looks.push(Look { table: large::TABLE, span, only: None, rows }),
@@ -524,7 +527,7 @@ fn check_audits(
 ) -> Result<(), Violation> {
     let mut wrong = history.wrong_answers.clone();
     for audit in audits {
-        wrong.extend(insist(world, &[audit])?.iter().map(|row| format!("at the end {row:?}")));
+        wrong.extend(retry(world, &[audit])?.iter().map(|row| format!("at the end {row:?}")));
     }
-    judge.admit(wrong.is_empty(), Oracle::Answers, || wrong.join("; "))
+    judge.admit(wrong.is_empty(), Checker::Answers, || wrong.join("; "))
 }

@@ -28,7 +28,7 @@ struct Committed {
 }
 
 #[derive(Default)]
-pub(crate) struct Oracle {
+pub(crate) struct Checker {
     leaders: BTreeMap<u64, NodeId>,
     written: BTreeMap<(u64, u64), Written>,
     committed: BTreeMap<u64, Committed>,
@@ -43,7 +43,7 @@ pub(crate) struct Oracle {
     pub elections: u64,
 }
 
-impl Oracle {
+impl Checker {
     /// Log matching: entries with the same index and term are equal, and so are their predecessors.
     pub(crate) fn log_written(
         &mut self,

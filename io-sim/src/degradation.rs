@@ -37,7 +37,7 @@ pub enum Damage {
 
 /// A new state of one machine.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
-pub enum Ailment {
+pub enum Degradation {
     /// The disk is used to this percentage. At 100 the log waits and flushes fail.
     Space(u8),
     /// A store is damaged.
@@ -52,7 +52,7 @@ pub enum Ailment {
 
 /// The lasting faults of a machine.
 #[derive(Debug, Default)]
-pub struct Ailments {
+pub struct Degradations {
     pub(crate) used_percent: u8,
     pub(crate) input_time: Duration,
     /// The stores that are still damaged.
@@ -65,7 +65,7 @@ pub struct Ailments {
 
 impl FaultPlan {
     /// Draws the classes of this module. Only one node has damaged stores, so an intact copy remains.
-    pub fn add_ailments(&mut self, seed: u64, nodes: &[NodeId], length: Duration) {
+    pub fn add_degradations(&mut self, seed: u64, nodes: &[NodeId], length: Duration) {
         let mut rng = Rng::stream(seed, "ailments");
         let victim = rng.pick(nodes).copied().unwrap_or_default();
         for class in
@@ -86,11 +86,11 @@ impl FaultPlan {
                     FaultClass::DiskFull => {
                         for id in if rng.chance(0.4) { nodes.to_vec() } else { vec![one] } {
                             period(
-                                Fault::Ail(
+                                Fault::Degrade(
                                     id,
-                                    Ailment::Space([88, 95, 99, 100][rng.below(4) as usize]),
+                                    Degradation::Space([88, 95, 99, 100][rng.below(4) as usize]),
                                 ),
-                                Fault::Ail(id, Ailment::Space(0)),
+                                Fault::Degrade(id, Degradation::Space(0)),
                             );
                         }
                     }
@@ -99,21 +99,21 @@ impl FaultPlan {
                         Fault::SlowDisk(one, SYNC_TIME),
                     ),
                     FaultClass::Gray => period(
-                        Fault::Ail(
+                        Fault::Degrade(
                             one,
-                            Ailment::SlowNode(Duration::from_millis(rng.between(1, 8))),
+                            Degradation::SlowNode(Duration::from_millis(rng.between(1, 8))),
                         ),
-                        Fault::Ail(one, Ailment::SlowNode(Duration::ZERO)),
+                        Fault::Degrade(one, Degradation::SlowNode(Duration::ZERO)),
                     ),
                     FaultClass::Reload => period(
-                        Fault::Ail(one, Ailment::Reload(90, rng.between(80, 99) as u8)),
-                        Fault::Ail(one, Ailment::Reload(85, 92)),
+                        Fault::Degrade(one, Degradation::Reload(90, rng.between(80, 99) as u8)),
+                        Fault::Degrade(one, Degradation::Reload(85, 92)),
                     ),
                     _ => {
                         let mut damage = || {
-                            Fault::Ail(
+                            Fault::Degrade(
                                 victim,
-                                Ailment::Store(
+                                Degradation::Store(
                                     ShardId(rng.below(2) as u32),
                                     [
                                         Damage::Block,
@@ -133,8 +133,8 @@ impl FaultPlan {
 }
 
 impl World {
-    pub(crate) fn ail(&mut self, id: NodeId, ailment: Ailment) {
-        if let Some(input) = self.hosts.get_mut(&id).and_then(|host| host.ail(ailment)) {
+    pub(crate) fn degrade(&mut self, id: NodeId, degradation: Degradation) {
+        if let Some(input) = self.hosts.get_mut(&id).and_then(|host| host.degrade(degradation)) {
             self.input(id, input);
         }
     }
@@ -142,27 +142,27 @@ impl World {
 
 impl Host {
     /// Changes the state of the machine. Returns the input that reports the change to its node, if there is one.
-    pub(crate) fn ail(&mut self, ailment: Ailment) -> Option<Input> {
-        match ailment {
-            Ailment::Space(percent) => {
-                self.ailments.used_percent = percent;
+    pub(crate) fn degrade(&mut self, degradation: Degradation) -> Option<Input> {
+        match degradation {
+            Degradation::Space(percent) => {
+                self.degradations.used_percent = percent;
                 let available = DISK_BYTES / 100 * u64::from(100_u8.saturating_sub(percent));
                 Some(Input::SpaceMeasured(DiskSpace { total: DISK_BYTES, available }))
             }
-            Ailment::SlowNode(time) => {
-                self.ailments.input_time = time;
+            Degradation::SlowNode(time) => {
+                self.degradations.input_time = time;
                 None
             }
-            Ailment::Congested(is_congested) => {
+            Degradation::Congested(is_congested) => {
                 Some(Input::StorageCompleted(StorageEvent::Congested(is_congested)))
             }
-            Ailment::Reload(low, full) => {
+            Degradation::Reload(low, full) => {
                 let tuning = Tuning { watermarks: (low, full), ..self.config.tuning.clone() };
                 Some(Input::Reconfigured(Box::new(Ok(tuning))))
             }
-            Ailment::Store(shard, damage) => {
+            Degradation::Store(shard, damage) => {
                 if self.stores.store(shard).is_ok() {
-                    self.ailments.damage.entry(shard).or_insert(damage);
+                    self.degradations.damage.entry(shard).or_insert(damage);
                 }
                 None
             }
@@ -171,14 +171,14 @@ impl Host {
 
     /// Returns whether the disk has no free byte. Then no sync of the log ends.
     pub(crate) fn is_full(&self) -> bool {
-        100 <= self.ailments.used_percent
+        100 <= self.degradations.used_percent
     }
 
     /// Records a line of the node's log that reports rows which differ from those of its peers.
     pub(crate) fn note_log(&mut self, level: LogLevel, message: &str) {
         if level == LogLevel::Warn && message.contains(" differ") {
-            self.ailments.has_diverged |=
-                !self.ailments.damage.values().any(|damage| *damage == Damage::ExtraRow);
+            self.degradations.has_diverged |=
+                !self.degradations.damage.values().any(|damage| *damage == Damage::ExtraRow);
         }
     }
 
@@ -189,8 +189,8 @@ impl Host {
         rng: &mut Rng,
     ) -> Option<StorageEvent> {
         let is_full = self.is_full();
-        let ailments = &mut self.ailments;
-        let kind = |store: ShardId| ailments.damage.get(&store).copied();
+        let degradations = &mut self.degradations;
+        let kind = |store: ShardId| degradations.damage.get(&store).copied();
         let damaged = |store| StorageError::Damaged { store, what: "checksum mismatch".to_owned() };
         Some(match *effect {
             StorageEffect::Work(token, WorkerRequest::Append(..)) if is_full => {
@@ -230,7 +230,7 @@ impl Host {
                 StorageEvent::Opened(token, Err(damaged(store)))
             }
             StorageEffect::Open(_, store) if kind(store)? == Damage::Compaction => {
-                ailments.damage.insert(store, Damage::Block);
+                degradations.damage.insert(store, Damage::Block);
                 return None;
             }
             StorageEffect::Copy { token, .. } if is_full => {
@@ -240,22 +240,22 @@ impl Host {
                 StorageEvent::Done(token, Err(damaged(from)))
             }
             StorageEffect::Copy { from, to, .. } if kind(from)? == Damage::Block => {
-                ailments.damage.insert(to, Damage::Block);
+                degradations.damage.insert(to, Damage::Block);
                 return None;
             }
             StorageEffect::Drop(_, store) => {
-                ailments.damage.remove(&store);
+                degradations.damage.remove(&store);
                 return None;
             }
             StorageEffect::OpenSnapshot(token, store) => {
-                ailments.unread.remove(&token);
+                degradations.unread.remove(&token);
                 if kind(store)? != Damage::Manifest {
-                    ailments.unread.insert(token, store);
+                    degradations.unread.insert(token, store);
                 }
                 return None;
             }
             StorageEffect::ReadSnapshotChunk { token, snapshot, bytes_max } => {
-                let store = ailments.unread.remove(&snapshot)?;
+                let store = degradations.unread.remove(&snapshot)?;
                 if kind(store)? == Damage::ExtraRow {
                     // Only scrubs see the row. A copy would pass it on to a majority.
                     let row =

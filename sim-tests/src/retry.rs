@@ -7,7 +7,7 @@ use std::time::Duration;
 use shardforge_core::base::time::Mono;
 use shardforge_io_sim::{ClientScript, Next, Outcome, Rows};
 
-use crate::finding::{Oracle, Violation};
+use crate::finding::{Checker, Violation};
 use crate::simulator::Simulator;
 
 /// After the faults have ended, clients must be answered and replicas must converge within this time.
@@ -24,14 +24,14 @@ struct Progress {
 }
 
 /// A client that runs queries in order, repeats each until it succeeds, and keeps the rows of the last one.
-struct Insistent {
+struct RetryClient {
     queries: Vec<String>,
     at: usize,
     attempt: u64,
     progress: Rc<RefCell<Progress>>,
 }
 
-impl ClientScript for Insistent {
+impl ClientScript for RetryClient {
     fn next(&mut self, _: Mono, outcome: Outcome) -> Next {
         match outcome {
             Outcome::Done { rows, .. } => {
@@ -57,20 +57,24 @@ impl ClientScript for Insistent {
 ///
 /// # Errors
 ///
-/// [`Oracle::Liveness`] if that takes longer than [`LIVENESS_BOUND`].
-pub(crate) fn insist(world: &mut impl Simulator, queries: &[String]) -> Result<Rows, Violation> {
+/// [`Checker::Liveness`] if that takes longer than [`LIVENESS_BOUND`].
+pub(crate) fn retry(world: &mut impl Simulator, queries: &[String]) -> Result<Rows, Violation> {
     if queries.is_empty() {
         return Ok(Rows::new());
     }
     let progress = Rc::new(RefCell::new(Progress::default()));
-    let script =
-        Insistent { queries: queries.to_vec(), at: 0, attempt: 0, progress: Rc::clone(&progress) };
+    let script = RetryClient {
+        queries: queries.to_vec(),
+        at: 0,
+        attempt: 0,
+        progress: Rc::clone(&progress),
+    };
     world.add_client(Box::new(script));
     wait(world, |_| progress.borrow().rows.is_some());
     let Progress { rows, last_error } = progress.take();
     rows.ok_or_else(|| {
         let what = format!("not answered: {}; last error: {last_error}", queries.join("; "));
-        Violation::new(Oracle::Liveness, what)
+        Violation::new(Checker::Liveness, what)
     })
 }
 

@@ -17,10 +17,20 @@ use shardforge_core::base::id::Token;
 use shardforge_core::storage::compute::WorkerRequest;
 use shardforge_core::storage::port::{StorageError, StorageEvent};
 
-use super::store::{Report, explain_io};
 use crate::security::encryption::KeyRing;
 
 const NICENESS: i32 = 10;
+
+/// Callback for answers from other threads.
+pub(crate) type Report = Arc<dyn Fn(StorageEvent) + Send + Sync>;
+
+/// Converts an error of the operating system.
+pub(crate) fn explain_io(error: &io::Error) -> StorageError {
+    match error.kind() {
+        io::ErrorKind::StorageFull => StorageError::DiskFull,
+        _ => StorageError::Io(error.to_string()),
+    }
+}
 
 /// The jobs that wait. `None` ends a thread.
 type JobQueue = (Mutex<VecDeque<Option<Box<dyn FnOnce() + Send>>>>, Condvar);
@@ -84,7 +94,7 @@ impl PieceFile {
 }
 
 /// The worker threads of a node.
-pub(super) struct WorkerPool {
+pub(crate) struct WorkerPool {
     queue: Arc<JobQueue>,
     threads: Vec<JoinHandle<()>>,
     report: Report,
@@ -106,14 +116,14 @@ fn serve((jobs, arrived): &JobQueue) {
 }
 
 /// Starts jobs on the worker threads.
-pub(super) struct JobStarter {
+pub(crate) struct JobStarter {
     queue: Arc<JobQueue>,
     report: Report,
 }
 
 impl JobStarter {
     /// Runs a job and reports its result.
-    pub(super) fn run<T>(
+    pub(crate) fn run<T>(
         self,
         job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
         event: impl FnOnce(Result<T, StorageError>) -> StorageEvent + Send + 'static,
@@ -131,7 +141,7 @@ impl JobStarter {
 }
 
 impl WorkerPool {
-    pub(super) fn start(count: usize, directory: PathBuf, report: Report) -> io::Result<Self> {
+    pub(crate) fn start(count: usize, directory: PathBuf, report: Report) -> io::Result<Self> {
         let queue = Arc::<JobQueue>::default();
         let spawn = |queue: Arc<JobQueue>| {
             thread::Builder::new()
@@ -151,11 +161,11 @@ impl WorkerPool {
     }
 
     /// Returns a handle with which any thread can start jobs.
-    pub(super) fn starter(&self) -> JobStarter {
+    pub(crate) fn starter(&self) -> JobStarter {
         JobStarter { queue: Arc::clone(&self.queue), report: Arc::clone(&self.report) }
     }
 
-    pub(super) fn perform(&mut self, token: Token, request: WorkerRequest) {
+    pub(crate) fn perform(&mut self, token: Token, request: WorkerRequest) {
         let space = Arc::clone(&self.space);
         // The job owns a removed file, because closing a large one takes long.
         let file = match &request {
@@ -185,7 +195,7 @@ impl WorkerPool {
     }
 
     /// Drops the waiting jobs, and waits for the running ones.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         *locked(&self.queue.0) = self.threads.iter().map(|_| None).collect();
         self.queue.1.notify_all();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));

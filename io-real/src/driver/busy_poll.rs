@@ -13,12 +13,12 @@ const SKIPS: u32 = 32;
 
 /// Decides whether to poll, from the results of earlier attempts.
 #[derive(Debug)]
-pub(super) struct Linger {
+pub(super) struct BusyPoll {
     credit: u32,
     skipped: u32,
 }
 
-impl Linger {
+impl BusyPoll {
     /// Starts with credit for one attempt.
     pub(super) const fn new() -> Self {
         Self { credit: 1, skipped: 0 }
@@ -46,28 +46,28 @@ mod tests {
 
     #[test]
     fn without_success_one_occasion_in_many_is_tried() {
-        let mut linger = Linger::new();
+        let mut busy_poll = BusyPoll::new();
         let mut looked = 0;
         for _ in 0..1_000 {
-            if linger.worthwhile() {
+            if busy_poll.worthwhile() {
                 looked += 1;
-                linger.learn(false);
+                busy_poll.learn(false);
             }
         }
         assert_eq!(looked, 1 + 999 / SKIPS);
-        while !linger.worthwhile() {}
-        linger.learn(true);
-        assert!(linger.worthwhile(), "a success gives credit for another attempt");
+        while !busy_poll.worthwhile() {}
+        busy_poll.learn(true);
+        assert!(busy_poll.worthwhile(), "a success gives credit for another attempt");
     }
 
     #[test]
     fn polling_stops_only_after_several_failures() {
-        let mut linger = Linger::new();
-        (0..100).for_each(|_| linger.learn(true));
+        let mut busy_poll = BusyPoll::new();
+        (0..100).for_each(|_| busy_poll.learn(true));
         for _ in 0..CREDIT_MAX {
-            assert!(linger.worthwhile());
-            linger.learn(false);
+            assert!(busy_poll.worthwhile());
+            busy_poll.learn(false);
         }
-        assert!(!linger.worthwhile());
+        assert!(!busy_poll.worthwhile());
     }
 }

@@ -15,8 +15,8 @@ use shardforge_core::node::input::Input;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
+use super::busy_poll::{BusyPoll, LOOKS};
 use super::cell::Cell;
-use super::linger::{LOOKS, Linger};
 use crate::api::Errand;
 use crate::front::Connection;
 use crate::metrics::Metrics;
@@ -26,7 +26,7 @@ use crate::ports::{CoreNode, LogDisk, Stores};
 const COMPLETIONS_PER_TURN: usize = 64;
 
 /// Access to the node for the tasks that serve its sockets.
-pub trait Door {
+pub trait NodeHandle {
     /// Passes an input to the node and performs its effects before it returns.
     fn give(&self, input: Input);
     /// Registers a new client connection.
@@ -46,11 +46,11 @@ pub trait Door {
 /// Performs an operator's call and returns its answer. Passes progress reports to `on_progress`. Returns `None` if
 /// the node stops first.
 pub async fn call<C: OperatorCall>(
-    door: &dyn Door,
+    node_handle: &dyn NodeHandle,
     call: C,
     mut on_progress: impl FnMut(C::Progress),
 ) -> Option<Result<C::Answer, SqlError>> {
-    let mut events = door.ask(call.into());
+    let mut events = node_handle.ask(call.into());
     loop {
         match C::unpack(events.recv().await?)? {
             CallEvent::Progress(progress) => on_progress(progress),
@@ -127,12 +127,12 @@ impl<N: CoreNode, S: Stores, L: LogDisk> Driver<N, S, L> {
     /// Passes on the writes and replies that turns collect. It runs as a separate task, after all sockets that were
     /// ready when the first of these turns began. Afterwards it polls the sockets for a moment if that pays.
     pub async fn hand_over(&self) {
-        let mut linger = Linger::new();
+        let mut busy_poll = BusyPoll::new();
         loop {
             self.gathered.notified().await;
             self.finish();
-            if self.answered.take() && linger.worthwhile() {
-                linger.learn(self.poll_for_input().await);
+            if self.answered.take() && busy_poll.worthwhile() {
+                busy_poll.learn(self.poll_for_input().await);
             }
         }
     }
@@ -254,7 +254,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("panic without a message").to_owned()
 }
 
-impl<N: CoreNode, S: Stores, L: LogDisk> Door for Driver<N, S, L> {
+impl<N: CoreNode, S: Stores, L: LogDisk> NodeHandle for Driver<N, S, L> {
     fn give(&self, input: Input) {
         // Frames from peers usually arrive in groups, so their effects are collected.
         let is_peer_frame = matches!(input, Input::PeerMessageReceived(_));

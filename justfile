@@ -14,7 +14,7 @@ test *stages:
 
 # Test the core (no C++, no async runtime)
 core filter="":
-    cargo test -p shardforge-core {{filter}}
+    cargo test -p shardforge-core -p shardforge-base -p shardforge-kv -p shardforge-value -p shardforge-parser -p shardforge-planner -p shardforge-sql {{filter}}
 
 # Replay one seed of the simulator and write a trace
 seed number filter="":

@@ -4,11 +4,12 @@
 //! Time and seeds are arguments. Actions to perform are returned as values (effects). The crate `shardforge-io-real`
 //! performs them with sockets and disks, and `shardforge-io-sim` in a simulation.
 //!
-//! A module imports only modules of lower layers, never another module of its own layer. `core/tests/house.rs` checks
-//! this. The layers, highest first:
+//! The core has seven crates. This one contains [`node`] and [`api`], and re-exports the others for the shells.
 //!
 //! ```text
-//! 7 node · 6 api · 5 sql · 4 txn · 3 replica · 2 raft mvcc shard auth row · 1 step storage · 0 base
+//! core ── sql ─┬─ planner ─┬─ parser ─┬─ base
+//!              │           └─ value ──┤
+//!              └─ kv ─────────────────┘
 //! ```
 //!
 //! # Path of a statement
@@ -16,9 +17,9 @@
 //! | step | module | result |
 //! |---|---|---|
 //! | pass a client's message to the node | [`node`] | [`Input`] with a [`ClientRequest`] |
-//! | parse the text | [`sql::parse`] | [`Statement`] |
-//! | resolve names and types | [`sql::bind`] | [`BoundStatement`] |
-//! | select indexes and operators | [`sql::optimize`] | [`Plan`] |
+//! | parse the text | [`parser`] | [`Statement`] |
+//! | resolve names and types | [`planner::bind`] | [`BoundStatement`] |
+//! | select indexes and operators | [`planner::optimize`] | [`Plan`] |
 //! | run the plan | `sql::execute` | reads and writes of a [`Transaction`] |
 //! | send them to the leaders of shards | [`txn`] | [`ShardRequest`] |
 //! | check a commit for conflicts | [`replica`] | [`Command`] |
@@ -30,9 +31,9 @@
 //!
 //! [`Input`]: node::input::Input
 //! [`ClientRequest`]: sql::protocol::ClientRequest
-//! [`Statement`]: sql::parse::ast::Statement
-//! [`BoundStatement`]: sql::bind::BoundStatement
-//! [`Plan`]: sql::plan::Plan
+//! [`Statement`]: parser::ast::Statement
+//! [`BoundStatement`]: planner::bind::BoundStatement
+//! [`Plan`]: planner::plan::Plan
 //! [`Transaction`]: txn::transaction::Transaction
 //! [`ShardRequest`]: replica::request::ShardRequest
 //! [`Command`]: replica::command::Command

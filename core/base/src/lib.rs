@@ -1,7 +1,35 @@
-//! Basic types for all other modules: identifiers, keys, time, timestamps, limits, errors, byte formats, random
-//! numbers.
+//! Basic types for all other crates of the core. This crate uses none of them.
 //!
-//! Layer 0. It imports no other module of the core.
+//! | subject | modules |
+//! |---|---|
+//! | names of things | [`id`], [`key`], [`routing`], [`identifier`] |
+//! | time and random numbers, which are arguments everywhere | [`time`], [`timestamp`], [`rng`] |
+//! | errors with a SQLSTATE | [`error`] |
+//! | stored bytes and their versions | [`codec`], [`mod@format`] |
+//! | bounds of a statement | [`limit`], [`work`], [`budget`], [`stack`], [`border`] |
+//! | maps whose order does not depend on the process | [`map`], [`shared_map`] |
+//! | roles, passwords and privileges | [`auth`], [`privilege`] |
+//! | planted bugs for the simulator | [`buggify`] |
+//!
+//! # Example
+//!
+//! A phase that cannot pause, such as binding, runs within [`budget::bounded`]. Its loops report their steps and its
+//! allocations their bytes. A phase that takes too much ends with an error, and the node continues.
+//!
+//! ```
+//! use shardforge_base::budget;
+//! use shardforge_base::error::SqlError;
+//!
+//! fn expand(copies: usize) -> Result<usize, SqlError> {
+//!     budget::bounded(|| {
+//!         (0..copies).for_each(|_| budget::build(1 << 20));
+//!         Ok(copies)
+//!     })
+//! }
+//!
+//! assert_eq!(expand(2).unwrap(), 2);
+//! assert_eq!(expand(1_000_000).unwrap_err().state.as_str(), "53200");
+//! ```
 
 #![forbid(unsafe_code)]
 

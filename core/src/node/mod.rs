@@ -1,4 +1,4 @@
-//! Layer 7: one node of a cluster, as a state machine without I/O.
+//! One node of a cluster, as a state machine without I/O.
 //!
 //! A shell passes each [`input::Input`] to [`node::Node::handle`] and performs the returned [`effect::Effect`]s. It
 //! uses the other modules of the core only for the values that these contain.

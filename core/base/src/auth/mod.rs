@@ -1,6 +1,6 @@
 //! Roles and their password verifiers.
 //!
-//! Layer 1. The permissions of a role on tables and other objects are checked in `sql`.
+//! The permissions of a role on tables and other objects are checked in `sql`.
 
 pub mod audit;
 pub mod origin;

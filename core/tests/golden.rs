@@ -76,7 +76,7 @@ fn mvcc_scripts() {
 /// A script of the transaction tests runs only if the list contains its name.
 #[test]
 fn every_script_of_transactions_is_in_the_list() {
-    let runner = include_str!("../src/txn/tests/golden.rs");
+    let runner = include_str!("../kv/src/txn/tests/golden.rs");
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/txn");
     let mut count = 0;
     for entry in fs::read_dir(folder).unwrap() {

@@ -29,8 +29,8 @@ impl Names {
                 TokenTree::Punct(punct) if punct.as_char() == '#' => {
                     let Some(TokenTree::Group(attribute)) = tokens.peek() else { continue };
                     let text = attribute.stream().to_string().replace(' ', "");
-// The signature of an SQL function uses types and options.
-let (is_test, is_signature) = (text == "cfg(test)", text.starts_with("sql("));
+                    // The signature of an SQL function uses types and options.
+                    let (is_test, is_signature) = (text == "cfg(test)", text.starts_with("sql("));
                     if attribute.delimiter() == Delimiter::Bracket && is_test {
                         skip_item(&mut tokens);
                     } else if attribute.delimiter() == Delimiter::Bracket && !is_signature {

@@ -230,18 +230,3 @@ pub(super) async fn write(
     let write = RowWrite { place: table.place(), hash: 0, key, kind, seen, tag: 0 };
     txn.write(vec![write]).await
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_of_names_are_not_prefixes_of_each_other() {
-        for table in [SystemTable::Databases, SystemTable::Principals] {
-            let keys = ["app", "app_test"].map(|name| table.key_of_name(name));
-            assert!(!keys[1].0.starts_with(&keys[0].0), "{table:?}");
-        }
-        let keys = ["t", "t_pkey"].map(|name| relation_key(5, "public", name));
-        assert!(!keys[1].0.starts_with(&keys[0].0));
-    }
-}

@@ -9,7 +9,7 @@ use super::message::{
 };
 use super::parked::{ParkedSession, unknown_id};
 use super::server::{ApiServer, CallControl, cancelled};
-use super::statements::Fetched;
+use super::statements::ResultPart;
 use shardforge_base::auth::audit::AuditRecord;
 use shardforge_base::auth::token::Credential;
 use shardforge_base::bug;
@@ -323,7 +323,7 @@ impl<'a> RunningCall<'a> {
         let session = self.server.parked.take(services, self.caller.principal.oid, id)?;
         let fetched = match rows_max {
             Some(rows_max) => self.run_portal(&session.dialogue, portal, rows_max).await,
-            None => Ok(Fetched::default()),
+            None => Ok(ResultPart::default()),
         };
         self.leave_cursor(&session, portal, fetched).await
     }
@@ -333,7 +333,7 @@ impl<'a> RunningCall<'a> {
         &mut self,
         session: &ParkedSession,
         portal: &str,
-        mut fetched: Result<Fetched, SqlError>,
+        mut fetched: Result<ResultPart, SqlError>,
     ) -> Performed {
         if let Ok((_, false)) = fetched {
             let closed = match session.is_of_cursor {

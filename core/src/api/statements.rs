@@ -32,7 +32,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 const CANCEL_EVERY: Duration = Duration::from_millis(5);
 
 /// The result of a portal, and whether it may have more rows.
-pub(super) type Fetched = (ApiResult, bool);
+pub(super) type ResultPart = (ApiResult, bool);
 
 impl RunningCall<'_> {
     /// Opens a session with the options of the call.
@@ -86,7 +86,7 @@ impl RunningCall<'_> {
         dialogue: &Dialogue,
         (sql, values): (Option<&str>, &[Option<Bytes>]),
         (portal, rows_max): (&str, u32),
-    ) -> Result<Fetched, SqlError> {
+    ) -> Result<ResultPart, SqlError> {
         self.check_stop()?;
         let parse = |sql: &str| ClientRequest::Parse {
             name: String::new(),
@@ -108,7 +108,7 @@ impl RunningCall<'_> {
         dialogue: &Dialogue,
         portal: &str,
         rows_max: u32,
-    ) -> Result<Fetched, SqlError> {
+    ) -> Result<ResultPart, SqlError> {
         let execute = ClientRequest::Execute { portal: portal.to_owned(), rows_max };
         dialogue.send([
             ClientRequest::DescribePortal(portal.to_owned()),
@@ -136,7 +136,7 @@ impl RunningCall<'_> {
     }
 
     /// Takes the replies up to ReadyForQuery. A cancelled statement that succeeds anyway is a success, because it may have committed.
-    pub(super) async fn collect(&mut self, dialogue: &Dialogue) -> Result<Fetched, SqlError> {
+    pub(super) async fn collect(&mut self, dialogue: &Dialogue) -> Result<ResultPart, SqlError> {
         dialogue.handle.trace(self.options.trace_parent);
         let (mut result, mut has_more, mut failure) = (ApiResult::default(), false, None);
         let mut is_loading = false;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::execution::{ExecContext, SessionFacts};
+use super::execution::{ExecContext, SessionState};
 use super::temporary::{NO_TEMPORARY, is_temporary};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::bug;
@@ -161,7 +161,7 @@ impl ExecContext {
     }
 }
 
-impl SessionFacts {
+impl SessionState {
     pub(super) fn set_user(&mut self, user: Rc<Principal>) {
         self.info = Rc::new(SessionInfo {
             user: user.name.clone(),

@@ -44,7 +44,7 @@ const SETTING_CHANGES_MAX: usize = 10_000;
 
 /// Data of the session that a statement uses.
 #[derive(Clone)]
-pub(crate) struct SessionFacts {
+pub(crate) struct SessionState {
     pub(crate) user: Rc<Principal>,
     pub(crate) database: Rc<DatabaseDescriptor>,
     pub(crate) search_path: Rc<[String]>,
@@ -68,7 +68,7 @@ pub(crate) struct ExecContext {
     pub(crate) services: Rc<Services>,
     pub(crate) open: Rc<OpenTransaction>,
     pub(crate) parameters: Rc<[Datum]>,
-    pub(crate) facts: SessionFacts,
+    pub(crate) facts: SessionState,
     /// The result of `statement_timestamp()`.
     pub(crate) began: Wall,
     /// Changed rows that foreign keys must check at the end of the statement.
@@ -104,7 +104,7 @@ impl ExecContext {
         services: Rc<Services>,
         open: Rc<OpenTransaction>,
         parameters: Rc<[Datum]>,
-        facts: SessionFacts,
+        facts: SessionState,
     ) -> Self {
         let began = services.clock.now().wall;
         open.txn.set_lock_wait(facts.wait);
@@ -304,7 +304,7 @@ impl ExecContext {
 
     /// Creates the context of a routine that this statement calls, or of a statement of this routine.
     pub(crate) fn child(&self, parameters: Rc<[Datum]>) -> Self {
-        let mut facts = SessionFacts { settings: self.settings(), ..self.facts.clone() };
+        let mut facts = SessionState { settings: self.settings(), ..self.facts.clone() };
         if self.setting_changes.borrow().iter().any(|change| change.name == "search_path") {
             facts.search_path = search_path_of(
                 &facts.settings.show("search_path").unwrap_or_default(),

@@ -7,7 +7,7 @@ use super::domain::default_of;
 use super::lock::BINDS_MAX;
 use super::{names, temporary};
 use crate::context::execution::ExecContext;
-use crate::execute::cursor::{Cursor, Started};
+use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned::{self, PlanFacts, Planned};
 use crate::execute::write::TableWriter;
 use crate::protocol::NoticeSeverity;
@@ -80,7 +80,7 @@ pub(super) async fn fill(
     let mut cursor = Cursor::start(planned, context).await?;
     let mut writer = TableWriter::new(context, access);
     let mut count = 0u64;
-    while let Started::Rows(rows) = cursor.next(u64::MAX).await? {
+    while let Fetched::Rows(rows) = cursor.next(u64::MAX).await? {
         for row in &rows {
             writer.insert(row).await?;
         }

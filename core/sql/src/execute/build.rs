@@ -23,7 +23,7 @@ use super::operator::{BoxOperator, appended, first_rows, postponed};
 use super::paced::one_by_one;
 use super::project::{projection, selection};
 use super::recursive::{RecursiveOp, RenewOp, WorkOp};
-use super::run::{Run, bytes_of};
+use super::run::{PlanState, bytes_of};
 use super::source::{ScanOp, ValuesOp, ViewOp};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
@@ -174,7 +174,7 @@ fn top_rows(
     offset: Option<Expr>,
 ) -> BoxOperator {
     let (width, input) = (input.width(), build(input));
-    postponed(async move |run: &Run| {
+    postponed(async move |run: &PlanState| {
         let (skip, give) = limits(Some(&limit), offset.as_ref(), run).await?;
         let sorted = sort_rows(input, width, &keys, skip.saturating_add(give));
         Ok(sliced(Box::new(sorted), (skip, give)))
@@ -240,7 +240,7 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
 pub(super) async fn rows_of(
     plan: &PhysicalPlan,
     count: usize,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<Row>, SqlError> {
     let (before, ctes_before) = (run.context.memory_bytes(), run.cte_bytes());
     let mut operator = if count == usize::MAX { build(plan) } else { build_lazy(plan) };

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use super::build::build;
 use super::dml::{Changed, key_columns};
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often};
-use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use super::subquery::Subqueries;
 use super::write::TableWriter;
 use crate::store::table_access::TableAccess;
@@ -41,7 +41,7 @@ pub(super) async fn insert(
     plan: &InsertPlan,
     conflict: &ConflictPlan,
     access: Rc<TableAccess>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Changed, SqlError> {
     let mut upsert = Upsert::new(conflict, access, run);
     let (mut changed, returning) = (Changed::default(), plan.returning.as_deref());
@@ -63,7 +63,7 @@ type Wanted = BTreeMap<usize, BTreeMap<Key, u16>>;
 struct Upsert<'a> {
     plan: &'a ConflictPlan,
     access: Rc<TableAccess>,
-    run: &'a Run,
+    run: &'a PlanState,
     writer: TableWriter<'a>,
     subqueries: Subqueries,
     /// The lock for rows to be updated. A change of a key needs a stronger one.
@@ -73,7 +73,7 @@ struct Upsert<'a> {
 }
 
 impl<'a> Upsert<'a> {
-    fn new(plan: &'a ConflictPlan, access: Rc<TableAccess>, run: &'a Run) -> Self {
+    fn new(plan: &'a ConflictPlan, access: Rc<TableAccess>, run: &'a PlanState) -> Self {
         let writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
         let writer = writer.with_locked_keys(&plan.indexes);
         let update = plan.update.as_ref();

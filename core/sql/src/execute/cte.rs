@@ -3,11 +3,11 @@
 use super::build::build;
 use super::dml;
 use super::operator::Operator;
-use super::run::{Pending, Run, StackChecked};
+use super::run::{Pending, PlanState, StackChecked};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::datum::Row;
 
-impl Run {
+impl PlanState {
     /// Returns a batch of a common table expression, or `None` after the last one. Computes it if no reader has needed
     /// it before.
     async fn cte_batch(&self, number: usize, at: usize) -> Result<Option<Vec<Row>>, SqlError> {
@@ -94,7 +94,7 @@ impl CteOp {
 }
 
 impl Operator for CteOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let batch = run.cte_batch(self.number, self.at).await?;
             self.at += usize::from(batch.is_some());

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::columnar::spill::RowStore;
 use super::operator::BoxOperator;
-use super::run::{Pending, Run, bytes_of};
+use super::run::{Pending, PlanState, bytes_of};
 use shardforge_value::datum::{Datum, Row};
 
 /// The state of one common table expression.
@@ -26,7 +26,7 @@ pub(super) struct CteRows {
 /// outlive the operator that has its plan.
 pub(super) trait DeferredSubquery {
     /// Returns its value for the operands of an `Expr::Deferred`.
-    fn value<'a>(&'a self, operands: Row, run: &'a Run) -> Pending<'a, Datum>;
+    fn value<'a>(&'a self, operands: Row, run: &'a PlanState) -> Pending<'a, Datum>;
 
     /// Drops its results, and returns their size in bytes.
     fn drop_results(&self) -> usize;
@@ -78,7 +78,7 @@ impl Ctes {
     }
 }
 
-impl Run {
+impl PlanState {
     /// Returns the memory of the rows of common table expressions, in bytes.
     pub(super) fn cte_bytes(&self) -> usize {
         self.ctes.bytes()

@@ -10,7 +10,7 @@ use super::build::build;
 use super::columnar::spill::buffered;
 use super::operator::{BoxOperator, collect};
 use super::planned::Planned;
-use super::run::{Run, bytes_of};
+use super::run::{PlanState, bytes_of};
 use super::{dml, foreign_key, point};
 use crate::context::command::RunningCommand;
 use crate::context::execution::ExecContext;
@@ -24,7 +24,7 @@ use shardforge_value::datum::{Datum, Row};
 
 /// The next rows, or the end of the result.
 #[derive(Debug)]
-pub(crate) enum Started {
+pub(crate) enum Fetched {
     /// Rows. The batch may be empty.
     Rows(Vec<Row>),
     /// There are no more rows. Contains the command tag.
@@ -34,7 +34,7 @@ pub(crate) enum Started {
 /// A running plan.
 pub(crate) struct Cursor {
     planned: Rc<Planned>,
-    run: Run,
+    run: PlanState,
     operator: Option<BoxOperator>,
     held: VecDeque<Row>,
     verb: &'static str,
@@ -66,7 +66,7 @@ impl Cursor {
         if planned.may_read_target {
             planned.tables.iter().for_each(|(table, _)| context.open.end_bulk_load(*table));
         }
-        let run = Run::new(&planned.plan, context);
+        let run = PlanState::new(&planned.plan, context);
         let mut cursor = Self {
             planned: Rc::clone(planned),
             run,
@@ -154,7 +154,7 @@ impl Cursor {
     }
 
     /// Returns the next rows, at most `rows_max`.
-    pub(crate) async fn next(&mut self, rows_max: u64) -> Result<Started, SqlError> {
+    pub(crate) async fn next(&mut self, rows_max: u64) -> Result<Fetched, SqlError> {
         if self.held.is_empty() {
             let next = match &mut self.operator {
                 Some(operator) => operator.next(&self.run).await?,
@@ -165,8 +165,8 @@ impl Cursor {
             }
             match next {
                 Some(rows) => self.held = rows.into(),
-                None if self.planned.is_call => return Ok(Started::Finished("CALL".to_owned())),
-                None => return Ok(Started::Finished(counted_tag(self.verb, self.count))),
+                None if self.planned.is_call => return Ok(Fetched::Finished("CALL".to_owned())),
+                None => return Ok(Fetched::Finished(counted_tag(self.verb, self.count))),
             }
         }
         let wanted = usize::try_from(rows_max).unwrap_or(usize::MAX).min(self.held.len());
@@ -177,7 +177,7 @@ impl Cursor {
         if self.counts_rows {
             self.count += rows.len() as u64;
         }
-        Ok(Started::Rows(rows))
+        Ok(Fetched::Rows(rows))
     }
 }
 

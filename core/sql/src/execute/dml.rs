@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::build::build;
 use super::find::{RowFinder, WideRow};
 use super::operator::collect;
-use super::run::{BATCH_BYTES_MAX, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use super::write::TableWriter;
 use super::{conflict, trigger};
 use crate::store::table_access::TableAccess;
@@ -37,7 +37,7 @@ impl Changed {
         &mut self,
         returning: Option<&[Expr]>,
         row: &[Datum],
-        run: &Run,
+        run: &PlanState,
     ) -> Result<(), SqlError> {
         self.count += 1;
         if let Some(exprs) = returning {
@@ -68,7 +68,7 @@ pub(super) fn access_of(
 pub(super) async fn insert(
     plan: &InsertPlan,
     known: Option<&Rc<TableAccess>>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("INSERT")?;
     let access = access_of(known, &plan.table);
@@ -106,7 +106,7 @@ pub(super) async fn insert(
 pub(super) async fn update(
     plan: &UpdatePlan,
     known: Option<&Rc<TableAccess>>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("UPDATE")?;
     let access = access_of(known, plan.source.table());
@@ -125,7 +125,7 @@ async fn update_rows(
     access: &Rc<TableAccess>,
     rows: Vec<WideRow>,
     changed: &mut Changed,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<(), SqlError> {
     let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
     let keys: Vec<usize> = key_columns(access, &plan.assignments);
@@ -186,7 +186,7 @@ pub(super) fn key_columns(access: &TableAccess, assignments: &[(usize, Expr)]) -
 pub(super) async fn delete(
     plan: &DeletePlan,
     known: Option<&Rc<TableAccess>>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("DELETE")?;
     let access = access_of(known, plan.source.table());
@@ -212,7 +212,7 @@ pub(super) async fn delete(
 pub(super) async fn change(
     root: &PlanRoot,
     known: Option<&Rc<TableAccess>>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<(&'static str, Changed), SqlError> {
     let table = root.target().filter(|table| !table.triggers.is_empty());
     if let Some(table) = table {
@@ -236,7 +236,7 @@ pub(super) async fn change(
 
 /// Runs a statement with changes in WITH. All its parts read as of one command. A change runs when its rows are first read.
 /// The others run at the end, the last one first, as in PostgreSQL.
-pub(super) async fn change_all(run: &Run) -> Result<(&'static str, Changed), SqlError> {
+pub(super) async fn change_all(run: &PlanState) -> Result<(&'static str, Changed), SqlError> {
     run.context.nesting.replaced.replace(Some(BTreeSet::new()));
     let done = change(&run.plan.root, None, run).await?;
     for (number, _) in run.plan.changes.iter().rev() {

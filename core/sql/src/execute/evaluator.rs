@@ -3,7 +3,7 @@
 //! The recursive evaluator comes first. It allocates nothing, and stops before the first effect or after one slice. An
 //! expression that has stopped is evaluated stepwise. See `docs/decisions/0730-stepwise-evaluation.md`.
 
-use super::run::{Pending, Run};
+use super::run::{Pending, PlanState};
 use super::waiting;
 use crate::context::execution::ExecContext;
 use crate::context::wire::moment_micros;
@@ -17,7 +17,7 @@ use shardforge_value::functions;
 #[derive(Clone, Copy)]
 pub(crate) struct Evaluator<'a> {
     pub(super) context: &'a ExecContext,
-    pub(super) run: Option<&'a Run>,
+    pub(super) run: Option<&'a PlanState>,
 }
 
 impl<'a> Evaluator<'a> {

@@ -1,7 +1,7 @@
 //! Calls set-returning functions, in FROM and in a select list.
 
 use super::operator::{BoxOperator, Operator};
-use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, PlanState, RowMemory, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_planner::plan::SetCall;
@@ -27,7 +27,7 @@ impl ExpandOp {
     }
 
     /// Calls the functions for a row.
-    async fn begin(&self, row: &Row, run: &Run) -> Result<Vec<Option<SetRows>>, SqlError> {
+    async fn begin(&self, row: &Row, run: &PlanState) -> Result<Vec<Option<SetRows>>, SqlError> {
         let (mut all, mut memory) = (Vec::with_capacity(self.calls.len()), RowMemory::default());
         for call in &self.calls {
             let args = run.values(&call.args, row).await?;
@@ -76,7 +76,7 @@ impl ExpandOp {
 }
 
 impl Operator for ExpandOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let (mut out, mut bytes) = (Vec::new(), 0);
             while out.len() < run.batch_rows() && bytes < BATCH_BYTES_MAX {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::cursor::{Cursor, Started};
+use super::cursor::{Cursor, Fetched};
 use super::planned::Planned;
 use crate::context::execution::ExecContext;
 use shardforge_base::budget;
@@ -28,7 +28,7 @@ pub(crate) async fn explain(
         }
         let began = context.services.clock.now().mono;
         let mut cursor = Cursor::start(&planned, context).await?;
-        while let Started::Rows(_) = cursor.next(u64::MAX).await? {}
+        while let Fetched::Rows(_) = cursor.next(u64::MAX).await? {}
         let millis = context.services.clock.now().mono.since(began).as_secs_f64() * 1e3;
         time = (wanted.timing && wanted.summary.unwrap_or(true)).then_some(millis);
     }

@@ -16,7 +16,7 @@ use super::build::build;
 use super::operator::collect;
 use super::point;
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
-use super::run::{Look, Run, row_bytes};
+use super::run::{PlanState, ReadCheckpoint, row_bytes};
 use super::scan::Scanner;
 use super::subquery::Subqueries;
 use crate::store::table_access::TableAccess;
@@ -69,7 +69,7 @@ impl<'a> RowFinder<'a> {
     }
 
     /// Returns the next rows, or `None` at the end.
-    pub(super) async fn next(&mut self, run: &Run) -> Result<Option<Vec<WideRow>>, SqlError> {
+    pub(super) async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<WideRow>>, SqlError> {
         let rows = match (std::mem::replace(&mut self.progress, Progress::End), self.source) {
             (Progress::End, _) => return Ok(None),
             (Progress::Within(scanner), ChangeSource::Scan(source)) => {
@@ -97,7 +97,7 @@ impl<'a> RowFinder<'a> {
         &mut self,
         source: &ModifySource,
         rest: Option<Box<Candidates>>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Vec<WideRow>, SqlError> {
         let mut rest = match rest {
             Some(rest) => rest,
@@ -124,7 +124,7 @@ impl<'a> RowFinder<'a> {
         &mut self,
         source: &ModifySource,
         start: Option<Scanner>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Vec<WideRow>, SqlError> {
         let (txn, is_first) = (&run.context.open.txn, start.is_none());
         // A locking scan may fail in a way that repeats the statement. That is only possible before the first write.
@@ -169,7 +169,7 @@ impl<'a> RowFinder<'a> {
 }
 
 /// Whether the conditions or subqueries may call VOLATILE routines.
-fn is_volatile(source: &ModifySource, run: &Run) -> bool {
+fn is_volatile(source: &ModifySource, run: &PlanState) -> bool {
     let mut conditions = source.scan.filter.iter().chain(&source.filter);
     run.context.nesting.goes_row_by_row.get()
         && (!source.subqueries.is_empty() || conditions.any(Expr::is_volatile))
@@ -179,7 +179,7 @@ fn is_volatile(source: &ModifySource, run: &Run) -> bool {
 async fn read_portion(
     scanner: &mut Scanner,
     is_locking: bool,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<(Vec<OldRow>, bool), SqlError> {
     let (mut all, mut bytes, mut batches) = (Vec::new(), 0, 0);
     while let Some(rows) = scanner.next(run).await? {
@@ -195,7 +195,7 @@ async fn read_portion(
 }
 
 /// Whether the scan locks all rows that it reads. For a repeated single statement this prevents further conflicts.
-fn locks_while_reading(source: &ModifySource, run: &Run) -> bool {
+fn locks_while_reading(source: &ModifySource, run: &PlanState) -> bool {
     (source.scan.filter.is_none() && source.filter.is_none())
         || (run.context.open.is_autocommit() && 0 < run.context.open.replays)
 }
@@ -205,7 +205,7 @@ async fn rows_to_change(
     source: &ChangeSource,
     access: &Rc<TableAccess>,
     lock: LockMode,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<WideRow>, SqlError> {
     match source {
         ChangeSource::Scan(source) => scanned(source, access, lock, run).await,
@@ -217,7 +217,7 @@ async fn scanned(
     source: &ModifySource,
     access: &Rc<TableAccess>,
     lock: LockMode,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<WideRow>, SqlError> {
     if locks_while_reading(source, run) {
         let rows = point::rows_of(&source.scan, access, run, lock).await?;
@@ -242,7 +242,7 @@ async fn matching(
     source: &ModifySource,
     subqueries: &mut Subqueries,
     rows: Vec<OldRow>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<WideRow>, SqlError> {
     let mut out = Vec::with_capacity(rows.len());
     for row in rows {
@@ -255,12 +255,12 @@ async fn matching(
     Ok(out)
 }
 
-fn is_read_committed(run: &Run) -> bool {
+fn is_read_committed(run: &PlanState) -> bool {
     run.context.open.isolation == Isolation::ReadCommitted
 }
 
 /// Fails if a statement at READ COMMITTED has met a row with a new key, and cannot read its rows again.
-fn check_repeatable(look: Look, run: &Run) -> Result<(), TxnError> {
+fn check_repeatable(look: ReadCheckpoint, run: &PlanState) -> Result<(), TxnError> {
     if is_read_committed(run) && !run.can_look_again(look) {
         Err(TxnError::Changed)
     } else {
@@ -275,7 +275,7 @@ async fn locked(
     rows: Vec<WideRow>,
     access: &TableAccess,
     lock: LockMode,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Option<Vec<WideRow>>, SqlError> {
     let open = &run.context.open;
     let (mut out, mut changed) = (Vec::with_capacity(rows.len()), Vec::new());
@@ -308,7 +308,7 @@ async fn joined(
     source: &JoinSource,
     access: &TableAccess,
     lock: LockMode,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<WideRow>, SqlError> {
     for _ in 0..LOOKS_MAX {
         let look = run.begin_look();
@@ -344,7 +344,7 @@ pub(super) async fn are_locked(
     rows: &[WideRow],
     access: &TableAccess,
     lock: LockMode,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<bool, SqlError> {
     for batch in rows.chunks(limit::SCAN_ROWS_MAX) {
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();

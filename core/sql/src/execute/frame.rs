@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use super::columnar::paged::PagedRows;
 use super::merge_sort::order;
-use super::run::Run;
+use super::run::PlanState;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
 use shardforge_parser::ast::{FrameExclusion, FrameUnit};
 use shardforge_planner::plan::{Frame, FrameEnd, SortKey};
@@ -43,12 +43,16 @@ impl WindowPartition {
     }
 
     /// Returns the number of the group that contains a row.
-    pub(super) async fn group(&mut self, row: usize, run: &Run) -> Result<usize, SqlError> {
+    pub(super) async fn group(&mut self, row: usize, run: &PlanState) -> Result<usize, SqlError> {
         Ok(count_of(&self.rows.get(row, run).await?[self.keys.end]))
     }
 
     /// Returns the rows whose keys equal those of a row, including the row itself.
-    pub(super) async fn peers(&mut self, row: usize, run: &Run) -> Result<Range<usize>, SqlError> {
+    pub(super) async fn peers(
+        &mut self,
+        row: usize,
+        run: &PlanState,
+    ) -> Result<Range<usize>, SqlError> {
         if self.order.is_empty() {
             return Ok(0..self.rows.len());
         }
@@ -65,7 +69,7 @@ impl WindowPartition {
         &mut self,
         position: &mut usize,
         group: usize,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<usize, SqlError> {
         let column = self.keys.end;
         self.rows.skip_while(position, |row| count_of(&row[column]) < group, run).await
@@ -93,7 +97,7 @@ impl FrameBound {
         (unit, end): (FrameUnit, &FrameEnd),
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<usize, SqlError> {
         let (count, own) = (count_of(&self.offset), usize::from(self.is_end));
         let precedes = matches!(end, FrameEnd::Preceding(_));
@@ -140,7 +144,7 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    pub(super) async fn new(frame: &Frame, run: &Run) -> Result<Self, SqlError> {
+    pub(super) async fn new(frame: &Frame, run: &PlanState) -> Result<Self, SqlError> {
         let start = offset_of(&frame.start, "starting", frame.unit, run).await?;
         let end = offset_of(&frame.end, "ending", frame.unit, run).await?;
         Ok(Self {
@@ -155,7 +159,7 @@ impl Frames {
         frame: &Frame,
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<FrameRows, SqlError> {
         let start = self.start.find((frame.unit, &frame.start), row, partition, run).await?;
         let end = self.end.find((frame.unit, &frame.end), row, partition, run).await?.max(start);
@@ -190,7 +194,12 @@ fn widened(bound: Datum, key: &Datum, is_upper: bool) -> Datum {
 
 /// Returns a value plus or minus an offset, and whether that is exact. Integers beyond their range become the largest
 /// or smallest.
-fn moved(key: &Datum, offset: &Datum, minus: bool, run: &Run) -> Result<(Datum, bool), SqlError> {
+fn moved(
+    key: &Datum,
+    offset: &Datum,
+    minus: bool,
+    run: &PlanState,
+) -> Result<(Datum, bool), SqlError> {
     let (Some(value), Some(offset)) = (key.as_i64(), offset.as_i64()) else {
         return Ok((moved_exactly(key, offset, minus, run)?, true));
     };
@@ -198,7 +207,12 @@ fn moved(key: &Datum, offset: &Datum, minus: bool, run: &Run) -> Result<(Datum, 
     Ok((Datum::Int8(value.saturating_add(offset)), value.checked_add(offset).is_some()))
 }
 
-fn moved_exactly(key: &Datum, offset: &Datum, minus: bool, run: &Run) -> Result<Datum, SqlError> {
+fn moved_exactly(
+    key: &Datum,
+    offset: &Datum,
+    minus: bool,
+    run: &PlanState,
+) -> Result<Datum, SqlError> {
     let float = |value: f64, offset: f64| {
         Datum::Float8(if minus { value - offset } else { value + offset })
     };
@@ -229,7 +243,7 @@ async fn offset_of(
     end: &FrameEnd,
     name: &str,
     unit: FrameUnit,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Datum, SqlError> {
     let (FrameEnd::Preceding(expr) | FrameEnd::Following(expr)) = end else {
         return Ok(Datum::Null);

@@ -2,7 +2,7 @@
 
 use super::merge_sort::order;
 use super::operator::{BoxOperator, Operator};
-use super::run::{Pending, Run};
+use super::run::{Pending, PlanState};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::plan::SortKey;
 use shardforge_value::datum::{Datum, Row};
@@ -22,7 +22,7 @@ pub(super) struct LimitOp {
 
 impl LimitOp {
     /// Returns the rows after the limit that are equal to the last one in the order.
-    async fn tied(&mut self, run: &Run) -> Result<Option<Vec<Row>>, SqlError> {
+    async fn tied(&mut self, run: &PlanState) -> Result<Option<Vec<Row>>, SqlError> {
         let (Some(ties), Some(last)) = (&self.ties, &self.last) else { return Ok(None) };
         let Some(mut rows) = self.input.pull(run).await? else { return Ok(None) };
         let count = equal_rows(ties, last, &rows, run).await?;
@@ -39,7 +39,7 @@ async fn equal_rows(
     ties: &[SortKey],
     last: &Row,
     rows: &[Row],
-    run: &Run,
+    run: &PlanState,
 ) -> Result<usize, SqlError> {
     let exprs: Vec<Expr> = ties.iter().map(|key| key.expr.clone()).collect();
     for (at, row) in rows.iter().enumerate() {
@@ -52,7 +52,7 @@ async fn equal_rows(
 }
 
 impl Operator for LimitOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let (mut skip, mut give) = match self.left {
                 Some(left) => left,
@@ -99,7 +99,7 @@ pub(super) fn sliced(input: BoxOperator, counts: (usize, usize)) -> BoxOperator 
 pub(crate) async fn limits(
     limit: Option<&Expr>,
     offset: Option<&Expr>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<(usize, usize), SqlError> {
     let give = match limit {
         Some(limit) => count_of(&run.value(limit).await?, "LIMIT")?,

@@ -14,7 +14,7 @@ use super::build::{build, build_lazy};
 use super::limit::limits;
 use super::operator::{BoxOperator, Operator};
 use super::row_id::{lock_mode, named_row};
-use super::run::{Pending, Run, bytes_of};
+use super::run::{Pending, PlanState, bytes_of};
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
@@ -64,7 +64,7 @@ impl LockOp {
     }
 
     /// Returns `wanted` locked rows, including those that OFFSET skips.
-    async fn rows(&self, wanted: usize, run: &Run) -> Result<Vec<Row>, SqlError> {
+    async fn rows(&self, wanted: usize, run: &PlanState) -> Result<Vec<Row>, SqlError> {
         for _ in 0..RUNS_MAX {
             let look = run.begin_look();
             if let Ok(rows) = self.run_once(wanted, run).await? {
@@ -78,7 +78,7 @@ impl LockOp {
     async fn run_once(
         &self,
         wanted: usize,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Result<Vec<Row>, Changed>, SqlError> {
         let mut input: BoxOperator =
             if self.limit.is_some() { build_lazy(&self.input) } else { build(&self.input) };
@@ -109,7 +109,7 @@ impl LockOp {
     async fn lock(
         &self,
         mut rows: Vec<Row>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Result<Vec<Row>, Changed>, SqlError> {
         for table in &self.tables {
             if table.lock.wait != WaitClause::SkipLocked {
@@ -138,7 +138,11 @@ impl LockOp {
 
 impl Table {
     /// Removes the locked rows that the transaction has changed since the query began, as PostgreSQL does.
-    async fn without_own_changes(&self, rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, SqlError> {
+    async fn without_own_changes(
+        &self,
+        rows: Vec<Row>,
+        run: &PlanState,
+    ) -> Result<Vec<Row>, SqlError> {
         let (txn, how) = (&run.context.open.txn, lock_mode(self.lock, run)?);
         let mut kept = Vec::with_capacity(rows.len());
         for row in rows {
@@ -161,7 +165,11 @@ impl Table {
     }
 
     /// Locks this table's rows of a batch.
-    async fn lock_rows(&self, rows: &[Row], run: &Run) -> Result<Result<(), Changed>, SqlError> {
+    async fn lock_rows(
+        &self,
+        rows: &[Row],
+        run: &PlanState,
+    ) -> Result<Result<(), Changed>, SqlError> {
         let named = rows.iter().filter_map(|row| row.get(self.column).and_then(named_row));
         let (versions, keys): (Vec<_>, Vec<_>) = named.unzip();
         if keys.is_empty() {
@@ -178,7 +186,7 @@ impl Table {
 }
 
 impl Operator for LockOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if std::mem::replace(&mut self.is_done, true) {
                 return Ok(None);

@@ -9,7 +9,7 @@ use super::find::{WideRow, are_locked};
 use super::operator::collect;
 use super::paced::one_by_one;
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
-use super::run::Run;
+use super::run::PlanState;
 use super::write::TableWriter;
 use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
@@ -33,7 +33,7 @@ struct Chosen<'a> {
 pub(super) async fn merge(
     plan: &MergePlan,
     known: Option<&Rc<TableAccess>>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Changed, SqlError> {
     run.context.open.check_writable("MERGE")?;
     let access = access_of(known, &plan.source.table);
@@ -61,7 +61,7 @@ pub(super) async fn merge(
 async fn row_by_row(
     plan: &MergePlan,
     access: Rc<TableAccess>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Changed, SqlError> {
     let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
     let (mut changed, mut seen) = (Changed::default(), BTreeSet::new());
@@ -81,7 +81,7 @@ async fn row_by_row(
 async fn lock_targets(
     chosen: &Chosen<'_>,
     access: &Rc<TableAccess>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<bool, SqlError> {
     if !are_locked(&chosen.matched, access, LockMode::Exclusive, run).await? {
         return Ok(false);
@@ -100,7 +100,7 @@ async fn choose<'a>(
     plan: &'a MergePlan,
     rows: Vec<Row>,
     seen: &mut BTreeSet<Key>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Chosen<'a>, SqlError> {
     let (first, mut chosen) = (plan.source.first, Chosen::default());
     let end = first + plan.source.table.columns.len();
@@ -133,7 +133,7 @@ async fn perform(
     plan: &MergePlan,
     chosen: Chosen<'_>,
     (writer, changed): (&mut TableWriter<'_>, &mut Changed),
-    run: &Run,
+    run: &PlanState,
 ) -> Result<(), SqlError> {
     let target = plan.source.first..plan.source.first + plan.source.table.columns.len();
     let matched = chosen

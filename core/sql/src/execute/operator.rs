@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use super::columnar::pipeline::Pipeline;
-use super::run::{Pending, Pulled, Run, StackChecked, bytes_of};
+use super::run::{Pending, PlanState, Pulled, StackChecked, bytes_of};
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::Row;
 
 /// An operator of a plan. It returns its rows in batches, which may be empty.
 pub(crate) trait Operator {
     /// Returns the next batch. Returns `None` at the end and in all later calls.
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>>;
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>>;
     /// Returns the operator if it is a pipeline that can still get further stages.
     fn as_pipeline(&mut self) -> Option<&mut Pipeline> {
         None
@@ -25,7 +25,7 @@ pub(crate) trait Operator {
 impl dyn Operator {
     /// Returns the next batch of an input. Operators use this and not [`Operator::next`], because it checks the stack
     /// and counts memory.
-    pub(crate) fn pull<'a>(&'a mut self, run: &'a Run) -> Pulled<'a> {
+    pub(crate) fn pull<'a>(&'a mut self, run: &'a PlanState) -> Pulled<'a> {
         Pulled { batch: StackChecked(self.next(run)), held: &run.context.nesting.held }
     }
 }
@@ -34,7 +34,10 @@ impl dyn Operator {
 pub(crate) type BoxOperator = Box<dyn Operator>;
 
 /// Returns all rows of an operator and charges their memory to the statement.
-pub(crate) async fn collect(operator: &mut BoxOperator, run: &Run) -> Result<Vec<Row>, SqlError> {
+pub(crate) async fn collect(
+    operator: &mut BoxOperator,
+    run: &PlanState,
+) -> Result<Vec<Row>, SqlError> {
     first_rows(operator, usize::MAX, run).await
 }
 
@@ -43,7 +46,7 @@ pub(crate) async fn collect(operator: &mut BoxOperator, run: &Run) -> Result<Vec
 pub(super) async fn first_rows(
     operator: &mut BoxOperator,
     count: usize,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<Row>, SqlError> {
     let mut all = Vec::new();
     while all.len() < count
@@ -58,7 +61,7 @@ pub(super) async fn first_rows(
 }
 
 /// Releases the memory of rows from [`collect`] or [`first_rows`].
-pub(crate) fn release(rows: &[Row], run: &Run) {
+pub(crate) fn release(rows: &[Row], run: &PlanState) {
     run.context.release(bytes_of(rows));
 }
 
@@ -67,7 +70,7 @@ struct AppendOp {
 }
 
 impl Operator for AppendOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             while let Some(input) = self.inputs.front_mut() {
                 if let Some(rows) = input.pull(run).await? {
@@ -87,7 +90,7 @@ pub(super) fn appended(inputs: impl Iterator<Item = BoxOperator>) -> BoxOperator
 
 /// One batch, or none.
 impl Operator for Option<Vec<Row>> {
-    fn next<'a>(&'a mut self, _: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, _: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(std::future::ready(Ok(self.take())))
     }
 }
@@ -99,7 +102,7 @@ pub(super) fn resumed(first: Vec<Row>, rest: BoxOperator) -> BoxOperator {
 
 /// Creates an operator when its first row is needed.
 pub(super) fn postponed(
-    make: impl AsyncFnOnce(&Run) -> Result<BoxOperator, SqlError> + 'static,
+    make: impl AsyncFnOnce(&PlanState) -> Result<BoxOperator, SqlError> + 'static,
 ) -> BoxOperator {
     Box::new(Postponed { make: Some(make), made: None })
 }
@@ -109,8 +112,8 @@ struct Postponed<F> {
     made: Option<BoxOperator>,
 }
 
-impl<F: AsyncFnOnce(&Run) -> Result<BoxOperator, SqlError>> Operator for Postponed<F> {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+impl<F: AsyncFnOnce(&PlanState) -> Result<BoxOperator, SqlError>> Operator for Postponed<F> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if let Some(make) = self.make.take() {
                 self.made = Some(make(run).await?);

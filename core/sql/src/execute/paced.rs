@@ -3,7 +3,7 @@
 //! Such a routine sees what the statement has done with the earlier rows. So the operator must not compute a whole batch.
 
 use super::operator::{BoxOperator, Operator};
-use super::run::{Pending, Run};
+use super::run::{Pending, PlanState};
 use shardforge_value::datum::Row;
 
 /// Returns the input of an operator. If `may_call` is set and the plan calls VOLATILE routines, its batches have one row.
@@ -27,7 +27,7 @@ struct Paced {
 }
 
 impl Operator for Paced {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         if !self.is_always && !run.context.nesting.goes_row_by_row.get() {
             return self.input.next(run);
         }

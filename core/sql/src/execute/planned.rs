@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::coverage;
 use super::evaluator::Evaluator;
 use super::point::RowQuery;
-use super::run::Run;
+use super::run::PlanState;
 use crate::context::authority::PlanAccess;
 use crate::context::execution::ExecContext;
 use crate::context::services::Services;
@@ -543,7 +543,7 @@ pub(crate) fn assign(
 #[derive(Debug)]
 pub(crate) struct DefaultValues {
     columns: Vec<(usize, Expr)>,
-    run: Run,
+    run: PlanState,
 }
 
 impl DefaultValues {
@@ -576,5 +576,5 @@ pub(crate) fn default_values(
             columns.push((ordinal, bind::bind_default(text, &column.ty, &column.name, facts)?));
         }
     }
-    Ok(DefaultValues { columns, run: Run::bare(context) })
+    Ok(DefaultValues { columns, run: PlanState::bare(context) })
 }

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::planned::Planned;
 use super::row_id::OldRow;
-use super::run::Run;
+use super::run::PlanState;
 use super::scan::Scanner;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
@@ -154,7 +154,7 @@ fn is_plain(ty: &DataType) -> bool {
 pub(super) async fn rows(
     plan: &PhysicalPlan,
     planned: &Planned,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Option<Vec<Row>>, SqlError> {
     let (scan, exprs) = match plan {
         PhysicalPlan::Project { input, exprs } => match &**input {
@@ -199,7 +199,7 @@ fn key_of(scan: &TableScan) -> Option<&[Expr]> {
 pub(super) async fn rows_of(
     scan: &TableScan,
     access: &std::rc::Rc<TableAccess>,
-    run: &Run,
+    run: &PlanState,
     lock: LockMode,
 ) -> Result<Vec<OldRow>, SqlError> {
     if let Some(key) = key_of(scan) {
@@ -219,7 +219,7 @@ pub(super) async fn rows_of(
 async fn fetch(
     scan: &TableScan,
     access: &TableAccess,
-    run: &Run,
+    run: &PlanState,
     values: &[Datum],
     lock: LockMode,
     whole: bool,

@@ -4,7 +4,7 @@ use super::columnar::pipeline::Pipeline;
 use super::columnar::portable::is_portable;
 use super::operator::{BoxOperator, Operator};
 use super::paced::paced;
-use super::run::{BATCH_BYTES_MAX, Pending, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, PlanState, row_bytes};
 use shardforge_base::budget;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
@@ -50,7 +50,7 @@ struct FilterOp {
 }
 
 impl Operator for FilterOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let Some(mut rows) = self.input.pull(run).await? else {
                 return Ok(None);
@@ -72,7 +72,7 @@ struct ProjectOp {
 }
 
 impl Operator for ProjectOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let next = match self.rest.take() {
                 None => self.input.pull(run).await?,

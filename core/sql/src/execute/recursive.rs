@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use super::build::build;
 use super::operator::{BoxOperator, Operator};
-use super::run::{BATCH_ROWS, Pending, Run, bytes_of, row_bytes};
+use super::run::{BATCH_ROWS, Pending, PlanState, bytes_of, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::PhysicalPlan;
 use shardforge_value::datum::Row;
@@ -46,7 +46,7 @@ impl RecursiveOp {
     }
 
     /// Removes the rows that were returned before.
-    async fn keep_new(&mut self, rows: Vec<Row>, run: &Run) -> Result<Vec<Row>, SqlError> {
+    async fn keep_new(&mut self, rows: Vec<Row>, run: &PlanState) -> Result<Vec<Row>, SqlError> {
         let Some(seen) = &mut self.seen else { return Ok(rows) };
         let mut new = Vec::new();
         for row in rows {
@@ -61,7 +61,7 @@ impl RecursiveOp {
 }
 
 impl Operator for RecursiveOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             loop {
                 let Some(current) = &mut self.current else { return Ok(None) };
@@ -104,7 +104,7 @@ impl WorkOp {
 }
 
 impl Operator for WorkOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.rows.is_none() && !run.plan.changes.is_empty() {
                 Box::pin(run.finish_change(self.number)).await?;
@@ -130,7 +130,7 @@ impl RenewOp {
 }
 
 impl Operator for RenewOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         if let Some(ctes) = self.ctes.take() {
             run.drop_ctes(ctes);
         }

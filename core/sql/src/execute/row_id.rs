@@ -1,6 +1,6 @@
 //! Identifies rows that were read, so that they can be locked and changed.
 
-use super::run::Run;
+use super::run::PlanState;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_base::timestamp::Timestamp;
@@ -45,7 +45,7 @@ pub(super) fn named_row(id: &Datum) -> Option<(Option<Timestamp>, Key)> {
 /// # Errors
 ///
 /// 25006 in a read-only transaction.
-pub(super) fn lock_mode(lock: RowLock, run: &Run) -> Result<(LockMode, LockWait), SqlError> {
+pub(super) fn lock_mode(lock: RowLock, run: &PlanState) -> Result<(LockMode, LockWait), SqlError> {
     let mode = match lock.strength {
         LockStrength::KeyShare => LockMode::KeyShared,
         LockStrength::Share => LockMode::Shared,

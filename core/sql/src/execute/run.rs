@@ -65,7 +65,7 @@ impl Future for Pulled<'_> {
 
 /// The execution of one plan.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct PlanState {
     pub(crate) context: Rc<ExecContext>,
     pub(crate) plan: Rc<Plan>,
     /// The command as of which its scans read.
@@ -78,13 +78,13 @@ pub(crate) struct Run {
 
 /// The state before a statement reads its rows. It allows to read them again.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Look {
+pub(super) struct ReadCheckpoint {
     reads: ReadMark,
     memory_bytes: usize,
     write_count: u64,
 }
 
-impl Run {
+impl PlanState {
     pub(crate) fn new(plan: &Rc<Plan>, context: &Rc<ExecContext>) -> Self {
         let mut params = context.parameters.to_vec();
         params.resize(params.len().max(plan.parameter_slots), Datum::Null);
@@ -100,9 +100,9 @@ impl Run {
     }
 
     /// Call this before reading rows that are locked afterwards.
-    pub(super) fn begin_look(&self) -> Look {
+    pub(super) fn begin_look(&self) -> ReadCheckpoint {
         let txn = &self.context.open.txn;
-        Look {
+        ReadCheckpoint {
             reads: txn.mark_reads(),
             memory_bytes: self.context.memory_bytes(),
             write_count: txn.write_count(),
@@ -111,7 +111,7 @@ impl Run {
 
     /// Moves the transaction to a later timestamp and drops everything that was read since `look`. The caller then
     /// reads the rows again. Fails if the first reading has changed rows.
-    pub(super) async fn look_again(&self, look: Look) -> Result<(), SqlError> {
+    pub(super) async fn look_again(&self, look: ReadCheckpoint) -> Result<(), SqlError> {
         let txn = &self.context.open.txn;
         txn.look_again(look.reads).await?;
         if look.write_count != txn.write_count() || self.ctes.have_written() {
@@ -124,7 +124,7 @@ impl Run {
     }
 
     /// Whether [`Self::look_again`] would repeat no write, and move no other part of the statement.
-    pub(super) fn can_look_again(&self, look: Look) -> bool {
+    pub(super) fn can_look_again(&self, look: ReadCheckpoint) -> bool {
         look.write_count == self.context.open.txn.write_count() && !self.context.nesting.has_parts()
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::row_id::{OldRow, lock_mode, row_id};
-use super::run::{BATCH_BYTES_MAX, Run, bytes_of, row_bytes};
+use super::run::{BATCH_BYTES_MAX, PlanState, bytes_of, row_bytes};
 use super::scan_keys::{bound, key_value, range, without_null};
 use crate::store::table_access::{TableAccess, lock_failure};
 use shardforge_base::border::PanicSite;
@@ -75,7 +75,7 @@ impl Scanner {
     pub(crate) async fn new(
         scan: &TableScan,
         access: &Rc<TableAccess>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Self, SqlError> {
         let left = match &scan.limit {
             Some(_) => {
@@ -97,7 +97,7 @@ impl Scanner {
         scan: &TableScan,
         access: &Rc<TableAccess>,
         index: Option<usize>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Self, SqlError> {
         let (lock, wait) = match scan.lock {
             Some(lock) => lock_mode(lock, run)?,
@@ -147,7 +147,7 @@ impl Scanner {
     pub(crate) fn lookup(
         scan: &TableScan,
         access: &Rc<TableAccess>,
-        run: &Run,
+        run: &PlanState,
         index: usize,
         wanted: Vec<Vec<Datum>>,
     ) -> Result<Self, SqlError> {
@@ -157,7 +157,7 @@ impl Scanner {
         Ok(scanner)
     }
 
-    async fn plan(&mut self, access: &Access, run: &Run) -> Result<(), SqlError> {
+    async fn plan(&mut self, access: &Access, run: &PlanState) -> Result<(), SqlError> {
         match access {
             Access::Full => {
                 let span = self.access.span(IndexId(0));
@@ -278,7 +278,7 @@ impl Scanner {
     }
 
     /// Returns the next rows that satisfy the filter. A batch may be empty. Returns `None` at the end.
-    pub(crate) async fn next(&mut self, run: &Run) -> Result<Option<Vec<OldRow>>, SqlError> {
+    pub(crate) async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<OldRow>>, SqlError> {
         if self.left == Some(0) {
             return Ok(None);
         }
@@ -324,7 +324,7 @@ impl Scanner {
     }
 
     /// Returns the next rows of a span without filtering them. Returns `None` if it would have to wait.
-    fn values_now(&mut self, run: &Run) -> Result<Option<Vec<Row>>, SqlError> {
+    fn values_now(&mut self, run: &PlanState) -> Result<Option<Vec<Row>>, SqlError> {
         let Some(Step::Span(span, route)) = self.steps.front() else { return Ok(None) };
         if self.lock != LockMode::None
             || self.row_ids
@@ -357,7 +357,10 @@ impl Scanner {
     }
 
     /// As [`Scanner::next`], but returns only the values.
-    pub(crate) async fn next_values(&mut self, run: &Run) -> Result<Option<Vec<Row>>, SqlError> {
+    pub(crate) async fn next_values(
+        &mut self,
+        run: &PlanState,
+    ) -> Result<Option<Vec<Row>>, SqlError> {
         if let Some(found) = self.values_now(run)? {
             run.context.nesting.held.note_batch(|| bytes_of(&found));
             run.context.tick(found.len() + 1).await;
@@ -387,7 +390,7 @@ impl Scanner {
         Ok(Some(values.collect()))
     }
 
-    async fn step(&mut self, step: Step, run: &Run) -> Result<Vec<Found>, SqlError> {
+    async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {
         match step {
             Step::Rows(mut keys) => {
                 let now = self.first_keys(&mut keys);
@@ -458,7 +461,7 @@ impl Scanner {
         &self,
         index: IndexId,
         entries: Vec<Found>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Vec<Found>, SqlError> {
         if self.covering.is_some() {
             return Ok(entries);
@@ -504,7 +507,7 @@ impl Scanner {
         place: IndexRef,
         keys: &[RoutedKey],
         lock: LockMode,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Vec<Option<Found>>, SqlError> {
         let read = run.context.open.txn.read_routed(place, keys, (lock, self.wait), run.command);
         Box::pin(read).await.map_err(|failure| self.failed(failure))
@@ -516,7 +519,7 @@ impl Scanner {
         span: Span,
         route: Route,
         lock: LockMode,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<shardforge_kv::txn::types::ScanBatch, SqlError> {
         let request = self.request(place, span, route, lock);
         self.record_request(request.rows_max);

@@ -1,6 +1,6 @@
 //! Converts the values of a scan's conditions to keys and spans of an index.
 
-use super::run::Run;
+use super::run::PlanState;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::{Key, Span};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
@@ -28,7 +28,7 @@ pub(super) fn key_value(value: &Datum, ty: &DataType) -> Option<Datum> {
 /// Evaluates keys. Drops those with a NULL, because NULL equals nothing.
 pub(super) async fn without_null(
     keys: &[Vec<Expr>],
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<Vec<Datum>>, SqlError> {
     let mut wanted = Vec::with_capacity(keys.len());
     for key in keys {
@@ -43,7 +43,10 @@ pub(super) async fn without_null(
 /// The end of a range, and whether the range includes it.
 type KeyBound = Option<(Datum, bool)>;
 
-pub(super) async fn bound(bound: Option<&RangeBound>, run: &Run) -> Result<KeyBound, SqlError> {
+pub(super) async fn bound(
+    bound: Option<&RangeBound>,
+    run: &PlanState,
+) -> Result<KeyBound, SqlError> {
     match bound {
         None => Ok(None),
         Some(bound) => Ok(Some((run.value(&bound.value).await?, bound.inclusive))),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::operator::Operator;
-use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, row_bytes};
+use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, PlanState, row_bytes};
 use super::scan::Scanner;
 use crate::store::table_access::TableAccess;
 use shardforge_planner::plan::TableScan;
@@ -17,7 +17,7 @@ pub(super) struct ValuesOp {
 }
 
 impl Operator for ValuesOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.rows.is_empty() {
                 return Ok(None);
@@ -43,7 +43,7 @@ pub(super) struct ScanOp {
 }
 
 impl Operator for ScanOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let scanner = match &mut self.scanner {
                 Some(scanner) => scanner,
@@ -71,7 +71,7 @@ pub(super) struct ViewOp {
 }
 
 impl Operator for ViewOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if std::mem::replace(&mut self.done, true) {
                 return Ok(None);
@@ -92,7 +92,7 @@ async fn wanted_oids(
     schema: &str,
     name: &str,
     filter: Option<&Expr>,
-    run: &Run,
+    run: &PlanState,
 ) -> Vec<(&'static str, u32)> {
     let mut wanted = Vec::new();
     let (Some(view), Some(filter)) = (crate::pg_catalog::view(schema, name), filter) else {

@@ -11,7 +11,7 @@ use super::cte_rows::DeferredSubquery;
 use super::merge_sort::sorted;
 use super::operator::{BoxOperator, Operator, release};
 use super::paced::paced;
-use super::run::{BATCH_BYTES_MAX, Pending, RowMemory, Run, bytes_of, row_bytes};
+use super::run::{BATCH_BYTES_MAX, Pending, PlanState, RowMemory, bytes_of, row_bytes};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::work;
 use shardforge_planner::plan::{PhysicalPlan, Subquery, SubqueryKind};
@@ -36,7 +36,7 @@ impl ApplyOp {
 }
 
 impl Operator for ApplyOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let next = match self.rest.take() {
                 None => self.input.pull(run).await?,
@@ -70,7 +70,7 @@ impl Subqueries {
     }
 
     /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.
-    pub(super) async fn append(&mut self, row: &mut Row, run: &Run) -> Result<(), SqlError> {
+    pub(super) async fn append(&mut self, row: &mut Row, run: &PlanState) -> Result<(), SqlError> {
         let mut memory = RowMemory::default();
         self.count += 1;
         for (at, subquery) in self.all.iter().enumerate() {
@@ -111,7 +111,7 @@ struct Deferred {
 }
 
 impl DeferredSubquery for Deferred {
-    fn value<'a>(&'a self, operands: Row, run: &'a Run) -> Pending<'a, Datum> {
+    fn value<'a>(&'a self, operands: Row, run: &'a PlanState) -> Pending<'a, Datum> {
         Box::pin(async move {
             let subquery = &self.all[self.at];
             if let Some((known, value)) = self.last.take() {
@@ -157,7 +157,7 @@ async fn computed(
     subquery: &Subquery<PhysicalPlan>,
     left: &Datum,
     once: &mut Option<Vec<Row>>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Datum, SqlError> {
     let kind = &subquery.kind;
     if !subquery.outer.is_empty() {
@@ -181,7 +181,10 @@ async fn computed(
 }
 
 /// Returns the rows that determine a subquery's value.
-async fn depended_on(subquery: &Subquery<PhysicalPlan>, run: &Run) -> Result<Vec<Row>, SqlError> {
+async fn depended_on(
+    subquery: &Subquery<PhysicalPlan>,
+    run: &PlanState,
+) -> Result<Vec<Row>, SqlError> {
     let enough = match &subquery.kind {
         SubqueryKind::Exists => 1,
         SubqueryKind::Scalar => 2, // a second row is an error

@@ -9,7 +9,7 @@ use super::columnar::paged::PagedRows;
 use super::frame::WindowPartition;
 use super::merge_sort::order;
 use super::operator::{BoxOperator, Operator};
-use super::run::{BATCH_ROWS, Pending, RowMemory, Run, row_bytes};
+use super::run::{BATCH_ROWS, Pending, PlanState, RowMemory, row_bytes};
 use super::window_value::WindowValue;
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{SortKey, WindowCall};
@@ -66,7 +66,7 @@ impl WindowOp {
     }
 
     /// Returns the next input row after the key of its partition.
-    async fn read(&mut self, run: &Run) -> Result<Option<(Row, Row)>, SqlError> {
+    async fn read(&mut self, run: &PlanState) -> Result<Option<(Row, Row)>, SqlError> {
         if let Some(next) = self.next.take() {
             return Ok(Some(next));
         }
@@ -83,7 +83,7 @@ impl WindowOp {
     }
 
     /// Replaces the partition by the next one. That has no rows at the end of the input.
-    async fn read_partition(&mut self, run: &Run) -> Result<(), SqlError> {
+    async fn read_partition(&mut self, run: &PlanState) -> Result<(), SqlError> {
         self.partition.reset(PagedRows::default());
         let (mut rows, mut own_key) = (PagedRows::default(), None);
         let (mut group, mut group_keys) = (0, None);
@@ -121,12 +121,12 @@ fn is_aggregate(call: &WindowCall) -> bool {
     matches!(call.function, WindowFunction::Aggregate(_))
 }
 
-async fn values_of(exprs: &[Expr], row: &Row, run: &Run) -> Result<Row, SqlError> {
+async fn values_of(exprs: &[Expr], row: &Row, run: &PlanState) -> Result<Row, SqlError> {
     if exprs.is_empty() { Ok(Vec::new()) } else { run.values(exprs, row).await }
 }
 
 impl Operator for WindowOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let (mut out, mut bytes) = (Vec::new(), 0);
             while out.len() < BATCH_ROWS && bytes < OUTPUT_BYTES {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::frame::{FrameRows, Frames, WindowPartition, no_argument, not_positive};
-use super::run::Run;
+use super::run::PlanState;
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::WindowCall;
 use shardforge_value::aggregate::Accumulator;
@@ -42,7 +42,7 @@ impl WindowValue {
         &mut self,
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Datum, SqlError> {
         if row == 0 {
             (self.frames, self.sum) = (Frames::new(&self.call.frame, run).await?, None);
@@ -75,7 +75,7 @@ impl WindowValue {
         at: usize,
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Datum, SqlError> {
         let row = partition.rows.get(row, run).await?;
         match self.call.args.get(at) {
@@ -91,7 +91,7 @@ impl WindowValue {
         &self,
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Datum, SqlError> {
         let offset = match self.call.args.len() {
             1 => Some(1),
@@ -112,7 +112,7 @@ impl WindowValue {
         &mut self,
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Datum, SqlError> {
         let ranges = self.frames.of(&self.call.frame, row, partition, run).await?;
         let found = match self.call.function {
@@ -138,7 +138,7 @@ impl WindowValue {
         &mut self,
         row: usize,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Datum, SqlError> {
         let WindowFunction::Aggregate(aggregate) = &self.call.function else {
             return Err(no_argument());
@@ -175,7 +175,7 @@ impl WindowValue {
         rows: Range<usize>,
         mut step: impl FnMut(&[Datum]) -> Result<bool, SqlError>,
         partition: &mut WindowPartition,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<bool, SqlError> {
         for at in rows {
             run.context.tick(1).await;

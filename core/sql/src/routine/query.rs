@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
 use crate::context::execution::ExecContext;
 use crate::ddl;
-use crate::execute::cursor::{Cursor, Started};
+use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned;
 use crate::execute::planned::{PlanFacts, Planned};
 use crate::execute::row_id::changed_too_often;
@@ -252,7 +252,7 @@ async fn rows(
     }
     let (mut cursor, mut rows) = (Cursor::start(planned, context).await?, VecDeque::new());
     while (keep == 0 || rows.len() < keep)
-        && let Started::Rows(mut batch) = cursor.next(u64::MAX).await?
+        && let Fetched::Rows(mut batch) = cursor.next(u64::MAX).await?
     {
         batch.truncate(keep - rows.len());
         context.charge(bytes_of(&batch))?;

@@ -15,7 +15,7 @@ use crate::context::wire::Formats;
 use crate::ddl;
 use crate::execute::copy::read::{self, CopyIn};
 use crate::execute::copy::write::CopyOut;
-use crate::execute::cursor::{Cursor, Started};
+use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned::Planned;
 use crate::protocol::{ClientReply, ClientRequest};
 use shardforge_base::auth::privilege;
@@ -162,7 +162,7 @@ impl Session {
         };
         let mut cursor = Cursor::start(plan, context).await?;
         let mut count = 0u64;
-        while let Started::Rows(rows) = cursor.next(u64::MAX).await? {
+        while let Fetched::Rows(rows) = cursor.next(u64::MAX).await? {
             count += rows.len() as u64;
             let mut lines = Vec::with_capacity(rows.len());
             for row in &rows {

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use crate::context::execution::ExecContext;
 use crate::context::objects::{CursorLine, KeptMemory};
-use crate::execute::cursor::{Cursor, Started};
+use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::run::row_bytes;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::Scroll;
@@ -91,11 +91,11 @@ impl Declared {
             let wanted = (number - self.read()).min(BATCH_ROWS);
             let Some(source) = &mut self.source else { return Ok(false) };
             match source.next(wanted).await? {
-                Started::Rows(rows) => {
+                Fetched::Rows(rows) => {
                     self.memory.add(rows.iter().map(|row| row_bytes(row)).sum())?;
                     self.rows.extend(rows);
                 }
-                Started::Finished(_) => self.source = None,
+                Fetched::Finished(_) => self.source = None,
             }
         }
         Ok(true)

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use super::prepared::{Prepared, Work};
 use super::session::Session;
 use super::transaction::Block;
-use crate::context::execution::{ExecContext, SessionFacts};
+use crate::context::execution::{ExecContext, SessionState};
 use crate::context::transaction::OpenTransaction;
 use crate::context::wire::Formats;
-use crate::execute::cursor::{Cursor, Started};
+use crate::execute::cursor::{Cursor, Fetched};
 use crate::execute::planned::Planned;
 use crate::protocol::{ClientReply, FieldDescription};
 use shardforge_base::border::Critical;
@@ -170,7 +170,7 @@ impl Session {
             Rc::clone(&self.services),
             Rc::clone(open),
             Rc::clone(parameters),
-            SessionFacts {
+            SessionState {
                 user: Rc::clone(self.role()),
                 database: Rc::clone(&self.database),
                 search_path: self.search_path(),
@@ -239,12 +239,12 @@ impl Session {
             let next = Self::guarded(&inbox, expiry, pin!(cursor.next(left))).await;
             self.send_notices(cursor.context());
             match next? {
-                Started::Rows(rows) => {
+                Fetched::Rows(rows) => {
                     left -= u64::try_from(rows.len()).unwrap_or(left).min(left);
                     self.send_batch(cursor, &rows, formats).await?;
                     self.flow_guarded().await?;
                 }
-                Started::Finished(tag) => return Ok(Completion::Tag(tag)),
+                Fetched::Finished(tag) => return Ok(Completion::Tag(tag)),
             }
         }
         Ok(Completion::Suspended)

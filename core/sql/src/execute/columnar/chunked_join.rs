@@ -10,14 +10,14 @@ use super::hash_join::{IN_MEMORY, join_batches, numbered_spec, renumber_columns}
 use super::pipeline::{Pipeline, column_exprs};
 use super::sort::stored_run;
 use super::spill::{Partitioner, Spool, SpoolWriter, chunk_bytes};
-use crate::execute::run::Run;
+use crate::execute::run::PlanState;
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::vector::join::{JoinSpec, JoinTable, ProbeOutput};
 
 /// Stores rows in parts whose join tables fit into memory.
-async fn stored_chunks(mut input: Pipeline, run: &Run) -> Result<Vec<Spool>, SqlError> {
+async fn stored_chunks(mut input: Pipeline, run: &PlanState) -> Result<Vec<Spool>, SqlError> {
     let (mut chunks, mut writer, mut bytes) = (Vec::<Spool>::new(), SpoolWriter::default(), 0);
     while let Some(batches) = input.batches(run).await? {
         for batch in batches {
@@ -38,7 +38,7 @@ pub(super) async fn chunked_join(
     build: Pipeline,
     spec: JoinSpec,
     keeps_order: bool,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Pipeline, SqlError> {
     let chunks = stored_chunks(build, run).await?;
     // Without keys all rows are in one partition.

@@ -6,7 +6,7 @@ use super::job::JobSize;
 use super::pipeline::{BatchSource, Pipeline, column_exprs};
 use super::spill::{MemoryShare, Partitioner};
 use crate::execute::operator::BoxOperator;
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_value::expr::Expr;
 use shardforge_value::vector::batch::ColumnBatch;
@@ -45,7 +45,7 @@ struct FirstRows {
 }
 
 impl BatchSource for FirstRows {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             let next = self.input.batches(run).await?;
             let Some(mut others) = self.others.take() else { return Ok(next) };
@@ -81,7 +81,7 @@ pub(super) async fn distinct_parts(
     partitioner: Partitioner,
     keys: usize,
     level: u32,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Pipeline, SqlError> {
     let parts = partitioner
         .finish(Pipeline::default(), run)

@@ -17,7 +17,7 @@ use super::spill::{MemoryShare, Partitioner};
 use crate::execute::operator::BoxOperator;
 use crate::execute::paced::one_by_one;
 use crate::execute::project::projection;
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use shardforge_planner::plan::{Aggregate, SortKey};
 use shardforge_value::aggregate::AggregateCall;
 use shardforge_value::expr::Expr;
@@ -51,7 +51,7 @@ pub(in super::super) fn group_rows(
         return grouped(input, count, (&aggregates, columns), is_parallel);
     }
     let (aggregates, sets) = (aggregates.into_owned(), sets.to_vec());
-    input.then(async move |mut input: Pipeline, run: &Run| {
+    input.then(async move |mut input: Pipeline, run: &PlanState| {
         let Some(first) = input.batches(run).await? else {
             // A set without keys has a group even if there are no rows.
             let mut whole = grouped(input, 0, (&aggregates, columns), false);
@@ -110,7 +110,7 @@ struct GroupResults {
 }
 
 impl BatchSource for GroupResults {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             let (table, start) = (Arc::clone(&self.table), self.next);
             let end = table.groups().min(start + 4 * VECTOR_ROWS);
@@ -132,7 +132,7 @@ impl BatchSource for GroupResults {
 }
 
 fn hash_groups(input: Pipeline, spec: GroupSpec, level: u32) -> Pipeline {
-    input.then(async move |mut input: Pipeline, run: &Run| {
+    input.then(async move |mut input: Pipeline, run: &PlanState| {
         let (mut table, mut memory, mut others, mut arguments) = (
             GroupTable::new(spec.keys, &spec.aggregates),
             MemoryShare::default(),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::pipeline::{BatchSource, Pipeline};
 use super::spill::{KeptBatch, Spool};
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use shardforge_value::datum::Datum;
 use shardforge_value::vector::batch::{BatchColumn, ColumnBatch};
 use shardforge_value::vector::column::Vector;
@@ -25,7 +25,7 @@ pub(super) struct RepeatedRows {
 }
 
 impl BatchSource for RepeatedRows {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             if self.waiting.is_empty() {
                 let Some(batches) = self.input.batches(run).await? else { return Ok(None) };

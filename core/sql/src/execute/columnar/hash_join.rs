@@ -15,7 +15,7 @@ use super::spill::{KeptBatch, MemoryShare, Partitioner, Spool};
 use crate::execute::join::pairs::{JoinInputs, Shape};
 use crate::execute::operator::BoxOperator;
 use crate::execute::project::selection;
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinMethod, JoinType};
 use shardforge_value::expr::Expr;
@@ -47,7 +47,7 @@ pub(in super::super) fn hash_join(join: JoinInputs, method: JoinMethod) -> BoxOp
     let needs_node = !residual.as_ref().is_none_or(is_portable);
     // A join in chunks evaluates its condition twice for a pair.
     let level = if residual.as_ref().is_some_and(Expr::is_volatile) { IN_MEMORY } else { 0 };
-    let joined = Box::new(Pipeline::default().then(async move |_, run: &Run| {
+    let joined = Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
         let (mut probe, mut build) = (left, right);
         let (output, remainder) = match kind {
             JoinType::Inner => (ProbeOutput::Pairs, None),
@@ -89,7 +89,7 @@ struct Remainder {
 }
 
 impl BatchSource for Remainder {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             run.context.tick(VECTOR_ROWS / 64).await;
             self.next += VECTOR_ROWS;
@@ -105,7 +105,7 @@ pub(super) fn join_batches(
     spec: JoinSpec,
     (level, keeps_order): (u32, bool),
 ) -> Pipeline {
-    probe.then(async move |mut probe: Pipeline, run: &Run| {
+    probe.then(async move |mut probe: Pipeline, run: &PlanState| {
         let (mut rows, mut memory) = (BatchBuilder::default(), MemoryShare::default());
         while let Some(batches) = build.gathered(run).await? {
             rows = collected(rows, batches, run).await?;
@@ -163,7 +163,7 @@ async fn join_parts(
     build: Pipeline,
     spec: JoinSpec,
     (level, keeps_order): (u32, bool),
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Pipeline, SqlError> {
     if spec.keys == 0 || level == LEVELS_MAX {
         return chunked_join(probe, build, spec, keeps_order, run).await;

@@ -3,7 +3,7 @@
 //! A small job runs inline on the node's thread, so a short statement does not wait for a worker. The size limits the time
 //! of a kernel, but not that of an expression. So the node's thread uses the scalar evaluator, which can pause.
 
-use crate::execute::run::{BATCH_BYTES_MAX, Run, row_bytes};
+use crate::execute::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_value::expr::Expr;
@@ -43,19 +43,19 @@ impl JobSize {
     }
 
     /// Whether the job runs on the node's thread.
-    pub(in super::super) fn is_small(self, run: &Run) -> bool {
+    pub(in super::super) fn is_small(self, run: &PlanState) -> bool {
         self.rows < run.context.services.analytic().large_rows && self.bytes < LARGE_BYTES
     }
 
     /// Whether the job takes less time than the way to a worker and back.
-    pub(super) fn is_tiny(self, run: &Run) -> bool {
+    pub(super) fn is_tiny(self, run: &PlanState) -> bool {
         Self { rows: 8 * self.rows, bytes: 4 * self.bytes }.is_small(run)
     }
 
     /// Runs a job of this size. It must not evaluate expressions.
     pub(super) async fn compute<T: Send + 'static>(
         self,
-        run: &Run,
+        run: &PlanState,
         job: impl FnOnce() -> Result<T, SqlError> + Send + 'static,
     ) -> Result<T, SqlError> {
         if !self.is_small(run) {
@@ -75,7 +75,7 @@ pub(super) fn is_free(expr: &Expr) -> bool {
 
 /// Runs the stages of one job on the node's thread.
 pub(super) struct InlineJob<'a> {
-    pub(super) run: &'a Run,
+    pub(super) run: &'a PlanState,
     /// Whether it admits large batches, too.
     pub(super) takes_all: bool,
     /// The rows of its steps so far.

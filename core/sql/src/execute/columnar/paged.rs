@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::spill::{KeptBatch, MemoryShare, SpoolWriter, piece_bytes};
-use crate::execute::run::{BATCH_ROWS, Run, row_bytes};
+use crate::execute::run::{BATCH_ROWS, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::Row;
 use shardforge_value::vector::batch::ColumnBatch;
@@ -35,7 +35,11 @@ impl PagedRows {
     }
 
     /// Appends a row. All rows must have the same width.
-    pub(in super::super) async fn push(&mut self, row: Row, run: &Run) -> Result<(), SqlError> {
+    pub(in super::super) async fn push(
+        &mut self,
+        row: Row,
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
         self.last_bytes += row_bytes(&row);
         self.last.push(row);
         if BATCH_ROWS <= self.last.len() || piece_bytes(run) <= self.last_bytes {
@@ -44,7 +48,7 @@ impl PagedRows {
         Ok(())
     }
 
-    async fn close_page(&mut self, run: &Run) -> Result<(), SqlError> {
+    async fn close_page(&mut self, run: &PlanState) -> Result<(), SqlError> {
         let start = self.last_start;
         (self.last_start, self.last_bytes) = (self.len(), 0);
         let batch = ColumnBatch::of_rows(self.last.drain(..));
@@ -63,7 +67,11 @@ impl PagedRows {
     /// # Panics
     ///
     /// If the row does not exist.
-    pub(in super::super) async fn get(&mut self, at: usize, run: &Run) -> Result<&Row, SqlError> {
+    pub(in super::super) async fn get(
+        &mut self,
+        at: usize,
+        run: &PlanState,
+    ) -> Result<&Row, SqlError> {
         if self.last_start <= at {
             return Ok(&self.last[at - self.last_start]);
         }
@@ -77,7 +85,7 @@ impl PagedRows {
         Ok(&rows[at - start])
     }
 
-    async fn load(&mut self, at: usize, run: &Run) -> Result<(), SqlError> {
+    async fn load(&mut self, at: usize, run: &PlanState) -> Result<(), SqlError> {
         let number = self.pages.partition_point(|(start, _)| *start <= at) - 1;
         let (mut start, page) = self.pages[number].clone();
         let is_next = |(start, rows): &(usize, Vec<Row>)| start + rows.len() == at;
@@ -98,7 +106,7 @@ impl PagedRows {
         &mut self,
         position: &mut usize,
         test: impl Fn(&Row) -> bool,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<usize, SqlError> {
         while *position < self.len() && test(self.get(*position, run).await?) {
             *position += 1;

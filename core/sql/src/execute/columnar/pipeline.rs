@@ -9,7 +9,7 @@ use super::spill::MemoryShare;
 use crate::context::wire::moment_micros;
 use crate::execute::operator::{BoxOperator, Operator};
 use crate::execute::project::projection;
-use crate::execute::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, Run, row_bytes};
+use crate::execute::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_base::{budget, stack};
 use shardforge_value::datum::Row;
@@ -28,11 +28,11 @@ const CONVERTED_VALUES: usize = 8_192;
 /// Produces batches.
 pub(super) trait BatchSource {
     /// Returns the next batches, possibly none, or `None` at the end.
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>>;
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>>;
 }
 
 impl BatchSource for BoxOperator {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             let Some(rows) = self.pull(run).await? else { return Ok(None) };
             let (mut rows, mut batches) = (rows.into_iter(), Vec::new());
@@ -47,7 +47,7 @@ impl BatchSource for BoxOperator {
 
 /// One pipeline after the other.
 impl BatchSource for VecDeque<Pipeline> {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             while let Some(first) = self.front_mut() {
                 if let Some(batches) = first.batches(run).await? {
@@ -61,7 +61,7 @@ impl BatchSource for VecDeque<Pipeline> {
 }
 
 /// Continues a pipeline when its first rows are needed.
-type Continuation = Box<dyn for<'a> FnOnce(Pipeline, &'a Run) -> Pending<'a, Pipeline>>;
+type Continuation = Box<dyn for<'a> FnOnce(Pipeline, &'a PlanState) -> Pending<'a, Pipeline>>;
 
 type MorselJob = Pending<'static, (Vec<ColumnBatch>, Morsel)>;
 
@@ -124,7 +124,7 @@ impl Pipeline {
     /// Adds a step that runs at the start, after those that were added before it.
     pub(in super::super) fn then(
         mut self,
-        step: impl AsyncFnOnce(Self, &Run) -> Result<Self, SqlError> + 'static,
+        step: impl AsyncFnOnce(Self, &PlanState) -> Result<Self, SqlError> + 'static,
     ) -> Self {
         self.continuations.push_back(Box::new(move |input, run| Box::pin(step(input, run))));
         self
@@ -133,7 +133,7 @@ impl Pipeline {
     /// Adds a stage. Its expressions must be portable, unless only the node's thread runs it.
     pub(in super::super) fn stage(mut self, stage: Stage) -> Self {
         if !self.continuations.is_empty() {
-            return self.then(async move |own: Self, _: &Run| Ok(own.stage(stage)));
+            return self.then(async move |own: Self, _: &PlanState| Ok(own.stage(stage)));
         }
         self.stages.push(stage);
         self
@@ -161,7 +161,7 @@ impl Pipeline {
         Self::computed(input, (0..width).map(Expr::Column).chain(keys).collect())
     }
 
-    async fn start(&mut self, run: &Run) -> Result<(), SqlError> {
+    async fn start(&mut self, run: &PlanState) -> Result<(), SqlError> {
         while let Some(step) = self.continuations.pop_front() {
             let mut later = std::mem::take(&mut self.continuations);
             *self = step(std::mem::take(self), run).await?;
@@ -179,7 +179,7 @@ impl Pipeline {
     /// Returns the next batches, or `None` at the end. No batch is empty.
     pub(super) async fn batches(
         &mut self,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
         stack::check()?;
         if !self.has_started {
@@ -206,7 +206,7 @@ impl Pipeline {
     /// Like [`Self::batches`], but reads on while the result is tiny. For operators that need all their input.
     pub(super) async fn gathered(
         &mut self,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
         let Some(mut all) = self.batches(run).await? else { return Ok(None) };
         let mut size = JobSize::of(&all);
@@ -226,7 +226,7 @@ impl Pipeline {
     }
 
     /// Whether the next waiting batch is processed on the node's thread.
-    fn is_next_inline(&self, run: &Run) -> bool {
+    fn is_next_inline(&self, run: &PlanState) -> bool {
         self.waiting.front().is_some_and(|next| match self.threads {
             StageThreads::BySize => {
                 self.fragment.is_none() && self.inline.0.with(next).is_small(run)
@@ -241,7 +241,7 @@ impl Pipeline {
     async fn run_inline(
         &mut self,
         mut morsel: Morsel,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Vec<ColumnBatch>, SqlError> {
         let takes_all = self.threads == StageThreads::Node;
         let batches = morsel.run(&self.stages, &mut InlineJob { run, takes_all, rows: 0 }).await?;
@@ -250,7 +250,7 @@ impl Pipeline {
     }
 
     /// Starts a job on a worker.
-    async fn start_job(&mut self, mut morsel: Morsel, run: &Run) -> MorselJob {
+    async fn start_job(&mut self, mut morsel: Morsel, run: &PlanState) -> MorselJob {
         let fragment = Arc::clone(match &self.fragment {
             Some(fragment) => fragment,
             None => self.fragment.insert(Box::pin(worker_fragment(self.stages.clone(), run)).await),
@@ -258,7 +258,7 @@ impl Pipeline {
         run.context.services.compute(move || Ok((morsel.run_on_worker(&fragment)?, morsel)))
     }
 
-    async fn next_output(&mut self, run: &Run) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
+    async fn next_output(&mut self, run: &PlanState) -> Result<Option<Vec<ColumnBatch>>, SqlError> {
         if let Some(morsel) = self.inline.1.take() {
             if self.threads == StageThreads::Node {
                 return self.run_inline(morsel, run).await.map(Some);
@@ -313,7 +313,7 @@ impl Pipeline {
 }
 
 impl Operator for Pipeline {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.output.0.is_empty() {
                 self.output = (self.batches(run).await?.unwrap_or_default().into(), 0);
@@ -348,7 +348,7 @@ impl Operator for Pipeline {
 }
 
 /// Returns stages in the form that needs no session.
-async fn worker_fragment(mut stages: Vec<Stage>, run: &Run) -> Arc<Fragment> {
+async fn worker_fragment(mut stages: Vec<Stage>, run: &PlanState) -> Arc<Fragment> {
     for stage in &mut stages {
         let exprs = match stage {
             Stage::Filter(condition) => std::slice::from_mut(condition),

@@ -1,6 +1,6 @@
 //! Decides which expressions a worker can evaluate, and computes in advance what does not depend on the row.
 
-use crate::execute::run::Run;
+use crate::execute::run::PlanState;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::{self, Implementation, Volatility};
 use shardforge_value::types::DataType;
@@ -61,7 +61,7 @@ pub(in super::super) fn is_portable(expr: &Expr) -> bool {
 }
 
 /// Replaces parameters and other operands that are the same for all rows by their values.
-pub(super) async fn specialize(expr: &mut Expr, run: &Run) {
+pub(super) async fn specialize(expr: &mut Expr, run: &PlanState) {
     let mut open = vec![expr];
     while let Some(part) = open.pop() {
         if matches!(part, Expr::Const(..))

@@ -8,7 +8,7 @@ use super::pipeline::{BatchSource, Pipeline, StageThreads};
 use crate::context::column_cache::{ColumnBlock, TableShape};
 use crate::execute::operator::BoxOperator;
 use crate::execute::project::selection;
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use crate::store::table_access::{TableAccess, corrupted};
 use shardforge_base::codec::to_versioned;
 use shardforge_base::error::SqlError;
@@ -48,7 +48,7 @@ struct BlockScan {
 /// Returns the rows of a scan with `ScanMethod::Blocks`.
 pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
     let own = Rc::clone(scan);
-    let blocks = Box::new(Pipeline::default().then(async move |_, run: &Run| {
+    let blocks = Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
         Ok(Pipeline::new(BlockScan::new(own, run)).on(StageThreads::Workers))
     }));
     match &scan.filter {
@@ -58,7 +58,7 @@ pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
 }
 
 impl BlockScan {
-    fn new(scan: Rc<TableScan>, run: &Run) -> Self {
+    fn new(scan: Rc<TableScan>, run: &PlanState) -> Self {
         let (table, context) = (&scan.table, &run.context);
         let access = TableAccess::new(Rc::clone(table));
         // Decoded values of user-defined types contain labels and names, which any change of the catalog may replace.
@@ -109,7 +109,7 @@ impl BlockScan {
     }
 
     /// Whether the committed rows of a span at `at` are those that this transaction reads.
-    fn is_current(&self, span: &Span, at: Timestamp, run: &Run) -> bool {
+    fn is_current(&self, span: &Span, at: Timestamp, run: &PlanState) -> bool {
         // B82: a cached block is used although it was written after it was read.
         let at = bug!(run.context.services.config.faults, 82, self.times.at, at);
         self.times.is_unchanged(&span.start, &span.end, at)
@@ -120,7 +120,7 @@ impl BlockScan {
     async fn read(
         &mut self,
         next: Option<Rc<ColumnBlock>>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<(Pending<'static, ColumnBlock>, bool), SqlError> {
         let rows = run.context.services.analytic().block_rows
             / if self.is_first { FIRST_BLOCK_DIVISOR } else { 1 };
@@ -180,7 +180,7 @@ impl BlockScan {
         Ok((job, is_shared))
     }
 
-    async fn finish_decoding(&mut self, run: &Run) -> Result<Option<ColumnBatch>, SqlError> {
+    async fn finish_decoding(&mut self, run: &PlanState) -> Result<Option<ColumnBatch>, SqlError> {
         let Some((job, is_shared)) = self.decoding.take() else { return Ok(None) };
         let (block, services) = (job.await?, &run.context.services);
         let batch = self.batch(&block);
@@ -193,7 +193,7 @@ impl BlockScan {
 }
 
 impl BatchSource for BlockScan {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             if self.rest.is_empty() {
                 return Ok(self.finish_decoding(run).await?.map(|batch| vec![batch]));

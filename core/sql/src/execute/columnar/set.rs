@@ -3,7 +3,7 @@
 use super::group::{Grouping, group_rows};
 use super::pipeline::{Pipeline, column_exprs};
 use crate::execute::operator::{BoxOperator, Operator};
-use crate::execute::run::{BATCH_ROWS, Pending, Run};
+use crate::execute::run::{BATCH_ROWS, Pending, PlanState};
 use shardforge_planner::plan::Aggregate;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -35,7 +35,7 @@ struct RepeatOp {
 }
 
 impl Operator for RepeatOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let rows: Vec<Row> = self.rows.by_ref().take(BATCH_ROWS).collect();
             run.context.tick(rows.len()).await;

@@ -4,7 +4,7 @@ use super::job::JobSize;
 use super::pipeline::{BatchSource, Pipeline, column_exprs};
 use super::spill::{KeptBatch, MemoryShare, Spool, SpoolWriter, piece_bytes};
 use crate::execute::operator::BoxOperator;
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::SortKey;
 use shardforge_value::expr::Expr;
@@ -43,7 +43,8 @@ pub(in super::super) fn sort_rows(
     if count < VECTOR_ROWS / 2 {
         input = input.stage(Stage::Top(keys.clone(), count));
     }
-    let sorted = input.then(async move |input, run: &Run| sort_all(input, keys, count, run).await);
+    let sorted =
+        input.then(async move |input, run: &PlanState| sort_all(input, keys, count, run).await);
     if has_computed { sorted.project(column_exprs(0..width)) } else { sorted }
 }
 
@@ -66,7 +67,7 @@ fn merged_runs(mut runs: Vec<Spool>, keys: &[SortColumn]) -> Pipeline {
 }
 
 impl BatchSource for MergedRuns {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             let (Some(mut merger), mut batches) = (self.merger.take(), Vec::new()) else {
                 return Ok(None);
@@ -95,7 +96,7 @@ impl BatchSource for MergedRuns {
 pub(super) async fn collected(
     mut rows: BatchBuilder,
     batches: Vec<ColumnBatch>,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<BatchBuilder, SqlError> {
     JobSize::of(&batches)
         .with_bytes(rows.size_bytes())
@@ -110,7 +111,7 @@ async fn sort_all(
     mut input: Pipeline,
     keys: Vec<SortColumn>,
     wanted: usize,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Pipeline, SqlError> {
     let (mut runs, mut rows, mut writer, mut memory, mut held) = (
         Vec::<Spool>::new(),
@@ -180,7 +181,7 @@ async fn sort_all(
 pub(super) async fn stored_run(
     mut input: Pipeline,
     writer: &mut SpoolWriter,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Spool, SqlError> {
     let mut spool = Spool::new();
     while let Some(batches) = input.batches(run).await? {
@@ -208,7 +209,7 @@ impl Pipeline {
 async fn fewer_runs(
     mut runs: Vec<Spool>,
     keys: &[SortColumn],
-    run: &Run,
+    run: &PlanState,
 ) -> Result<Vec<Spool>, SqlError> {
     while FAN_IN < runs.len() {
         let (mut shorter, mut writer) =

@@ -14,7 +14,7 @@ use super::sort::sort_rows;
 use super::spill::RowStore;
 use crate::execute::merge_sort::{order, sorted};
 use crate::execute::operator::{BoxOperator, Operator};
-use crate::execute::run::{BATCH_ROWS, Pending, Run, row_bytes};
+use crate::execute::run::{BATCH_ROWS, Pending, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_base::work;
 use shardforge_planner::plan::SortKey;
@@ -69,7 +69,7 @@ impl OrderedAggregate {
     }
 
     /// Aggregates the arguments of one row. Fails with 53200 if the query then needs too much memory.
-    fn update(&mut self, args: &[Datum], run: &Run) -> Result<(), SqlError> {
+    fn update(&mut self, args: &[Datum], run: &PlanState) -> Result<(), SqlError> {
         self.sum.update(args)?;
         let grown = self.sum.size_bytes().saturating_sub(self.sum_bytes);
         work::charge_bytes(grown);
@@ -77,7 +77,7 @@ impl OrderedAggregate {
         run.context.charge(grown)
     }
 
-    async fn add(&mut self, row: &Row, run: &Run) -> Result<(), SqlError> {
+    async fn add(&mut self, row: &Row, run: &PlanState) -> Result<(), SqlError> {
         if self.spec.filter.is_some_and(|at| row[at].as_bool() != Some(true)) {
             return Ok(());
         }
@@ -100,7 +100,7 @@ impl OrderedAggregate {
     }
 
     /// Returns the result, and begins a new group.
-    async fn finish(&mut self, run: &Run) -> Result<Datum, SqlError> {
+    async fn finish(&mut self, run: &PlanState) -> Result<Datum, SqlError> {
         let (rows, mut last) = (std::mem::take(&mut self.rows), None);
         run.context.release(std::mem::take(&mut self.bytes));
         self.sum.expect_values(std::mem::take(&mut self.count));
@@ -123,7 +123,7 @@ impl OrderedAggregate {
         &mut self,
         rows: Vec<Row>,
         last: &mut Option<Row>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<(), SqlError> {
         let first = self.spec.args.start - self.columns.start;
         for row in rows {
@@ -157,7 +157,7 @@ impl SortedGroupOp {
         Self { input: Box::new(input), keys, aggregates, ahead, open }
     }
 
-    async fn finish_group(&mut self, run: &Run) -> Result<Option<Row>, SqlError> {
+    async fn finish_group(&mut self, run: &PlanState) -> Result<Option<Row>, SqlError> {
         let Some(mut row) = self.open.take() else { return Ok(None) };
         for aggregate in &mut self.aggregates {
             row.push(aggregate.finish(run).await?);
@@ -171,7 +171,7 @@ impl SortedGroupOp {
 }
 
 impl Operator for SortedGroupOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.ahead.len() == 0 {
                 let Some(rows) = self.input.pull(run).await? else {

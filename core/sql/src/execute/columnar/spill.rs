@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::pipeline::{BatchSource, Pipeline};
 use crate::context::execution::ExecContext;
 use crate::execute::operator::{BoxOperator, Operator};
-use crate::execute::run::{Pending, Run, bytes_of};
+use crate::execute::run::{Pending, PlanState, bytes_of};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::storage::compute::WorkerRequest;
@@ -35,12 +35,12 @@ fn budget(context: &ExecContext) -> usize {
     context.facts.work_bytes.unwrap_or(settings.query_bytes).min(settings.total_bytes)
 }
 
-pub(super) fn piece_bytes(run: &Run) -> usize {
+pub(super) fn piece_bytes(run: &PlanState) -> usize {
     PIECE_BYTES.min(budget(&run.context) / 4)
 }
 
 /// Returns the size of the rows that an operator processes at a time, if it cannot divide them by their keys.
-pub(super) fn chunk_bytes(run: &Run) -> usize {
+pub(super) fn chunk_bytes(run: &PlanState) -> usize {
     budget(&run.context) / 4
 }
 
@@ -67,7 +67,7 @@ impl MemoryShare {
     }
 
     /// Sets the size, and returns whether the operator should spill. Fails with 53200 far above the budget.
-    pub(super) fn resize(&mut self, bytes: usize, run: &Run) -> Result<bool, SqlError> {
+    pub(super) fn resize(&mut self, bytes: usize, run: &PlanState) -> Result<bool, SqlError> {
         let (context, budget) = (&run.context, budget(&run.context));
         self.context.get_or_insert_with(|| Rc::clone(context));
         self.set(bytes);
@@ -81,7 +81,7 @@ impl MemoryShare {
     }
 
     /// Adds bytes, unless the operator should spill them instead. Returns whether they were added.
-    pub(super) fn try_grow(&mut self, bytes: usize, run: &Run) -> Result<bool, SqlError> {
+    pub(super) fn try_grow(&mut self, bytes: usize, run: &PlanState) -> Result<bool, SqlError> {
         let held = self.bytes;
         let is_over = self.resize(held + bytes, run)?;
         if is_over {
@@ -110,7 +110,7 @@ pub(super) struct TemporaryFile {
 }
 
 impl TemporaryFile {
-    fn new(run: &Run) -> Rc<Self> {
+    fn new(run: &PlanState) -> Rc<Self> {
         let last = &run.context.services.temporary.last_file;
         last.set(last.get() + 1);
         run.context.first_file.update(|first| first.min(last.get()));
@@ -205,7 +205,7 @@ impl KeptBatch {
 pub(super) type Spool = VecDeque<KeptBatch>;
 
 impl BatchSource for Spool {
-    fn next<'a>(&'a mut self, _: &'a Run) -> Pending<'a, Option<Vec<ColumnBatch>>> {
+    fn next<'a>(&'a mut self, _: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
             let Some(first) = self.pop_front() else { return Ok(None) };
             Ok(Some(vec![first.load().await?]))
@@ -223,7 +223,7 @@ impl SpoolWriter {
         &mut self,
         batch: &ColumnBatch,
         spool: &mut Spool,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<usize, SqlError> {
         let size = |own: &Self| own.0.as_ref().map_or(0, |file| file.bytes.get());
         let before = size(self);
@@ -239,7 +239,7 @@ impl SpoolWriter {
     pub(super) async fn write_piece(
         &mut self,
         batch: ColumnBatch,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<KeptBatch, SqlError> {
         self.0.get_or_insert_with(|| TemporaryFile::new(run)).append(batch).await
     }
@@ -265,7 +265,7 @@ impl Partitioner {
     pub(super) async fn add(
         &mut self,
         mut batches: Vec<ColumnBatch>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<(), SqlError> {
         batches.retain(|batch| 0 < batch.len);
         if batches.is_empty() {
@@ -297,7 +297,7 @@ impl Partitioner {
         self.flush(piece_bytes(run), run).await
     }
 
-    async fn flush(&mut self, bytes_min: usize, run: &Run) -> Result<(), SqlError> {
+    async fn flush(&mut self, bytes_min: usize, run: &PlanState) -> Result<(), SqlError> {
         for (buffer, part) in self.buffers.iter_mut().zip(&mut self.parts) {
             if bytes_min <= buffer.size_bytes() {
                 self.writer.write(&std::mem::take(buffer).finish(), part, run).await?;
@@ -310,7 +310,7 @@ impl Partitioner {
     pub(super) async fn finish(
         mut self,
         mut rest: Pipeline,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<[Spool; PARTITIONS], SqlError> {
         while let Some(batches) = rest.batches(run).await? {
             self.add(batches, run).await?;
@@ -335,7 +335,7 @@ impl RowStore {
     pub(in super::super) async fn push(
         &mut self,
         rows: Vec<Row>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<(), SqlError> {
         run.context.tick(rows.len()).await;
         if rows.is_empty() {
@@ -361,7 +361,7 @@ impl RowStore {
 }
 
 impl Operator for RowStore {
-    fn next<'a>(&'a mut self, _: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, _: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             self.next += 1;
             if let Some(rows) = self.first.get_mut(self.next - 1) {
@@ -383,7 +383,7 @@ impl Operator for RowStore {
 /// Runs an operator to its end, and returns one that has its rows.
 pub(in super::super) async fn buffered(
     mut input: BoxOperator,
-    run: &Run,
+    run: &PlanState,
 ) -> Result<BoxOperator, SqlError> {
     if input.is_buffered() {
         return Ok(input);

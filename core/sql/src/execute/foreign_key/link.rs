@@ -8,7 +8,7 @@ use crate::context::execution::ExecContext;
 use crate::context::references::{ForeignKeyId, encoded};
 use crate::context::wire::text_of;
 use crate::execute::row_id::{LOOKS_MAX, OldRow, changed_too_often};
-use crate::execute::run::{Run, row_bytes};
+use crate::execute::run::{PlanState, row_bytes};
 use crate::execute::scan::Scanner;
 use crate::execute::scan_keys::key_value;
 use crate::store::table_access::TableAccess;
@@ -225,7 +225,7 @@ impl ForeignLink {
         let wanted: BTreeMap<Vec<u8>, usize> =
             values.iter().map(|(at, key)| (encoded(key), *at)).collect();
         let values: Vec<Row> = values.into_iter().map(|(_, key)| key).collect();
-        let run = Run::bare(context);
+        let run = PlanState::bare(context);
         let mut scanner = self.scanner(&values, &run).await?.whole_rows();
         let mut found = Vec::new();
         while let Some(rows) = scanner.next(&run).await? {
@@ -244,7 +244,7 @@ impl ForeignLink {
     }
 
     /// Returns a scan that reads at least the rows with these values. It uses an index that begins with referring columns.
-    async fn scanner(&self, values: &[Row], run: &Run) -> Result<Scanner, SqlError> {
+    async fn scanner(&self, values: &[Row], run: &PlanState) -> Result<Scanner, SqlError> {
         let scan = full_scan(&self.child.descriptor);
         let place =
             |column: u16| self.child_columns.iter().position(|known| *known == usize::from(column));

@@ -3,7 +3,7 @@
 use super::pairs::Shape;
 use crate::execute::build::build;
 use crate::execute::operator::{BoxOperator, Operator};
-use crate::execute::run::{Pending, Run};
+use crate::execute::run::{Pending, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinType, PhysicalPlan};
 use shardforge_value::datum::Row;
@@ -48,7 +48,7 @@ impl LateralOp {
         &self,
         open: &mut OpenRow,
         out: &mut Vec<Row>,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<bool, SqlError> {
         for (slot, value) in self.slots.iter().zip(&open.params) {
             run.set_param(*slot, value.clone());
@@ -75,7 +75,7 @@ impl LateralOp {
 }
 
 impl Operator for LateralOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.open.is_none() && self.lefts.len() == 0 {
                 let Some(lefts) = self.left.pull(run).await? else { return Ok(None) };

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::pairs::{JoinInputs, Probe};
 use crate::execute::columnar::hash_join::hash_join;
 use crate::execute::operator::{BoxOperator, Operator, resumed};
-use crate::execute::run::{Pending, Run, bytes_of, row_bytes};
+use crate::execute::run::{Pending, PlanState, bytes_of, row_bytes};
 use crate::execute::scan::Scanner;
 use crate::execute::scan_keys::key_value;
 use crate::store::table_access::TableAccess;
@@ -58,7 +58,7 @@ impl LookupJoinOp {
 }
 
 impl Operator for LookupJoinOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let Some(join) = &mut self.join else { return self.rest.pull(run).await };
             let mut out = Vec::new();
@@ -93,7 +93,7 @@ impl Operator for LookupJoinOp {
 }
 
 impl FoundRows {
-    fn clear(&mut self, run: &Run) {
+    fn clear(&mut self, run: &PlanState) {
         self.by_key.clear();
         run.context.release(std::mem::take(&mut self.bytes));
     }
@@ -103,7 +103,7 @@ impl FoundRows {
         &mut self,
         keys: &[Row],
         right_keys: &[Expr],
-        run: &Run,
+        run: &PlanState,
     ) -> Result<bool, SqlError> {
         let (Lookup { scan, index, keys: columns, always, rows_max }, access) =
             (&self.lookup, &self.access);

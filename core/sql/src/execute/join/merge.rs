@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::pairs::{JoinInputs, Probe, Shape};
 use crate::execute::operator::{BoxOperator, Operator, release};
-use crate::execute::run::{BATCH_ROWS, Pending, Run, row_bytes};
+use crate::execute::run::{BATCH_ROWS, Pending, PlanState, row_bytes};
 use shardforge_base::error::SqlError;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -21,7 +21,7 @@ impl SortedInput {
     async fn next_if(
         &mut self,
         test: impl Fn(&Row) -> bool,
-        run: &Run,
+        run: &PlanState,
     ) -> Result<Option<(Row, Row)>, SqlError> {
         while self.rows.is_empty()
             && let Some(input) = &mut self.input
@@ -64,7 +64,7 @@ impl MergeJoinOp {
         }
     }
 
-    async fn next_probe(&mut self, run: &Run) -> Result<Option<Probe>, SqlError> {
+    async fn next_probe(&mut self, run: &PlanState) -> Result<Option<Probe>, SqlError> {
         let Some((key, row)) = self.left.next_if(|_| true, run).await? else { return Ok(None) };
         if key != self.key {
             release(&std::mem::take(&mut self.matches), run);
@@ -83,7 +83,7 @@ impl MergeJoinOp {
 }
 
 impl Operator for MergeJoinOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             let mut out = Vec::new();
             while out.len() < BATCH_ROWS {

@@ -4,7 +4,7 @@ use super::pairs::{JoinInputs, Probe, Shape};
 use crate::execute::columnar::hash_join::hash_join;
 use crate::execute::columnar::job::JobSize;
 use crate::execute::operator::{BoxOperator, Operator, postponed, resumed};
-use crate::execute::run::{Pending, Run, bytes_of};
+use crate::execute::run::{Pending, PlanState, bytes_of};
 use shardforge_planner::plan::JoinMethod;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
@@ -12,7 +12,7 @@ use shardforge_value::expr::Expr;
 /// Creates the operator for a join without keys. It reads the right side only if that can change the result. A large right
 /// side must be able to spill, so it becomes the only bucket of a hash join.
 pub(in super::super) fn nested_loop(mut join: JoinInputs) -> BoxOperator {
-    postponed(async move |run: &Run| {
+    postponed(async move |run: &PlanState| {
         let mut lefts = Vec::new();
         while lefts.is_empty()
             && let Some(rows) = join.left.pull(run).await?
@@ -55,7 +55,7 @@ struct NestedLoopOp {
 }
 
 impl Operator for NestedLoopOp {
-    fn next<'a>(&'a mut self, run: &'a Run) -> Pending<'a, Option<Vec<Row>>> {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
             if self.probe.is_none() && self.lefts.len() == 0 {
                 let Some(lefts) = self.left.pull(run).await? else {

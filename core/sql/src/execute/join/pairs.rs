@@ -1,7 +1,7 @@
 //! The inputs of a join, and the pairing of one left row with its candidates.
 
 use crate::execute::operator::BoxOperator;
-use crate::execute::run::{BATCH_ROWS, Run};
+use crate::execute::run::{BATCH_ROWS, PlanState};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::JoinType;
 use shardforge_value::datum::{Datum, Row};
@@ -39,7 +39,7 @@ impl Shape {
     /// whether the left row is completed. `seen` marks the right rows that had a match.
     pub(super) async fn join(
         self,
-        run: &Run,
+        run: &PlanState,
         probe: &mut Probe,
         candidates: &[Row],
         on: Option<&Expr>,

@@ -269,8 +269,8 @@ fn group_records() -> [Case; 10] {
 }
 
 fn participant() -> Participant {
-    let place = IndexRef { table: TableId(104), version: 3, index: IndexId(0) };
-    Participant { shard: SHARD, place, key: Key(Bytes::from_static(b"first")) }
+    let index_ref = IndexRef { table: TableId(104), version: 3, index: IndexId(0) };
+    Participant { shard: SHARD, index_ref, key: Key(Bytes::from_static(b"first")) }
 }
 
 fn prepared() -> PreparedPart {
@@ -538,11 +538,11 @@ fn snapshot_chunk() -> Case {
 }
 
 fn peer_message() -> Case {
-    let place = IndexRef { table: TableId(16_384), version: 2, index: IndexId(0) };
+    let index_ref = IndexRef { table: TableId(16_384), version: 2, index: IndexId(0) };
     let key = Key(Bytes::from_static(b"key"));
     let at = Timestamp::from_unix_ms(1_700_000_000_000);
     let write = ShardWrite {
-        place,
+        index_ref,
         hash: 0xabcd,
         key: key.clone(),
         row: Some(Bytes::from_static(b"row")),
@@ -554,7 +554,7 @@ fn peer_message() -> Case {
         at,
         tried: vec![at],
         writes: vec![write],
-        locked: vec![LockedKey { place, key, token: LockToken::default(), seen: None }],
+        locked: vec![LockedKey { index_ref, key, token: LockToken::default(), seen: None }],
         catalog: false,
         wait: Wait::Slice { slice_ms: 100 },
         client: None,

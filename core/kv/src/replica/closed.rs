@@ -117,7 +117,7 @@ impl Replica {
     async fn get_stale(&self, body: &GetBody) -> Result<ShardResponse, ReplicaError> {
         let mut versions = Vec::with_capacity(body.keys.len());
         for keys in body.keys.chunks(limit::KEYS_READ_MAX) {
-            let request = versions_at(family_of(body.place.index), keys, body.at);
+            let request = versions_at(family_of(body.index_ref.index), keys, body.at);
             let reply = self.read_committed(request, &keys[0], body.at).await?;
             versions.extend(
                 expect_versions(reply, keys.len()).into_iter().map(|found| found.map(stored)),
@@ -127,8 +127,9 @@ impl Replica {
     }
 
     async fn scan_stale(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
-        let ScanBody { place, ref span, at, reverse, rows_max, .. } = *body;
-        let request = scan_at(family_of(place.index), span.clone(), at, reverse, rows_max as usize);
+        let ScanBody { index_ref, ref span, at, reverse, rows_max, .. } = *body;
+        let request =
+            scan_at(family_of(index_ref.index), span.clone(), at, reverse, rows_max as usize);
         let (rows, resume, _) = expect_rows(self.read_committed(request, &span.start, at).await?);
         let live = rows.into_iter().filter(|(_, version)| !is_tombstone(&version.value));
         let rows: Vec<(Key, StoredVersion)> =

@@ -84,20 +84,20 @@ impl Replica {
     /// # Errors
     ///
     /// [`ReplicaError::WrongSchema`] if it is older.
-    pub(super) fn check_fence(&self, place: IndexRef) -> Result<(), ReplicaError> {
-        self.check_fence_of(&self.leader.borrow(), place)
+    pub(super) fn check_fence(&self, index_ref: IndexRef) -> Result<(), ReplicaError> {
+        self.check_fence_of(&self.leader.borrow(), index_ref)
     }
 
     pub(super) fn check_fence_of(
         &self,
         leader: &Leader,
-        place: IndexRef,
+        index_ref: IndexRef,
     ) -> Result<(), ReplicaError> {
-        let proposed = leader.fences.proposed.get(&place.table).copied().unwrap_or(0);
-        let fence = proposed.max(self.ports.machine.fence(place.table));
+        let proposed = leader.fences.proposed.get(&index_ref.table).copied().unwrap_or(0);
+        let fence = proposed.max(self.ports.machine.fence(index_ref.table));
         // B43: the fence is not checked.
         let fence = bug!(self.config.faults, 43, 0, fence);
-        if place.version < fence { Err(ReplicaError::WrongSchema) } else { Ok(()) }
+        if index_ref.version < fence { Err(ReplicaError::WrongSchema) } else { Ok(()) }
     }
 
     /// Returns fences that may block all writers of their tables for ever: the transaction that placed the fence has

@@ -52,7 +52,8 @@ impl Replica {
         newest: Timestamp,
     ) -> Result<bool, ReplicaError> {
         let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
-        let request = |at| versions_at(family_of(body.place.index), std::slice::from_ref(key), at);
+        let request =
+            |at| versions_at(family_of(body.index_ref.index), std::slice::from_ref(key), at);
         let found = |reply| expect_versions(reply, 1).pop().flatten();
         let seen = self.read_at(term, request(body.at), (key, reader, body.at)).await?;
         let Some(seen) = found(seen) else { return Ok(false) };

@@ -60,10 +60,11 @@ impl Replica {
         let term = self.enter().await?;
         if body.lock == LockMode::None {
             let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
-            let versions = self.read_keys(term, body.place, &body.keys, body.at, reader).await?;
+            let versions =
+                self.read_keys(term, body.index_ref, &body.keys, body.at, reader).await?;
             return Ok(ShardResponse::Versions { versions, tokens: Vec::new() });
         }
-        self.check_fence(body.place)?;
+        self.check_fence(body.index_ref)?;
         let (versions, tokens) = self.lock_and_read(term, body).await?;
         Ok(ShardResponse::Versions { versions, tokens })
     }
@@ -136,7 +137,7 @@ impl Replica {
         let mut tokens = Vec::new();
         let mut leader = self.leader.borrow_mut();
         if locking {
-            self.check_fence_of(&leader, body.place).ok()?;
+            self.check_fence_of(&leader, body.index_ref).ok()?;
             let now = self.ports.clock.now().mono;
             match leader.locks.acquire(body.txn, key, body.lock, false, now) {
                 Ok(Acquired::Granted(token)) if token.term == term => tokens.push(token),
@@ -153,7 +154,7 @@ impl Replica {
     async fn read_keys(
         &self,
         term: u64,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[Key],
         at: Timestamp,
         reader: BatchReader,
@@ -166,7 +167,7 @@ impl Replica {
             }
         }
         self.wait_for_keys(term, keys, at).await?;
-        let family = family_of(place.index);
+        let family = family_of(index_ref.index);
         let versions = match self.newest_below(term, family, keys, at).await? {
             Some(versions) => versions,
             None => self.stored_versions(term, family, keys, reader, at).await?,
@@ -228,7 +229,7 @@ impl Replica {
         term: u64,
         body: &GetBody,
     ) -> Result<(Vec<Option<StoredVersion>>, Vec<LockToken>), ReplicaError> {
-        let GetBody { txn, place, ref keys, at, last_batch, lock, wait } = *body;
+        let GetBody { txn, index_ref, ref keys, at, last_batch, lock, wait } = *body;
         if wait == Wait::No {
             // A commit in several shards is acknowledged before its locks are released. They must not refuse its client.
             self.wait_for_keys(term, keys, Timestamp::MAX).await?;
@@ -254,7 +255,7 @@ impl Replica {
                 }
                 newest.into_iter().map(|(version, _)| version).collect()
             } else {
-                self.newest_of_keys(term, family_of(place.index), keys, Timestamp::MAX).await?
+                self.newest_of_keys(term, family_of(index_ref.index), keys, Timestamp::MAX).await?
             };
             if blocker.is_none() && self.may_have_moves(keys, at) {
                 Box::pin(self.mark_moves(term, body, &mut versions)).await?;
@@ -356,16 +357,16 @@ impl Replica {
             return Ok(ShardResponse::Rows { rows: vec![], tokens: vec![], resume: None });
         }
         if body.lock != LockMode::None {
-            self.check_fence(body.place)?;
+            self.check_fence(body.index_ref)?;
         }
         let Piece { rows, resume } = self.scan_piece(term, body).await?;
         if body.lock == LockMode::None || rows.is_empty() {
             return Ok(ShardResponse::Rows { rows, tokens: Vec::new(), resume });
         }
         let keys: Vec<Key> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let ScanBody { txn, place, at, last_batch, lock, wait, .. } = *body;
+        let ScanBody { txn, index_ref, at, last_batch, lock, wait, .. } = *body;
         let (newest, tokens) = self
-            .lock_and_read(term, &GetBody { txn, place, keys, at, last_batch, lock, wait })
+            .lock_and_read(term, &GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
             .await?;
         let newer = newest.iter().flatten().map(|version| version.at).max();
         if let Some(newer) = newer.filter(|newer| body.at < *newer) {
@@ -412,7 +413,7 @@ impl Replica {
         rows_max: usize,
     ) -> Result<Scanned, ReplicaError> {
         let stamp = self.ports.machine.newest().borrow().ranges().stamp();
-        let family = family_of(body.place.index);
+        let family = family_of(body.index_ref.index);
         let request = scan_at(family, body.span.clone(), body.at, body.reverse, rows_max);
         let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
         let reply = self.read_at(term, request, (&body.span.start, reader, body.at)).await?;
@@ -525,7 +526,7 @@ impl Replica {
             return Ok((false, None));
         }
         let versions_max = bug!(self.config.faults, 65, usize::MAX, limit::VERSIONS_READ_MAX);
-        let (family, span, after) = (family_of(read.place.index), read.span.clone(), read.from);
+        let (family, span, after) = (family_of(read.index_ref.index), read.span.clone(), read.from);
         let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
         let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {
             true => {
@@ -545,7 +546,7 @@ impl Replica {
         let (machine, key) = (&self.ports.machine, &read.span.start);
         self.leader.borrow().began <= read.from
             && !machine.dead_versions().is_written_after(
-                family_of(read.place.index),
+                family_of(read.index_ref.index),
                 &key.0,
                 read.from,
             )

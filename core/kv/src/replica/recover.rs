@@ -181,7 +181,7 @@ impl Replica {
             }
             let body = RequestBody::Resolve(ResolveBody {
                 txn: first.txn,
-                place: other.place,
+                index_ref: other.index_ref,
                 key: other.key.clone(),
                 tried: vec![at],
                 prepared: true,

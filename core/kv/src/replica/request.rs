@@ -243,7 +243,7 @@ pub struct GetBody {
     /// The reading transaction.
     pub txn: TxnRef,
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The keys to read.
     pub keys: Vec<Key>,
     /// The reader's timestamp. A locking read returns the newest version, even if it is above this timestamp.
@@ -262,7 +262,7 @@ pub struct ScanBody {
     /// The reading transaction.
     pub txn: TxnRef,
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The keys to scan.
     pub span: Span,
     /// The reader's timestamp.
@@ -294,7 +294,7 @@ pub struct RefreshBody {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct RefreshSpan {
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The span that was read.
     pub span: Span,
     /// The timestamp at which the read is known to be valid.

@@ -39,11 +39,11 @@ use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 
 fn version_write(write: &ShardWrite) -> VersionWrite {
-    let ShardWrite { place, hash, ref key, ref row, is_moved, .. } = *write;
-    let header = VersionHeader { tombstone: row.is_none(), schema: place.version, hash };
+    let ShardWrite { index_ref, hash, ref key, ref row, is_moved, .. } = *write;
+    let header = VersionHeader { tombstone: row.is_none(), schema: index_ref.version, hash };
     let value = version::encode(header, row.as_deref().unwrap_or_default());
     let value = if is_moved { version::mark_moved(&value) } else { value };
-    VersionWrite { index: place.index != IndexId(0), key: key.clone(), value }
+    VersionWrite { index: index_ref.index != IndexId(0), key: key.clone(), value }
 }
 
 /// Checks the number of a request's writes, and the lengths of their keys and rows.
@@ -71,8 +71,8 @@ fn has_no_requirement(body: &CommitBody, at: usize) -> bool {
 
 /// Returns the written keys of a commit, followed by those that were only locked.
 fn places_and_keys(body: &CommitBody) -> Vec<(IndexRef, &Key)> {
-    let written = body.writes.iter().map(|write| (write.place, &write.key));
-    written.chain(body.locked.iter().map(|locked| (locked.place, &locked.key))).collect()
+    let written = body.writes.iter().map(|write| (write.index_ref, &write.key));
+    written.chain(body.locked.iter().map(|locked| (locked.index_ref, &locked.key))).collect()
 }
 
 /// An intent on one of the keys that a commit writes.
@@ -96,7 +96,7 @@ impl Replica {
         loop {
             let term = self.enter().await?;
             for write in &body.writes {
-                self.check_fence(write.place)?;
+                self.check_fence(write.index_ref)?;
             }
             self.wait_for_locks(term, body).await?;
             let latch = match self.latches.try_acquire(keys().cloned().collect()) {
@@ -282,8 +282,8 @@ impl Replica {
             let (mut missing, mut keys) = (Vec::new(), Vec::new());
             let stamp = {
                 let cache = self.ports.machine.newest().borrow();
-                for (at, (place, key)) in all.iter().enumerate() {
-                    if family_of(place.index) != family {
+                for (at, (index_ref, key)) in all.iter().enumerate() {
+                    if family_of(index_ref.index) != family {
                         continue;
                     }
                     match cache.get(key) {
@@ -342,7 +342,7 @@ impl Replica {
             return Ok(None);
         }
         let first = &body.writes[0];
-        let found = self.committed_at(term, first.place, &first.key, all).await?;
+        let found = self.committed_at(term, first.index_ref, &first.key, all).await?;
         if found.is_none() && is_removed() { Err(ReplicaError::Unknown) } else { Ok(found) }
     }
 
@@ -350,12 +350,12 @@ impl Replica {
     async fn committed_at(
         &self,
         term: u64,
-        place: IndexRef,
+        index_ref: IndexRef,
         key: &Key,
         tried: impl Iterator<Item = Timestamp>,
     ) -> Result<Option<Timestamp>, ReplicaError> {
         for at in tried {
-            let request = versions_at(family_of(place.index), std::slice::from_ref(key), at);
+            let request = versions_at(family_of(index_ref.index), std::slice::from_ref(key), at);
             let reply = self.pinned(term, request).await?;
             let version = expect_versions(reply, 1).pop().flatten();
             if version.is_some_and(|version| version.timestamp == at) {
@@ -378,7 +378,7 @@ impl Replica {
         let txn = body.txn.id;
         for (number, (write, newest)) in (0u32..).zip(body.writes.iter().zip(newest)) {
             // A fence may have been placed since the first check.
-            self.check_fence(write.place)?;
+            self.check_fence(write.index_ref)?;
             match write.expect {
                 Expect::NotLive if newest.live => {
                     return Ok(Some(CommitOutcome::Duplicate(number)));
@@ -479,7 +479,7 @@ impl Replica {
             self.still(term)?;
         }
         let tried = body.tried.iter().copied();
-        let at = self.committed_at(term, body.place, &body.key, tried).await?;
+        let at = self.committed_at(term, body.index_ref, &body.key, tried).await?;
         if at.is_none() && !body.prepared {
             // The version of a successful attempt may have been removed.
             body.tried.iter().try_for_each(|tried| self.check_age(*tried))?;

@@ -185,17 +185,17 @@ impl ShardMap {
     }
 
     /// Returns the shards that may have the rows of a request, in the order of the map.
-    pub fn route(&self, place: IndexRef, route: Route) -> SmallVec<[ShardId; 1]> {
+    pub fn route(&self, index_ref: IndexRef, route: Route) -> SmallVec<[ShardId; 1]> {
         match route {
-            Route::Hash(hash) => SmallVec::from_buf([self.route_row(place, hash)]),
-            Route::All if place.is_system() => SmallVec::from_buf([SYSTEM_SHARD]),
+            Route::Hash(hash) => SmallVec::from_buf([self.route_row(index_ref, hash)]),
+            Route::All if index_ref.is_system() => SmallVec::from_buf([SYSTEM_SHARD]),
             Route::All => self.shards[1..].iter().map(|shard| shard.id).collect(),
         }
     }
 
     /// Returns the shard of a table's row.
-    pub fn route_row(&self, place: IndexRef, hash: u16) -> ShardId {
-        if place.is_system() {
+    pub fn route_row(&self, index_ref: IndexRef, hash: u16) -> ShardId {
+        if index_ref.is_system() {
             return SYSTEM_SHARD;
         }
         let data = &self.shards[1..];
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
     use shardforge_base::id::{IndexId, TableId};
 
-    fn place(table: u32) -> IndexRef {
+    fn index_ref(table: u32) -> IndexRef {
         IndexRef { table: TableId(table), version: 1, index: IndexId(0) }
     }
 
@@ -227,7 +227,7 @@ mod tests {
                 let owners: Vec<_> =
                     map.shards()[1..].iter().filter(|s| s.hashes.contains(hash)).collect();
                 assert_eq!(owners.len(), 1, "{hash}");
-                assert_eq!(map.route(place(100), Route::Hash(hash))[..], [owners[0].id]);
+                assert_eq!(map.route(index_ref(100), Route::Hash(hash))[..], [owners[0].id]);
                 owned[owners[0].id.0 as usize] += 1;
             }
             let (least, most) = (owned[1..].iter().min(), owned[1..].iter().max());
@@ -238,9 +238,9 @@ mod tests {
     #[test]
     fn system_tables_route_to_s0_and_all_to_the_data_shards() {
         let map = ShardMap::initial(2, &[NodeId::machine(1)]);
-        assert_eq!(map.route(place(99), Route::All)[..], [SYSTEM_SHARD]);
-        assert_eq!(map.route(place(99), Route::Hash(7))[..], [SYSTEM_SHARD]);
-        assert_eq!(map.route(place(100), Route::All)[..], [ShardId(1), ShardId(2)]);
+        assert_eq!(map.route(index_ref(99), Route::All)[..], [SYSTEM_SHARD]);
+        assert_eq!(map.route(index_ref(99), Route::Hash(7))[..], [SYSTEM_SHARD]);
+        assert_eq!(map.route(index_ref(100), Route::All)[..], [ShardId(1), ShardId(2)]);
     }
 
     #[test]
@@ -248,8 +248,8 @@ mod tests {
         let mut map = ShardMap::initial(2, &[NodeId::machine(1)]);
         split(&mut map, 1, 100, 3);
         split(&mut map, 3, 1, 5);
-        assert_eq!(map.route(place(100), Route::All)[..], [5, 6, 4, 2].map(ShardId));
-        assert_eq!([0, 1, 99, 100].map(|hash| map.route_row(place(100), hash).0), [5, 6, 6, 4]);
+        assert_eq!(map.route(index_ref(100), Route::All)[..], [5, 6, 4, 2].map(ShardId));
+        assert_eq!([0, 1, 99, 100].map(|hash| map.route_row(index_ref(100), hash).0), [5, 6, 6, 4]);
         assert_eq!(map.successors(ShardId(1))[..], [5, 6, 4].map(ShardId));
         assert_eq!(map.hashes(ShardId(1)), Some(HashRange { first: 0, last: 0x7fff }));
         let related = |id| {
@@ -270,7 +270,7 @@ mod tests {
             [false, false, false, true, false]
         );
         split(&mut map, 4, 9, 5);
-        assert_eq!(map.route(place(100), Route::All)[..], [5, 6, 3].map(ShardId));
+        assert_eq!(map.route(index_ref(100), Route::All)[..], [5, 6, 3].map(ShardId));
         assert_eq!(map.successors(ShardId(2))[..], [5, 6].map(ShardId));
         assert_eq!(
             [1, 3, 4, 5, 6].map(|id| map.are_related(ShardId(2), ShardId(id))),

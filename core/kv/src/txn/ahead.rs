@@ -31,13 +31,13 @@ impl Transaction {
     /// [`TxnError::Unavailable`] if the shard does not answer.
     pub async fn read_ahead(
         &self,
-        (place, route, key): (IndexRef, Route, Key),
+        (index_ref, route, key): (IndexRef, Route, Key),
         lock: LockMode,
         catalog_version: u64,
     ) -> Result<(), TxnError> {
         let Route::Hash(hash) = route else { return Ok(()) };
         let cache = self.source.router.cache();
-        let shard = cache.map().route_row(place, hash);
+        let shard = cache.map().route_row(index_ref, hash);
         let needs_timestamp = self.options.isolation == Isolation::ReadCommitted
             || self.read_timestamp() == Timestamp::ZERO;
         let is_own = self.state.borrow().buffer.get(&key).is_some();
@@ -52,7 +52,7 @@ impl Transaction {
         let (txn, keys) = (self.as_ref(), vec![key.clone()]);
         let read = GetBody {
             txn,
-            place,
+            index_ref,
             keys,
             at: Timestamp::ZERO,
             last_batch: Timestamp::MAX,

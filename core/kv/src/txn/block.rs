@@ -79,7 +79,7 @@ impl WriteTimes {
 impl Transaction {
     async fn ask_shards(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         span: &Span,
         rows_max: usize,
         command: CommandNumber,
@@ -87,11 +87,11 @@ impl Transaction {
     ) -> Result<Vec<(ShardId, ShardResponse)>, TxnError> {
         let (ReadPoint { at, last_batch }, shards) = (
             self.read_point(command).await?,
-            self.source.router.cache().map().route(place, Route::All),
+            self.source.router.cache().map().route(index_ref, Route::All),
         );
         let body = ScanBody {
             txn: self.as_ref(),
-            place,
+            index_ref,
             span: span.clone(),
             at,
             last_batch,
@@ -113,7 +113,7 @@ impl Transaction {
     /// Returns when the parts of a span were written. The whole span counts as read.
     pub async fn write_times(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         span: &Span,
         command: CommandNumber,
     ) -> Result<WriteTimes, TxnError> {
@@ -123,7 +123,7 @@ impl Transaction {
             return Ok(WriteTimes { shards: vec![vec![(Key::MIN, Timestamp::MAX)]], ..times });
         }
         for (shard, response) in rerouted(async || {
-            self.ask_shards(place, span, 0, command, RequestBody::WriteTimes).await
+            self.ask_shards(index_ref, span, 0, command, RequestBody::WriteTimes).await
         })
         .await?
         {
@@ -132,7 +132,7 @@ impl Transaction {
             };
             times.shards.push(parts);
             if !self.options.read_only {
-                self.state.borrow_mut().reads.note(shard, place, span.clone(), times.at);
+                self.state.borrow_mut().reads.note(shard, index_ref, span.clone(), times.at);
             }
         }
         Ok(times)
@@ -150,14 +150,14 @@ impl Transaction {
     /// check this read, unless [`Self::write_times`] has covered it.
     pub async fn read_block(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         span: Span,
         rows_max: usize,
         command: CommandNumber,
     ) -> Result<StoredBlock, TxnError> {
         let mut block = StoredBlock { parts: Vec::new(), end: span.end.clone() };
         for (_, response) in rerouted(async || {
-            self.ask_shards(place, &span, rows_max, command, RequestBody::Block).await
+            self.ask_shards(index_ref, &span, rows_max, command, RequestBody::Block).await
         })
         .await?
         {
@@ -170,7 +170,8 @@ impl Transaction {
             }
         }
         let span = Span { end: block.end.clone(), ..span };
-        if !self.state.borrow().buffer.touches(&span) && !self.state.borrow().hides(place, command)
+        if !self.state.borrow().buffer.touches(&span)
+            && !self.state.borrow().hides(index_ref, command)
         {
             return Ok(block);
         }
@@ -178,7 +179,7 @@ impl Transaction {
             Some(span),
             Packer::default(),
             version::encode(
-                VersionHeader { tombstone: false, schema: place.version, hash: 0 },
+                VersionHeader { tombstone: false, schema: index_ref.version, hash: 0 },
                 &[],
             ),
         );
@@ -186,7 +187,7 @@ impl Transaction {
             let batch = self
                 .scan_as_of(
                     ScanRequest {
-                        place,
+                        index_ref,
                         route: Route::All,
                         span,
                         reverse: false,

@@ -38,7 +38,7 @@ const ENTRY_BYTES: usize = 48;
 
 #[derive(Clone, Debug)]
 pub(super) struct Buffered {
-    pub(super) place: IndexRef,
+    pub(super) index_ref: IndexRef,
     pub(super) hash: u16,
     pub(super) row: Option<Bytes>,
     /// Whether a row of this key has got another key.
@@ -84,8 +84,8 @@ pub(super) struct Share {
 impl Share {
     /// Returns the share that commits a marker.
     pub(super) fn of_marker(shard: ShardId, key: Key) -> Self {
-        let (place, expect) = (MARKERS, Expect::Any);
-        let write = ShardWrite { place, hash: 0, key, row: None, is_moved: false, expect };
+        let (index_ref, expect) = (MARKERS, Expect::Any);
+        let write = ShardWrite { index_ref, hash: 0, key, row: None, is_moved: false, expect };
         Self { shard, writes: vec![write], tags: vec![0] }
     }
 
@@ -128,7 +128,7 @@ impl Buffer {
     ///
     /// [`TxnError::Duplicate`] if the transaction has inserted the key itself, and [`TxnError::TooLarge`].
     pub(super) fn put(&mut self, write: RowWrite, checked: Option<Expect>) -> Result<(), TxnError> {
-        let RowWrite { place, hash, key, kind, seen, tag } = write;
+        let RowWrite { index_ref, hash, key, kind, seen, tag } = write;
         let is_move = matches!(kind, WriteKind::Move);
         let (row, insert) = match kind {
             WriteKind::Insert(row) | WriteKind::InsertLocked(row) => (Some(row), true),
@@ -151,7 +151,7 @@ impl Buffer {
         };
         let (command, replaced) = (self.commands.current(), known.map(|known| known.command));
         let is_moved = is_move || known.is_some_and(|known| known.is_moved);
-        let new = Buffered { place, hash, row, is_moved, expect, tag, command };
+        let new = Buffered { index_ref, hash, row, is_moved, expect, tag, command };
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
         let count = self.writes.len() + usize::from(known.is_none());
         let kept = known.filter(|known| self.commands.boundary_after(known.command) <= command);
@@ -175,9 +175,9 @@ impl Buffer {
     /// Returns the inserts whose keys are not checked yet, without their rows.
     pub(super) fn unchecked_inserts(&self) -> Vec<RowWrite> {
         let unchecked = self.writes.iter().filter(|(_, write)| write.expect == Expect::NotLive);
-        let inserts = unchecked.map(|(key, &Buffered { place, hash, tag, .. })| {
+        let inserts = unchecked.map(|(key, &Buffered { index_ref, hash, tag, .. })| {
             let kind = WriteKind::Insert(Bytes::new());
-            RowWrite { place, hash, key: key.clone(), kind, seen: None, tag }
+            RowWrite { index_ref, hash, key: key.clone(), kind, seen: None, tag }
         });
         inserts.collect()
     }
@@ -213,14 +213,14 @@ impl Buffer {
 
     /// Returns the table of each write.
     pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
-        self.writes.values().map(|write| write.place.table)
+        self.writes.values().map(|write| write.index_ref.table)
     }
 
     /// Raises the descriptor version of the writes to a table, because its shards refuse the old one.
     pub(super) fn raise_version(&mut self, table: TableId, version: u32) {
         let all = self.writes.values_mut().chain(self.replaced.values_mut().flatten());
-        for write in all.filter(|write| write.place.table == table) {
-            write.place.version = write.place.version.max(version);
+        for write in all.filter(|write| write.index_ref.table == table) {
+            write.index_ref.version = write.index_ref.version.max(version);
         }
     }
 }
@@ -232,8 +232,8 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
     let mut open: SmallVec<[(ShardId, usize, usize); 4]> = SmallVec::new();
     for (key, write) in all {
         let size = cost(key, write);
-        let Buffered { place, hash, row, is_moved, expect, tag, .. } = write.clone();
-        let shard = map.route_row(place, hash);
+        let Buffered { index_ref, hash, row, is_moved, expect, tag, .. } = write.clone();
+        let shard = map.route_row(index_ref, hash);
         let last = match open.iter().position(|(other, ..)| *other == shard) {
             Some(last) => last,
             None => {
@@ -250,7 +250,7 @@ fn shares_of(all: &BTreeMap<Key, Buffered>, map: &ShardMap, share_bytes: usize) 
         }
         *bytes += size;
         let share = &mut shares[*at];
-        share.writes.push(ShardWrite { place, hash, key: key.clone(), row, is_moved, expect });
+        share.writes.push(ShardWrite { index_ref, hash, key: key.clone(), row, is_moved, expect });
         share.tags.push(tag);
     }
     for share in &mut shares {
@@ -305,8 +305,9 @@ mod tests {
     fn write(key: u8, kind: WriteKind, seen: Option<u64>) -> RowWrite {
         let key = Key(vec![key].into());
         let seen = seen.map(Timestamp);
-        let place = IndexRef { table: shardforge_base::id::TableId(20_000), ..IndexRef::default() };
-        RowWrite { place, hash: 0, key, kind, seen, tag: 7 }
+        let index_ref =
+            IndexRef { table: shardforge_base::id::TableId(20_000), ..IndexRef::default() };
+        RowWrite { index_ref, hash: 0, key, kind, seen, tag: 7 }
     }
 
     #[test]

@@ -97,14 +97,14 @@ impl Transaction {
         command: CommandNumber,
         visit: &mut dyn FnMut(&[u8]),
     ) -> Option<Option<Span>> {
-        let ScanRequest { place, route, ref span, reverse, rows_max, .. } = *request;
+        let ScanRequest { index_ref, route, ref span, reverse, rows_max, .. } = *request;
         let router = &self.source.router;
-        let shards = router.cache().map().route(place, route);
+        let shards = router.cache().map().route(index_ref, route);
         let at = {
             let state = self.state.borrow();
             let free = state.phase == Phase::Active
                 && !state.buffer.touches(span)
-                && !state.hides(place, command)
+                && !state.hides(index_ref, command)
                 && !state.cursors.iter().any(|cursor| cursor.continues_with(span));
             Some(state.read_point(command).at).filter(|at| free && *at != Timestamp::ZERO)?
         };
@@ -128,7 +128,7 @@ impl Transaction {
         if !self.options.read_only {
             let covered = span.scanned(rest.as_ref(), reverse);
             let reads = &mut self.state.borrow_mut().reads;
-            shards.iter().for_each(|shard| reads.note(*shard, place, covered.clone(), at));
+            shards.iter().for_each(|shard| reads.note(*shard, index_ref, covered.clone(), at));
         }
         Some(rest.filter(|rest| !rest.is_empty()))
     }
@@ -172,9 +172,9 @@ mod tests {
         #[test]
         fn a_batch_has_exactly_the_rows_before_its_rest(owners in owned_keys(), rows_max in 1..80usize, reverse: bool) {
             let span = Span { start: vec![7].into(), end: vec![7, 9].into() };
-            let (place, route) = (IndexRef::default(), Route::All);
+            let (index_ref, route) = (IndexRef::default(), Route::All);
             let (lock, wait) = (LockMode::None, LockWait::No);
-            let request = ScanRequest { place, route, span: span.clone(), reverse, rows_max, lock, wait };
+            let request = ScanRequest { index_ref, route, span: span.clone(), reverse, rows_max, lock, wait };
             let read = |shard, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
                 let own = owners.iter().filter(|(_, owner)| **owner == shard);
                 Some(answer(own.map(|(key, _)| &key[..]).collect(), (span, reverse, rows_max), visit))

@@ -104,10 +104,10 @@ pub(super) struct ReadPoint {
 
 impl State {
     /// Whether a command finds only the transaction's own rows in a table.
-    pub(super) fn hides(&self, place: IndexRef, command: CommandNumber) -> bool {
+    pub(super) fn hides(&self, index_ref: IndexRef, command: CommandNumber) -> bool {
         !self.late_tables.is_empty()
             && command != CommandNumber::NEWEST
-            && self.late_tables.contains(&place.table)
+            && self.late_tables.contains(&index_ref.table)
     }
 
     pub(super) fn read_point(&self, command: CommandNumber) -> ReadPoint {

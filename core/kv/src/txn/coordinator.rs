@@ -340,7 +340,7 @@ impl Transaction {
         let first = &attempt.share.writes[0];
         let body = RequestBody::Resolve(ResolveBody {
             txn: self.id,
-            place: first.place,
+            index_ref: first.index_ref,
             key: first.key.clone(),
             tried: attempt.tried.clone(),
             prepared: false,
@@ -422,7 +422,7 @@ impl Transaction {
     /// a lock, and the key may be that of a newer version of the same row.
     pub(super) async fn confirm_duplicate(&self, duplicate: TxnError) -> TxnError {
         let is_row = |_: &State, _: &Key, locked: &Locked| {
-            !matches!(locked.purpose, Purpose::Referenced(..)) && !locked.place.is_system()
+            !matches!(locked.purpose, Purpose::Referenced(..)) && !locked.index_ref.is_system()
         };
         match Box::pin(self.locks_hold_now(is_row)).await {
             Ok(true) => duplicate,
@@ -438,7 +438,7 @@ impl Transaction {
     ///
     /// [`TxnError::Serialization`] if a row has changed; [`TxnError::Unavailable`] if the system shard does not answer.
     pub async fn confirm_catalog_locks(&self) -> Result<(), TxnError> {
-        match self.locks_hold_now(|_, _, locked| locked.place.is_system()).await? {
+        match self.locks_hold_now(|_, _, locked| locked.index_ref.is_system()).await? {
             true => Ok(()),
             false => Err(TxnError::Serialization("a locked object was changed")),
         }
@@ -468,7 +468,7 @@ impl Transaction {
                 if is_selected(&state, key, locked) && locked.seen != Some(OWN_VERSION) {
                     let (span, from) = (Span::point(key.clone()), locked.valid_to);
                     others.entry(locked.shard).or_default().push(RefreshSpan {
-                        place: locked.place,
+                        index_ref: locked.index_ref,
                         span,
                         from,
                     });

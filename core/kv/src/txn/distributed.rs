@@ -110,7 +110,7 @@ impl Transaction {
     fn begin_attempt(&self, shares: Vec<Share>) -> Attempt {
         let participants = shares.iter().map(|share| {
             let first = &share.writes[0];
-            Participant { shard: share.shard, place: first.place, key: first.key.clone() }
+            Participant { shard: share.shard, index_ref: first.index_ref, key: first.key.clone() }
         });
         let participants = participants.collect();
         let deadline = self.commit_deadline();
@@ -242,7 +242,7 @@ impl Transaction {
         let first = &share.writes[0];
         let body = RequestBody::Resolve(ResolveBody {
             txn: self.id,
-            place: first.place,
+            index_ref: first.index_ref,
             key: first.key.clone(),
             tried: vec![attempt.at],
             prepared: false,

@@ -81,10 +81,11 @@ impl Transaction {
         let shards = self.source.router.cache().map().first_shards();
         for shard in shards.filter(|shard| u32::from_be_bytes(*first) <= shard.0) {
             let head = shard.0.to_be_bytes();
-            for &place in places.iter().filter(|place| place.is_system() == (shard == SYSTEM_SHARD))
+            for &index_ref in
+                places.iter().filter(|index_ref| index_ref.is_system() == (shard == SYSTEM_SHARD))
             {
                 let mut span = Span::prefix(
-                    [place.table.0, place.index.0].map(u32::to_be_bytes).concat().into(),
+                    [index_ref.table.0, index_ref.index.0].map(u32::to_be_bytes).concat().into(),
                 );
                 if head == *first {
                     span.start = span.start.max(Key::from(after.to_vec()).successor());
@@ -92,7 +93,7 @@ impl Transaction {
                 let mut left = Some(span);
                 while let Some(span) = left.filter(|span| !span.is_empty()) {
                     let (rows, resume) =
-                        rerouted(async || self.stored_rows(shard, place, &span).await).await?;
+                        rerouted(async || self.stored_rows(shard, index_ref, &span).await).await?;
                     for (key, found) in
                         rows.iter().filter(|(_, found)| !version::is_tombstone(&found.value))
                     {
@@ -113,7 +114,7 @@ impl Transaction {
     async fn stored_rows(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         span: &Span,
     ) -> Result<(Vec<(Key, StoredVersion)>, Option<Span>), TxnError> {
         let (at, txn, shards) = (self.timestamp().await?, self.as_ref(), self.successors([&shard]));
@@ -123,7 +124,7 @@ impl Transaction {
             RequestBody::Scan(ScanBody {
                 last_batch: Timestamp::MAX,
                 txn,
-                place,
+                index_ref,
                 span: span.clone(),
                 at,
                 reverse: false,

@@ -28,12 +28,12 @@ impl Transaction {
     /// [`TxnError`] if a shard cannot serve the read, or if a lock is not available.
     pub async fn get_routed(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         lock: LockMode,
         wait: LockWait,
     ) -> Result<Vec<Option<Found>>, TxnError> {
-        self.get_routed_as_of(place, keys, (lock, wait), CommandNumber::NEWEST).await
+        self.get_routed_as_of(index_ref, keys, (lock, wait), CommandNumber::NEWEST).await
     }
 
     /// As [`Self::get_routed`], without the writes since a command began.
@@ -43,18 +43,19 @@ impl Transaction {
     /// As [`Self::get_routed`].
     pub async fn get_routed_as_of(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         how: (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         if how.0 == LockMode::None {
-            return self.read_routed(place, keys, how, command).await;
+            return self.read_routed(index_ref, keys, how, command).await;
         }
         rerouted(async || {
             let mut found = vec![None; keys.len()];
-            for (shard, others) in self.others_by_shard(place, keys, command, &mut found) {
-                let versions = self.lock_newest(shard, place, &others.keys, how, command).await?;
+            for (shard, others) in self.others_by_shard(index_ref, keys, command, &mut found) {
+                let versions =
+                    self.lock_newest(shard, index_ref, &others.keys, how, command).await?;
                 others.place_into(&mut found, versions)?;
             }
             Ok(found)
@@ -70,37 +71,37 @@ impl Transaction {
     /// As [`Self::get`].
     pub async fn read_routed(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         how: (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         self.timestamp().await?;
-        rerouted(async || self.read_in_shards(place, keys, how, command).await).await
+        rerouted(async || self.read_in_shards(index_ref, keys, how, command).await).await
     }
 
     async fn read_in_shards(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         how: (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
         let mut found = vec![None; keys.len()];
-        let shards = self.others_by_shard(place, keys, command, &mut found);
+        let shards = self.others_by_shard(index_ref, keys, command, &mut found);
         if how.0 == LockMode::None && 1 < shards.len() {
-            let read = |(shard, others)| self.read_others(shard, place, others, how, command);
+            let read = |(shard, others)| self.read_others(shard, index_ref, others, how, command);
             for (others, versions) in try_join_all(shards.into_iter().map(read)).await? {
                 others.place_into(&mut found, versions)?;
             }
         } else {
             for (shard, others) in shards {
                 let (others, versions) =
-                    self.read_others(shard, place, others, how, command).await?;
+                    self.read_others(shard, index_ref, others, how, command).await?;
                 others.place_into(&mut found, versions)?;
             }
         }
-        if self.state.borrow().hides(place, command) {
+        if self.state.borrow().hides(index_ref, command) {
             found.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
         }
         Ok(found)
@@ -109,12 +110,12 @@ impl Transaction {
     async fn read_others(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         others: Others,
         how: (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<(Others, Versions), TxnError> {
-        let versions = self.read_keys(shard, place, &others.keys, how, command).await?;
+        let versions = self.read_keys(shard, index_ref, &others.keys, how, command).await?;
         Ok((others, versions))
     }
 
@@ -134,7 +135,7 @@ impl Transaction {
     /// Writes the rows that the transaction has written itself to `found`. Returns the other keys by shard.
     fn others_by_shard(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         command: CommandNumber,
         found: &mut [Option<Found>],
@@ -148,7 +149,7 @@ impl Transaction {
                     found[at] = own.row.clone().map(row);
                 }
                 None => {
-                    let shard = self.source.router.cache().map().route_row(place, *hash);
+                    let shard = self.source.router.cache().map().route_row(index_ref, *hash);
                     others.entry(shard).or_default().push(key.clone(), at);
                 }
             }

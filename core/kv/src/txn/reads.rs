@@ -20,7 +20,7 @@ const PIECES_MAX: usize = 8_192;
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Piece {
     shard: ShardId,
-    place: IndexRef,
+    index_ref: IndexRef,
     span: Span,
     valid_to: Timestamp,
 }
@@ -67,8 +67,8 @@ impl Reads {
 
     /// Adds the reads of some tables to another set.
     pub(super) fn copy_to(&self, other: &mut Self, is_selected: impl Fn(TableId) -> bool) {
-        for piece in self.pieces.iter().filter(|piece| is_selected(piece.place.table)) {
-            other.note(piece.shard, piece.place, piece.span.clone(), piece.valid_to);
+        for piece in self.pieces.iter().filter(|piece| is_selected(piece.index_ref.table)) {
+            other.note(piece.shard, piece.index_ref, piece.span.clone(), piece.valid_to);
         }
     }
 
@@ -76,14 +76,14 @@ impl Reads {
     pub(super) fn note(
         &mut self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         span: Span,
         valid_to: Timestamp,
     ) {
         if self.marked < self.pieces.len()
             && let Some(last) = self.pieces.last_mut()
             && last.shard == shard
-            && last.place == place
+            && last.index_ref == index_ref
             && last.valid_to == valid_to
         {
             // The batches of one scan form one piece.
@@ -99,7 +99,7 @@ impl Reads {
                 return;
             }
         }
-        self.pieces.push(Piece { shard, place, span, valid_to });
+        self.pieces.push(Piece { shard, index_ref, span, valid_to });
         if PIECES_MAX < self.pieces.len() {
             self.join();
         }
@@ -110,7 +110,7 @@ impl Reads {
     fn join(&mut self) {
         let mut joined: BTreeMap<(ShardId, u32, u32), Piece> = BTreeMap::new();
         for piece in self.pieces.drain(..) {
-            let id = (piece.shard, piece.place.table.0, piece.place.index.0);
+            let id = (piece.shard, piece.index_ref.table.0, piece.index_ref.index.0);
             match joined.get_mut(&id) {
                 Some(all) => {
                     all.span.start = all.span.start.clone().min(piece.span.start);
@@ -141,8 +141,8 @@ impl Reads {
         let mut stale: BTreeMap<ShardId, Vec<RefreshSpan>> = BTreeMap::new();
         for piece in &self.pieces {
             if piece.valid_to < to && !covered(&piece.span, piece.valid_to) {
-                let (place, span, from) = (piece.place, piece.span.clone(), piece.valid_to);
-                stale.entry(piece.shard).or_default().push(RefreshSpan { place, span, from });
+                let (index_ref, span, from) = (piece.index_ref, piece.span.clone(), piece.valid_to);
+                stale.entry(piece.shard).or_default().push(RefreshSpan { index_ref, span, from });
             }
         }
         stale
@@ -220,16 +220,16 @@ mod tests {
     #[test]
     fn pieces_are_refreshed_from_where_each_holds() {
         let mut reads = Reads::default();
-        let place = IndexRef::default();
-        reads.note(ShardId(1), place, span(0, 5), Timestamp(10));
-        reads.note(ShardId(1), place, span(5, 9), Timestamp(10));
-        reads.note(ShardId(1), place, span(20, 30), Timestamp(15));
-        reads.note(ShardId(2), place, span(0, 1), Timestamp(20));
+        let index_ref = IndexRef::default();
+        reads.note(ShardId(1), index_ref, span(0, 5), Timestamp(10));
+        reads.note(ShardId(1), index_ref, span(5, 9), Timestamp(10));
+        reads.note(ShardId(1), index_ref, span(20, 30), Timestamp(15));
+        reads.note(ShardId(2), index_ref, span(0, 1), Timestamp(20));
         let nothing = |_: &Span, _| false;
         let stale = reads.stale(Timestamp(20), nothing);
         let expected = [
-            RefreshSpan { place, span: span(0, 9), from: Timestamp(10) },
-            RefreshSpan { place, span: span(20, 30), from: Timestamp(15) },
+            RefreshSpan { index_ref, span: span(0, 9), from: Timestamp(10) },
+            RefreshSpan { index_ref, span: span(20, 30), from: Timestamp(15) },
         ];
         assert_eq!(stale[&ShardId(1)], expected);
         assert!(!stale.contains_key(&ShardId(2)));
@@ -241,21 +241,21 @@ mod tests {
     #[test]
     fn reads_since_a_mark_can_be_removed() {
         let mut reads = Reads::default();
-        let place = IndexRef::default();
-        reads.note(ShardId(1), place, span(0, 5), Timestamp(10));
+        let index_ref = IndexRef::default();
+        reads.note(ShardId(1), index_ref, span(0, 5), Timestamp(10));
         let mark = reads.mark();
-        reads.note(ShardId(1), place, span(5, 9), Timestamp(10));
-        reads.note(ShardId(1), place, span(9, 12), Timestamp(10));
+        reads.note(ShardId(1), index_ref, span(5, 9), Timestamp(10));
+        reads.note(ShardId(1), index_ref, span(9, 12), Timestamp(10));
         assert_eq!(reads.pieces.len(), 2, "the piece before the mark stays as it is");
         reads.forget_since(mark);
         let known = reads.stale(Timestamp(11), |_, _| false);
         assert_eq!(
             known[&ShardId(1)],
-            [RefreshSpan { place, span: span(0, 5), from: Timestamp(10) }]
+            [RefreshSpan { index_ref, span: span(0, 5), from: Timestamp(10) }]
         );
         reads.clear();
-        reads.note(ShardId(1), place, span(0, 9), Timestamp(10));
-        reads.note(ShardId(2), place, span(0, 9), Timestamp(10));
+        reads.note(ShardId(1), index_ref, span(0, 9), Timestamp(10));
+        reads.note(ShardId(2), index_ref, span(0, 9), Timestamp(10));
         reads.forget_since(mark);
         assert_eq!(reads.pieces.len(), 2, "a mark of an earlier statement removes nothing");
     }

@@ -90,16 +90,16 @@ impl Transaction {
     /// [`TxnError`] if a lock is not available, or if a key of that snapshot was removed since.
     pub async fn lock_referenced(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         wait: LockWait,
     ) -> Result<Vec<bool>, TxnError> {
-        let mut found = self.get_routed(place, keys, LockMode::KeyShared, wait).await?;
+        let mut found = self.get_routed(index_ref, keys, LockMode::KeyShared, wait).await?;
         let is_newer = |found: &Found| found.version.is_some_and(|at| self.read_timestamp() < at);
         if self.options.isolation == Isolation::RepeatableRead
             && found.iter().any(|found| found.as_ref().is_none_or(is_newer))
         {
-            let visible = Box::pin(self.get_routed(place, keys, LockMode::None, wait)).await?;
+            let visible = Box::pin(self.get_routed(index_ref, keys, LockMode::None, wait)).await?;
             for (found, visible) in found.iter_mut().zip(visible) {
                 if found.is_none() && visible.is_some() {
                     return Err(TxnError::Serialization(
@@ -128,7 +128,7 @@ impl Transaction {
     /// [`TxnError`] if a lock is not available.
     pub async fn lock_removed(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         wait: LockWait,
     ) -> Result<(), TxnError> {
@@ -136,13 +136,13 @@ impl Transaction {
         rerouted(async || {
             let mut shards: BTreeMap<ShardId, Vec<Key>> = BTreeMap::new();
             for (key, hash) in keys {
-                let shard = self.source.router.cache().map().route_row(place, *hash);
+                let shard = self.source.router.cache().map().route_row(index_ref, *hash);
                 shards.entry(shard).or_default().push(key.clone());
             }
             for (shard, keys) in shards {
                 self.ask_keys(
                     shard,
-                    place,
+                    index_ref,
                     &keys,
                     (LockMode::Exclusive, wait),
                     CommandNumber::NEWEST,
@@ -180,18 +180,18 @@ impl Transaction {
                 let is_elsewhere = !state.sends_locks_to(locked.shard);
                 if valid_to < to && is_elsewhere && state.buffer.get(key).is_none() {
                     let id = (
-                        map.route_row(locked.place, hash),
-                        locked.place.table.0,
-                        locked.place.index.0,
+                        map.route_row(locked.index_ref, hash),
+                        locked.index_ref.table.0,
+                        locked.index_ref.index.0,
                     );
-                    let group = others.entry(id).or_insert_with(|| (locked.place, Vec::new()));
+                    let group = others.entry(id).or_insert_with(|| (locked.index_ref, Vec::new()));
                     group.1.push(key.clone());
                 }
             }
         }
-        for ((shard, ..), (place, keys)) in others {
+        for ((shard, ..), (index_ref, keys)) in others {
             for keys in keys.chunks(LOCKS_IN_COMMIT_MAX) {
-                if !self.exist_at(shard, place, keys, to).await? {
+                if !self.exist_at(shard, index_ref, keys, to).await? {
                     return Ok(false);
                 }
                 for key in keys {
@@ -211,7 +211,7 @@ impl Transaction {
     async fn exist_at(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[Key],
         at: Timestamp,
     ) -> Result<bool, TxnError> {
@@ -220,7 +220,7 @@ impl Transaction {
             let (txn, lock, wait) = (self.as_ref(), LockMode::KeyShared, Wait::No);
             let body = GetBody {
                 txn,
-                place,
+                index_ref,
                 keys: rest.to_vec(),
                 at,
                 last_batch: Timestamp::MAX,

@@ -75,7 +75,7 @@ impl Transaction {
             return Ok(ScanBatch::default());
         }
         let rows_max = request.rows_max.clamp(1, limit::SCAN_ROWS_MAX);
-        let shards = self.source.router.cache().map().route(request.place, request.route);
+        let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         let ScanBatch { rows, mut resume } = if 1 < shards.len() && request.lock == LockMode::None {
             Box::pin(self.scan_merged(request, &shards, rows_max, command)).await?
         } else {
@@ -127,9 +127,9 @@ impl Transaction {
     ) {
         // Scans of the catalog are not recorded. Other transactions may change the catalog meanwhile; a schema change
         // locks the objects that it depends on.
-        if !self.options.read_only && !request.place.is_system() {
+        if !self.options.read_only && !request.index_ref.is_system() {
             let covered = request.span.scanned(rest, request.reverse);
-            self.state.borrow_mut().reads.note(shard, request.place, covered, at);
+            self.state.borrow_mut().reads.note(shard, request.index_ref, covered, at);
         }
     }
 
@@ -142,7 +142,7 @@ impl Transaction {
         rows_max: usize,
         command: CommandNumber,
     ) -> Result<ShardRows, TxnError> {
-        let ScanRequest { place, reverse, lock, wait, .. } = *request;
+        let ScanRequest { index_ref, reverse, lock, wait, .. } = *request;
         for _ in 0..MOVES_MAX {
             let ReadPoint { at, last_batch } = self.read_point(command).await?;
             let txn = self.as_ref();
@@ -151,7 +151,7 @@ impl Transaction {
                 let span = span.clone();
                 RequestBody::Scan(ScanBody {
                     txn,
-                    place,
+                    index_ref,
                     span,
                     at,
                     last_batch,
@@ -164,7 +164,7 @@ impl Transaction {
             let (stored, tokens, resume) = match self.ask_waiting(shard, lock, wait, body).await? {
                 ShardResponse::Rows { rows, tokens, resume } => (rows, tokens, resume),
                 ShardResponse::Newer(newer) => {
-                    self.advance_past(place, newer, command).await?;
+                    self.advance_past(index_ref, newer, command).await?;
                     continue;
                 }
                 other => return Err(unexpected(&other)),
@@ -174,13 +174,16 @@ impl Transaction {
             for (number, (key, version)) in stored.into_iter().enumerate() {
                 let seen = Some(version.at);
                 if let Some(token) = tokens.get(number).copied() {
-                    state.note_lock(key.clone(), Locked::new(shard, place, (lock, token), seen))?;
+                    state.note_lock(
+                        key.clone(),
+                        Locked::new(shard, index_ref, (lock, token), seen),
+                    )?;
                 }
                 if let Some(row) = live_row(version)? {
                     rows.push(Found { key, row, version: seen });
                 }
             }
-            if state.hides(place, command) {
+            if state.hides(index_ref, command) {
                 rows.retain(Found::is_own);
             }
             return Ok(ShardRows { rows, resume, at });

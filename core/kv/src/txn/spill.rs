@@ -266,7 +266,9 @@ impl Transaction {
                 return Ok(writes);
             }
         }
-        let Some(place) = writes.first().map(|write| write.place) else { return Ok(writes) };
+        let Some(index_ref) = writes.first().map(|write| write.index_ref) else {
+            return Ok(writes);
+        };
         self.spill().await?; // earlier writes need earlier timestamps
         let described = |shard: &ShardDescriptor| (shard.id, shard.hashes, None);
         let mut rest: Vec<_> =
@@ -280,7 +282,7 @@ impl Transaction {
                 None if own.is_empty() => continue,
                 None => self.begin_append(shard).await?,
             };
-            match self.append_batch(shard, place, &own, at).await {
+            match self.append_batch(shard, index_ref, &own, at).await {
                 Ok(is_stored) => refused.extend((!is_stored).then_some(hashes)),
                 Err(TxnError::Retired) => rest.extend(
                     self.descendants(shard)?
@@ -310,7 +312,7 @@ impl Transaction {
     async fn append_batch(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         writes: &[&RowWrite],
         at: Timestamp,
     ) -> Result<bool, TxnError> {
@@ -322,10 +324,10 @@ impl Transaction {
             let (WriteKind::Insert(row) | WriteKind::Put(row)) = &write.kind else {
                 unreachable!("only new rows are appended")
             };
-            packer.put(&write.key.0, place.version, write.hash, row);
+            packer.put(&write.key.0, index_ref.version, write.hash, row);
         }
         self.may_lock_in(shard);
-        let body = SpillBody::Append { txn: self.as_ref(), at, place, rows: packer.take() };
+        let body = SpillBody::Append { txn: self.as_ref(), at, index_ref, rows: packer.take() };
         Ok(self.source.ask(shard, RequestBody::Spill(body)).await?
             == ShardResponse::Commit(CommitOutcome::Done(at)))
     }

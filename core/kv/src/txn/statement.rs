@@ -79,7 +79,7 @@ impl TxnSource {
     pub fn try_read(
         self: &Rc<Self>,
         catalog_version: u64,
-        place: IndexRef,
+        index_ref: IndexRef,
         route: Route,
         key: &Key,
     ) -> Option<Option<Found>> {
@@ -89,7 +89,7 @@ impl TxnSource {
             return None;
         }
         let (reader, at) = (self.fresh_id(), grant.first);
-        let shard = self.router.cache().map().route_row(place, hash);
+        let shard = self.router.cache().map().route_row(index_ref, hash);
         found_at(self.router.try_read(shard, reader, key, at)?, key, at)
     }
 }
@@ -126,19 +126,19 @@ impl Transaction {
     /// As [`Self::get`].
     pub async fn get_one(
         &self,
-        (place, route, key): (IndexRef, Route, &Key),
+        (index_ref, route, key): (IndexRef, Route, &Key),
         lock: LockMode,
         wait: LockWait,
         command: CommandNumber,
     ) -> Result<Option<Found>, TxnError> {
         let found = match lock {
-            LockMode::None => self.try_get(place, route, key, command).map(Ok),
-            _ => self.try_lock(place, route, key, lock, command), // a lock of any strength
+            LockMode::None => self.try_get(index_ref, route, key, command).map(Ok),
+            _ => self.try_lock(index_ref, route, key, lock, command), // a lock of any strength
         };
         if let Some(found) = found {
             return found;
         }
-        let request = GetRequest { place, route, keys: vec![key.clone()], lock, wait };
+        let request = GetRequest { index_ref, route, keys: vec![key.clone()], lock, wait };
         Ok(self.get_as_of(request, command).await?.pop().flatten())
     }
 
@@ -152,14 +152,14 @@ impl Transaction {
         if others.keys.is_empty() {
             return Ok(rows);
         }
-        let shards = self.source.router.cache().map().route(request.place, request.route);
+        let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         for shard in shards {
-            let (place, lock, wait) = (request.place, request.lock, request.wait);
+            let (index_ref, lock, wait) = (request.index_ref, request.lock, request.wait);
             let versions =
-                self.read_keys(shard, place, &others.keys, (lock, wait), command).await?;
+                self.read_keys(shard, index_ref, &others.keys, (lock, wait), command).await?;
             others.place_into(&mut rows, versions)?;
         }
-        if self.state.borrow().hides(request.place, command) {
+        if self.state.borrow().hides(request.index_ref, command) {
             rows.iter_mut().for_each(|row| *row = row.take().filter(Found::is_own));
         }
         Ok(rows)
@@ -182,9 +182,9 @@ impl Transaction {
         request: GetRequest,
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, TxnError> {
-        let GetRequest { place, route, keys, lock, .. } = &request;
+        let GetRequest { index_ref, route, keys, lock, .. } = &request;
         if let [key] = keys.as_slice()
-            && let Some(found) = self.try_lock(*place, *route, key, *lock, command)
+            && let Some(found) = self.try_lock(*index_ref, *route, key, *lock, command)
         {
             return Ok(vec![found?]);
         }
@@ -201,11 +201,11 @@ impl Transaction {
         if others.keys.is_empty() {
             return Ok(rows);
         }
-        let shards = self.source.router.cache().map().route(request.place, request.route);
+        let shards = self.source.router.cache().map().route(request.index_ref, request.route);
         for shard in shards {
-            let (place, lock, wait) = (request.place, request.lock, request.wait);
+            let (index_ref, lock, wait) = (request.index_ref, request.lock, request.wait);
             let versions =
-                self.lock_newest(shard, place, &others.keys, (lock, wait), command).await?;
+                self.lock_newest(shard, index_ref, &others.keys, (lock, wait), command).await?;
             others.place_into(&mut rows, versions)?;
         }
         Ok(rows)
@@ -215,12 +215,12 @@ impl Transaction {
     pub(super) async fn lock_newest(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[Key],
         (lock, wait): (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let versions = self.ask_keys(shard, place, keys, (lock, wait), command).await?;
+        let versions = self.ask_keys(shard, index_ref, keys, (lock, wait), command).await?;
         let newest = versions.iter().flatten().map(|version| version.at).max();
         let mut state = self.state.borrow_mut();
         state.locked_floor = state.locked_floor.max(newest.unwrap_or_default());
@@ -297,7 +297,7 @@ impl Transaction {
     /// key itself or has no timestamp yet.
     fn target_now(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         route: Route,
         key: &Key,
         command: CommandNumber,
@@ -306,26 +306,26 @@ impl Transaction {
         let state = self.state.borrow();
         let free = state.phase == Phase::Active
             && state.buffer.get(key).is_none()
-            && !state.hides(place, command);
+            && !state.hides(index_ref, command);
         let point =
             Some(state.read_point(command)).filter(|point| free && point.at != Timestamp::ZERO)?;
-        Some((self.source.router.cache().map().route_row(place, hash), point))
+        Some((self.source.router.cache().map().route_row(index_ref, hash), point))
     }
 
     /// As [`Self::get`] for one key without a lock. Returns `None` if it would have to wait.
     pub fn try_get(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         route: Route,
         key: &Key,
         command: CommandNumber,
     ) -> Option<Option<Found>> {
-        let (shard, ReadPoint { at, .. }) = self.target_now(place, route, key, command)?;
+        let (shard, ReadPoint { at, .. }) = self.target_now(index_ref, route, key, command)?;
         let router = &self.source.router;
         let found = found_at(router.try_read(shard, self.id, key, at)?, key, at)?;
         if !self.options.read_only {
             let mut state = self.state.borrow_mut();
-            state.reads.note(shard, place, Span::point(key.clone()), at);
+            state.reads.note(shard, index_ref, Span::point(key.clone()), at);
         }
         Some(found)
     }
@@ -335,16 +335,17 @@ impl Transaction {
     /// the lock.
     pub fn try_lock(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         route: Route,
         key: &Key,
         lock: LockMode,
         command: CommandNumber,
     ) -> Option<Result<Option<Found>, TxnError>> {
-        let (shard, ReadPoint { at, last_batch }) = self.target_now(place, route, key, command)?;
+        let (shard, ReadPoint { at, last_batch }) =
+            self.target_now(index_ref, route, key, command)?;
         self.may_lock_in(shard);
         let (txn, keys) = (self.as_ref(), vec![key.clone()]);
-        let body = GetBody { txn, place, keys, at, last_batch, lock, wait: Wait::No };
+        let body = GetBody { txn, index_ref, keys, at, last_batch, lock, wait: Wait::No };
         let (version, token) = match self.source.router.try_send(shard, RequestBody::Get(body))? {
             Ok(ShardResponse::Versions { mut versions, mut tokens }) => {
                 (versions.pop()?, tokens.pop()?)
@@ -356,13 +357,13 @@ impl Transaction {
         {
             let mut state = self.state.borrow_mut();
             if let Err(error) =
-                state.note_lock(key.clone(), Locked::new(shard, place, (lock, token), seen))
+                state.note_lock(key.clone(), Locked::new(shard, index_ref, (lock, token), seen))
             {
                 return Some(Err(error));
             }
             if !self.options.read_only {
                 let valid_to = at.max(seen.unwrap_or_default());
-                state.reads.note(shard, place, Span::point(key.clone()), valid_to);
+                state.reads.note(shard, index_ref, Span::point(key.clone()), valid_to);
             }
         }
         found_at(version, key, at).map(Ok)
@@ -373,24 +374,24 @@ impl Transaction {
     pub(super) async fn read_keys(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[Key],
         (lock, wait): (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
         let at = self.read_point(command).await?.at;
-        let versions = self.ask_keys(shard, place, keys, (lock, wait), command).await?;
+        let versions = self.ask_keys(shard, index_ref, keys, (lock, wait), command).await?;
         let mut newest = Timestamp::ZERO;
         for (key, version) in keys.iter().zip(&versions) {
             let seen = version.as_ref().map_or(Timestamp::ZERO, |version| version.at);
             newest = newest.max(seen);
             if !self.options.read_only {
                 let span = Span::point(key.clone());
-                self.state.borrow_mut().reads.note(shard, place, span, at.max(seen));
+                self.state.borrow_mut().reads.note(shard, index_ref, span, at.max(seen));
             }
         }
         if at < newest {
-            self.advance_past(place, newest, command).await?;
+            self.advance_past(index_ref, newest, command).await?;
         }
         Ok(versions)
     }
@@ -400,18 +401,19 @@ impl Transaction {
     pub(super) async fn ask_keys(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[Key],
         (lock, wait): (LockMode, LockWait),
         command: CommandNumber,
     ) -> Result<Versions, TxnError> {
-        let mut versions = self.ask_first_keys(shard, place, keys, (lock, wait), command).await?;
+        let mut versions =
+            self.ask_first_keys(shard, index_ref, keys, (lock, wait), command).await?;
         let mut count = versions.len();
         while versions.len() < keys.len() {
             // Ask for about twice as many keys as the last response contained.
             let rest = &keys[versions.len()..];
             let next = &rest[..rest.len().min(2 * count)];
-            let more = self.ask_first_keys(shard, place, next, (lock, wait), command).await?;
+            let more = self.ask_first_keys(shard, index_ref, next, (lock, wait), command).await?;
             count = more.len();
             versions.extend(more);
         }
@@ -422,7 +424,7 @@ impl Transaction {
     async fn ask_first_keys(
         &self,
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[Key],
         (lock, wait): (LockMode, LockWait),
         command: CommandNumber,
@@ -430,7 +432,7 @@ impl Transaction {
         let ReadPoint { at, last_batch } = self.read_point(command).await?;
         let body = |wait| {
             let (txn, keys) = (self.as_ref(), keys.to_vec());
-            RequestBody::Get(GetBody { txn, place, keys, at, last_batch, lock, wait })
+            RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
         };
         let response = match self.take_read_ahead(keys, lock, at) {
             Some(response) => response,
@@ -448,7 +450,7 @@ impl Transaction {
         for ((key, version), token) in keys.iter().zip(&versions).zip(tokens) {
             let seen = version.as_ref().map(|version| version.at);
             let is_moved = version.as_ref().is_some_and(|found| version::is_moved(&found.value));
-            let lock = Locked { is_moved, ..Locked::new(shard, place, (lock, token), seen) };
+            let lock = Locked { is_moved, ..Locked::new(shard, index_ref, (lock, token), seen) };
             state.note_lock(key.clone(), lock)?;
         }
         Ok(versions)

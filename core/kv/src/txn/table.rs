@@ -224,7 +224,8 @@ impl Transaction {
         if try_lock(LockMode::Exclusive).await?.is_none() {
             return Ok(false);
         }
-        let spans = spans().into_iter().map(|(place, span)| RefreshSpan { place, span, from });
+        let spans =
+            spans().into_iter().map(|(index_ref, span)| RefreshSpan { index_ref, span, from });
         self.refresh_spans(SYSTEM_SHARD, spans.collect(), grant.first).await
     }
 
@@ -309,10 +310,10 @@ impl Transaction {
     ) -> Result<LockToken, TxnError> {
         let (txn, keys) = (self.as_ref(), vec![key]);
         let body = |wait| {
-            let (place, keys) = (TABLE_LOCKS, keys.clone());
+            let (index_ref, keys) = (TABLE_LOCKS, keys.clone());
             RequestBody::Get(GetBody {
                 txn,
-                place,
+                index_ref,
                 keys,
                 at,
                 last_batch: Timestamp::MAX,
@@ -366,26 +367,26 @@ impl Transaction {
         self.source.ask(SYSTEM_SHARD, body).await.map(|_| ())
     }
 
-    /// Makes the shards of a table refuse writers with descriptor versions up to `place.version`, permanently. Moves
+    /// Makes the shards of a table refuse writers with descriptor versions up to `index_ref.version`, permanently. Moves
     /// the transaction to a timestamp above all commits with these versions.
     ///
     /// # Errors
     ///
     /// [`TxnError`] if a shard does not answer, or if earlier reads are not valid at the new timestamp.
-    pub async fn fence_table(&self, place: IndexRef) -> Result<(), TxnError> {
+    pub async fn fence_table(&self, index_ref: IndexRef) -> Result<(), TxnError> {
         let at = self.timestamp().await?;
         let fence = FenceBody {
-            table: place.table,
-            version: place.version.saturating_add(1),
+            table: index_ref.table,
+            version: index_ref.version.saturating_add(1),
             txn: self.id,
         };
-        let shards = self.source.router.cache().map().route(place, Route::All);
+        let shards = self.source.router.cache().map().route(index_ref, Route::All);
         for shard in shards {
             self.may_lock_in(shard);
             self.source.ask(shard, RequestBody::PlaceFence(fence)).await?;
         }
         // A node that the table's lock has not reached may have prepared a transaction since.
-        self.await_prepared(place.table, self.lock_wait.get()).await?;
+        self.await_prepared(index_ref.table, self.lock_wait.get()).await?;
         self.state.borrow_mut().pass_fence(&fence);
         self.advance(at).await?;
         let tables = &mut self.state.borrow_mut().locked_tables.tables;
@@ -398,8 +399,8 @@ impl State {
     /// Lets the earlier writes and locks of the transaction pass its own fence. The commit sends both to their shards again.
     fn pass_fence(&mut self, &FenceBody { table, version, .. }: &FenceBody) {
         self.buffer.raise_version(table, version);
-        for lock in self.locked.values_mut().filter(|lock| lock.place.table == table) {
-            lock.place.version = lock.place.version.max(version);
+        for lock in self.locked.values_mut().filter(|lock| lock.index_ref.table == table) {
+            lock.index_ref.version = lock.index_ref.version.max(version);
         }
     }
 }

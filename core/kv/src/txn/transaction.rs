@@ -66,7 +66,7 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Locked {
     pub(super) shard: ShardId,
-    pub(super) place: IndexRef,
+    pub(super) index_ref: IndexRef,
     pub(super) token: LockToken,
     pub(super) seen: Option<Timestamp>,
     pub(super) purpose: Purpose,
@@ -81,13 +81,13 @@ pub(super) struct Locked {
 impl Locked {
     pub(super) fn new(
         shard: ShardId,
-        place: IndexRef,
+        index_ref: IndexRef,
         (mode, token): (LockMode, LockToken),
         seen: Option<Timestamp>,
     ) -> Self {
         let (purpose, valid_to) = (Purpose::Row, Timestamp::ZERO);
         let excludes_writers = !mode.is_compatible(LockMode::NoKeyExclusive);
-        Self { shard, place, token, seen, purpose, valid_to, is_moved: false, excludes_writers }
+        Self { shard, index_ref, token, seen, purpose, valid_to, is_moved: false, excludes_writers }
     }
 
     /// Whether another transaction has written the row between this lock and a later one of the same key.
@@ -103,7 +103,7 @@ impl Locked {
             Purpose::Removed => Some(Timestamp::MAX),
             Purpose::Row | Purpose::Referenced(..) => self.seen,
         };
-        LockedKey { place: self.place, key: key.clone(), token: self.token, seen }
+        LockedKey { index_ref: self.index_ref, key: key.clone(), token: self.token, seen }
     }
 }
 
@@ -360,23 +360,23 @@ impl Transaction {
         Ok(grant.first)
     }
 
-    /// As [`Self::advance`], because a row of `place` has a newer version than the transaction's timestamp. At
+    /// As [`Self::advance`], because a row of `index_ref` has a newer version than the transaction's timestamp. At
     /// REPEATABLE READ this is an error, except for rows of the catalog.
     pub(super) async fn advance_past(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         newer: Timestamp,
         command: CommandNumber,
     ) -> Result<(), TxnError> {
-        if self.keeps_snapshot(place) {
+        if self.keeps_snapshot(index_ref) {
             return Err(CHANGED_SINCE_SNAPSHOT);
         }
         self.advance(newer).await.map(|_| self.move_command(command))
     }
 
     /// Whether newer versions of rows do not move the transaction to a later timestamp.
-    pub(super) fn keeps_snapshot(&self, place: IndexRef) -> bool {
-        self.options.isolation == Isolation::RepeatableRead && !place.is_system()
+    pub(super) fn keeps_snapshot(&self, index_ref: IndexRef) -> bool {
+        self.options.isolation == Isolation::RepeatableRead && !index_ref.is_system()
     }
 
     /// Checks that all reads are valid at `to`. Skips keys that the commit compares with the version seen.

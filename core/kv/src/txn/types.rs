@@ -110,7 +110,7 @@ impl Default for CommandNumber {
 #[derive(Clone, Debug)]
 pub struct GetRequest {
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The shards to read from.
     pub route: Route,
     /// The keys to read.
@@ -125,7 +125,7 @@ pub struct GetRequest {
 #[derive(Clone, Debug)]
 pub struct ScanRequest {
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The shards to read from.
     pub route: Route,
     /// The keys to scan.
@@ -178,7 +178,7 @@ impl WriteKind {
 #[derive(Clone, Debug)]
 pub struct RowWrite {
     /// The table or index, and the descriptor version used.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// Hash of the sharding columns.
     pub hash: u16,
     /// The key to write.
@@ -196,7 +196,7 @@ pub struct RowWrite {
 #[derive(Clone, Debug)]
 pub struct BulkRow {
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// Hash of the sharding columns.
     pub hash: u16,
     /// Its key.

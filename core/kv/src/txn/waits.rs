@@ -94,12 +94,12 @@ impl Transaction {
     pub(super) async fn lock_share(&self, share: &Share, wait: LockWait) -> Result<(), TxnError> {
         self.source.keep(self.id, share.shard);
         let (txn, at, lock) = (self.as_ref(), self.read_timestamp(), LockMode::Exclusive);
-        let places = share.writes.chunk_by(|one, other| one.place == other.place);
+        let places = share.writes.chunk_by(|one, other| one.index_ref == other.index_ref);
         for writes in places.flat_map(|writes| writes.chunks(limit::KEYS_READ_MAX)) {
             let body = |wait| {
                 let keys = writes.iter().map(|write| write.key.clone()).collect();
-                let (place, last_batch) = (writes[0].place, Timestamp::MAX);
-                RequestBody::Get(GetBody { txn, place, keys, at, last_batch, lock, wait })
+                let (index_ref, last_batch) = (writes[0].index_ref, Timestamp::MAX);
+                RequestBody::Get(GetBody { txn, index_ref, keys, at, last_batch, lock, wait })
             };
             self.ask_waiting(share.shard, lock, wait, body).await?;
         }

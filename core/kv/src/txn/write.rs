@@ -26,7 +26,7 @@ impl Transaction {
     /// [`TxnError::Duplicate`], [`TxnError::TooLarge`], and the errors of [`Self::get`] for the locks.
     pub async fn write(&self, writes: Vec<RowWrite>) -> Result<(), TxnError> {
         self.check_space(|| {
-            writes.iter().any(|write| !write.kind.is_delete() && !write.place.is_system())
+            writes.iter().any(|write| !write.kind.is_delete() && !write.index_ref.is_system())
         })?;
         if self.needs_no_check(&writes) {
             self.buffer_all(writes, BTreeMap::new())?;
@@ -52,11 +52,11 @@ impl Transaction {
     async fn lock_freed(&self, writes: &[RowWrite]) -> Result<(), TxnError> {
         let mut groups: BTreeMap<(u32, u32), (IndexRef, Vec<RoutedKey>)> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.kind == WriteKind::Free) {
-            let group = groups.entry((write.place.table.0, write.place.index.0));
-            group.or_insert((write.place, Vec::new())).1.push((write.key.clone(), write.hash));
+            let group = groups.entry((write.index_ref.table.0, write.index_ref.index.0));
+            group.or_insert((write.index_ref, Vec::new())).1.push((write.key.clone(), write.hash));
         }
-        for (place, keys) in groups.into_values() {
-            self.get_routed(place, &keys, LockMode::Exclusive, self.lock_wait.get()).await?;
+        for (index_ref, keys) in groups.into_values() {
+            self.get_routed(index_ref, &keys, LockMode::Exclusive, self.lock_wait.get()).await?;
         }
         Ok(())
     }
@@ -103,15 +103,15 @@ impl Transaction {
     async fn check_free(&self, inserts: Vec<&RowWrite>) -> Result<BTreeMap<Key, Expect>, TxnError> {
         let mut groups: BTreeMap<(ShardId, u32, u32), Vec<&RowWrite>> = BTreeMap::new();
         for write in inserts {
-            let shard = self.source.router.cache().map().route_row(write.place, write.hash);
+            let shard = self.source.router.cache().map().route_row(write.index_ref, write.hash);
             groups
-                .entry((shard, write.place.table.0, write.place.index.0))
+                .entry((shard, write.index_ref.table.0, write.index_ref.index.0))
                 .or_default()
                 .push(write);
         }
         let mut checked = BTreeMap::new();
         for ((shard, ..), group) in groups {
-            let Some(place) = group.first().map(|write| write.place) else { continue };
+            let Some(index_ref) = group.first().map(|write| write.index_ref) else { continue };
             let keys: Vec<Key> = group.iter().map(|write| write.key.clone()).collect();
             let lock = LockMode::Exclusive;
             let wait = self.lock_wait.get();
@@ -120,13 +120,14 @@ impl Transaction {
             let is_large =
                 limit::KEYS_READ_MAX <= keys.len() && self.state.borrow().savepoints.is_empty();
             let is_serializable = self.options.isolation == Isolation::Serializable;
-            let versions = match !place.is_system() && (is_large || !is_serializable) {
+            let versions = match !index_ref.is_system() && (is_large || !is_serializable) {
                 true => {
-                    self.lock_newest(shard, place, &keys, (lock, wait), CommandNumber::NEWEST)
+                    self.lock_newest(shard, index_ref, &keys, (lock, wait), CommandNumber::NEWEST)
                         .await?
                 }
                 false => {
-                    self.read_keys(shard, place, &keys, (lock, wait), CommandNumber::NEWEST).await?
+                    self.read_keys(shard, index_ref, &keys, (lock, wait), CommandNumber::NEWEST)
+                        .await?
                 }
             };
             let newest =
@@ -163,14 +164,14 @@ impl Transaction {
         let at = self.state.borrow().start;
         let mut packers: BTreeMap<(ShardId, bool), LoadPacker> = BTreeMap::new();
         let txn = self.id;
-        for BulkRow { place, hash, key, row } in rows {
-            let shard = self.source.router.cache().map().route_row(place, hash);
+        for BulkRow { index_ref, hash, key, row } in rows {
+            let shard = self.source.router.cache().map().route_row(index_ref, hash);
             if !load::fits(&key.0, row.len()) {
                 return Err(TxnError::Limit("bytes of a key or a row".to_owned()));
             }
-            let index = place.index != IndexId(0);
+            let index = index_ref.index != IndexId(0);
             let packer = packers.entry((shard, index)).or_insert_with(|| LoadPacker::new(at));
-            packer.put(&key.0, place.version, hash, &row);
+            packer.put(&key.0, index_ref.version, hash, &row);
             if limit::BULK_BATCH_BYTES <= packer.len() {
                 let rows = packer.take();
                 self.ingest_batch(

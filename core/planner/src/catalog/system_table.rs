@@ -84,11 +84,11 @@ pub const TABLES: [SystemTable; 13] = [
 impl SystemTable {
     /// Returns the keys of all tables of a snapshot.
     pub fn definitions() -> Vec<(IndexRef, Span)> {
-        TABLES.iter().map(|table| (table.place(), table.span())).collect()
+        TABLES.iter().map(|table| (table.index_ref(), table.span())).collect()
     }
 
     /// How requests address the table.
-    pub fn place(self) -> IndexRef {
+    pub fn index_ref(self) -> IndexRef {
         IndexRef { table: TableId(self as u32), version: 1, index: IndexId(0) }
     }
 

@@ -211,7 +211,7 @@ impl<'a> Rows<'a> {
             return Ok(None);
         };
         let request = ScanRequest {
-            place: self.access.place(self.index),
+            index_ref: self.access.index_ref(self.index),
             route: Route::All,
             span,
             reverse: false,
@@ -234,12 +234,12 @@ async fn fill_by_workers(
     (new, filling, wanted): (&TableDescriptor, &Filling, &[usize]),
     writer: &mut TableWriter<'_>,
 ) -> Result<(), SqlError> {
-    let (txn, place) = (&context.open.txn, rows.access.rows());
-    let rewrites = place.table != new.id;
+    let (txn, index_ref) = (&context.open.txn, rows.access.rows());
+    let rewrites = index_ref.table != new.id;
     let Some(mut span) = rows.left.take_if(|_| !(rewrites && new.hidden_rowid)) else {
         return Ok(());
     };
-    txn.write_times(place, &span, CommandNumber::NEWEST).await?;
+    txn.write_times(index_ref, &span, CommandNumber::NEWEST).await?;
     let (table, not_null, wanted) = (new.clone(), filling.not_null.clone(), wanted.to_vec());
     let indexes = if rewrites { (0..new.indexes.len()).collect() } else { filling.indexes.clone() };
     let encode = Arc::new(move |block: StoredBlock| {
@@ -263,8 +263,13 @@ async fn fill_by_workers(
     loop {
         while jobs.len() < 3 && !span.is_empty() {
             let (block, encode) = (
-                txn.read_block(place, span.clone(), limit::SCAN_ROWS_MAX, CommandNumber::NEWEST)
-                    .await?,
+                txn.read_block(
+                    index_ref,
+                    span.clone(),
+                    limit::SCAN_ROWS_MAX,
+                    CommandNumber::NEWEST,
+                )
+                .await?,
                 Arc::clone(&encode),
             );
             jobs.push_back((

@@ -188,8 +188,8 @@ pub(super) async fn fence(
         return Ok(()); // no other transaction can see it
     }
     context.open.note_fence(locked);
-    let place = TableAccess::new(Rc::clone(table)).rows();
-    Ok(context.open.txn.fence_table(place).await?)
+    let index_ref = TableAccess::new(Rc::clone(table)).rows();
+    Ok(context.open.txn.fence_table(index_ref).await?)
 }
 
 /// Locks the table with an OID, if it exists.

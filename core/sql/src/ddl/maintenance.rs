@@ -101,12 +101,12 @@ fn reset_counters(context: &ExecContext) -> Result<(), SqlError> {
 fn stored_row((key, value): (Bytes, Bytes)) -> Result<BulkRow, CodecError> {
     let (VersionValue { header, row }, key) = (version::decode_owned(value)?, Key(key.slice(4..)));
     let mut reader = Reader::new(&key.0);
-    let place = IndexRef {
+    let index_ref = IndexRef {
         table: TableId(reader.u32()?),
         index: IndexId(reader.u32()?),
         version: header.schema,
     };
-    Ok(BulkRow { place, hash: header.hash, key, row })
+    Ok(BulkRow { index_ref, hash: header.hash, key, row })
 }
 
 /// Restores one block and returns the number of its rows. The empty block is the last one: it upgrades the catalog, which
@@ -136,10 +136,10 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
     for row in stored {
         let row = stored_row(row).map_err(invalid)?;
         count += 1;
-        if row.place.table == SystemTable::Databases.place().table && !txn.has_writes() {
+        if row.index_ref.table == SystemTable::Databases.index_ref().table && !txn.has_writes() {
             restore::remove_databases(txn, &catalog).await?;
         }
-        match row.place.is_system() {
+        match row.index_ref.is_system() {
             true if restore::is_object_counter(&row.key) => {
                 restore::reserve_numbers(&context.services.source, row).await?
             }

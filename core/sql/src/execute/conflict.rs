@@ -271,11 +271,11 @@ impl<'a> Upsert<'a> {
         let mut taken = BTreeMap::new();
         for (at, keys) in wanted {
             let index = &self.access.descriptor.indexes[*at];
-            let place = self.access.place(index.id);
+            let index_ref = self.access.index_ref(index.id);
             let routed = keys.iter().map(|(key, hash)| (key.clone(), *hash));
             let (mut free, read): (Vec<RoutedKey>, Vec<_>) =
                 routed.partition(|(key, _)| changed.contains(key));
-            let found = open.txn.get_routed(place, &read, LockMode::None, wait).await?;
+            let found = open.txn.get_routed(index_ref, &read, LockMode::None, wait).await?;
             for (key, found) in read.into_iter().zip(found) {
                 match found {
                     Some(found) => {
@@ -284,7 +284,7 @@ impl<'a> Upsert<'a> {
                     None => free.push(key),
                 }
             }
-            let found = open.txn.get_routed(place, &free, LockMode::Exclusive, wait).await?;
+            let found = open.txn.get_routed(index_ref, &free, LockMode::Exclusive, wait).await?;
             for ((key, _), found) in free.into_iter().zip(found) {
                 let Some(found) = found else { continue };
                 if !self.is_visible(found.version) {

@@ -85,7 +85,7 @@ pub(super) async fn check_new(
                     (access.index_prefix(index, group).into(), hash16(&group[..group.len().min(1)]))
                 })
                 .collect();
-            txn.lock_removed(access.place(index.id), &locks, context.facts.wait).await?;
+            txn.lock_removed(access.index_ref(index.id), &locks, context.facts.wait).await?;
         }
         let _view = txn.view_newest().await?;
         for group in groups {
@@ -112,7 +112,7 @@ pub(crate) async fn check_entries(
             .open
             .txn
             .scan(ScanRequest {
-                place: access.place(index.id),
+                index_ref: access.index_ref(index.id),
                 route: access.index_route(index, prefix),
                 span,
                 reverse: false,

@@ -60,12 +60,12 @@ impl RowQuery {
     }
 
     /// Returns the row's place, route and key. Returns `None` if a value is NULL or missing.
-    pub(crate) fn place(
+    pub(crate) fn locate(
         &self,
         access: &TableAccess,
         parameters: &[Datum],
     ) -> Option<(IndexRef, Route, Key)> {
-        place(&self.key, access, parameters)
+        locate(&self.key, access, parameters)
     }
 
     /// Decodes a row. Returns its values, and which of them are in the result.
@@ -86,7 +86,7 @@ fn operand(expr: &Expr) -> Option<Operand> {
     }
 }
 
-fn place(
+fn locate(
     key: &[Operand],
     access: &TableAccess,
     parameters: &[Datum],
@@ -112,7 +112,7 @@ pub(crate) fn first_row(
     let access = planned.access.as_ref()?;
     let (source, lock) = match &planned.plan.root {
         PlanRoot::Query(_) => {
-            return Some((planned.row_query.as_ref()?.place(access, parameters)?, LockMode::None));
+            return Some((planned.row_query.as_ref()?.locate(access, parameters)?, LockMode::None));
         }
         PlanRoot::Update(update) => (&update.source, LockMode::NoKeyExclusive),
         PlanRoot::Delete(delete) => (&delete.source, LockMode::Exclusive),
@@ -121,7 +121,7 @@ pub(crate) fn first_row(
     let ChangeSource::Scan(source) = source else { return None };
     let key: Vec<Operand> = key_of(&source.scan)?.iter().map(operand).collect::<Option<_>>()?;
     let is_unconditional = source.scan.filter.is_none() && source.filter.is_none();
-    Some((place(&key, access, parameters)?, if is_unconditional { lock } else { LockMode::None }))
+    Some((locate(&key, access, parameters)?, if is_unconditional { lock } else { LockMode::None }))
 }
 
 /// Whether the text of a type's values depends neither on the catalog nor on the statement.
@@ -229,8 +229,8 @@ async fn fetch(
     }
     let (key, route) = access.point(values);
     let wait = run.context.facts.wait;
-    let (txn, place) = (&run.context.open.txn, access.rows());
-    let found = txn.get_one((place, route, &key), lock, wait, run.command).await?;
+    let (txn, index_ref) = (&run.context.open.txn, access.rows());
+    let found = txn.get_one((index_ref, route, &key), lock, wait, run.command).await?;
     access.scans(&run.context.services.statistics, Some(0)).add(1, found.is_some().into());
     let Some(found) = found else { return Ok(Vec::new()) };
     let values = if whole || scan.needed.iter().all(|needed| *needed) {

@@ -334,8 +334,8 @@ impl Scanner {
         {
             return Ok(None);
         }
-        let (route, place) = (*route, self.access.rows());
-        let request = self.request(place, span.clone(), route, LockMode::None);
+        let (route, index_ref) = (*route, self.access.rows());
+        let request = self.request(index_ref, span.clone(), route, LockMode::None);
         let (mut rows, mut failed) = (Vec::new(), None);
         let mut take = |row: &[u8]| match self.decode(row) {
             Ok(values) => rows.push(values),
@@ -401,8 +401,8 @@ impl Scanner {
                 Ok(found.into_iter().flatten().collect())
             }
             Step::Span(span, route) => {
-                let place = self.access.rows();
-                let batch = self.scan(place, span, route, self.lock, run).await?;
+                let index_ref = self.access.rows();
+                let batch = self.scan(index_ref, span, route, self.lock, run).await?;
                 if let Some(rest) = batch.resume {
                     self.steps.push_front(Step::Span(rest, route));
                 }
@@ -413,13 +413,13 @@ impl Scanner {
                 if !keys.is_empty() {
                     self.steps.push_front(Step::Entries(index, keys));
                 }
-                let place = self.access.place(index);
-                let entries = self.get(place, &now, LockMode::None, run).await?;
+                let index_ref = self.access.index_ref(index);
+                let entries = self.get(index_ref, &now, LockMode::None, run).await?;
                 self.rows_of(index, entries.into_iter().flatten().collect(), run).await
             }
             Step::EntrySpan(index, span, route) => {
-                let place = self.access.place(index);
-                let batch = self.scan(place, span, route, LockMode::None, run).await?;
+                let index_ref = self.access.index_ref(index);
+                let batch = self.scan(index_ref, span, route, LockMode::None, run).await?;
                 if let Some(rest) = batch.resume {
                     self.steps.push_front(Step::EntrySpan(index, rest, route));
                 }
@@ -471,12 +471,12 @@ impl Scanner {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (txn, place, lock) = (&run.context.open.txn, self.access.rows(), self.lock);
+        let (txn, index_ref, lock) = (&run.context.open.txn, self.access.rows(), self.lock);
         let found = if txn.has_several_shards() {
-            self.get(place, &self.access.routed(keys)?, lock, run).await?
+            self.get(index_ref, &self.access.routed(keys)?, lock, run).await?
         } else {
             // This saves decoding the keys for their hashes.
-            let request = GetRequest { place, route: Route::All, keys, lock, wait: self.wait };
+            let request = GetRequest { index_ref, route: Route::All, keys, lock, wait: self.wait };
             txn.get_as_of(request, run.command).await.map_err(|failure| self.failed(failure))?
         };
         // A row may have been deleted while the statement waited for its lock. Its entry is skipped.
@@ -504,32 +504,39 @@ impl Scanner {
 
     async fn get(
         &self,
-        place: IndexRef,
+        index_ref: IndexRef,
         keys: &[RoutedKey],
         lock: LockMode,
         run: &PlanState,
     ) -> Result<Vec<Option<Found>>, SqlError> {
-        let read = run.context.open.txn.read_routed(place, keys, (lock, self.wait), run.command);
+        let read =
+            run.context.open.txn.read_routed(index_ref, keys, (lock, self.wait), run.command);
         Box::pin(read).await.map_err(|failure| self.failed(failure))
     }
 
     async fn scan(
         &mut self,
-        place: IndexRef,
+        index_ref: IndexRef,
         span: Span,
         route: Route,
         lock: LockMode,
         run: &PlanState,
     ) -> Result<shardforge_kv::txn::types::ScanBatch, SqlError> {
-        let request = self.request(place, span, route, lock);
+        let request = self.request(index_ref, span, route, lock);
         self.record_request(request.rows_max);
         let answer = run.context.open.txn.scan_as_of(request, run.command).await;
         answer.map_err(|failure| self.failed(failure))
     }
 
-    fn request(&self, place: IndexRef, span: Span, route: Route, lock: LockMode) -> ScanRequest {
+    fn request(
+        &self,
+        index_ref: IndexRef,
+        span: Span,
+        route: Route,
+        lock: LockMode,
+    ) -> ScanRequest {
         let (reverse, wait, rows_max) = (self.reverse, self.wait, self.rows_max());
-        ScanRequest { place, route, span, reverse, rows_max, lock, wait }
+        ScanRequest { index_ref, route, span, reverse, rows_max, lock, wait }
     }
 
     fn failed(&self, failure: TxnError) -> SqlError {

@@ -352,9 +352,9 @@ impl<'a> TableWriter<'a> {
             self.push(self.access.rows(), hash, key.clone(), put, old.version, tag);
         } else {
             let old_hash = self.access.hash_of(&old.values, &old.key)?;
-            let (place, tag) = (self.access.rows(), self.tags[0]);
-            self.push(place, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
-            self.push(place, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
+            let (index_ref, tag) = (self.access.rows(), self.tags[0]);
+            self.push(index_ref, old_hash, old.key.clone(), WriteKind::Move, old.version, tag);
+            self.push(index_ref, hash, key.clone(), WriteKind::Insert(bytes), None, tag);
         }
         self.move_entries(old, new, &key).await?;
         self.flush_if_full().await?;
@@ -383,8 +383,8 @@ impl<'a> TableWriter<'a> {
         self.check_unchanged(old, "deleted").await?;
         self.note_replaced(old, None)?;
         let hash = self.access.hash_of(&old.values, &old.key)?;
-        let (place, tag) = (self.access.rows(), self.tags[0]);
-        self.push(place, hash, old.key.clone(), WriteKind::Delete, old.version, tag);
+        let (index_ref, tag) = (self.access.rows(), self.tags[0]);
+        self.push(index_ref, hash, old.key.clone(), WriteKind::Delete, old.version, tag);
         let access = Rc::clone(&self.access);
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
             if !index.primary
@@ -446,9 +446,9 @@ impl<'a> TableWriter<'a> {
             if self.is_bulk {
                 self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
             } else {
-                let (place, tag) = (access.place(index.id), self.tags[at]);
+                let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
                 let insert = self.new_entry(at, entry.row);
-                self.push(place, entry.hash, entry.key, insert, None, tag);
+                self.push(index_ref, entry.hash, entry.key, insert, None, tag);
             }
         }
         Ok(())
@@ -495,10 +495,10 @@ impl<'a> TableWriter<'a> {
             }
             let Some(come) = come else { continue };
             note_entry(self.context, index, &come.key)?;
-            let (place, tag) = (access.place(index.id), self.tags[at]);
+            let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
             let kind =
                 if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
-            self.push(place, come.hash, come.key, kind, None, tag);
+            self.push(index_ref, come.hash, come.key, kind, None, tag);
         }
         Ok(())
     }
@@ -507,12 +507,12 @@ impl<'a> TableWriter<'a> {
     fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
         let index = &self.access.descriptor.indexes[at];
         let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
-        self.push(self.access.place(index.id), hash, key, kind, None, self.tags[at]);
+        self.push(self.access.index_ref(index.id), hash, key, kind, None, self.tags[at]);
     }
 
     fn push(
         &mut self,
-        place: IndexRef,
+        index_ref: IndexRef,
         hash: u16,
         key: Key,
         kind: WriteKind,
@@ -528,7 +528,7 @@ impl<'a> TableWriter<'a> {
         self.bytes += key.0.len() + body + 32;
         self.unsent += 1;
         self.context.open.unsent.writes.borrow_mut().push(RowWrite {
-            place,
+            index_ref,
             hash,
             key,
             kind,

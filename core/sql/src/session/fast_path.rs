@@ -154,7 +154,7 @@ impl Session {
         if parameters.len() < planned.parameters.len() {
             return None;
         }
-        let (place, route, key) = query.place(access, parameters)?;
+        let (index_ref, route, key) = query.locate(access, parameters)?;
         let version = planned.catalog_version;
         match (self.transactions.block, &self.transactions.open) {
             (Block::Idle, None) => {
@@ -163,13 +163,13 @@ impl Session {
                 if planned.tables.iter().any(is_closed) {
                     return None;
                 }
-                source.try_read(version, place, route, &key)
+                source.try_read(version, index_ref, route, &key)
             }
             (Block::Explicit, Some(open))
                 if open.try_begin_statement(version)
                     && open.use_tables(&planned.tables, planned.is_brief).is_none() =>
             {
-                open.txn.try_get(place, route, &key, CommandNumber::NEWEST)
+                open.txn.try_get(index_ref, route, &key, CommandNumber::NEWEST)
             }
             _ => None, // a transaction must begin first, or has failed
         }

@@ -108,7 +108,7 @@ impl Definition {
             (table, row): (TableId, &[u8]),
             wrap: fn(D) -> Definition,
         ) -> Option<Result<Definition, CodecError>> {
-            (D::TABLE.place().table == table).then(|| D::decode(row).map(wrap))
+            (D::TABLE.index_ref().table == table).then(|| D::decode(row).map(wrap))
         }
         let row = (table, row);
         of(row, Self::Database)

@@ -34,8 +34,8 @@ pub(crate) fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
             index,
         }));
     }
-    places.sort_by_key(|place| (place.table, place.index));
-    places.dedup_by_key(|place| (place.table, place.index));
+    places.sort_by_key(|index_ref| (index_ref.table, index_ref.index));
+    places.dedup_by_key(|index_ref| (index_ref.table, index_ref.index));
     places
 }
 
@@ -67,14 +67,21 @@ pub(crate) async fn reserve_numbers(
 /// Writes a row of a system table. The first superuser keeps the password of this cluster.
 pub(crate) async fn restore_row(
     txn: &Transaction,
-    BulkRow { place, hash, key, row }: BulkRow,
+    BulkRow { index_ref, hash, key, row }: BulkRow,
 ) -> Result<(), TxnError> {
     if key == Principal::superuser(None).key() {
         return Ok(());
     }
     txn.changes_catalog();
-    txn.write(vec![RowWrite { place, hash, key, kind: WriteKind::Put(row), seen: None, tag: 0 }])
-        .await
+    txn.write(vec![RowWrite {
+        index_ref,
+        hash,
+        key,
+        kind: WriteKind::Put(row),
+        seen: None,
+        tag: 0,
+    }])
+    .await
 }
 
 /// Removes the databases of the new cluster. The backup may have them under other names.

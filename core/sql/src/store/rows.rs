@@ -43,7 +43,7 @@ pub(super) async fn rows_in(
     let (mut rows, mut span) = (Vec::new(), Some(span));
     while let Some(rest) = span {
         let request = ScanRequest {
-            place: table.place(),
+            index_ref: table.index_ref(),
             route: Route::All,
             span: rest,
             reverse: false,
@@ -70,7 +70,7 @@ pub async fn get(
     lock: Option<LockWait>,
 ) -> Result<Option<Found>, TxnError> {
     let request = GetRequest {
-        place: table.place(),
+        index_ref: table.index_ref(),
         route: Route::All,
         keys: vec![key],
         lock: if lock.is_some() { LockMode::Exclusive } else { LockMode::None },
@@ -90,8 +90,8 @@ pub async fn share(
     key: Key,
     wait: LockWait,
 ) -> Result<(), TxnError> {
-    let (place, route, lock) = (table.place(), Route::All, LockMode::Shared);
-    txn.get(GetRequest { place, route, keys: vec![key], lock, wait }).await.map(|_| ())
+    let (index_ref, route, lock) = (table.index_ref(), Route::All, LockMode::Shared);
+    txn.get(GetRequest { index_ref, route, keys: vec![key], lock, wait }).await.map(|_| ())
 }
 
 /// Adds a row.
@@ -216,7 +216,7 @@ async fn edit(
     };
     let (old, seen) = old.unzip();
     write(txn, table, key.clone(), kind, seen.flatten()).await?;
-    txn.note_edit(RowEdit { table: table.place().table, key, old, new });
+    txn.note_edit(RowEdit { table: table.index_ref().table, key, old, new });
     Ok(())
 }
 
@@ -227,6 +227,6 @@ pub(super) async fn write(
     kind: WriteKind,
     seen: Option<Timestamp>,
 ) -> Result<(), TxnError> {
-    let write = RowWrite { place: table.place(), hash: 0, key, kind, seen, tag: 0 };
+    let write = RowWrite { index_ref: table.index_ref(), hash: 0, key, kind, seen, tag: 0 };
     txn.write(vec![write]).await
 }

@@ -24,7 +24,7 @@ pub(crate) async fn load_statistics(
     let (table, since) = (SystemTable::Statistics, cache.loaded_at.get());
     let span = table.span();
     if since == Timestamp::ZERO
-        || !txn.write_times(table.place(), &span, CommandNumber::NEWEST).await?.is_unchanged(
+        || !txn.write_times(table.index_ref(), &span, CommandNumber::NEWEST).await?.is_unchanged(
             &span.start,
             &span.end,
             since,

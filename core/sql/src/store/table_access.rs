@@ -107,13 +107,13 @@ impl TableAccess {
     }
 
     /// Returns the place of an index for requests to a shard. Index 0 contains the rows.
-    pub(crate) fn place(&self, index: IndexId) -> IndexRef {
+    pub(crate) fn index_ref(&self, index: IndexId) -> IndexRef {
         IndexRef { table: self.descriptor.id, version: self.descriptor.version, index }
     }
 
     /// Returns the place of the table's rows for requests to a shard.
     pub(crate) fn rows(&self) -> IndexRef {
-        self.place(IndexId(0))
+        self.index_ref(IndexId(0))
     }
 
     /// Returns the span of all keys of an index.
@@ -214,16 +214,18 @@ impl TableAccess {
         command: CommandNumber,
     ) -> Result<Vec<Option<Found>>, SqlError> {
         let failed = |failure| lock_failure(failure, wait, &self.descriptor.name);
-        let place = self.rows();
+        let index_ref = self.rows();
         if let [key] = keys.as_slice() {
             let route = self.route_of(key)?;
             return txn
-                .lock(GetRequest { place, route, keys, lock, wait }, command)
+                .lock(GetRequest { index_ref, route, keys, lock, wait }, command)
                 .await
                 .map_err(failed);
         }
         let routed = self.routed(keys)?;
-        Box::pin(txn.get_routed_as_of(place, &routed, (lock, wait), command)).await.map_err(failed)
+        Box::pin(txn.get_routed_as_of(index_ref, &routed, (lock, wait), command))
+            .await
+            .map_err(failed)
     }
 
     /// Whether one of the needed columns can contain an array. Columns beyond `needed` count as needed.

@@ -48,7 +48,7 @@ const VERSION_COUNTER: &[u8] = b"format";
 pub async fn version(txn: &Transaction) -> Result<Option<u64>, TxnError> {
     let table = SystemTable::Counters;
     let request = GetRequest {
-        place: table.place(),
+        index_ref: table.index_ref(),
         route: Route::All,
         keys: vec![table.key(VERSION_COUNTER), table.key(OBJECT_COUNTER)],
         lock: LockMode::None,
@@ -124,7 +124,7 @@ async fn scan_all(txn: &Transaction) -> Result<Vec<Found>, TxnError> {
     let mut span = Some(Span { start: SystemTable::Databases.key(&[]), end });
     while let Some(rest) = span {
         let request = ScanRequest {
-            place: SystemTable::Databases.place(),
+            index_ref: SystemTable::Databases.index_ref(),
             route: Route::All,
             span: rest,
             reverse: false,
@@ -148,8 +148,14 @@ fn moves(rows: &[Found]) -> Result<Vec<RowWrite>, TxnError> {
     for found in rows {
         let Some((table, key)) = present_key(&found.key) else { continue };
         // No version is given, because the commit would not find it.
-        let write =
-            |key, kind| RowWrite { place: table.place(), hash: 0, key, kind, seen: None, tag: 0 };
+        let write = |key, kind| RowWrite {
+            index_ref: table.index_ref(),
+            hash: 0,
+            key,
+            kind,
+            seen: None,
+            tag: 0,
+        };
         writes.push(write(found.key.clone(), WriteKind::Delete));
         let exists = table != SystemTable::RelationNames
             || relations.get(&key).is_some_and(|oid| oid.to_be_bytes() == found.row[..]);
@@ -189,7 +195,7 @@ pub fn present_key(key: &Key) -> Option<(SystemTable, Key)> {
 }
 
 fn is_in(table: SystemTable, key: &Key) -> bool {
-    let TableId(id) = table.place().table;
+    let TableId(id) = table.index_ref().table;
     key.0.starts_with(&id.to_be_bytes())
 }
 

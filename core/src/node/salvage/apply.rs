@@ -182,7 +182,7 @@ async fn system_parts(
         }
     }
     let header =
-        VersionHeader { schema: NUMBER_TABLES[0].place().version, ..VersionHeader::default() };
+        VersionHeader { schema: NUMBER_TABLES[0].index_ref().version, ..VersionHeader::default() };
     let write = |(key, row): (Key, Bytes)| VersionWrite {
         index: false,
         key,

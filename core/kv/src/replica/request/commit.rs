@@ -25,7 +25,7 @@ pub enum Expect {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ShardWrite {
     /// The table or index, and the descriptor version used.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// Hash of the sharding columns.
     pub hash: u16,
     /// The key to write.
@@ -42,7 +42,7 @@ pub struct ShardWrite {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct LockedKey {
     /// The table or index.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The locked key.
     pub key: Key,
     /// Identifies the lock.
@@ -66,7 +66,7 @@ pub struct Participant {
     /// The shard.
     pub shard: ShardId,
     /// The table or index of its first write.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The key of its first write. It shows whether the part is prepared.
     pub key: Key,
 }
@@ -115,7 +115,7 @@ pub struct ResolveBody {
     /// The transaction.
     pub txn: TxnId,
     /// The table or index of the first written key.
-    pub place: IndexRef,
+    pub index_ref: IndexRef,
     /// The first written key.
     pub key: Key,
     /// Every timestamp at which the transaction has tried to commit.
@@ -180,7 +180,7 @@ pub enum SpillBody {
         /// The timestamp of the batch.
         at: Timestamp,
         /// The table or index.
-        place: IndexRef,
+        index_ref: IndexRef,
         /// Live versions with ascending keys.
         rows: PackedPairs,
     },

@@ -40,8 +40,8 @@ impl Replica {
         let term = self.enter().await?;
         let outcome = match body {
             SpillBody::Write { batch, kept } => self.write_batch(term, batch, *kept).await?,
-            SpillBody::Append { txn, at, place, rows } => {
-                self.append_batch(term, *txn, *at, *place, rows).await?
+            SpillBody::Append { txn, at, index_ref, rows } => {
+                self.append_batch(term, *txn, *at, *index_ref, rows).await?
             }
             SpillBody::Undo { txn, above, up_to } => {
                 // B74: spilled batches remain after ROLLBACK TO.
@@ -91,8 +91,11 @@ impl Replica {
             return Ok(CommitOutcome::Pushed(later.next()));
         }
         latch.decide(at);
-        let tables =
-            body.writes.iter().map(|write| (write.place.table, write.place.version)).collect();
+        let tables = body
+            .writes
+            .iter()
+            .map(|write| (write.index_ref.table, write.index_ref.version))
+            .collect();
         let change = SpillChange::Write { writes: written(&body.writes), tables };
         self.propose(term, Part::Spill { txn, at, change }, Tail::latched(latch)).await?;
         // The versions exclude other writers from now on.
@@ -228,7 +231,7 @@ impl Replica {
         term: u64,
         txn: TxnRef,
         at: Timestamp,
-        place: IndexRef,
+        index_ref: IndexRef,
         rows: &PackedPairs,
     ) -> Result<CommitOutcome, ReplicaError> {
         let keys: Vec<&[u8]> = load::rows(rows).map(|(key, _)| key).collect();
@@ -248,14 +251,14 @@ impl Replica {
             .pinned(
                 term,
                 ReadRequest::Scan {
-                    family: family_of(place.index),
+                    family: family_of(index_ref.index),
                     span,
                     rows_max: 1,
                     bytes_max: 1,
                 },
             )
             .await?;
-        self.check_fence(place)?;
+        self.check_fence(index_ref)?;
         let is_free = {
             let leader = self.leader.borrow();
             if txn.start <= leader.closed {
@@ -277,7 +280,7 @@ impl Replica {
         // A refusal is replicated too, as an undo of nothing. So a delayed copy of the request is late.
         let change = if is_free {
             latch.decide(at);
-            SpillChange::Append(place, rows.clone())
+            SpillChange::Append(index_ref, rows.clone())
         } else {
             SpillChange::Undo(at)
         };

@@ -30,7 +30,7 @@ impl Buffer {
         share_bytes: usize,
     ) -> Vec<(Layer, Share)> {
         let mut layers: BTreeMap<CommandNumber, BTreeMap<Key, Buffered>> = BTreeMap::new();
-        for (key, newest) in self.writes.extract_if(.., |_, write| !write.place.is_system()) {
+        for (key, newest) in self.writes.extract_if(.., |_, write| !write.index_ref.is_system()) {
             let mut first = None;
             for mut write in self.replaced.remove(&key).into_iter().flatten().chain([newest]) {
                 let end = self.commands.boundary_after(write.command);

@@ -32,8 +32,12 @@ impl Buffer {
         self.commands.savepoints.truncate(savepoint + 1);
         for UndoEntry { key, .. } in self.take_entries(start) {
             // B25: an index entry survives ROLLBACK TO.
-            if bug!(faults, 25, self.writes.get(&key).is_some_and(|w| w.place.index.0 != 0), false)
-            {
+            if bug!(
+                faults,
+                25,
+                self.writes.get(&key).is_some_and(|w| w.index_ref.index.0 != 0),
+                false
+            ) {
                 continue;
             }
             while let Some(undone) = self.writes.get(&key).filter(|write| start <= write.command) {
@@ -118,8 +122,8 @@ mod tests {
 
     fn put(buffer: &mut Buffer, key: u8, row: Option<Bytes>) -> Result<(), TxnError> {
         let kind = row.map_or(WriteKind::Delete, WriteKind::Put);
-        let (place, key) = (IndexRef::default(), Key(vec![key].into()));
-        buffer.put(RowWrite { place, hash: 0, key, kind, seen: None, tag: 0 }, None)
+        let (index_ref, key) = (IndexRef::default(), Key(vec![key].into()));
+        buffer.put(RowWrite { index_ref, hash: 0, key, kind, seen: None, tag: 0 }, None)
     }
 
     fn rows(buffer: &Buffer) -> BTreeMap<u8, Option<Bytes>> {

@@ -20,7 +20,7 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::world::{TABLE, World, get, hash_of, key, place};
+use super::world::{TABLE, World, get, hash_of, index_ref, key};
 use crate::replica::request::LockMode;
 use crate::txn::error::TxnError;
 use crate::txn::transaction::Transaction;
@@ -55,9 +55,9 @@ async fn write(
     kind: WriteKind,
     seen: Option<&Found>,
 ) -> Result<(), TxnError> {
-    let (place, hash, key) = (place(TABLE, 1), hash_of(number), key(TABLE, number));
+    let (index_ref, hash, key) = (index_ref(TABLE, 1), hash_of(number), key(TABLE, number));
     let seen = seen.and_then(|found| found.version);
-    txn.write(vec![RowWrite { place, hash, key, kind, seen, tag: 0 }]).await
+    txn.write(vec![RowWrite { index_ref, hash, key, kind, seen, tag: 0 }]).await
 }
 
 async fn scan(txn: &Transaction) -> Result<String, TxnError> {
@@ -65,7 +65,7 @@ async fn scan(txn: &Transaction) -> Result<String, TxnError> {
     let mut rows = Vec::new();
     while let Some(span) = rest {
         let request = ScanRequest {
-            place: place(TABLE, 1),
+            index_ref: index_ref(TABLE, 1),
             route: Route::All,
             span,
             reverse: false,

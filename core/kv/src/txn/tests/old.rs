@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::world::{TABLE, World, get, hash_of, key, place};
+use super::world::{TABLE, World, get, hash_of, index_ref, key};
 use crate::replica::machine::Machine;
 use crate::replica::request::{LockMode, RequestBody, ResolveBody};
 use crate::replica::testing::{Sim, SimStore};
@@ -92,7 +92,7 @@ async fn write(world: &World, kind: WriteKind) -> Transaction {
         }
     };
     let write = RowWrite {
-        place: place(TABLE, 1),
+        index_ref: index_ref(TABLE, 1),
         hash: hash_of(1),
         key: key(TABLE, 1),
         kind,
@@ -142,8 +142,13 @@ fn a_lost_commit_below_the_threshold_has_an_unknown_outcome() {
         let txn = write(&world, WriteKind::Insert("again".into())).await;
         let resolve = || {
             let (key, tried) = (key(TABLE, 1), vec![at]);
-            let body =
-                ResolveBody { txn: txn.id(), place: place(TABLE, 1), key, tried, prepared: false };
+            let body = ResolveBody {
+                txn: txn.id(),
+                index_ref: index_ref(TABLE, 1),
+                key,
+                tried,
+                prepared: false,
+            };
             world.source.ask(ShardId(1), RequestBody::Resolve(body))
         };
         assert!(resolve().await.is_ok());

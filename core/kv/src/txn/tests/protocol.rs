@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::history::{Outcome, Seen, check, check_catalog, versions};
 use super::old::Cleaner;
-use super::world::{SYSTEM_TABLE, TABLE, Weather, World, hash_of, key, place};
+use super::world::{SYSTEM_TABLE, TABLE, Weather, World, hash_of, index_ref, key};
 use crate::replica::request::LockMode;
 use crate::replica::testing::NODE;
 use crate::txn::error::TxnError;
@@ -68,8 +68,8 @@ struct Client {
 }
 
 impl Client {
-    fn place(&self) -> IndexRef {
-        place(self.program.table, self.program.number)
+    fn index_ref(&self) -> IndexRef {
+        index_ref(self.program.table, self.program.number)
     }
 
     fn key(&self, number: u8) -> Key {
@@ -85,7 +85,7 @@ impl Client {
     async fn read(&mut self, number: u8, lock: LockMode) -> Result<Option<Timestamp>, TxnError> {
         let key = self.key(number);
         let request = GetRequest {
-            place: self.place(),
+            index_ref: self.index_ref(),
             route: Route::Hash(hash_of(number)),
             keys: vec![key.clone()],
             lock,
@@ -107,7 +107,7 @@ impl Client {
         let mut found = BTreeMap::new();
         while let Some(span) = rest {
             let request = ScanRequest {
-                place: self.place(),
+                index_ref: self.index_ref(),
                 route: Route::All,
                 span,
                 reverse,
@@ -128,7 +128,7 @@ impl Client {
                 assert_eq!(&row, own, "own write not scanned");
             }
             // Other transactions may change the catalog between the scan and the commit.
-            if !self.place().is_system() {
+            if !self.index_ref().is_system() {
                 self.note(key, row, false);
             }
         }
@@ -149,7 +149,8 @@ impl Client {
             WriteKind::Delete | WriteKind::Move | WriteKind::Free => None,
         };
         let hash = hash_of(number);
-        let write = RowWrite { place: self.place(), hash, key: key.clone(), kind, seen, tag: 1 };
+        let write =
+            RowWrite { index_ref: self.index_ref(), hash, key: key.clone(), kind, seen, tag: 1 };
         self.txn.write(vec![write]).await?;
         self.writes.insert(key, row);
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::world::{SYSTEM_TABLE, TABLE, World, get, hash_of, key, place};
+use super::world::{SYSTEM_TABLE, TABLE, World, get, hash_of, index_ref, key};
 use crate::mvcc::load::LoadPacker;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{
@@ -38,7 +38,7 @@ fn begin_rc(world: &World) -> Transaction {
 
 fn row_write(number: u8, kind: WriteKind, found: Option<&Found>) -> RowWrite {
     RowWrite {
-        place: place(TABLE, 1),
+        index_ref: index_ref(TABLE, 1),
         hash: hash_of(number),
         key: key(TABLE, number),
         kind,
@@ -115,9 +115,9 @@ async fn lock_changed(world: &World, txn: &Transaction) -> Option<Found> {
     update(&writer, 1, "ONE").await.unwrap();
     writer.commit().await.unwrap();
     let keys = vec![key(TABLE, 1)];
-    let (place, route) = (place(TABLE, 1), Route::All);
+    let (index_ref, route) = (index_ref(TABLE, 1), Route::All);
     let (lock, wait) = (LockMode::Exclusive, LockWait::Forever);
-    txn.lock(GetRequest { place, route, keys, lock, wait }, CommandNumber::NEWEST)
+    txn.lock(GetRequest { index_ref, route, keys, lock, wait }, CommandNumber::NEWEST)
         .await
         .unwrap()
         .pop()
@@ -254,7 +254,7 @@ fn a_lock_is_waited_for_no_longer_than_asked() {
         assert_eq!(result, Err(TxnError::LockTimeout));
         assert!(Duration::from_secs(3) <= waited && waited < Duration::from_secs(4), "{waited:?}");
         let now = GetRequest {
-            place: place(TABLE, 1),
+            index_ref: index_ref(TABLE, 1),
             route: Route::All,
             keys: vec![key(TABLE, 1)],
             lock: LockMode::Shared,
@@ -310,7 +310,7 @@ fn scans_merge_shards_and_own_writes_both_ways() {
             let mut rest = Some(Span { start: key(TABLE, 0), end: key(TABLE, 12) });
             while let Some(span) = rest {
                 let request = ScanRequest {
-                    place: place(TABLE, 1),
+                    index_ref: index_ref(TABLE, 1),
                     route: Route::All,
                     span,
                     reverse,
@@ -343,7 +343,7 @@ fn a_change_of_the_catalog_shows_in_the_next_grant() {
         ddl.begin_statement().await.unwrap();
         assert_eq!(before.catalog_version(), ddl.catalog_version());
         let write = RowWrite {
-            place: place(SYSTEM_TABLE, 1),
+            index_ref: index_ref(SYSTEM_TABLE, 1),
             hash: 0,
             key: key(SYSTEM_TABLE, 1),
             kind: WriteKind::Insert("descriptor".into()),
@@ -364,9 +364,9 @@ fn a_change_of_the_catalog_shows_in_the_next_grant() {
 fn bulk_rows_are_visible_to_their_transaction_and_later_ones() {
     with(|world| async move {
         let txn = begin(&world);
-        let place = IndexRef { index: IndexId(0), ..place(TABLE, 1) };
+        let index_ref = IndexRef { index: IndexId(0), ..index_ref(TABLE, 1) };
         let rows = (20..24).map(|number| BulkRow {
-            place,
+            index_ref,
             hash: 0,
             key: key(TABLE, number),
             row: "bulk".into(),
@@ -406,7 +406,7 @@ fn a_commit_of_several_log_entries_is_atomic_and_its_size_is_limited() {
         let txn = begin(&world);
         let row: Bytes = vec![0; 8 << 20].into();
         let big = |number: u8| RowWrite {
-            place: place(TABLE, 1),
+            index_ref: index_ref(TABLE, 1),
             hash: 0,
             key: Key(key(TABLE, number).0),
             kind: WriteKind::Put(row.clone()),
@@ -418,7 +418,7 @@ fn a_commit_of_several_log_entries_is_atomic_and_its_size_is_limited() {
         let later = begin(&world);
         for number in 30..34 {
             let request = GetRequest {
-                place: place(TABLE, 1),
+                index_ref: index_ref(TABLE, 1),
                 route: Route::All,
                 keys: vec![key(TABLE, number)],
                 lock: LockMode::None,
@@ -440,7 +440,7 @@ async fn lock_as(world: &World, node: NodeId, number: u8) {
     let body = RequestBody::Get(GetBody {
         last_batch: Timestamp::MAX,
         txn: TxnRef { id, start: Timestamp::from_unix_ms(1), replays: 0 },
-        place: place(TABLE, 1),
+        index_ref: index_ref(TABLE, 1),
         keys: vec![key(TABLE, number)],
         at: begin(world).begin_statement().await.unwrap(),
         lock: LockMode::Exclusive,

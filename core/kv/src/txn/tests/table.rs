@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::world::{TABLE, World, get, hash_of, key, place};
+use super::world::{TABLE, World, get, hash_of, index_ref, key};
 use crate::replica::request::{
     FenceBody, LockMode, RequestBody, ShardRequest, ShardResponse, TableUse,
 };
@@ -29,7 +29,7 @@ fn begin(world: &World) -> Transaction {
 async fn write(txn: &Transaction, version: u32) -> Result<(), TxnError> {
     txn.begin_statement().await?;
     let write = RowWrite {
-        place: place(TABLE, version),
+        index_ref: index_ref(TABLE, version),
         hash: hash_of(1),
         key: key(TABLE, 1),
         kind: WriteKind::Put("row".into()),
@@ -45,7 +45,7 @@ fn a_fence_refuses_old_descriptors_even_after_a_rollback() {
         let (ddl, old) = (begin(&world), begin(&world));
         write(&old, 1).await.unwrap();
         ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
-        ddl.fence_table(place(TABLE, 1)).await.unwrap();
+        ddl.fence_table(index_ref(TABLE, 1)).await.unwrap();
         assert_eq!(old.commit().await, Err(TxnError::WrongSchema));
         let second = begin(&world);
         let refused = second.lock_table(TABLE, TableUse::Read, LockWait::No).await;
@@ -68,7 +68,7 @@ fn a_discarded_transaction_commits_only_what_comes_after() {
         write(&txn, 1).await.unwrap();
         txn.discard();
         let instead = RowWrite {
-            place: place(TABLE, 1),
+            index_ref: index_ref(TABLE, 1),
             hash: hash_of(2),
             key: key(TABLE, 2),
             kind: WriteKind::Put("instead".into()),
@@ -89,7 +89,7 @@ fn a_fence_is_abandoned_once_its_transaction_has_ended() {
         let replica = Rc::clone(&world.hosts[1].replica);
         let ddl = begin(&world);
         ddl.lock_table(TABLE, TableUse::Read, FOREVER).await.unwrap();
-        ddl.fence_table(place(TABLE, 4)).await.unwrap();
+        ddl.fence_table(index_ref(TABLE, 4)).await.unwrap();
         assert_eq!(replica.abandoned_fences(), []);
         world.sim.sleep(Duration::from_secs(20)).await;
         assert_eq!(replica.abandoned_fences(), [], "its node reports the transaction as running");

@@ -205,7 +205,7 @@ pub(super) fn hash_of(number: u8) -> u16 {
     u16::from(number) << 12
 }
 
-pub(super) fn place(table: TableId, version: u32) -> IndexRef {
+pub(super) fn index_ref(table: TableId, version: u32) -> IndexRef {
     IndexRef { table, version, index: IndexId(0) }
 }
 
@@ -222,7 +222,7 @@ pub(super) async fn get(
     lock: LockMode,
 ) -> Result<Option<Found>, TxnError> {
     let request = GetRequest {
-        place: place(TABLE, 1),
+        index_ref: index_ref(TABLE, 1),
         route: Route::Hash(hash_of(number)),
         keys: vec![key(TABLE, number)],
         lock,

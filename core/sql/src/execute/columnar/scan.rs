@@ -34,7 +34,7 @@ const FIRST_BLOCK_DIVISOR: usize = 8;
 struct BlockScan {
     scan: Rc<TableScan>,
     counters: Rc<ScanCounters>,
-    place: IndexRef,
+    index_ref: IndexRef,
     decoder: Arc<RowDecoder>,
     rest: Span,
     times: WriteTimes,
@@ -77,7 +77,7 @@ impl BlockScan {
         counters.add(1, 0);
         Self {
             counters,
-            place: access.rows(),
+            index_ref: access.rows(),
             rest: access.span(IndexId(0)),
             decoder: Arc::new(access.decoder),
             times: WriteTimes::default(),
@@ -135,7 +135,7 @@ impl BlockScan {
             .open
             .txn
             .read_block(
-                self.place,
+                self.index_ref,
                 Span { start: self.rest.start.clone(), end: end.clone() },
                 rows_max.max(1),
                 run.command,
@@ -200,7 +200,7 @@ impl BatchSource for BlockScan {
             }
             let txn = &run.context.open.txn;
             if self.is_first || self.times.at != txn.timestamp_of(run.command) {
-                self.times = txn.write_times(self.place, &self.rest, run.command).await?;
+                self.times = txn.write_times(self.index_ref, &self.rest, run.command).await?;
             }
             let (mut batches, mut started) = (Vec::new(), None);
             while started.is_none() && !self.rest.is_empty() && batches.len() < CACHED_BLOCKS_MAX {

@@ -96,7 +96,7 @@ async fn lock_removed(
     }
     let keys = keys.iter().map(|key| link.parent_key(key)).collect::<Result<Vec<_>, _>>()?;
     let keys: Vec<_> = keys.into_iter().flatten().collect();
-    Ok(context.open.txn.lock_removed(link.place(), &keys, context.facts.wait).await?)
+    Ok(context.open.txn.lock_removed(link.index_ref(), &keys, context.facts.wait).await?)
 }
 
 async fn run(

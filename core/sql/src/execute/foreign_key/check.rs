@@ -42,9 +42,9 @@ pub(crate) async fn find_missing<'a>(
             asked.push(row);
         }
         let exist = match lock {
-            true => txn.lock_referenced(link.place(), &keys, wait).await?,
+            true => txn.lock_referenced(link.index_ref(), &keys, wait).await?,
             false => {
-                let found = txn.get_routed(link.place(), &keys, LockMode::None, wait).await?;
+                let found = txn.get_routed(link.index_ref(), &keys, LockMode::None, wait).await?;
                 found.into_iter().map(|found| found.is_some()).collect()
             }
         };

@@ -103,8 +103,8 @@ impl ForeignLink {
     }
 
     /// Returns the place of the referenced keys.
-    pub(super) fn place(&self) -> IndexRef {
-        self.parent.place(self.parent_index().id)
+    pub(super) fn index_ref(&self) -> IndexRef {
+        self.parent.index_ref(self.parent_index().id)
     }
 
     /// Returns the referenced key for values of the foreign key. Returns `None` if the referenced columns cannot contain

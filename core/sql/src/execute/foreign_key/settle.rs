@@ -147,7 +147,7 @@ async fn check_removed(
         }
     }
     let view = txn.view_newest().await?;
-    let found = txn.get_routed(link.place(), &keys, LockMode::None, wait).await?;
+    let found = txn.get_routed(link.index_ref(), &keys, LockMode::None, wait).await?;
     drop(view);
     let gone = rows.into_iter().zip(found).filter(|(_, found)| found.is_none());
     let gone: Vec<Row> = gone.map(|(row, _)| row).collect();

@@ -152,13 +152,14 @@ impl TableWriter<'_> {
     pub(crate) async fn put_encoded(&mut self, rows: EncodedRows) -> Result<(), SqlError> {
         for (at, index, entries) in rows {
             self.context.tick(entries.len() / 2).await;
-            let (place, is_unique) = (self.access.place(index), self.access.is_unique(index));
+            let (index_ref, is_unique) =
+                (self.access.index_ref(index), self.access.is_unique(index));
             for (key, hash, row) in entries {
                 if self.is_bulk {
                     self.bulk_put(at, index, key, hash, row)?;
                 } else {
                     self.push(
-                        place,
+                        index_ref,
                         hash,
                         key,
                         if is_unique { WriteKind::Insert(row) } else { WriteKind::Put(row) },

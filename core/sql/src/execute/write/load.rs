@@ -38,9 +38,9 @@ impl TableWriter<'_> {
         let mut others = context.open.unsent.writes.replace(Vec::with_capacity(capacity));
         // A routine may have failed to send an earlier part of the writes.
         self.flush_writes().await?;
-        while let Some(index) = others.first().map(|write| write.place.index) {
+        while let Some(index) = others.first().map(|write| write.index_ref.index) {
             let mut own = others;
-            others = own.extract_if(.., |write| write.place.index != index).collect();
+            others = own.extract_if(.., |write| write.index_ref.index != index).collect();
             let refusals = self.refusals.get_or_insert_default().entry(index).or_default();
             if *refusals < REFUSALS_MAX {
                 own = self
@@ -95,9 +95,9 @@ impl TableWriter<'_> {
         self.check_bulk(&batches).await?;
         let mut rows = Vec::with_capacity(batches.iter().map(|(_, batch)| batch.len()).sum());
         for (index, batch) in batches {
-            let place = self.access.place(index);
+            let index_ref = self.access.index_ref(index);
             rows.extend(batch.into_iter().map(|(key, hash, row)| BulkRow {
-                place,
+                index_ref,
                 hash,
                 key,
                 row,
@@ -131,7 +131,7 @@ impl TableWriter<'_> {
         }
         for (index, keys) in doubtful {
             let request = GetRequest {
-                place: self.access.place(index),
+                index_ref: self.access.index_ref(index),
                 route: Route::All,
                 keys,
                 lock: LockMode::None,

@@ -63,3 +63,13 @@ fn rows_contain_no_padding_before_the_cluster_version_allows_it() {
         );
     }
 }
+
+#[test]
+fn the_bounds_of_partitions_are_stored_without_padding() {
+    let mut world = World::with(CoreConfig::default());
+    let client = world.client();
+    world.query(&client, "create table t (f bpchar) partition by list (f)");
+    world.query(&client, "create table p partition of t for values in ('a  ')");
+    let bound = "select pg_get_expr(relpartbound, oid) from pg_class where relname = 'p'";
+    assert_eq!(world.query(&client, bound), "FOR VALUES IN ('a')\nSELECT 1\n");
+}

@@ -72,7 +72,8 @@ async fn new_bound(
             let (value, _) =
                 bind_written(expr, StoredKind::Default(&column.ty, &column.name), &facts)?;
             let value = restricted(value, &column.ty, TypeRules { domain: None, ..column.rules });
-            all.push(Evaluator::of(context).value(&value, &[]).await?);
+            // Earlier programs cannot decode a catalog with padding.
+            all.push(Evaluator::of(context).value(&value, &[]).await?.without_padding());
         }
         Ok::<_, SqlError>(all)
     };

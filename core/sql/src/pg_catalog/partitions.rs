@@ -3,7 +3,6 @@
 use super::names::type_name;
 use super::rows::Source;
 use crate::context::execution::ExecContext;
-use crate::context::wire::text_of;
 use shardforge_parser::ast::PartitionBound;
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -96,7 +95,7 @@ fn literal(value: &Datum, ty: &DataType) -> String {
             format!("'{}'", now.label.replace('\'', "''"))
         }
         Datum::Int4(number @ 0..) => number.to_string(),
-        _ => format!("'{}'", text_of(value, ty).replace('\'', "''")),
+        _ => format!("'{}'", super::statistics::stored_text(value, ty).replace('\'', "''")),
     }
 }
 

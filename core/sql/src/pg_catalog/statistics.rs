@@ -110,7 +110,7 @@ pub(super) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, S
             source.context.tick(own.common.len() + own.bounds.len()).await;
             let (real, text) = (
                 |value: f64| Datum::Float4(value as f32),
-                |value: &Datum| shown(value, &column.ty),
+                |value: &Datum| Datum::text(&stored_text(value, &column.ty)),
             );
             let list = |ty, items: Vec<Datum>| {
                 if items.is_empty() { Datum::Null } else { Datum::array(ty, items) }
@@ -156,8 +156,11 @@ pub(super) async fn column_statistics(source: &Source<'_>) -> Result<Vec<Row>, S
     Ok(rows)
 }
 
-/// Returns a value of the statistics as text. They contain a `char(n)` without its padding.
-fn shown(value: &Datum, ty: &DataType) -> Datum {
-    let padded = value.as_str().and_then(|text| fit_string(ty, text, true).ok());
-    Datum::text(&text_of(padded.as_ref().unwrap_or(value), ty))
+/// Returns a value of the catalog as text. The catalog contains a `char(n)` without its padding.
+pub(super) fn stored_text(value: &Datum, ty: &DataType) -> String {
+    let padded = value
+        .as_str()
+        .filter(|_| matches!(ty, DataType::Char(_)))
+        .and_then(|text| fit_string(ty, text, true).ok());
+    text_of(padded.as_ref().unwrap_or(value), ty)
 }

@@ -23,6 +23,7 @@ use syn::visit::{self, Visit};
 
 const LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
+const LINE_CHARACTERS_MAX: usize = 200;
 
 /// Modules and their layers.
 type Layers = &'static [(&'static str, u8)];
@@ -368,6 +369,29 @@ fn the_other_crates_keep_their_files_short() {
         }
     }
     assert!(violations.is_empty(), "house rules broken:\n{violations:#?}");
+}
+
+/// Returns what is wrong with the name of a file, or with the length of one of its lines.
+fn unclear(path: &Path, text: &str) -> Option<String> {
+    let mut words = path.file_stem()?.to_str()?.split('_');
+    if let Some(word) = words.find(|word| ["more", "extra", "other"].contains(word)) {
+        return Some(format!("{}: `{word}` names no subject", path.display()));
+    }
+    let at = text.lines().position(|line| LINE_CHARACTERS_MAX < line.chars().count())?;
+    Some(format!("{}: line {} is too long", path.display(), at + 1))
+}
+
+#[test]
+fn files_name_their_subject_and_have_short_lines() {
+    let mut files = Vec::new();
+    for folder in ["core", "proto", "io-real", "io-sim", "sim-tests", "benches"] {
+        rust_files(&workspace().join(folder), &mut files);
+    }
+    let check = |path: &PathBuf| unclear(path, &fs::read_to_string(path).expect("it is readable"));
+    assert_eq!(files.iter().filter_map(check).collect::<Vec<_>>(), [""; 0]);
+    assert!(unclear(Path::new("json_more.rs"), "").is_some());
+    assert!(unclear(Path::new("extract.rs"), &"x".repeat(201)).is_some());
+    assert_eq!(unclear(Path::new("extract.rs"), &"x".repeat(200)), None);
 }
 
 mod bad_examples {

@@ -303,7 +303,8 @@ fn forms_of_statements() {
         ("create unique index if not exists i on t (a desc nulls last, b)", "descending: true"),
         ("create sequence s as int increment by -2 start 5 no cycle", "increment: Some(-2)"),
         (
-            "create table if not exists t (a bigserial primary key, b timestamp with time zone default now() not null, c double precision, d numeric(10, 2)[], constraint u unique (a, b)) with (fillfactor=70, shard_key='a') tablespace x",
+            "create table if not exists t (a bigserial primary key, b timestamp with time zone default now() not null, \
+             c double precision, d numeric(10, 2)[], constraint u unique (a, b)) with (fillfactor=70, shard_key='a') tablespace x",
             "\"timestamptz\"",
         ),
         ("prepare p (int, text) as select $1, $2", "types: [TypeName"),

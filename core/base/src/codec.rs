@@ -48,6 +48,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `len` bytes.
+    #[inline]
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], CodecError> {
         match self.bytes.split_at_checked(len) {
             Some((head, tail)) => {
@@ -65,21 +66,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a byte.
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, CodecError> {
         Ok(self.array::<1>()?[0])
     }
 
     /// Reads two bytes, big-endian.
+    #[inline]
     pub fn u16(&mut self) -> Result<u16, CodecError> {
         Ok(u16::from_be_bytes(self.array()?))
     }
 
     /// Reads four bytes, big-endian.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, CodecError> {
         Ok(u32::from_be_bytes(self.array()?))
     }
 
     /// Reads eight bytes, big-endian.
+    #[inline]
     pub fn u64(&mut self) -> Result<u64, CodecError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
@@ -102,6 +107,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a varint length and that many bytes. Returns an error if the length is above `len_max`.
+    #[inline]
     pub fn blob(&mut self, len_max: usize) -> Result<&'a [u8], CodecError> {
         let len = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
         if len_max < len {
@@ -112,6 +118,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a LEB128 number.
+#[inline]
 pub fn put_varint(out: &mut impl BufMut, mut value: u64) {
     while 0x80 <= value {
         out.put_u8((value as u8) | 0x80);
@@ -121,6 +128,7 @@ pub fn put_varint(out: &mut impl BufMut, mut value: u64) {
 }
 
 /// Appends a varint length and the bytes.
+#[inline]
 pub fn put_blob(out: &mut impl BufMut, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.put_slice(bytes);

@@ -86,6 +86,7 @@ impl Span {
     }
 
     /// Whether the span contains `key`.
+    #[inline]
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.0.as_ref() <= key && key < self.end.0.as_ref()
     }
@@ -110,6 +111,7 @@ impl Span {
     }
 
     /// Whether the span contains exactly one possible key.
+    #[inline]
     pub fn is_point(&self) -> bool {
         self.end.0.len() == self.start.0.len() + 1
             && self.end.0.last() == Some(&0)
@@ -131,6 +133,7 @@ impl HashRange {
     pub const ALL: Self = Self { first: 0, last: u16::MAX };
 
     /// Whether the interval contains a hash.
+    #[inline]
     pub fn contains(self, hash: u16) -> bool {
         (self.first..=self.last).contains(&hash)
     }

@@ -20,6 +20,7 @@ impl Mono {
     pub const MAX: Self = Self(u64::MAX);
 
     /// Returns the time since `earlier`, or zero if `earlier` is later.
+    #[inline]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

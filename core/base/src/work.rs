@@ -55,6 +55,7 @@ pub fn is_slice_spent() -> bool {
 }
 
 /// Begins a slice of which `used` units are spent already. The stepper calls this before it polls a task.
+#[inline]
 pub fn begin_slice(used: u64) {
     let left = SLICE_UNITS.saturating_sub(used);
     SLICE_END.with(|end| end.set(total().saturating_add(left)));

@@ -42,6 +42,7 @@ pub struct Text(Arc<str>);
 
 impl Text {
     /// Returns the characters.
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -237,6 +238,7 @@ impl Datum {
     }
 
     /// Returns the text of a string or JSON value, otherwise `None`. It does not include the padding of a `char(n)`.
+    #[inline]
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Text(text) | Self::Char(text, _) | Self::Json(text) => Some(text.as_str()),
@@ -245,6 +247,7 @@ impl Datum {
     }
 
     /// Returns the value of an integer or OID, otherwise `None`.
+    #[inline]
     pub fn as_i64(&self) -> Option<i64> {
         match self {
             Self::Int2(value) => Some(i64::from(*value)),

@@ -273,7 +273,7 @@ impl Writer<'_> {
                     writer.pick(fitting).map(|def| writer.call(def))
                 }
                 4 => {
-                    let fitting = words.operators.iter().filter(|def| def.returns == ty);
+                    let fitting = words.operators.iter().filter(|def| def.function.returns == ty);
                     writer.pick(fitting).map(|def| writer.operation(def))
                 }
                 5 => {

@@ -60,7 +60,7 @@ pub(crate) async fn inject(
     let command = if is_elastic { begin_change(cluster, number, &shards).await? } else { None };
     // A split takes some tens of milliseconds.
     sleep(Duration::from_millis(number as u64 * 7 % 100)).await;
-    aimed(cluster, node, number).await?;
+    inject_one(cluster, node, number).await?;
     command.map_or(Ok(()), |mut command| command.kill().and_then(|()| command.wait().map(drop)))
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn shard_count(cluster: &Cluster) -> usize {
     listed(cluster, "shards").len()
 }
 
-async fn inject(cluster: &mut Cluster, node: usize, number: usize) -> io::Result<()> {
+async fn inject_one(cluster: &mut Cluster, node: usize, number: usize) -> io::Result<()> {
     let is_gone = node == VISITOR && !cluster.nodes[VISITOR].data.exists();
     match number % 3 {
         _ if is_gone => Ok(()),

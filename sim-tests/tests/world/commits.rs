@@ -8,7 +8,7 @@ use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::remote::Remote;
 
 const FIRST: NodeId = NodeId::machine(1);
@@ -35,10 +35,10 @@ fn a_single_node_waits_for_the_outcome_of_a_commit_on_a_slow_disk() {
         client.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY)");
         client.rows(&mut world, "BEGIN; INSERT INTO t SELECT generate_series(1, 20)");
         client.send("COMMIT");
-        aimed(&mut world, Fault::Degrade(FIRST, Degradation::Space(100)));
+        inject(&mut world, Fault::Degrade(FIRST, Degradation::Space(100)));
         world.run_for(Duration::from_secs(13));
         assert!(client.is_waiting(), "{:?}", client.outcome(&mut world));
-        aimed(&mut world, Fault::Degrade(FIRST, Degradation::Space(0)));
+        inject(&mut world, Fault::Degrade(FIRST, Degradation::Space(0)));
         let outcome = client.outcome(&mut world);
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
     }
@@ -57,9 +57,9 @@ fn a_commit_with_many_references_succeeds_on_a_slow_node() {
         ] {
             client.rows(&mut world, sql);
         }
-        aimed(&mut world, Fault::Degrade(FIRST, Degradation::SlowNode(Duration::from_millis(18))));
+        inject(&mut world, Fault::Degrade(FIRST, Degradation::SlowNode(Duration::from_millis(18))));
         client.rows(&mut world, "COMMIT");
-        aimed(&mut world, Fault::Degrade(FIRST, Degradation::SlowNode(Duration::ZERO)));
+        inject(&mut world, Fault::Degrade(FIRST, Degradation::SlowNode(Duration::ZERO)));
         let count = client.rows(&mut world, "SELECT count(*) FROM children");
         assert_eq!(count, [[Some(PARENTS.to_string())]]);
     }
@@ -117,7 +117,7 @@ fn congested_stores_delay_writes_but_no_reads_and_cause_no_election() {
     writer.rows(&mut world, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     let congest = |world: &mut World, is_congested| {
         for id in world.ids() {
-            aimed(world, Fault::Degrade(id, Degradation::Congested(is_congested)));
+            inject(world, Fault::Degrade(id, Degradation::Congested(is_congested)));
         }
     };
     let leader = world.leader_of(ShardId(1));

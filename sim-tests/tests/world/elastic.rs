@@ -21,7 +21,7 @@ use sim_tests::checker::converged;
 use sim_tests::checker::watch::Watch;
 use sim_tests::finding::Judge;
 
-use crate::filler::{aimed, execute};
+use crate::filler::{execute, inject};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
@@ -171,7 +171,7 @@ fn leaders_follow_the_clients_and_take_their_locks_along() {
     let mut world =
         start(3, |cluster| cluster.config.tuning.placement.leaders_follow_clients = true);
     for machine in [1, 2] {
-        aimed(&mut world, Fault::CutClients(n(machine)));
+        inject(&mut world, Fault::CutClients(n(machine)));
     }
     let books = count(&mut world, 6);
     until(&mut world, "the leaders stay", |world| {
@@ -221,14 +221,14 @@ fn the_replicas_of_a_dead_node_are_replaced_without_an_operator() {
     let mut world = start(4, |cluster| cluster.config.tuning.placement.dead_after = 4 * SECOND);
     let books = count(&mut world, 3);
     settle(&mut world, 4);
-    aimed(&mut world, Fault::Crash(n(1), HOUR));
+    inject(&mut world, Fault::Crash(n(1), HOUR));
     until(&mut world, "the replicas stay", |world| {
         let topology = world.topology();
         topology.shards_on(n(1)) == [SYSTEM_SHARD]
             && topology.shards.values().all(|shard| shard.moving.is_none())
     });
     // The cluster survives a second failure.
-    aimed(&mut world, Fault::Crash(n(2), HOUR));
+    inject(&mut world, Fault::Crash(n(2), HOUR));
     let before = books.borrow().commits.len();
     until(&mut world, "nothing commits", |_| before + 50 < books.borrow().commits.len());
     world.heal();
@@ -298,7 +298,7 @@ fn a_version_is_finalized_only_if_all_nodes_support_it() {
             .unwrap_err()
             .contains("n3 supports only version 1")
     );
-    aimed(&mut world, Fault::Crash(n(3), 3 * SECOND));
+    inject(&mut world, Fault::Crash(n(3), 3 * SECOND));
     world.run_for(2 * SECOND);
     assert!(call(&mut world, 1, Finalize::default()).unwrap_err().contains("n3 does not answer"));
     world.run_for(2 * SECOND);
@@ -369,7 +369,7 @@ fn a_damaged_store_is_repaired_at_a_low_rate() {
     execute(&mut world, &[&format!("CREATE TABLE t AS {rows}")]);
     let (shard, follower) =
         (ShardId(1), n(1 + u32::from(world.leader_of(ShardId(1)) == Some(n(1)))));
-    aimed(&mut world, Fault::Degrade(follower, Degradation::Store(shard, Damage::Compaction)));
+    inject(&mut world, Fault::Degrade(follower, Degradation::Store(shard, Damage::Compaction)));
     execute(&mut world, &["DELETE FROM t WHERE id = 1"]);
     let is_damaged =
         |world: &World| world.hosts()[&follower].node.as_ref().unwrap().is_damaged(shard);

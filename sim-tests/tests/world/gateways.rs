@@ -7,7 +7,7 @@ use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::remote::Remote;
 
 /// Returns the cluster with a client on each node.
@@ -23,7 +23,7 @@ fn five_nodes(seed: u64) -> (World, [Remote; 5]) {
 fn a_node_that_was_declared_dead_during_a_pause_gets_advisory_locks_again() {
     let (mut world, clients) = five_nodes(1);
     for (machine, client) in (3..).zip(&clients[2..]) {
-        aimed(&mut world, Fault::Pause(NodeId::machine(machine), Duration::from_millis(2_500)));
+        inject(&mut world, Fault::Pause(NodeId::machine(machine), Duration::from_millis(2_500)));
         world.run_for(Duration::from_secs(3));
         client.rows(&mut world, "SET lock_timeout = '1s'");
         client.rows(&mut world, &format!("SELECT pg_advisory_lock({machine})"));
@@ -37,8 +37,8 @@ fn a_new_leader_waits_for_the_advisory_locks_of_a_node_without_replicas() {
         holder.rows(&mut world, "SELECT pg_advisory_lock(1)");
         let leader = world.leader_of(SYSTEM_SHARD).expect("there is a leader");
         // The leader hands over its shards. The pause is too short for the node to be declared dead.
-        aimed(&mut world, Fault::Degrade(leader, Degradation::Space(95)));
-        aimed(&mut world, Fault::Pause(NodeId::machine(4), Duration::from_millis(700)));
+        inject(&mut world, Fault::Degrade(leader, Degradation::Space(95)));
+        inject(&mut world, Fault::Pause(NodeId::machine(4), Duration::from_millis(700)));
         world.run_for(Duration::from_millis(600));
         waiter.send("SELECT pg_advisory_lock(1)");
         world.run_for(Duration::from_secs(4));

@@ -6,7 +6,7 @@ use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
 use crate::elastic::{HOUR, SECOND, n, start};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 /// Returns how many frames all nodes of an idle cluster send per second, and how many inputs they handle.
@@ -63,9 +63,9 @@ fn idle_groups_send_no_heartbeats_and_keep_their_leaders() {
     world.run_for(10 * SECOND);
     let sent = (world.hosts()[&n(1)].messages_sent.0 - earlier) / 10;
     assert!((60..180).contains(&sent), "{sent} messages a second");
-    aimed(world, Fault::Crash(n(3), SECOND));
+    inject(world, Fault::Crash(n(3), SECOND));
     world.run_for(5 * SECOND);
-    aimed(world, Fault::OneWay(n(1), n(3)));
+    inject(world, Fault::OneWay(n(1), n(3)));
     world.run_for(5 * SECOND);
     assert_eq!(terms(world, 2), before);
 }
@@ -87,7 +87,7 @@ fn quiet_groups_replace_a_leader_that_has_failed_or_receives_nothing() {
     let deaf = [2, 3].map(|machine| Fault::OneWay(n(machine), n(1)));
     for (faults, time) in [(vec![Fault::Crash(n(1), HOUR)], SECOND), (deaf.to_vec(), 4 * SECOND)] {
         let world = &mut quiet_cluster();
-        faults.into_iter().for_each(|fault| aimed(world, fault));
+        faults.into_iter().for_each(|fault| inject(world, fault));
         world.run_for(time);
         let groups = world.hosts()[&n(3)].node.as_ref().unwrap().raft_status();
         let leaders = Vec::from_iter(groups.iter().map(|(_, status)| status.leader));

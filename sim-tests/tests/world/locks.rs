@@ -7,7 +7,7 @@ use shardforge_core::base::id::ShardId;
 use shardforge_io_sim::{Fault, FaultPlan, World};
 
 use crate::elastic::{SECOND, count, n, start, until};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 /// Returns two sessions at a node that does not lead, with a table of one row.
@@ -28,7 +28,7 @@ fn lose_locks(world: &mut World) {
     assert!(
         groups.iter().any(|(shard, status)| *shard == ShardId(1) && status.leader == Some(n(1)))
     );
-    aimed(world, Fault::Crash(n(1), SECOND));
+    inject(world, Fault::Crash(n(1), SECOND));
     world.run_for(3 * SECOND);
 }
 
@@ -117,7 +117,7 @@ fn a_table_lock_survives_a_planned_change_of_the_leader() {
     holder.run(world, "CREATE TABLE locked (id int)");
     holder.run(world, "BEGIN; LOCK locked");
     assert_eq!(world.leader_of(ShardId(0)), Some(n(1)));
-    [1, 2].into_iter().for_each(|machine| aimed(world, Fault::CutClients(n(machine))));
+    [1, 2].into_iter().for_each(|machine| inject(world, Fault::CutClients(n(machine))));
     until(world, "the leader stays", |world| world.leader_of(ShardId(0)) == Some(n(3)));
     other.send(world, "INSERT INTO locked VALUES (1)");
     assert!(other.waits(world));
@@ -354,7 +354,7 @@ fn a_view_at_a_silent_node_does_not_lose_its_column() {
     let world = &mut world;
     let holder = Puppet::at(world, 2);
     holder.run(world, "BEGIN ISOLATION LEVEL READ COMMITTED; CREATE VIEW w AS SELECT code FROM t");
-    aimed(world, Fault::Pause(n(2), 8 * SECOND));
+    inject(world, Fault::Pause(n(2), 8 * SECOND));
     other.run(world, "ALTER TABLE t DROP code");
     world.run_for(8 * SECOND);
     assert_eq!(holder.ask(world, "COMMIT"), "40001");

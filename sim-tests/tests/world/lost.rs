@@ -14,7 +14,7 @@ use shardforge_io_sim::host::Host;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
-use crate::filler::{add, aimed, fill};
+use crate::filler::{add, fill, inject};
 
 const SHARD: ShardId = ShardId(1);
 const ROWS: u32 = 300;
@@ -82,12 +82,12 @@ fn watch_trust(world: &mut World, id: NodeId) -> Rc<Cell<Option<u64>>> {
 #[test]
 fn a_damaged_replica_elects_no_leader_that_lacks_entries() {
     let (mut world, [leader, victim, third]) = filled();
-    aimed(&mut world, Fault::Partition(vec![third]));
+    inject(&mut world, Fault::Partition(vec![third]));
     add(&mut world, ROWS, 50);
     let committed = applied(&world.hosts()[&leader]);
     damage(&mut world, victim);
-    aimed(&mut world, Fault::Heal);
-    aimed(&mut world, Fault::Partition(vec![leader]));
+    inject(&mut world, Fault::Heal);
+    inject(&mut world, Fault::Partition(vec![leader]));
     let trusted_at = watch_trust(&mut world, victim);
     world.restart(victim);
     world.run_for(Duration::from_secs(3));
@@ -112,7 +112,7 @@ fn a_damaged_replica_waits_for_all_that_its_leader_has() {
     let (mut world, [leader, victim, _]) = filled();
     let committed = applied(&world.hosts()[&leader]);
     damage(&mut world, victim);
-    aimed(&mut world, Fault::SlowDisk(victim, Duration::from_millis(600)));
+    inject(&mut world, Fault::SlowDisk(victim, Duration::from_millis(600)));
     let trusted_at = watch_trust(&mut world, victim);
     world.restart(victim);
     world.run_for(Duration::from_secs(10));

@@ -12,7 +12,7 @@ use shardforge_core::sql::protocol::{ClientReply, ClientRequest};
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{ClientScript, Cluster, Fault, FaultPlan, Next, Outcome, World};
 
-use crate::filler::{aimed, execute};
+use crate::filler::{execute, inject};
 
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 
@@ -58,7 +58,7 @@ fn without(nodes: u32, machines: &[u32]) -> World {
     let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
     world.init();
     for machine in machines {
-        aimed(&mut world, Fault::Crash(NodeId::machine(*machine), Duration::from_secs(60)));
+        inject(&mut world, Fault::Crash(NodeId::machine(*machine), Duration::from_secs(60)));
     }
     world
 }

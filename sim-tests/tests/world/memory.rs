@@ -76,7 +76,7 @@ fn a_slow_follower_does_not_hold_the_log() {
     fill(&mut world, 1, 1);
     let leader = world.leader_of(SHARD).expect("the shard has a leader");
     let slow = *world.ids().iter().rfind(|id| **id != leader).expect("there is a follower");
-    aimed(&mut world, Fault::SlowDisk(slow, Duration::from_millis(900)));
+    inject(&mut world, Fault::SlowDisk(slow, Duration::from_millis(900)));
     let peak = watch_peak(&mut world, leader);
     keep_writing(&mut world, 4, 10_000);
     world.run_for(Duration::from_secs(5));
@@ -97,7 +97,7 @@ fn a_leader_with_the_slowest_disk_flushes() {
     world.init();
     fill(&mut world, 1, 10);
     let leader = world.leader_of(SHARD).expect("the shard has a leader");
-    aimed(&mut world, Fault::SlowDisk(leader, Duration::from_millis(200)));
+    inject(&mut world, Fault::SlowDisk(leader, Duration::from_millis(200)));
     keep_writing(&mut world, 4, 10);
     world.run_for(Duration::from_secs(5));
     let status = status(&world.hosts()[&leader]);
@@ -116,7 +116,7 @@ fn a_slow_leader_limits_its_log_in_memory() {
     world.init();
     fill(&mut world, 1, 1);
     let leader = world.leader_of(SHARD).expect("the shard has a leader");
-    aimed(&mut world, Fault::SlowDisk(leader, Duration::from_millis(900)));
+    inject(&mut world, Fault::SlowDisk(leader, Duration::from_millis(900)));
     let peak = watch_peak(&mut world, leader);
     keep_writing(&mut world, 4, 50_000);
     world.run_for(Duration::from_secs(5));
@@ -140,7 +140,7 @@ fn frames_stay_within_their_bound() {
     let inserts = (0..64).map(|id| format!("INSERT INTO t0 VALUES ({id}, repeat('x', 700000))"));
     let inserts: Vec<String> = inserts.collect();
     execute(&mut world, &inserts.iter().map(String::as_str).collect::<Vec<_>>());
-    aimed(&mut world, Fault::Pause(leader, Duration::from_millis(150)));
+    inject(&mut world, Fault::Pause(leader, Duration::from_millis(150)));
     world.run_for(Duration::from_millis(300));
     world.net.heal();
     world.run_for(Duration::from_secs(5));

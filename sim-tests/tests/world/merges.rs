@@ -9,7 +9,7 @@ use shardforge_io_sim::{Cluster, Fault, World};
 use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 use crate::splits::{SUMS, TABLE, data_shards, one_shard, split_all};
 
@@ -132,7 +132,7 @@ fn a_merge_waits_for_the_outcome_of_an_old_intent() {
         writer.run(world, TABLE);
         writer.send(world, "UPDATE t SET n = n + 1");
         world.run_for(Duration::from_micros(1_500 * round));
-        aimed(world, Fault::Crash(n(3), SECOND / 10));
+        inject(world, Fault::Crash(n(3), SECOND / 10));
         world.run_for(2 * SECOND);
         operator.run(world, "VACUUM");
         assert_eq!(merge(world, [1, 2]), Ok(3), "round {round}");
@@ -172,7 +172,7 @@ fn a_merge_is_finished_or_undone_after_a_failure_at_any_moment() {
             1 => Fault::Partition(vec![n(1)]),
             _ => Fault::CrashAll(SECOND / 10),
         };
-        aimed(&mut world, fault);
+        inject(&mut world, fault);
         world.run_for(3 * SECOND);
         world.heal();
         close(&mut world, &books);
@@ -192,7 +192,7 @@ fn a_follower_of_the_parents_serves_no_state_after_the_merge() {
         Puppet::log_in(world, 3, &[("options", "-c consistency_level=bounded_staleness")]);
     let read = format!("BEGIN READ ONLY; {SUMS}; COMMIT");
     assert_eq!(stale.ask(world, &read), "200|20100");
-    aimed(world, Fault::Partition(vec![n(3)]));
+    inject(world, Fault::Partition(vec![n(3)]));
     assert_eq!(merge(world, [1, 2]), Ok(3));
     writer.run(world, "UPDATE t SET n = 1");
     world.run_for(6 * SECOND);

@@ -10,7 +10,7 @@ use shardforge_io_sim::{Fault, World};
 use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 fn installs_on(world: &World, node: &str) -> usize {
@@ -39,7 +39,7 @@ fn the_shards_survive_the_loss_of_a_zone_in_the_middle_of_a_move() {
         is_joint(world)
     });
     assert!(is_found, "no voter moves");
-    [3, 4].into_iter().for_each(|machine| aimed(world, Fault::Crash(n(machine), HOUR)));
+    [3, 4].into_iter().for_each(|machine| inject(world, Fault::Crash(n(machine), HOUR)));
     let before = books.borrow().commits.len();
     until(world, "nothing commits", |_| before + 20 < books.borrow().commits.len());
     world.heal();
@@ -79,13 +79,13 @@ fn an_old_program_starts_with_the_snapshot_of_a_new_one() {
         world.change(Change::Install(n(machine), ClusterVersion::NEWEST));
         world.run_for(2 * SECOND);
     }
-    aimed(world, Fault::Crash(n(3), HOUR));
+    inject(world, Fault::Crash(n(3), HOUR));
     let books = count(world, 3);
     until(world, "nothing commits", |_| 300 < books.borrow().commits.len());
     world.heal();
     close(world, &books);
     assert!(0 < installs_on(world, "n3 Info"));
-    aimed(world, Fault::Crash(n(3), SECOND));
+    inject(world, Fault::Crash(n(3), SECOND));
     until(world, "the node does not start", |world| world.hosts()[&n(3)].serving);
     assert_eq!(world.topology().version, ClusterVersion::ELASTIC);
 }
@@ -134,8 +134,8 @@ fn a_late_order_does_not_revive_a_removed_replica() {
     let (holder, others): (Vec<_>, Vec<_>) =
         world.ids().into_iter().partition(|node| status(world, *node).is_some());
     // Only a leader would remove the replicas again.
-    aimed(world, Fault::Crash(holder[0], HOUR));
-    aimed(world, Fault::Crash(others[0], SECOND));
+    inject(world, Fault::Crash(holder[0], HOUR));
+    inject(world, Fault::Crash(others[0], SECOND));
     world.run_for(2 * SECOND);
     for link in [(others[0], others[1]), (others[1], others[0])] {
         world.net.delayed.insert(link, vec![PeerMessage::CreateReplica(order).encode()]);

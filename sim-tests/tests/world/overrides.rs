@@ -4,7 +4,7 @@ use shardforge_core::base::id::NodeId;
 use shardforge_io_sim::Fault;
 
 use crate::elastic::{SECOND, settle, start};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 #[test]
@@ -12,7 +12,7 @@ fn the_values_of_alter_system_reach_all_nodes_and_outlast_restarts() {
     let world = &mut start(3, |_| ());
     let [one, two] = [1, 2].map(|machine| Puppet::at(world, machine));
     // This node misses the change.
-    aimed(world, Fault::Crash(NodeId::machine(3), 10 * SECOND));
+    inject(world, Fault::Crash(NodeId::machine(3), 10 * SECOND));
     one.run(world, "ALTER SYSTEM SET lock_timeout = '3s'");
     one.run(world, "ALTER SYSTEM SET sql.max_prepared_transactions = 4");
     // No client logs in, and none calls `pg_reload_conf`.
@@ -23,7 +23,7 @@ fn the_values_of_alter_system_reach_all_nodes_and_outlast_restarts() {
 
     world.run_for(5 * SECOND);
     for machine in [1, 2] {
-        aimed(world, Fault::Crash(NodeId::machine(machine), SECOND));
+        inject(world, Fault::Crash(NodeId::machine(machine), SECOND));
     }
     world.run_for(3 * SECOND);
     settle(world, 3);

@@ -6,7 +6,7 @@ use shardforge_core::base::id::NodeId;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, Outcome, World};
 
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::remote::Remote;
 
 /// A row moves into the range of a detached partition after the detaching transaction has lost its locks. That is a
@@ -27,7 +27,7 @@ fn a_schema_change_that_has_lost_its_locks_reports_a_conflict_and_no_violation()
     ] {
         changer.rows(&mut world, sql);
     }
-    aimed(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(4)));
+    inject(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(4)));
     world.run_for(Duration::from_secs(3));
     writer.rows(&mut world, "UPDATE visits SET day = 2 WHERE id = 2");
     let attach = "ALTER TABLE visits ATTACH PARTITION early FOR VALUES FROM (0) TO (5)";

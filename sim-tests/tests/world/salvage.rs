@@ -12,7 +12,7 @@ use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, join, n, settle, until};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 /// Starts a cluster without the checkers of consensus, because a recovery breaks their rules.
@@ -30,7 +30,7 @@ fn start(seed: u64, nodes: u32, shards: u32) -> World {
 }
 
 fn inventories(world: &mut World, survivors: &[u32]) -> Vec<Inventory> {
-    world.ids().into_iter().for_each(|id| aimed(world, Fault::Crash(id, HOUR)));
+    world.ids().into_iter().for_each(|id| inject(world, Fault::Crash(id, HOUR)));
     let list = |machine: &u32| {
         world.restart_as(n(*machine), true);
         *call(world, *machine, TakeInventory).unwrap()
@@ -58,7 +58,7 @@ fn recover(world: &mut World, survivors: &[u32], delay: Duration) -> SalvagePlan
 #[test]
 fn a_survivor_that_lagged_reuses_no_number_and_ignores_the_lost_nodes() {
     let world = &mut start(1, 3, 2);
-    aimed(world, Fault::Partition(vec![n(3)]));
+    inject(world, Fault::Partition(vec![n(3)]));
     world.run_for(2 * SECOND);
     let old = Puppet::at(world, 1);
     old.run(world, "INSERT INTO t SELECT FROM generate_series(1, 200); CREATE TABLE gone ()");
@@ -111,7 +111,7 @@ fn any_survivors_keep_their_rows_at_any_moment_of_a_split_merge_or_move() {
         let first = rng.between(1, nodes.into()) as u32;
         let survivors = Vec::from_iter((0..nodes / 2).map(|step| (first + 2 * step) % nodes + 1));
         if rng.chance(0.3) {
-            aimed(world, Fault::Partition(vec![n(survivors[0])]));
+            inject(world, Fault::Partition(vec![n(survivors[0])]));
         }
         if rng.chance(0.3) {
             join(world, &[6]);
@@ -122,7 +122,7 @@ fn any_survivors_keep_their_rows_at_any_moment_of_a_split_merge_or_move() {
             world.operate(n(first), SplitShard { shard: ShardId(1), border: None });
         }
         world.run_for(Duration::from_millis(rng.below(40).pow(2)));
-        aimed(world, Fault::Heal);
+        inject(world, Fault::Heal);
         let plan = recover(world, &survivors, Duration::from_millis(rng.below(150)));
         // The node that was joining is lost too, and joins again.
         world.change(Change::Destroy(n(6), SECOND));

@@ -57,7 +57,7 @@ fn a_table_can_be_written_to_after_the_node_of_its_schema_change_has_failed() {
         world.run_for(Duration::from_micros(500 + 250 * step));
         // Half of the restarts come before other nodes notice the failure.
         let down = Duration::from_millis(if step % 2 == 0 { 10 } else { 3_000 });
-        aimed(&mut world, Fault::Kill(node, down));
+        inject(&mut world, Fault::Kill(node, down));
         let began = world.now();
         insert(&mut world, &writer, step);
         let waited = world.now().since(began);

@@ -9,11 +9,11 @@ use shardforge_io_sim::degradation::Degradation;
 use shardforge_io_sim::trace::Trace;
 use shardforge_io_sim::{Cluster, Fault, FaultPlan, World};
 
-use crate::filler::{aimed, execute, fill};
+use crate::filler::{execute, fill, inject};
 
 fn use_disks(world: &mut World, percent: u8) {
     for id in world.ids() {
-        aimed(world, Fault::Degrade(id, Degradation::Space(percent)));
+        inject(world, Fault::Degrade(id, Degradation::Space(percent)));
     }
     world.run_for(Duration::from_secs(1));
 }

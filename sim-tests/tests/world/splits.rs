@@ -9,7 +9,7 @@ use shardforge_io_sim::{Cluster, Fault, World};
 use sim_tests::checker::converged;
 
 use crate::elastic::{HOUR, SECOND, call, close, count, join, n, settle, start, until};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 pub(crate) const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE INDEX ON t (n); INSERT INTO t SELECT id, id FROM generate_series(1, 200) id";
@@ -176,7 +176,7 @@ fn a_split_is_finished_after_a_crash_at_any_moment() {
         world.operate(n(1), SplitShard { shard: ShardId(1), border: Some(30_000) });
         until(&mut world, "the split does not begin", |world| !world.topology().splits.is_empty());
         world.run_for(Duration::from_millis(delay_ms));
-        aimed(
+        inject(
             &mut world,
             if round % 3 == 0 { Fault::Crash(n(1), SECOND) } else { Fault::CrashAll(SECOND / 10) },
         );
@@ -192,14 +192,14 @@ fn a_split_is_finished_after_a_crash_at_any_moment() {
 fn a_node_that_has_missed_several_splits_gets_the_children_from_their_leaders() {
     let world = &mut one_shard(3, |_| ());
     Puppet::at(world, 1).run(world, TABLE);
-    aimed(world, Fault::Crash(n(3), HOUR));
+    inject(world, Fault::Crash(n(3), HOUR));
     world.run_for(2 * SECOND);
     split_all(world, 2);
     world.heal();
     until(world, "the node stays behind", |world| converged::check(world).is_ok());
     // A new replica votes after its next survey.
     world.run_for(SECOND);
-    aimed(world, Fault::Crash(n(1), HOUR));
+    inject(world, Fault::Crash(n(1), HOUR));
     world.run_for(2 * SECOND);
     assert_eq!(Puppet::at(world, 3).ask(world, SUMS), "200|20100");
 }
@@ -213,7 +213,7 @@ fn a_leader_that_is_cut_off_during_a_split_removes_the_parent() {
         let leader = call(world, 1, GetStatus).unwrap().shards[1].leader.unwrap();
         world.operate(leader, SplitShard { shard: ShardId(1), border: None });
         world.run_for(Duration::from_millis(delay_ms));
-        aimed(world, Fault::Partition(vec![leader]));
+        inject(world, Fault::Partition(vec![leader]));
         world.run_for(6 * SECOND);
         world.heal();
         until(world, "the parent stays", |world| converged::check(world).is_ok());
@@ -253,9 +253,9 @@ fn a_check_of_the_replicas_follows_splits_and_moves() {
 
 /// Cuts the power of n1, and damages the log of a child on n2. Then all nodes start.
 fn damage_a_child(world: &mut World) {
-    aimed(world, Fault::Crash(n(1), HOUR));
+    inject(world, Fault::Crash(n(1), HOUR));
     let is_damaged = (0..20).any(|_| {
-        aimed(world, Fault::Flip(n(2), SECOND / 10));
+        inject(world, Fault::Flip(n(2), SECOND / 10));
         world.run_for(SECOND);
         let groups = world.hosts()[&n(2)].node.as_ref().unwrap().raft_status();
         groups.iter().any(|(shard, status)| *shard != SYSTEM_SHARD && !status.trusted)
@@ -267,7 +267,7 @@ fn damage_a_child(world: &mut World) {
 
 fn split_without_n3(configure: impl FnOnce(&mut Cluster)) -> World {
     let mut world = one_shard(3, configure);
-    aimed(&mut world, Fault::Crash(n(3), HOUR));
+    inject(&mut world, Fault::Crash(n(3), HOUR));
     world.run_for(2 * SECOND);
     split_all(&mut world, 1);
     Puppet::at(&mut world, 1).run(&mut world, &TABLE.replace("200", "2000"));

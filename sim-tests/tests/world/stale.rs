@@ -6,7 +6,7 @@ use shardforge_core::sql::context::server::ConfiguredKey;
 use shardforge_io_sim::{Fault, World};
 
 use crate::elastic::{SECOND, n, start};
-use crate::filler::aimed;
+use crate::filler::inject;
 use crate::puppet::Puppet;
 
 const STALE: &[(&str, &str)] = &[("options", "-c consistency_level=bounded_staleness")];
@@ -33,7 +33,7 @@ fn a_node_without_a_majority_refuses_writes_and_serves_stale_reads_for_a_limited
             (Puppet::at(world, alone), Puppet::at(world, alone), Puppet::at(world, 2));
         let (stale, _) = Puppet::log_in(world, alone, STALE);
         writer.run(world, "BEGIN; UPDATE t SET n = 5 WHERE id = 1");
-        aimed(world, Fault::Partition(vec![n(alone)]));
+        inject(world, Fault::Partition(vec![n(alone)]));
         world.run_for(2 * SECOND);
         other.run(world, "UPDATE t SET n = 2 WHERE 1 < id");
 
@@ -78,7 +78,7 @@ fn a_commit_in_flight_has_an_unknown_outcome() {
     let world = &mut filled(3);
     let session = Puppet::at(world, 3);
     session.run(world, "BEGIN; UPDATE t SET n = 5 WHERE id = 1");
-    aimed(world, Fault::Partition(vec![n(3)]));
+    inject(world, Fault::Partition(vec![n(3)]));
     assert_eq!(session.ask(world, "COMMIT"), "40003");
 }
 
@@ -86,7 +86,7 @@ fn a_commit_in_flight_has_an_unknown_outcome() {
 fn a_running_write_survives_a_partition_of_three_seconds() {
     let world = &mut filled(3);
     let session = Puppet::at(world, 3);
-    aimed(world, Fault::Partition(vec![n(3)]));
+    inject(world, Fault::Partition(vec![n(3)]));
     session.send(world, "UPDATE t SET n = 5 WHERE id < 3");
     world.run_for(3 * SECOND);
     assert!(session.waits(world));

@@ -1,4 +1,4 @@
-"""Starts real nodes and sends them SQL, for the scripts in this folder. SHARDFORGE_BIN names the program."""
+"""Gets real nodes from scripts/launcher.sh and sends them SQL, for the suites in Python. SHARDFORGE_BIN names the program."""
 
 import contextlib
 import itertools
@@ -8,14 +8,13 @@ import pathlib
 import runpy
 import socket
 import subprocess
-import tempfile
 import threading
 import time
 
 BIN = os.path.abspath(os.environ["SHARDFORGE_BIN"])
 Connection = runpy.run_path(str(pathlib.Path(__file__).with_name("slt-answers.py")))["Connection"]
-# Below the ports that the system assigns.
-PORTS = itertools.count(10_000 + os.getpid() % 100 * 100)
+# Above the ports of the launcher, and below those that the system assigns.
+PORTS = itertools.count(30_000 + os.getpid() % 100 * 25)
 socket.setdefaulttimeout(600)
 os.umask(0o077)
 
@@ -41,22 +40,23 @@ def until(condition, limit=90):
 
 
 class Node:
-    def __init__(self, folder, number):
-        self.number, self.port, self.peer = number, free_port(), f"127.0.0.1:{free_port()}"
-        self.data, self.file, self.errors = (folder / f"n{number}{end}" for end in ("", ".toml", ".log"))
-        self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
-        self.api = f"127.0.0.1:{free_port()}"
-        self.program, self.flags, self.process = BIN, [], None
+    """A node of the launcher. Changes of `flags` take effect at its next start."""
 
-    def start(self):
-        flags = ["--data", self.data, "--config", self.file, "--sql-addr", f"127.0.0.1:{self.port}", *self.flags]
-        with self.errors.open("a") as log:
-            self.process = subprocess.Popen([self.program, "start", "--peer-addr", self.peer, *flags], stdout=log, stderr=log)
+    def __init__(self, request, described):
+        self.request, self.port = request, int(described["sql"].split(":")[1])
+        self.number, self.peer, self.api, self.url, self.flags = (described[key] for key in ("id", "peer", "api", "url", "flags"))
+        self.data, self.file, self.errors = (pathlib.Path(described[key]) for key in ("data", "config", "log"))
+
+    def set(self, **fields):
+        self.request("set", node=self.number, flags=list(map(str, self.flags)), **fields)
+
+    def start(self, **fields):
+        self.set(**fields)
+        self.request("start", node=self.number)
 
     def stop(self, signal=15):
-        if self.process:
-            self.process.send_signal(signal)
-            self.process.wait(60)
+        """Returns the exit code. With the signal None it only waits."""
+        return self.request("wait", node=self.number, signal=signal)
 
     def log(self):
         return self.errors.read_text()
@@ -79,29 +79,27 @@ class Node:
     def ready(self):
         until(lambda: self.ask("select 1") == "1")
 
-    def status(self, *flags):
-        return json.loads(command("status", "--peer-addr", self.peer, "--format", "json", *flags, code=None, program=self.program))
-
 
 @contextlib.contextmanager
 def prepared(count, settings=""):
     """Nodes that are not started yet. Their logs are printed if the block fails."""
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
-        nodes = [Node(pathlib.Path(folder), number + 1) for number in range(count)]
+    script, lock = pathlib.Path(__file__).with_name("launcher.sh"), threading.Lock()
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    # In its own session the launcher survives Ctrl-C, and removes the nodes when its input closes.
+    with subprocess.Popen([script, str(count)], env=os.environ | {"SHARDFORGE_BIN": BIN}, start_new_session=True, **pipes) as launcher:
+        def request(action, **fields):
+            with lock:
+                print(json.dumps({"do": action, **fields}), file=launcher.stdin, flush=True)
+                return json.loads(launcher.stdout.readline())
+
+        nodes = [Node(request, described) for described in request("describe")]
         for node in nodes:
-            node.file.write_text("monitoring.metrics_enabled = false\n" + settings)
-            node.errors.touch()
-            joined = ["--node-id", str(node.number), "--join", ",".join(other.peer for other in nodes)]
-            node.flags = ["--single-node"] if count == 1 else joined
+            node.file.write_text(node.file.read_text() + settings)
         try:
             yield nodes
-        except BaseException:
-            for node in nodes:
-                print(f"-- n{node.number}", *node.log().splitlines()[-15:], sep="\n")
+        except Exception:
+            request("logs")
             raise
-        finally:
-            for node in nodes:
-                node.stop(9)
 
 
 @contextlib.contextmanager
@@ -111,36 +109,8 @@ def cluster(count, settings="", before=lambda node: None):
         for node in nodes:
             node.flags.append("--insecure")
             before(node)
-            node.start()
-        if 1 < count:
-            command("init", "--peer-addr", nodes[0].peer)
+            node.set()
+        nodes[0].request("found")
         for node in nodes:
             node.ready()
         yield nodes
-
-
-@contextlib.contextmanager
-def writers(nodes, statement="insert into written values ({})"):
-    """A client on each node. Yields the times of the acknowledged writes by row; none may be lost at the end."""
-    nodes[0].sql("create table written (id bigint primary key)")
-    acknowledged, numbers, stop = {}, itertools.count(), threading.Event()
-
-    def write(node):
-        while not stop.wait(0.05):
-            with contextlib.suppress(OSError, SystemExit):
-                connection = node.connect()
-                while not stop.wait(0.005):
-                    number = next(numbers)
-                    if "ERROR" not in connection.answer(statement.format(number)):
-                        acknowledged[number] = time.monotonic()
-
-    threads = [threading.Thread(target=write, args=[node], daemon=True) for node in nodes]
-    for thread in threads:
-        thread.start()
-    until(lambda: acknowledged)
-    yield acknowledged
-    stop.set()
-    for thread in threads:
-        thread.join()
-    assert set(acknowledged) <= set(map(int, nodes[0].sql("select id from written").split()))
-    print(f"{len(acknowledged)} acknowledged writes, none lost")

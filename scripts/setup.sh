@@ -70,6 +70,7 @@ test|has pgrep|procps|finds the processes that a test has started
 test|has python3|python3|runs drivers of the end-to-end scripts
 test|has_module ensurepip|python3-venv|installs pyarrow and aioquic, clients of the bulk protocol and of the peer port
 test|has_module pip|python3-pip|installs the messages of OpenTelemetry for the test of traces
+test|has openssl|openssl|checks the certificates of nodes
 test|has chromium|chromium|shows the web console to its tests
 test|has npm|npm|installs Playwright and axe-core, which drive that browser
 test|has curl|curl|calls the HTTP API

@@ -46,7 +46,11 @@ stage_fmt() {
 }
 
 # Use the server's profile, so that build scripts compile its C code (such as the allocator) only once.
-stage_clippy() { cargo clippy --locked --release --workspace --all-targets -- -D warnings; }
+stage_clippy() {
+    cargo clippy --locked --release --workspace --all-targets -- -D warnings
+    # --all-targets omits a target with `test = false`.
+    cargo clippy --locked --release --workspace --test nodes -- -D warnings
+}
 
 # All stages must select the same packages. Another selection, such as `-p shardforge-core`, enables other features of
 # common crates, and cargo would compile these crates and the core again.
@@ -82,6 +86,9 @@ stage_e2e() {
     # The tests must also pass on a disk that other files have mostly filled.
     export SHARDFORGE_STORAGE_DISK_WARN_PERCENT=98 SHARDFORGE_STORAGE_DISK_FULL_PERCENT=99
     cargo test --locked "${server[@]}"
+    # This also builds the launcher's program. The stage `tests` has compiled the dependencies.
+    SHARDFORGE_BIN=$server_binary cargo test --locked "${not_server[@]}" --test nodes -- --test-threads 1 --skip ::long::
+    export LAUNCHER_BIN=$CARGO_TARGET_DIR/debug/launcher
     local script any=no
     for script in scripts/e2e/*.sh; do
         [[ -f $script ]] || continue

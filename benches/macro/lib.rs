@@ -3,7 +3,6 @@
 
 pub mod beside;
 pub mod chaos;
-pub mod cluster;
 pub mod compare;
 pub mod tpcb;
 pub mod tpch;

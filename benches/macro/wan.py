@@ -26,14 +26,13 @@ import time
 
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "scripts"))
-from nodes import BIN, command, until
+from nodes import BIN, command, prepared, until
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 HOSTS = (1, 2, 3)
 # The peer port and the SQL port of each cluster.
 PORTS = {"grpc": (7001, 5001), "quic": (7002, 5002)}
-SETTINGS = """monitoring.metrics_enabled = false
-network.api_address = "off"
+SETTINGS = """network.api_address = "off"
 raft.election_timeout_ms = 1000
 sharding.leaders_follow_clients = false
 """
@@ -83,18 +82,16 @@ class Network:
 
 
 class Cluster:
-    def __init__(self, network, folder, transport):
-        self.network, self.folder, self.transport = network, folder / transport, transport
-        self.folder.mkdir()
-        (port, self.port), certs, file = PORTS[transport], self.folder / "certs", self.folder / "node.toml"
-        file.write_text(f'{SETTINGS}network.peer_transport = "{transport}"\n')
+    def __init__(self, network, transport):
+        nodes = network.stack.enter_context(prepared(3, f'{SETTINGS}network.peer_transport = "{transport}"\n'))
+        self.network, self.folder, self.transport = network, nodes[0].data.parent, transport
+        (port, self.port), certs = PORTS[transport], self.folder / "certs"
         peers = [f"10.9.0.{host}:{port}" for host in HOSTS]
         command("cert", "init", "--certs", certs)
-        for host, peer in zip(HOSTS, peers):
+        for host, peer, node in zip(HOSTS, peers, nodes):
             command("cert", "node", host, f"10.9.0.{host}", "--certs", certs)
-            flags = ["--node-id", host, "--data", self.folder / str(host), "--config", file, "--certs", certs, "--peer-addr", peer]
-            with (self.folder / f"{host}.log").open("w") as log:
-                network.spawn([*network.inside(host), BIN, "start", *flags, "--sql-addr", f"127.0.0.1:{self.port}", "--join", ",".join(peers)], stdout=log, stderr=log)
+            node.flags = ["--node-id", host, "--certs", certs, "--join", ",".join(peers)]
+            node.start(wrapper=network.inside(host), peer=peer, sql=f"127.0.0.1:{self.port}")
         self.operate = lambda *arguments: network.run(1, BIN, *arguments, "--peer-addr", peers[0], "--certs", certs)
         self.operate("init")
         until(lambda: self.logged("shardforge ready") == 3)
@@ -105,7 +102,7 @@ class Cluster:
         return sum(log.read_text().count(text) for log in self.folder.glob("*.log"))
 
     def client(self, host, *arguments, **options):
-        password = (self.folder / "1/cluster/security/postgres.password").read_text().strip()
+        password = (self.folder / "n1/cluster/security/postgres.password").read_text().strip()
         login = {"PGHOST": "127.0.0.1", "PGPORT": str(self.port), "PGUSER": "postgres", "PGSSLMODE": "disable", "PGPASSWORD": password}
         return self.network.run(host, *arguments, env=os.environ | login, **options)
 
@@ -128,9 +125,10 @@ def main():
     flags = parser.parse_args()
     if "WAN_ISOLATED" not in os.environ:
         os.execvpe("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv], os.environ | {"WAN_ISOLATED": "1"})
-    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+    command("link", "set", "lo", "up", program="ip")
+    with contextlib.ExitStack() as stack:
         network = Network(stack, flags.rtt_ms / 2000)
-        clusters = [Cluster(network, pathlib.Path(folder), transport) for transport in PORTS]
+        clusters = [Cluster(network, transport) for transport in PORTS]
         network.loss.value = flags.loss
         print("TCP uses", network.run(1, "cat", "/proc/sys/net/ipv4/tcp_congestion_control").strip())
         print("clients at  transport  commits   p50 ms   p99 ms  p99.9 ms")

@@ -364,7 +364,7 @@ def rpcs(kind):
         parts = [{"shardId": 2, "lastHash": 99}, {"shardId": 3, "firstHash": 100, "lastHash": 65_535}]
         assert one("ExecuteAdminCommand", split_shard={"shard_id": 1, "border": 100}) == [{"newShards": [2, 3], "wholeShard": 1, "parts": parts}]
         assert [shard["lastHash"] for shard in ann("GetShardMap")[0]["shards"]] == [65_535, 99, 65_535]
-        assert one("LeaveCluster", node_id=2) == [{"nodeId": 2}] and second.process.wait(60) == 77
+        assert one("LeaveCluster", node_id=2) == [{"nodeId": 2}] and second.stop(signal=None) == 77
         until(lambda: len(ann("GetClusterStatus")[0]["cluster"]["nodes"]) == 1)
         offered = {method.name for method in Grpcio(first, None).pool.FindServiceByName(SERVICE).methods}
         assert len(offered) == 18 and offered <= answered, offered - answered

@@ -1,22 +1,15 @@
 // Starts real nodes with passwords, and a browser. Both end with this process.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { spawn } from "node:child_process";
+import { appendFileSync, readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 export const PAGES = ["overview", "nodes", "shards", "statements", "sessions", "schema", "sql", "settings"];
 const WAIT_MS = 60_000;
-const folder = mkdtempSync(`${tmpdir()}/shardforge-console-`);
-const children = [];
 
-process.on("exit", () => {
-  children.forEach((child) => child.kill("SIGKILL"));
-  rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
-});
 process.on("SIGTERM", () => process.exit(1));
 
 /** Repeats an attempt until it succeeds, and returns its result. */
@@ -30,32 +23,26 @@ export async function until(attempt) {
   }
 }
 
-// Below the ports that the system assigns.
-let nextPort = 20_000 + (process.pid % 100) * 50;
-const freeAddress = () => until(() => new Promise((resolve, reject) => {
-  const [server, port] = [createServer(), nextPort++];
-  server.on("error", reject).listen(port, "127.0.0.1", () => server.close(() => resolve(`127.0.0.1:${port}`)));
-}));
-
 export const basic = (user, password) => `Basic ${Buffer.from(`${user}:${password}`).toString("base64")}`;
 
 /** Returns the nodes of a new cluster, the password of postgres, and functions that call the first node with it. */
 export async function cluster(size, settings) {
-  const [program, nodes] = [process.env.SHARDFORGE_BIN, []];
-  writeFileSync(`${folder}/settings.toml`, settings);
-  while (nodes.length < size) nodes.push({ sql: await freeAddress(), peer: await freeAddress(), api: await freeAddress() });
-  for (const [at, node] of nodes.entries()) {
-    const [data, log] = [`${folder}/n${at + 1}`, `${folder}/n${at + 1}.log`];
-    const members = size === 1 ? ["--single-node"] : ["--node-id", at + 1, "--peer-addr", node.peer, "--join", nodes.map((it) => it.peer).join()];
-    const flags = ["--data", data, "--config", `${folder}/settings.toml`, "--sql-addr", node.sql, "--api-addr", node.api, "--http-addr", "off"];
-    const certificates = size === 1 ? [] : ["--certs", `${folder}/certs`];
-    node.process = spawn(program, ["start", ...members, ...flags, ...certificates].map(String), { stdio: ["ignore", "ignore", openSync(log, "w")] });
-    children.push(node.process);
-    process.prependListener("exit", (code) => code && console.log(`-- n${at + 1}\n${readFileSync(log, "utf8").slice(-1_500)}`));
+  const launcher = spawn(process.env.LAUNCHER, [size], { stdio: ["pipe", "pipe", "inherit"], detached: true });
+  const answers = createInterface(launcher.stdout)[Symbol.asyncIterator]();
+  async function request(message) {
+    launcher.stdin.write(`${JSON.stringify(message)}\n`);
+    return JSON.parse((await answers.next()).value);
   }
-  const init = ["init", "--peer-addr", nodes[0].peer, "--certs", `${folder}/certs`];
-  if (1 < size) await until(() => execFileSync(program, init, { stdio: "pipe", timeout: WAIT_MS }));
-  const password = await until(() => readFileSync(`${folder}/n1/cluster/security/postgres.password`, "utf8").trim());
+  for (const { id, config, flags, api } of await request({ do: "describe" })) {
+    appendFileSync(config, settings);
+    await request({ do: "set", node: id, flags: [...flags, "--api-addr", api] });
+  }
+  await request({ do: "found", certs: true });
+  const nodes = await request({ do: "describe" });
+  process.on("exit", (code) => code && nodes.forEach(({ id, log }) => console.log(`-- n${id}\n${readFileSync(log, "utf8").slice(-1_500)}`)));
+  // The launcher ends with this process, which must not wait for it.
+  [launcher, launcher.stdout].forEach((it) => it.unref());
+  const [{ password }] = nodes;
   const url = `http://${nodes[0].api}`;
   async function post(path, body) {
     const headers = { authorization: basic("postgres", password), "content-type": "application/json" };

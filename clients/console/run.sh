@@ -11,7 +11,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${CLIENTS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/shardforge/clients}/console
 SHARDFORGE_BIN=$(realpath "$SHARDFORGE_BIN")
 CHROMIUM=${CHROMIUM:-$(command -v chromium)} || { echo "chromium not found: run scripts/setup.sh" >&2; exit 1; }
-export SHARDFORGE_BIN CHROMIUM
+export SHARDFORGE_BIN CHROMIUM LAUNCHER=$here/../../scripts/launcher.sh
 
 mkdir -p "$cache"
 cp "$here"/*.js "$here/package.json" "$cache"

@@ -34,7 +34,7 @@ const [host, port] = node.sql.split(":");
 const env = { ...process.env, PGHOST: host, PGPORT: port, PGUSER: "postgres", PGPASSWORD: password };
 const pgbench = async (...flags) => (await promisify(execFile)("pgbench", flags, { env })).stdout;
 /** The node's time on all processors. Linux counts it in hundredths of a second. */
-const cpuSeconds = () => readFileSync(`/proc/${node.process.pid}/stat`, "utf8").split(") ")[1].split(" ").slice(11, 13).reduce((a, b) => Number(a) + Number(b)) / 100;
+const cpuSeconds = () => readFileSync(`/proc/${node.pid}/stat`, "utf8").split(") ")[1].split(" ").slice(11, 13).reduce((a, b) => Number(a) + Number(b)) / 100;
 
 /** Returns the node's share of a processor while it is idle, and its time for a query under load. The browser's own time is in neither. */
 async function measure(name) {

@@ -167,7 +167,7 @@ const steps = {
   async "a killed node turns red"() {
     await visit("nodes");
     await page.getByRole("region", { name: "n3" }).getByText("live").waitFor();
-    nodes[2].process.kill("SIGKILL");
+    process.kill(nodes[2].pid, "SIGKILL");
     await page.getByRole("region", { name: "n3" }).getByText("down", { exact: true }).waitFor();
     const colour = await page.getByRole("region", { name: "n3" }).evaluate((card) => getComputedStyle(card).borderTopColor);
     const [red, green, blue] = colour.match(/\d+/g).map(Number);
@@ -178,7 +178,7 @@ const steps = {
   },
 
   async "the status and a new login work without a majority"() {
-    nodes[1].process.kill("SIGKILL");
+    process.kill(nodes[1].pid, "SIGKILL");
     await see("No answer from n2, n3");
     await page.evaluate(() => localStorage.clear());
     await page.reload();
@@ -189,7 +189,7 @@ const steps = {
 
   async "without its node, a page keeps its data and shows their age"() {
     await visit("nodes");
-    nodes[0].process.kill("SIGKILL");
+    process.kill(nodes[0].pid, "SIGKILL");
     await see("This node does not answer");
     await see("1 of 3 answer");
     await page.locator(".age.old").waitFor();

@@ -351,6 +351,7 @@ fn the_other_crates_keep_their_files_short() {
         "proto/src",
         "io-real/src",
         "io-real/client/src",
+        "io-real/launcher",
         "io-sim/src",
         "io-sim/madsim/src",
         "sim-tests/src",

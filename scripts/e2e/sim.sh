@@ -3,6 +3,7 @@
 set -euo pipefail
 
 bin=$(realpath "$SHARDFORGE_BIN")
+"$bin" sim --scenario node-failure --sql sim-tests/examples/shop/schema.sql --workload sim-tests/examples/shop/workload.sql
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cp sim-tests/examples/tickets/* "$work"

@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, value_parser};
-use shardforge_benches::cluster::Cluster;
 use shardforge_benches::compare::cpu;
 use shardforge_benches::compare::target::Target;
 use shardforge_benches::tpch::queries::{self, Query};
@@ -17,6 +16,7 @@ use shardforge_benches::tpch::report::Report;
 use shardforge_benches::tpch::run::Run;
 use shardforge_benches::tpch::server::{Fallible, Server, describe};
 use shardforge_benches::tpch::tables;
+use shardforge_launcher::Cluster;
 
 /// Names for `--only` that are not queries.
 const STEPS: [&str; 6] = ["load", "cursor", "beside", "large", "pgbench", "tpcb"];
@@ -133,10 +133,9 @@ async fn measure_new_node(arguments: &Arguments, directory: &Path) -> Fallible<R
     let mut cluster = Cluster::new(program, directory, 1)?;
     for variable in &arguments.env {
         let (name, value) = variable.split_once('=').ok_or("--env needs NAME=VALUE")?;
-        cluster.environment.push((name.to_owned(), value.to_owned()));
+        cluster.set_variable(name, value);
     }
-    cluster.found()?;
-    cluster.wait_listening(0)?;
+    cluster.found();
     let mut report = measure(arguments, &format!("sf={}", cluster.nodes[0].sql).parse()?).await?;
     report.failures.extend(cluster.check_alive().err().map(|error| error.to_string()));
     Ok(report)

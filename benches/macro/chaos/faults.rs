@@ -1,12 +1,15 @@
 //! Injects the faults of a run, on a thread of its own.
 
 use std::io;
+use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use shardforge_launcher::{Cluster, Signal, until};
+
+use super::lag::{last_index, wait_caught_up};
 use super::plan::{Mode, Plan};
 use super::undo;
-use crate::cluster::Cluster;
 
 /// Timeout for a node to catch up after it has received a snapshot.
 const CATCH_UP: Duration = Duration::from_secs(60);
@@ -47,23 +50,23 @@ pub fn inflict(cluster: &mut Cluster, plan: &Plan, began: Instant) -> io::Result
                 println!("{at:.1} s: kill -9 of n{}", number + 1);
                 kill(cluster, plan, number)?;
                 sleep(plan.down);
-                cluster.start(number)?;
+                cluster.nodes[number].start();
             }
             Mode::Stop => {
                 println!("{at:.1} s: n{} stopped", number + 1);
-                cluster.signal(number, "-STOP")?;
+                cluster.nodes[number].signal(Signal::STOP);
                 sleep(plan.down);
-                cluster.signal(number, "-CONT")?;
+                cluster.nodes[number].signal(Signal::CONT);
             }
             Mode::All => {
                 println!("{at:.1} s: kill -9 of all");
-                cluster.kill_all()?;
+                cluster.kill_all();
                 for number in 0..cluster.nodes.len() {
                     drop_unsynced(cluster, plan, number)?;
                 }
                 sleep(plan.down);
                 for number in 0..cluster.nodes.len() {
-                    cluster.start(number)?;
+                    cluster.nodes[number].start();
                 }
             }
             Mode::Snapshot => {
@@ -78,7 +81,7 @@ pub fn inflict(cluster: &mut Cluster, plan: &Plan, began: Instant) -> io::Result
 }
 
 fn kill(cluster: &mut Cluster, plan: &Plan, number: usize) -> io::Result<()> {
-    cluster.kill(number)?;
+    cluster.nodes[number].kill();
     drop_unsynced(cluster, plan, number)
 }
 
@@ -109,10 +112,10 @@ fn fall_behind(
     began: Instant,
 ) -> io::Result<()> {
     println!("{:.1} s: kill -9 of n{}", began.elapsed().as_secs_f64(), number + 1);
-    let had = cluster.last_index(0).unwrap_or(0);
+    let had = last_index(&cluster.nodes[0]).unwrap_or(0);
     kill(cluster, plan, number)?;
     sleep_watching(cluster, plan.down, began + plan.duration)?;
-    while cluster.last_index(0).is_none_or(|last| last < had + PURGED_AFTER) {
+    while last_index(&cluster.nodes[0]).is_none_or(|last| last < had + PURGED_AFTER) {
         if began + plan.duration < Instant::now() {
             return Err(io::Error::other("the load was too slow, so no log was purged"));
         }
@@ -121,16 +124,17 @@ fn fall_behind(
     sleep_watching(cluster, PURGED_WITHIN, began + plan.duration)?;
     println!("{:.1} s: n{} is back", began.elapsed().as_secs_f64(), number + 1);
     for interruption in 1..=INTERRUPTIONS {
-        cluster.start(number)?;
-        cluster.wait_listening(number)?;
+        let node = cluster.nodes[number].start();
+        until(|| TcpStream::connect(&node.sql).is_ok() || node.exit_status().is_some());
         sleep(INTERRUPT_AFTER * interruption);
         cluster.check_alive()?;
         kill(cluster, plan, number)?;
     }
-    cluster.start(number)?;
-    let took = cluster.wait_caught_up(LAG_MAX, CATCH_UP)?;
+    cluster.nodes[number].start();
+    let took = wait_caught_up(&cluster.nodes[0], LAG_MAX, CATCH_UP)?;
     println!("caught up after {} ms", took.as_millis());
-    let installed = cluster.log_lines(number, "by a snapshot");
+    let log = cluster.nodes[number].log();
+    let installed: Vec<_> = log.lines().filter(|line| line.contains("by a snapshot")).collect();
     println!("n{}'s log on snapshots: {installed:#?}", number + 1);
     if installed.is_empty() {
         return Err(io::Error::other("no snapshot was installed: the logs were not purged"));
@@ -140,5 +144,6 @@ fn fall_behind(
     println!("{:.1} s: kill -9 of n{}", began.elapsed().as_secs_f64(), other + 1);
     kill(cluster, plan, other)?;
     sleep_watching(cluster, Duration::from_secs(5), began + plan.duration)?;
-    cluster.start(other)
+    cluster.nodes[other].start();
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 pub mod counter;
 pub mod faults;
+mod lag;
 pub mod plan;
 pub mod run;
 pub mod undo;

@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use shardforge_launcher::Cluster;
 use tokio::runtime::{Builder, Runtime};
 
 use super::counter::{self, Counter};
 use super::faults;
 use super::plan::{Mode, Plan};
 use super::undo;
-use crate::cluster::Cluster;
 use crate::tpcb::load::{self, Load};
 use crate::tpcb::outcome::Tally;
 use crate::tpcb::{schema, verify};
@@ -40,10 +40,10 @@ pub fn run(
     }
     if plan.mode == Mode::Snapshot {
         // A low limit, so that logs are purged within the run.
-        cluster.environment.push(("SHARDFORGE_RAFT_MAX_LOG_ENTRIES".into(), "300".into()));
+        cluster.set_variable("SHARDFORGE_RAFT_MAX_LOG_ENTRIES", "300");
     }
     prepare_shim(&mut cluster, &plan)?;
-    cluster.found()?;
+    cluster.found();
     load.addrs = cluster.addrs();
     let runtime = Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(schema::create(&load.addrs, load.scale)).map_err(io::Error::other)?;
@@ -74,10 +74,8 @@ fn prepare_shim(cluster: &mut Cluster, plan: &Plan) -> io::Result<()> {
             ("SHIM_DATA", node.data.clone()),
             ("SHIM_JOURNAL", journal),
         ];
-        node.environment = environment
-            .into_iter()
-            .map(|(name, path): (&str, PathBuf)| (name.to_owned(), path.display().to_string()))
-            .collect();
+        let variable = |(name, path): (&str, PathBuf)| (name.into(), path.display().to_string());
+        node.environment.extend(environment.map(variable));
     }
     Ok(())
 }

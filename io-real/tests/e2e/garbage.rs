@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::server::{Directory, Server};
+use crate::support::running;
 
 /// Sends bytes and returns the answer after the server has closed the connection.
 fn closed_after(address: &str, bytes: &[u8]) -> Vec<u8> {
@@ -35,8 +35,7 @@ fn startup() -> Vec<u8> {
 
 #[test]
 fn invalid_bytes_do_not_affect_other_clients() {
-    let directory = Directory::new();
-    let server = Server::single(&directory);
+    let server = &running(1).nodes[0];
     server.psql("CREATE TABLE t (id int PRIMARY KEY)");
     for round in 0..20u64 {
         // The first byte makes the length of the start-up packet invalid.
@@ -47,15 +46,14 @@ fn invalid_bytes_do_not_affect_other_clients() {
         closed_after(&server.http, &[&garbage[..], b"\r\n\r\n"].concat());
         server.psql(&format!("INSERT INTO t VALUES ({round})"));
     }
-    assert_eq!(server.psql("SELECT count(*) FROM t"), "20\n");
+    assert_eq!(server.psql("SELECT count(*) FROM t"), "20");
     server.wait_for_log("invalid length of startup packet");
     server.wait_for_log("not an HTTP/2 connection");
 }
 
 #[test]
 fn invalid_messages_after_the_login_are_answered_and_closed() {
-    let directory = Directory::new();
-    let server = Server::single(&directory);
+    let server = &running(1).nodes[0];
     let over = [&b"Q"[..], &(17u32 << 20).to_be_bytes()].concat();
     let unknown = b"!\0\0\0\x04".to_vec();
     let short = b"B\0\0\0\x08\0\0\xff\xff".to_vec();
@@ -64,14 +62,13 @@ fn invalid_messages_after_the_login_are_answered_and_closed() {
         let text = String::from_utf8_lossy(&answer);
         assert!(text.contains("08P01"), "{broken:?} was answered {text:?}");
     }
-    assert_eq!(server.psql("SELECT 1"), "1\n");
+    assert_eq!(server.psql("SELECT 1"), "1");
 }
 
 #[test]
 fn oversized_statements_are_refused_and_the_session_goes_on() {
-    let directory = Directory::new();
-    let server = Server::single(&directory);
-    let address = format!("host=127.0.0.1 port={} user=postgres dbname=postgres", server.port());
+    let server = &running(1).nodes[0];
+    let address = server.url();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let (client, connection) =

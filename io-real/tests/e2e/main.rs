@@ -7,5 +7,5 @@ mod configuration;
 mod directory;
 mod durability;
 mod garbage;
-mod server;
 mod smoke;
+mod support;

@@ -2,11 +2,11 @@
 
 use std::io;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use shardforge_benches::cluster::Cluster;
+use shardforge_launcher::{Cluster, Signal};
 use tokio::time::sleep;
 
 /// The founders, and the node that joins and leaves.
@@ -25,17 +25,17 @@ fn address(node: usize) -> String {
 /// Starts the nodes and creates a cluster with four data shards.
 pub(crate) fn start(program: &Path, directory: &Path, namespaces: &str) -> io::Result<Cluster> {
     let mut cluster = Cluster::new(program, directory, NODES)?;
-    cluster
-        .environment
-        .push(("SHARDFORGE_SHARDING__INITIAL_SHARD_COUNT".to_owned(), "4".to_owned()));
+    cluster.set_variable("SHARDFORGE_SHARDING__INITIAL_SHARD_COUNT", "4");
     for (number, node) in cluster.nodes.iter_mut().enumerate() {
         (node.sql, node.peer) =
             (format!("{}:5432", address(number)), format!("{}:7000", address(number)));
-        node.namespace = Some(format!("{namespaces}-{}", node.id));
+        let namespace = format!("{namespaces}-{}", node.id);
+        node.wrapper = ["ip", "netns", "exec", &namespace].map(str::to_owned).into();
     }
-    cluster.founders = VISITOR;
-    cluster.found()?;
-    let shards = cluster.status(0).and_then(|status| Some(status["shards"].as_array()?.len()));
+    cluster.set_founders(VISITOR);
+    cluster.found();
+    let shards =
+        cluster.nodes[0].status().and_then(|status| Some(status["shards"].as_array()?.len()));
     if shards != Some(5) {
         return Err(io::Error::other(format!("{shards:?} shards with the system shard, not 5")));
     }
@@ -65,7 +65,10 @@ pub(crate) async fn inject(
 }
 
 fn listed(cluster: &Cluster, field: &str) -> Vec<Value> {
-    cluster.status(0).and_then(|status| status[field].as_array().cloned()).unwrap_or_default()
+    cluster.nodes[0]
+        .status()
+        .and_then(|status| status[field].as_array().cloned())
+        .unwrap_or_default()
 }
 
 /// Lets the visitor join or leave, or splits a shard. Returns the command that is still running.
@@ -74,32 +77,31 @@ async fn begin_change(
     number: usize,
     shards: &[Value],
 ) -> io::Result<Option<Child>> {
-    let remove = |cluster: &Cluster| {
-        cluster.operator(number % VISITOR, &["node", "remove", &NODES.to_string()])
+    let operator = |arguments: String| {
+        let mut command = cluster.nodes[number % VISITOR].operator(&arguments);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        command
     };
+    let mut remove = operator(format!("node remove {NODES}"));
     match number % 8 {
-        0 => cluster.start(VISITOR)?,
+        0 => _ = cluster.nodes[VISITOR].start(),
         4 => {
             cluster.nodes[VISITOR].is_leaving = true;
-            return remove(cluster).spawn().map(Some);
+            return remove.spawn().map(Some);
         }
         7 => {
             // The command is refused if the first one has succeeded.
-            remove(cluster).status()?;
+            remove.status()?;
             sleep(UP).await;
             if listed(cluster, "nodes").len() != VISITOR {
                 return Err(io::Error::other("the removal has not ended"));
             }
-            cluster.kill(VISITOR)?;
+            cluster.nodes[VISITOR].destroy();
             cluster.nodes[VISITOR].is_leaving = false;
-            std::fs::remove_dir_all(&cluster.nodes[VISITOR].data)?;
         }
         _ if shards.len() <= SHARDS_MAX => {
             let shard = shards[number % shards.len()]["id"].to_string();
-            return cluster
-                .operator(number % VISITOR, &["shard", "split", &shard])
-                .spawn()
-                .map(Some);
+            return operator(format!("shard split {shard}")).spawn().map(Some);
         }
         _ => {}
     }
@@ -116,14 +118,16 @@ async fn inject_one(cluster: &mut Cluster, node: usize, number: usize) -> io::Re
     match number % 3 {
         _ if is_gone => Ok(()),
         0 => {
-            cluster.kill(node)?;
+            cluster.nodes[node].kill();
             sleep(DOWN).await;
-            cluster.start(node)
+            cluster.nodes[node].start();
+            Ok(())
         }
         1 => {
-            cluster.signal(node, "-STOP")?;
+            cluster.nodes[node].signal(Signal::STOP);
             sleep(DOWN).await;
-            cluster.signal(node, "-CONT")
+            cluster.nodes[node].signal(Signal::CONT);
+            Ok(())
         }
         _ => {
             partition(cluster, node, "add")?;
@@ -137,7 +141,7 @@ async fn inject_one(cluster: &mut Cluster, node: usize, number: usize) -> io::Re
 fn partition(cluster: &Cluster, node: usize, verb: &str) -> io::Result<()> {
     for other in (0..NODES).filter(|other| *other != node) {
         for (from, to) in [(node, other), (other, node)] {
-            let namespace = cluster.nodes[from].namespace.as_deref().unwrap_or_default();
+            let namespace = cluster.nodes[from].wrapper.last().expect("it has a namespace");
             if !Command::new("ip")
                 .args(["-n", namespace, "route", verb, "blackhole", &address(to)])
                 .status()?

@@ -11,8 +11,8 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use client::Target;
-use shardforge_benches::cluster::Cluster;
 use shardforge_io_sim::{ClientScript, Rows};
+use shardforge_launcher::Cluster;
 use sim_tests::finding::Judge;
 use sim_tests::optional_workloads::Setting;
 use sim_tests::scenario::{FINAL_READS, check_history};

@@ -1,0 +1,16 @@
+//! Tests of real nodes under faults, attacks and changes of the cluster. `scripts/nodes.sh` runs them.
+//!
+//! `SHARDFORGE_BIN` names the program. `SCALE` makes a test longer. CI skips the modules with the name `long`.
+
+mod api;
+mod elastic;
+mod load;
+mod membership;
+mod mirrors;
+mod privileges;
+mod quic;
+mod recovery;
+mod secrets;
+mod session;
+mod support;
+mod tls;

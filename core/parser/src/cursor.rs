@@ -1,5 +1,6 @@
 //! The cursor: the view of sqlparser's `Parser` on which the grammar is written.
 
+use shardforge_base::border::PanicSite;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::keyword::{KeywordCategory, SqlKeyword};
 use shardforge_base::{budget, limit};
@@ -19,7 +20,7 @@ pub(crate) enum Origin {
     #[default]
     Client,
     /// A definition or the body of a routine. Earlier versions have stored forms that PostgreSQL refuses, and these remain
-    /// valid: `a = b = c`, `a == b`, `f(a)[1]`, a column `left` without quotes, AT TIME ZONE in a lower bound of BETWEEN.
+    /// valid: `a = b = c`, `a == b`, `a!=-1`, `f(a)[1]`, a column `left` without quotes, AT TIME ZONE in a lower bound of BETWEEN.
     Catalog,
 }
 
@@ -68,6 +69,7 @@ pub(crate) fn parse_text<T>(
     origin: Origin,
     parse: impl FnOnce(&mut Cursor) -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
+    PanicSite::Parser.pass();
     if limit::STATEMENT_BYTES_MAX < text.len() {
         let message = format!("statement is longer than {} bytes", limit::STATEMENT_BYTES_MAX);
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
@@ -84,7 +86,7 @@ pub(crate) fn read_text<T>(
     origin: Origin,
     read: impl FnOnce(&mut Cursor) -> Result<T, SqlError>,
 ) -> Result<T, SqlError> {
-    let (scan, tokens) = tokenize(text)?;
+    let (scan, tokens) = tokenize(text, origin)?;
     let (dialect, all) = (Postgres::new(scan, origin), Visible::before(tokens.len()));
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)

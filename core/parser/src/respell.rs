@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{ObjectName, TableAlias};
+use crate::cursor::Origin;
 use crate::cursor::{Cursor, Origin, read_text};
 use crate::lexer::{Scan, string_of, tokenize};
 use shardforge_base::error::SqlError;
@@ -191,7 +192,7 @@ fn track(
 ///
 /// Those of the tokenizer.
 pub fn table_ends(text: &str, tables: &[TableMention]) -> Result<Vec<usize>, SqlError> {
-    let (scan, _) = tokenize(text)?;
+    let (scan, _) = tokenize(text, Origin::Catalog)?;
     let end = |table: &TableMention| {
         let last = match &table.alias {
             // The parenthesis after the last column belongs to the alias.

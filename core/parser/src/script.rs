@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use shardforge_base::border::PanicSite;
 use shardforge_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
@@ -27,7 +26,6 @@ pub struct Parsed {
 /// 42601 for syntax errors and 0A000 for PostgreSQL features that are not supported, both with a position.
 /// 54000 for texts that are too long, and 54001 for statements that nest too deeply.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, SqlError> {
-    PanicSite::Parser.pass();
     parse_text(text, Origin::Client, statements)
 }
 

@@ -396,6 +396,9 @@ fn forms_that_earlier_versions_have_stored_are_valid_only_in_the_catalog() {
         assert_eq!(parse_expression(stored).unwrap(), parse_expression(valid).unwrap());
         assert_eq!(error(&format!("select {stored}")).state.as_str(), "42601", "{stored}");
     }
+    for (stored, valid) in [("a!=-1", "a != -1"), ("2^-a", "2 ^ -a")] {
+        assert_eq!(parse_expression(stored).unwrap(), parse_expression(valid).unwrap());
+    }
 }
 
 /// PostgreSQL parses each line of `names.sql` with each unreserved keyword in place of `zzz`.

@@ -437,7 +437,7 @@ fn no_call_has_an_array_of_arrays_as_its_type() {
         ("array_fill(array[1], array[2])", "42704"),
         ("array_remove(null, array[1])", "42704"),
         ("wrap(array[1])", "42704"),
-        ("percentile_disc(array[0.5]) within group (order by array[1])", "42883"),
+        ("percentile_disc(array[0.5]) within group (order by array[1])", "42704"),
     ] {
         assert_fails(&mut world, &client, &format!("create view v as select {call}"), state);
     }

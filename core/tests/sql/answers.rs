@@ -72,3 +72,8 @@ fn an_embedded_expression_is_read_to_its_end() {
         assert_eq!(world.query(&client, &sql), format!("MERGE 1\n{terms}\nSELECT 1\n"));
     }
 }
+
+#[test]
+fn patterns_with_any_and_casts_of_concatenation() {
+    run(include_str!("../slt/quantified_patterns.slt"));
+}

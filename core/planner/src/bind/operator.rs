@@ -81,11 +81,12 @@ impl Binder<'_> {
             return Ok(boolean(expr, position));
         }
         let types = [left.ty.clone(), right.ty.clone()];
-        // Beside a string, `||` casts a boolean. That gives `true`, and not its output `t`.
-        if op == "||" && types.contains(&DataType::Bool) && types.iter().any(is_textual) {
-            let [left, right] = [left, right].map(|side| match side.ty {
-                DataType::Bool => cast_to(side, &DataType::Text, CastContext::Explicit),
-                _ => Ok(side), // the string
+        // Beside a string, `||` casts a boolean or an address. That gives `true`, and not the output `t`.
+        let has_cast = |ty: &DataType| matches!(ty.oid(), oid::BOOL | oid::INET);
+        if op == "||" && types.iter().any(has_cast) && types.iter().any(is_textual) {
+            let [left, right] = [left, right].map(|side| match has_cast(&side.ty) {
+                true => cast_to(side, &DataType::Text, CastContext::Explicit),
+                false => Ok(side), // the string
             });
             return self.binary_typed(op, left?, right?, position);
         }

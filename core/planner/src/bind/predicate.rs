@@ -237,7 +237,7 @@ impl Binder<'_> {
     }
 
     /// Binds `left op ANY (array)` for an operator that is no comparison:
-    /// `true = ANY (SELECT left op element FROM unnest(array))`.
+    /// `true = ANY (SELECT left op element FROM unnest(array))`. A few constants need no subquery, so a constraint can have them.
     fn any_element(
         &mut self,
         op: &str,
@@ -254,6 +254,22 @@ impl Binder<'_> {
             let message = "op ANY/ALL (array) requires array on right side";
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
+        if let Some(items) = few_constants(&array.expr) {
+            let mut locals = Locals::default();
+            let (left, mut tests) = (locals.once(left), Vec::new());
+            for item in items {
+                let item =
+                    Typed::new(Expr::Const(item, element.clone()), element.clone(), position);
+                let test = self.binary_typed(op, left.clone(), item, position)?;
+                tests.push(self.boolean(test, "ANY")?.expr);
+            }
+            let test = match tests.len() {
+                1 => tests.remove(0),
+                _ if all => Expr::And(tests),
+                _ => Expr::Or(tests),
+            };
+            return Ok(locals.around(boolean(test, position)));
+        }
         let is_subquery = |part: &Expr| matches!(part, Expr::Subquery(_));
         let mut reads = false;
         left.expr.walk(&mut |part| reads |= is_subquery(part));
@@ -341,5 +357,21 @@ impl Binder<'_> {
         };
         let value = self.add_subquery(kind, bound.plan, outer, Some(query));
         Ok(Typed::new(value, ty, position))
+    }
+}
+
+/// Returns the elements of a constant array, if it has 1 to 100.
+fn few_constants(array: &Expr) -> Option<Vec<Datum>> {
+    let is_few = |count| (1..=100).contains(&count);
+    let element = |item: &Expr| match item {
+        Expr::Const(value, ty) if ty.element().is_none() => Some(value.clone()),
+        _ => None, // computed, or a further dimension
+    };
+    match array {
+        Expr::Const(Datum::Array(array), _) if is_few(array.items.len()) => {
+            Some(array.items.to_vec())
+        }
+        Expr::Array { items, .. } if is_few(items.len()) => items.iter().map(element).collect(),
+        _ => None, // computed, empty or long
     }
 }

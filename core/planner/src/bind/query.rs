@@ -152,6 +152,11 @@ impl Binder<'_> {
         let right = self.retype(right, &fields)?;
         let intersect = match operation.op {
             SetOperator::Union => {
+                // The last UNION of a chain removes all duplicates.
+                let left = match left {
+                    LogicalPlan::Distinct { input, on: None } if !operation.all => *input,
+                    other => other,
+                };
                 let mut inputs = match left {
                     LogicalPlan::Append { inputs } => inputs,
                     other => vec![other],

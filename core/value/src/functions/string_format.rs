@@ -5,7 +5,8 @@ use shardforge_base::identifier::quote_ident;
 
 use super::registry::{Outcome, text};
 use crate::datum::Datum;
-use crate::expr::EvalContext;
+use crate::expr::{EvalContext, cast};
+use crate::types::DataType;
 use crate::types::bounds::check_size;
 
 functions!(
@@ -28,6 +29,16 @@ functions!(
 
     #[sql(2003 textanycat(TEXT, ANYNONARRAY) -> TEXT as "||", Stable)]
     #[sql(2004 anytextcat(ANYNONARRAY, TEXT) -> TEXT as "||", Stable)]
+    fn concat_as_text(left: &Datum, right: &Datum, context: &EvalContext<'_>) -> Outcome {
+        let as_text =
+            |value: &Datum| cast(value, &value.natural_type(), &DataType::Text, true, context);
+        let side = |value: &Datum| match value {
+            Datum::Bool(_) | Datum::Char(..) => as_text(value),
+            _ => Ok(value.clone()), // its cast is its output
+        };
+        concat(&[side(left)?, side(right)?], context)
+    }
+
     #[sql(3058 concat(ANY) -> TEXT, Stable, lax, variadic)]
     fn concat(values: &[Datum], context: &EvalContext<'_>) -> Outcome {
         let mut out = String::new();

@@ -14,10 +14,10 @@ use crate::lexer::string_of;
 pub(super) fn constant(cursor: &mut Cursor) -> Result<Expr, SqlError> {
     let position = cursor.position();
     let of = |literal| Expr { kind: ExprKind::Literal(literal), position };
-    let bits = |digits| {
-        let name = ObjectName { parts: vec![Name::new("bit", false, position)] };
+    let typed = |ty, text| {
+        let name = ObjectName { parts: vec![Name::new(ty, false, position)] };
         cast(
-            of(Literal::String(digits)),
+            of(Literal::String(text)),
             TypeName { name, modifiers: Vec::new(), array: false, position },
         )
     };
@@ -30,8 +30,9 @@ pub(super) fn constant(cursor: &mut Cursor) -> Result<Expr, SqlError> {
             let value = u128::from_str_radix(&digits.replace('_', ""), 16);
             number(value.map_err(|_| cursor.unexpected())?, position)
         }
-        Some(Token::HexStringLiteral(digits)) => bits(format!("x{digits}")),
-        Some(Token::SingleQuotedByteStringLiteral(digits)) => bits(digits.clone()),
+        Some(Token::HexStringLiteral(digits)) => typed("bit", format!("x{digits}")),
+        Some(Token::SingleQuotedByteStringLiteral(digits)) => typed("bit", digits.clone()),
+        Some(Token::NationalStringLiteral(text)) => typed("bpchar", text.clone()),
         _ => match cursor.keyword() {
             "null" => of(Literal::Null),
             word @ ("true" | "false") => of(Literal::Bool(word == "true")),

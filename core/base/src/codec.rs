@@ -90,7 +90,15 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a LEB128 number of at most 64 bits.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, CodecError> {
+        match self.rest() {
+            [0..0x80, ..] => self.u8().map(u64::from),
+            _ => self.long_varint(), // several bytes, or none
+        }
+    }
+
+    fn long_varint(&mut self) -> Result<u64, CodecError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;

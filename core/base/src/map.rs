@@ -45,6 +45,7 @@ impl Hasher for FixedHasher {
         folded(self.0, FINISH)
     }
 
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         let mut chunks = bytes.chunks_exact(8);
         for chunk in &mut chunks {

@@ -452,6 +452,7 @@ impl RaftGroup {
     }
 
     /// Returns the term that this node leads, or `None` if it does not lead.
+    #[inline]
     pub fn leads(&self) -> Option<u64> {
         let server = self.0.server.borrow();
         let vote = convert::ballot(&server.vote);
@@ -465,6 +466,7 @@ impl RaftGroup {
 
     /// Whether this node leads and has applied an entry of its own term. Its state then contains everything
     /// that was committed before.
+    #[inline]
     pub fn is_serving_leader(&self) -> bool {
         self.leads().is_some_and(|term| self.serves_in(term))
     }
@@ -525,6 +527,7 @@ impl RaftGroup {
     }
 
     /// The term of this node's vote.
+    #[inline]
     pub fn term(&self) -> u64 {
         self.0.log.borrow().vote().map_or(0, |vote| vote.term)
     }

@@ -59,6 +59,7 @@ impl StepHandle {
     }
 
     /// The time of the input that is being handled.
+    #[inline]
     pub fn now(&self) -> Now {
         self.0.now.get()
     }
@@ -123,6 +124,7 @@ impl StepHandle {
 
     /// Makes the running task a foreground task again. Call this at the end of a long statement, and before the
     /// task acquires something for which others wait, such as a latch.
+    #[inline]
     pub fn resume_foreground(&self) {
         self.set_background(false);
     }

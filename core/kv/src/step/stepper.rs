@@ -52,6 +52,7 @@ impl Stepper {
     }
 
     /// Sets the time without running tasks, so that code which is called before the run reads it.
+    #[inline]
     pub fn advance(&mut self, now: Now) {
         let shared = self.handle.shared();
         let mono = shared.now.get().mono.max(now.mono);
@@ -67,6 +68,7 @@ impl Stepper {
     /// # Panics
     ///
     /// If a stepper is already entered, or if a task panics.
+    #[inline]
     pub fn run_until_stalled(&mut self, now: Now, polls_max: usize) -> StepOutcome {
         self.advance(now);
         self.fire_timers();
@@ -103,6 +105,7 @@ impl Stepper {
         !self.handle.shared().background.borrow().is_empty()
     }
 
+    #[inline]
     fn fire_timers(&self) {
         let shared = self.handle.shared();
         loop {

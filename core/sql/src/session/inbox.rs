@@ -56,6 +56,7 @@ pub struct SessionHandle(pub(super) Rc<Inbox>);
 
 impl SessionHandle {
     /// Adds a message from the client. Use `Instance::cancel` for cancel requests.
+    #[inline]
     pub fn request(&self, request: ClientRequest) {
         self.0.push(request);
     }
@@ -199,6 +200,7 @@ impl Inbox {
     }
 }
 
+#[inline]
 fn size_bytes(request: &ClientRequest) -> usize {
     let held = match request {
         ClientRequest::Query(text)

@@ -145,6 +145,7 @@ impl Instance {
     }
 
     /// Passes a client's message to its session. A cancel request goes to the session that it names, on any node.
+    #[inline]
     pub fn request(&self, handle: &SessionHandle, request: ClientRequest) {
         match request {
             ClientRequest::Cancel { process, secret } => {

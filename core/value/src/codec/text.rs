@@ -49,6 +49,7 @@ impl<'a> RenderOptions<'a> {
 
 impl Datum {
     /// Appends the value as text. Appends nothing for null.
+    #[inline]
     pub fn render_text(&self, ty: &DataType, options: &RenderOptions<'_>, out: &mut Vec<u8>) {
         match self {
             Self::Null => {}
@@ -115,6 +116,7 @@ fn display(out: &mut String, value: &impl std::fmt::Display) {
 }
 
 /// Appends an integer without Rust's formatter, because this is the most frequent case in results.
+#[inline]
 fn write_integer(out: &mut Vec<u8>, value: i64) {
     let mut digits = [0u8; 20];
     let mut at = digits.len();

@@ -223,7 +223,7 @@ impl RowDecoder {
         out: &mut Vec<Datum>,
     ) -> Result<(), CodecError> {
         let base = out.len();
-        out.resize(base + self.width, Datum::Null);
+        out.resize_with(base + self.width, || Datum::Null);
         let end = wanted.last().map_or(0, |last| last + 1).min(self.width);
         let mut next = wanted.iter().copied().peekable();
         let is_wanted = |at: usize| next.next_if_eq(&at).is_some();

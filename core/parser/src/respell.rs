@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use sqlparser::tokenizer::Token;
 
 use crate::ast::{ObjectName, TableAlias};
-use crate::cursor::Origin;
 use crate::cursor::{Cursor, Origin, read_text};
 use crate::lexer::{Scan, string_of, tokenize};
 use shardforge_base::error::SqlError;

@@ -4,7 +4,7 @@
 //! A script consists of blocks with commands, `---`, and the results. Lines that begin with `#` are comments.
 //! Each module has a runner that interprets its commands. `UPDATE=1` writes the actual results into the files;
 //! check the difference. Plans have their own runner in `plan_golden.rs`. Transactions have theirs in
-//! `src/txn/tests/golden.rs`, because they need internals of the crate.
+//! `core/kv/src/txn/tests/golden.rs`, because they need internals of the crate.
 
 #![allow(unreachable_pub, reason = "the modules are this binary's own")]
 

@@ -146,7 +146,7 @@ impl World {
             Fault::Degrade(id, degradation) => self.degrade(id, degradation),
             Fault::Topology(change) => self.change(change),
             Fault::LoneHolder(stage) => self.lone_holder(stage),
-            other => unreachable!("{other:?} is handled in World::strike"),
+            other => unreachable!("{other:?} is handled in World::inject"),
         }
     }
 

@@ -135,13 +135,13 @@ formats! {
 
     /// A stored version of a key, without a version byte: `mvcc::version`.
     ROW_VERSION: "row-version", version 1, oldest 1;
-    /// A row, without a version byte: `row::codec`.
+    /// A row, without a version byte: `value::codec`.
     ROW: "row", version 2, oldest 1;
-    /// The key of a row or of an index entry, without a version byte: `row::codec`.
+    /// The key of a row or of an index entry, without a version byte: `value::codec`.
     ROW_KEY: "row-key", version 1, oldest 1;
 
     /// The keys of the system tables. The catalog contains this number, and an older one is upgraded before the
-    /// first node accepts SQL: `sql::catalog::upgrade`.
+    /// first node accepts SQL: `sql::store::upgrade`.
     CATALOG: "catalog", version 3, oldest 1;
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
@@ -159,11 +159,11 @@ formats! {
     COMMENT: "comment", version 1, oldest 1;
     /// An extension that was created in a database.
     EXTENSION: "extension", version 1, oldest 1;
-    /// A function or procedure: `sql::catalog::routine`.
+    /// A function or procedure: `planner::catalog::routine`.
     ROUTINE: "routine", version 2, oldest 1;
     /// The default of a setting for a database or role.
     DEFAULT_SETTING: "default-setting", version 1, oldest 1;
-    /// A transaction of PREPARE TRANSACTION: `sql::catalog::two_phase`.
+    /// A transaction of PREPARE TRANSACTION: `sql::store::two_phase`.
     PREPARED_TRANSACTION: "prepared-transaction", version 2, oldest 1;
     /// A role: `auth::principal`.
     ROLE: "role", version 2, oldest 1;

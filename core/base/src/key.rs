@@ -1,4 +1,4 @@
-//! Keys and spans of keys as byte strings. The modules `row` and `shard` define their content.
+//! Keys and spans of keys as byte strings. `value::codec` and `kv::shard` define their content.
 
 use std::fmt;
 

@@ -28,7 +28,7 @@
 //! }
 //!
 //! assert_eq!(expand(2).unwrap(), 2);
-//! assert_eq!(expand(1_000_000).unwrap_err().state.as_str(), "53200");
+//! assert_eq!(expand(1_000_000).unwrap_err().state.as_str(), "54000");
 //! ```
 
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! The names of privileges, for the modules `auth` and `row`.
+//! The names of privileges, for the module `auth` and the crate `value`.
 
 /// The letter and the keyword of each bit.
 pub const NAMES: [(char, &str); 12] = [

@@ -9,8 +9,8 @@
 //! | [`context`] | what a running statement uses: settings, its transaction, the services of the node |
 //! | `pg_catalog` | the system views, and the functions that read the catalog or the session |
 //! | `execute` | the operators of plans; writes with their indexes and constraints |
-//! | `routine` | functions in SQL and PL/pgSQL, and triggers |
 //! | `ddl` | schema changes |
+//! | `routine` | functions in SQL and PL/pgSQL, and triggers |
 //! | [`session`] | login, prepared statements, portals, transaction blocks and retries |
 //!
 //! # Example

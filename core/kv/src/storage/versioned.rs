@@ -2,7 +2,7 @@
 //! span.
 //!
 //! A version is stored under key ‖ !timestamp (8 bytes, big-endian), so that the newest version of a key comes
-//! first. No key is a prefix of another, which `row`'s encoding ensures. So the versions of different keys do
+//! first. No key is a prefix of another, which `value::codec` ensures. So the versions of different keys do
 //! not mix.
 //!
 //! Values are not interpreted. A tombstone is a value like any other.

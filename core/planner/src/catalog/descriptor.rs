@@ -54,7 +54,7 @@ pub struct ColumnDescriptor {
     pub default: Option<StoredSql>,
     /// `GENERATED …`, or `None` for an ordinary column.
     pub generated: Option<Generated>,
-    /// The value in rows that were written before the column was added, in the encoding of `row::codec`. `None` stands
+    /// The value in rows that were written before the column was added, in the encoding of `value::codec`. `None` stands
     /// for NULL.
     pub missing: Option<Vec<u8>>,
     /// What the name of its type specifies beyond `ty`.

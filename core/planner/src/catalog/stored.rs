@@ -56,7 +56,7 @@ pub struct Resolutions {
 /// The value of a string whose conversion depends on the session, the time or the catalog.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct StoredLiteral {
-    /// The value in the encoding of `row::codec`.
+    /// The value in the encoding of `value::codec`.
     pub value: Vec<u8>,
     /// The positions at which the string has this value.
     pub positions: BTreeSet<u32>,

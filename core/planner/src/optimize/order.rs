@@ -4,7 +4,7 @@
 //! Whether the rows arrive in this order is then checked on the finished plan ([`is_given`]). A wrong hint
 //! costs time, but the result is always sorted.
 //!
-//! Keys sort as their values do, with NULL above all (`row::codec`). An index entry also contains the primary
+//! Keys sort as their values do, with NULL above all (`value::codec`). An index entry also contains the primary
 //! key after its own columns, wherever two entries could otherwise be equal.
 
 use crate::catalog::descriptor::{IndexColumn, TableDescriptor};
@@ -156,7 +156,7 @@ pub(super) fn is_like_key(ty: &DataType) -> bool {
     match ty {
         DataType::Json | DataType::Jsonb => false,
         DataType::Array(element) => is_like_key(element),
-        _ => true, // guaranteed by `row::codec`
+        _ => true, // guaranteed by `value::codec`
     }
 }
 

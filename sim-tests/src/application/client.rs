@@ -165,7 +165,7 @@ impl User {
         }
         let sql = self.answered(now, String::new(), TxnOutcome::Failed).unwrap_or_default();
         let below = rehearsal::line_breaks_before(&sql, error).unwrap_or(0);
-        self.abort(Checker::AllowedErrors, below, &rehearsal::advice(error))
+        self.abort(Checker::AllowedErrors, below, &rehearsal::advice(&sql, error))
     }
 
     fn proceed(&mut self, now: Mono) -> Next {

@@ -62,7 +62,7 @@ impl Application {
             }
             Some(Outcome::Failed { error, .. }) => {
                 let line = line_breaks_before(&self.sql, &error).map_or(line, |breaks| breaks + 1);
-                self.schema.mistake(line, &advice(&error))
+                self.schema.mistake(line, &advice(&self.sql, &error))
             }
             _ => self.schema.mistake(line, "the schema takes too long; load fewer rows"),
         })
@@ -88,10 +88,13 @@ pub(super) fn line_breaks_before(sql: &str, error: &SqlError) -> Option<usize> {
 }
 
 /// Returns the server's message, and the next step on a further line.
-pub(super) fn advice(error: &SqlError) -> String {
-    let variable = error.message.split_once("near \":").map(|(_, name)| name.trim_end_matches('"'));
+pub(super) fn advice(sql: &str, error: &SqlError) -> String {
+    let colon = error.position.filter(|_| error.message.ends_with("near \":\""));
+    let variable: Option<String> = colon.map(|at| {
+        sql.chars().skip(at as usize).take_while(|c| expression::is_name_part(*c)).collect()
+    });
     let step = match (variable.filter(|name| !name.is_empty()), error.state.as_str()) {
-        (Some(name), _) => format!("{}.", expression::undefined(name).replacen('t', "T", 1)),
+        (Some(name), _) => format!("{}.", expression::undefined(&name).replacen('t', "T", 1)),
         (None, "0A000") => "Write it without this feature; SQL.md lists what exists.".to_owned(),
         (None, "42P01") => "Correct the name, or add it to the schema.".to_owned(),
         (None, "42703") => {
@@ -101,7 +104,7 @@ pub(super) fn advice(error: &SqlError) -> String {
         (None, "42704") if error.message.starts_with("role ") => {
             "Create the role first, or give pg_dump --no-owner --no-privileges.".to_owned()
         }
-        (None, "42601") if error.message.contains("near \"'") => {
+        (None, "42601") if colon.is_some() || error.message.contains("near \"'") => {
             "Correct the statement. Write a variable as :name, or as ':name' if it is text.".to_owned()
         }
         (None, "42601") if error.message.ends_with("at end of input") => {

@@ -40,4 +40,5 @@ pub mod tcp;
 pub mod telemetry;
 #[cfg(test)]
 mod testing;
+#[cfg(feature = "rocksdb")]
 mod workers;

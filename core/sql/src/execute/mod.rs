@@ -1,7 +1,7 @@
 //! Executor: runs plans and schema changes in a transaction.
 //!
-//! [`planned`] binds and optimizes a statement, and [`cursor`] runs its plan and returns rows in batches. Only
-//! [`write`] writes rows and their index entries.
+//! `planned` binds and optimizes a statement, and `cursor` runs its plan and returns rows in batches. Only
+//! `write` writes rows and their index entries.
 //!
 //! `build` creates the operators of a plan. The blocking ones are in `columnar`. Routines and schema changes are higher
 //! layers, which the executor calls through `context::routines`.

@@ -316,7 +316,7 @@ impl GroupTable {
         Self { key_count, aggregates: aggregates.iter().map(column).collect(), table }
     }
 
-    /// Adds input rows, or the rows of [`Self::into_partial`].
+    /// Adds input rows, or the rows of `into_partial`.
     pub fn add(
         &mut self,
         mut batch: ColumnBatch,

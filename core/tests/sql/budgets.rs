@@ -69,6 +69,20 @@ fn a_tree_that_is_deep_without_brackets_is_refused() {
 }
 
 #[test]
+fn the_work_of_a_chain_of_set_operations_is_linear() {
+    let (mut world, client) = start();
+    for operator in [" union ", " except ", " intersect all ", " union select 1 except "] {
+        let [short, long] = [100, 1_000].map(|count| {
+            let began = work::total();
+            let replies = world.query(&client, &repeated("select #", operator, count));
+            assert!(!replies.starts_with("ERROR"), "{operator}: {replies}");
+            work::total() - began
+        });
+        assert!(long < 15 * short, "{operator}: {short} and {long} units");
+    }
+}
+
+#[test]
 fn an_operand_is_bound_once_however_often_it_is_used() {
     let (mut world, client) = start();
     world.query(&client, "create type pair as (a bool, b int)");

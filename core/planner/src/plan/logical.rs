@@ -229,7 +229,7 @@ impl LogicalPlan {
             Self::Window { input, calls, .. } => input.width() + calls.len(),
             Self::Recursive { first, .. } => first.width(),
             Self::Append { inputs } => inputs.first().map_or(0, Self::width),
-            Self::SetOperation { left, .. } => left.width(),
+            Self::SetOperation { right, .. } => right.width(), // a chain is deep on the left
         }
     }
 

@@ -167,10 +167,12 @@ impl PhysicalPlan {
         physical_inputs!(self, iter_mut, Rc::make_mut)
     }
 
-    /// Whether the plan is expected to read column blocks.
+    /// Whether the plan is expected to read column blocks. Each operator of a long chain asks this, so only its first nodes count.
     pub fn reads_blocks(&self) -> bool {
+        const NODES_MAX: usize = 64;
         let mut open = vec![self];
-        while let Some(node) = open.pop() {
+        for _ in 0..NODES_MAX {
+            let Some(node) = open.pop() else { break };
             match node {
                 Self::Scan(scan) if scan.method == ScanMethod::Blocks => return true,
                 Self::HashJoin { left, lookup: Some(_), .. } => open.push(left),

@@ -70,6 +70,12 @@ impl Binder<'_> {
                 }
                 candidate.returns = ty;
             }
+            BindHook::CastToText => {
+                let cast =
+                    |arg| cast_to(self.decided(arg)?, &DataType::Text, CastContext::Explicit);
+                *args = args.drain(..).map(cast).collect::<Result<_, _>>()?;
+                candidate.args = types_of(args);
+            }
             BindHook::JsonValue => self.json_arguments(candidate, args)?,
             BindHook::TypeOf | BindHook::ToRecord | BindHook::ToRecords => {}
         }

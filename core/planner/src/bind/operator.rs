@@ -1,7 +1,7 @@
 //! Binds operators: comparisons by type category, all others by overload.
 
 use super::binder::{Binder, Typed};
-use super::coerce::cast_to;
+
 use super::expr::boolean;
 use super::registry::{self, Choice};
 use shardforge_base::error::{SqlError, sqlstate};
@@ -81,15 +81,7 @@ impl Binder<'_> {
             return Ok(boolean(expr, position));
         }
         let types = [left.ty.clone(), right.ty.clone()];
-        // Beside a string, `||` casts a boolean or an address. That gives `true`, and not the output `t`.
-        let has_cast = |ty: &DataType| matches!(ty.oid(), oid::BOOL | oid::INET);
-        if op == "||" && types.iter().any(has_cast) && types.iter().any(is_textual) {
-            let [left, right] = [left, right].map(|side| match has_cast(&side.ty) {
-                true => cast_to(side, &DataType::Text, CastContext::Explicit),
-                false => Ok(side), // the string
-            });
-            return self.binary_typed(op, left?, right?, position);
-        }
+
         match registry::choose_operator(op, &types) {
             Choice::One(candidate) => self.call_candidate(&candidate, vec![left, right], position),
             choice => Err(no_operator(op, &types, position, &choice)),

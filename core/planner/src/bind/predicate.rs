@@ -1,24 +1,22 @@
 //! Binds predicates (IS, IN, BETWEEN, LIKE, ANY, ALL) and subqueries.
 
-use super::binder::{Binder, SLOT_BASE, Typed};
+use super::binder::{Binder, Typed};
 use super::coerce::cast_to;
 use super::expr::boolean;
 use super::local::Locals;
 use super::operator::{comparison_type, is_textual};
 use super::row::is_constructor;
 use super::types;
-use crate::plan::{LogicalPlan, SetCall, SubqueryKind};
+use crate::plan::{LogicalPlan, SubqueryKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, LikeKind, Query};
-use shardforge_value::datum::Datum;
+
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::dimensions::stacked_type;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType};
 
-/// The OID of `unnest`.
-const UNNEST: u32 = 2331;
 /// The OIDs of `similar_to_escape` with one and with two parameters.
 const SIMILAR_TO_ESCAPE: [u32; 2] = [1987, 1986];
 
@@ -236,8 +234,7 @@ impl Binder<'_> {
         Ok(boolean(Expr::AnyAll { op: compare, left, array, all }, position))
     }
 
-    /// Binds `left op ANY (array)` for an operator that is no comparison:
-    /// `true = ANY (SELECT left op element FROM unnest(array))`. A few constants need no subquery, so a constraint can have them.
+    /// Binds `left op ANY (array)` for an operator that is no comparison.
     fn any_element(
         &mut self,
         op: &str,
@@ -246,53 +243,34 @@ impl Binder<'_> {
         array: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        let (left, mut array) = (self.decided(left)?, array);
+        let (mut left, mut array) = (self.decided(left)?, array);
         if array.ty == DataType::Unknown {
-            array = self.coerce(array, &DataType::array_of(left.ty.without_modifier()))?;
+            let element =
+                if left.ty.is_string() { DataType::Text } else { left.ty.without_modifier() };
+            array = self.coerce(array, &DataType::array_of(element))?;
         }
         let Some(element) = array.ty.element() else {
             let message = "op ANY/ALL (array) requires array on right side";
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         };
-        if let Some(items) = few_constants(&array.expr) {
-            let mut locals = Locals::default();
-            let (left, mut tests) = (locals.once(left), Vec::new());
-            for item in items {
-                let item =
-                    Typed::new(Expr::Const(item, element.clone()), element.clone(), position);
-                let test = self.binary_typed(op, left.clone(), item, position)?;
-                tests.push(self.boolean(test, "ANY")?.expr);
-            }
-            let test = match tests.len() {
-                1 => tests.remove(0),
-                _ if all => Expr::And(tests),
-                _ => Expr::Or(tests),
-            };
-            return Ok(locals.around(boolean(test, position)));
+        let mut value = std::mem::replace(&mut left.expr, Expr::Local(0));
+        let test =
+            self.binary_typed(op, left, Typed::new(Expr::Local(1), element, position), position)?;
+        if test.ty != DataType::Bool {
+            let message = "op ANY/ALL (array) requires operator to yield boolean";
+            return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message).at(position));
         }
-        let is_subquery = |part: &Expr| matches!(part, Expr::Subquery(_));
-        let mut reads = false;
-        left.expr.walk(&mut |part| reads |= is_subquery(part));
-        array.expr.walk(&mut |part| reads |= is_subquery(part));
-        if reads {
-            let what = format!("a subquery as an operand of {op} with ANY or ALL");
-            return Err(SqlError::unsupported(what).at(position));
+        // The left operand is cast once, and not for each element.
+        let mut test = Box::new(test.expr);
+        if let Some(first) = test.children_mut().into_iter().next()
+            && let Expr::Cast { expr, .. } = first
+            && **expr == Expr::Local(0)
+        {
+            **expr = value;
+            value = std::mem::replace(first, Expr::Local(0));
         }
-        let slot = SLOT_BASE + self.slot_types.len();
-        self.slot_types.extend([left.ty.clone(), array.ty.clone()]);
-        let outer = vec![(slot, left.expr), (slot + 1, array.expr)];
-        let left = Typed { expr: Expr::Param(slot), ..left };
-        let item = Typed::new(Expr::Column(0), element, position);
-        let test = self.binary_typed(op, left, item, position)?;
-        let test = self.boolean(test, "ANY")?;
-        let (function, args) = (Some(FunctionId(UNNEST)), vec![Expr::Param(slot + 1)]);
-        let calls = vec![SetCall { function, args, width: 1 }];
-        let input = Box::new(LogicalPlan::one_row());
-        let input = Box::new(LogicalPlan::Expand { input, calls, ordinality: false });
-        let plan = LogicalPlan::Project { input, exprs: vec![test.expr] };
-        let left = Expr::Const(Datum::Bool(true), DataType::Bool);
-        let kind = SubqueryKind::Compare { left, op: CompareOp::Eq, all, by_fields: false };
-        let expr = self.add_subquery(kind, plan, outer, None);
+        let expr =
+            Expr::Quantified { test, left: Box::new(value), array: Box::new(array.expr), all };
         Ok(boolean(expr, position))
     }
 
@@ -357,21 +335,5 @@ impl Binder<'_> {
         };
         let value = self.add_subquery(kind, bound.plan, outer, Some(query));
         Ok(Typed::new(value, ty, position))
-    }
-}
-
-/// Returns the elements of a constant array, if it has 1 to 100.
-fn few_constants(array: &Expr) -> Option<Vec<Datum>> {
-    let is_few = |count| (1..=100).contains(&count);
-    let element = |item: &Expr| match item {
-        Expr::Const(value, ty) if ty.element().is_none() => Some(value.clone()),
-        _ => None, // computed, or a further dimension
-    };
-    match array {
-        Expr::Const(Datum::Array(array), _) if is_few(array.items.len()) => {
-            Some(array.items.to_vec())
-        }
-        Expr::Array { items, .. } if is_few(items.len()) => items.iter().map(element).collect(),
-        _ => None, // computed, empty or long
     }
 }

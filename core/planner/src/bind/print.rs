@@ -4,6 +4,8 @@
 //!
 //! PostgreSQL 15, `ruleutils.c`: `get_rule_expr`, `get_const_expr`, `isSimpleNode`.
 
+use std::borrow::Cow;
+
 use super::deparse::{Spelling, quoted};
 use super::types::with_precision;
 use crate::catalog::descriptor::ColumnDescriptor;
@@ -12,7 +14,7 @@ use shardforge_base::identifier::quote_ident;
 use shardforge_base::stack;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::functions::{self, FunctionId};
+use shardforge_value::functions::{self, BindHook, FunctionId};
 use shardforge_value::types::DataType;
 
 /// Returns the text of an expression over these columns. With `pretty`, only necessary parentheses are printed.
@@ -119,7 +121,9 @@ impl Printer<'_> {
             Expr::IsNull { .. } | Expr::IsBool { .. } | Expr::IsDistinct { .. } => {
                 self.test(expr)?;
             }
-            Expr::AnyAll { op, left, array, all } => self.any_all(*op, left, array, *all)?,
+            Expr::AnyAll { left, array, all, .. } | Expr::Quantified { left, array, all, .. } => {
+                self.any_all(expr.operator().unwrap_or_default(), left, array, *all)?
+            }
             Expr::Array { element, items } => self.array(element, items)?,
             Expr::Subscript { array, index, .. } => {
                 self.operand(array, Around::Other)?;
@@ -204,7 +208,8 @@ impl Printer<'_> {
             }
             _ => {} // a built-in function
         }
-        match (operator(call), args) {
+        let args = &*written_arguments(*function, args);
+        match (call.operator(), args) {
             (Some(name), [left, right]) => return self.binary(name, left, right),
             (Some(name), [operand]) => {
                 return self.grouped(|this| {
@@ -345,12 +350,12 @@ impl Printer<'_> {
 
     fn any_all(
         &mut self,
-        op: CompareOp,
+        name: &'static str,
         left: &Expr,
         array: &Expr,
         all: bool,
     ) -> Result<(), SqlError> {
-        let (name, word) = (op.sign(), if all { "ALL" } else { "ANY" });
+        let word = if all { "ALL" } else { "ANY" };
         self.grouped(|this| {
             this.operand(left, Around::Operator { name, first: true })?;
             this.out.push_str(&format!(" {name} {word} ("));
@@ -361,17 +366,10 @@ impl Printer<'_> {
     }
 
     fn pattern(&mut self, expr: &Expr) -> Result<(), SqlError> {
-        let (name, text, pattern, escape) = match expr {
-            Expr::Like { expr, pattern, escape, negated, case_insensitive } => {
-                let names = [["~~", "~~*"], ["!~~", "!~~*"]];
-                let name = names[usize::from(*negated)][usize::from(*case_insensitive)];
-                (name, expr, pattern, escape.as_deref())
-            }
-            Expr::Regex { expr, pattern, negated, case_insensitive } => {
-                let names = [["~", "~*"], ["!~", "!~*"]];
-                let name = names[usize::from(*negated)][usize::from(*case_insensitive)];
-                (name, expr, pattern, None)
-            }
+        let name = expr.operator().unwrap_or_default();
+        let (text, pattern, escape) = match expr {
+            Expr::Like { expr, pattern, escape, .. } => (expr, pattern, escape.as_deref()),
+            Expr::Regex { expr, pattern, .. } => (expr, pattern, None),
             _ => return Ok(()), // the caller passes only patterns
         };
         let Some(escape) = escape else { return self.binary(name, text, pattern) };
@@ -449,17 +447,22 @@ impl Printer<'_> {
     }
 }
 
-/// Returns the operator that a call stands for, or `None` for a function.
-fn operator(call: &Expr) -> Option<&'static str> {
-    match call {
-        Expr::Call { function, args, .. } => functions::operator_of(*function, args.len()),
-        _ => None, // not a call
-    }
-}
-
 fn is_now(expr: &Expr) -> bool {
     let Expr::Call { function, .. } = expr else { return false };
     functions::by_id(*function).is_some_and(|def| def.name == "now")
+}
+
+/// Returns the arguments of a call without the casts that [`BindHook::CastToText`] has added.
+fn written_arguments(function: FunctionId, args: &[Expr]) -> Cow<'_, [Expr]> {
+    let Some(def) = functions::by_id(function).filter(|def| def.hook == Some(BindHook::CastToText))
+    else {
+        return args.into();
+    };
+    let written = |(arg, ty): (&Expr, &u32)| match arg {
+        Expr::Cast { expr, .. } if *ty != DataType::Text.oid() => (**expr).clone(),
+        _ => arg.clone(), // was text before
+    };
+    args.iter().zip(def.args).map(written).collect()
 }
 
 /// Whether an operand needs no parentheses in the short form.
@@ -482,7 +485,7 @@ fn is_simple(expr: &Expr, around: Around) -> bool {
         | Expr::Array { .. }
         | Expr::Subscript { .. }
         | Expr::Slice { .. } => true,
-        Expr::Call { .. } => match (operator(expr), around) {
+        Expr::Call { .. } => match (expr.operator(), around) {
             (None, _) => true,
             (Some(name), Around::Operator { name: outer, first }) => binds(name, outer, first),
             (Some(_), _) => is_connective,
@@ -496,7 +499,7 @@ fn is_simple(expr: &Expr, around: Around) -> bool {
         Expr::And(_) => matches!(around, Around::And | Around::Or),
         Expr::Or(_) => matches!(around, Around::Or),
         Expr::Not(_) => matches!(around, Around::And | Around::Or),
-        Expr::InList { .. } | Expr::AnyAll { .. } => false,
+        Expr::InList { .. } | Expr::AnyAll { .. } | Expr::Quantified { .. } => false,
         Expr::Local(_) => true,
         Expr::Let { body, .. } => is_simple(body, around),
     }

@@ -196,13 +196,7 @@ impl Binder<'_> {
                 let relation = Relation::Table(Rc::clone(table));
                 binder.level().scope = relation_scope(&relation, &table.name, true);
             }
-            let bound = binder.within(clause, bind)?;
-            if !binder.resolver.is_stored() && !binder.level().subqueries.is_empty() {
-                return Err(SqlError::unsupported(format!(
-                    "ANY or ALL with this operator and array in {what}"
-                )));
-            }
-            Ok(bound)
+            binder.within(clause, bind)
         })?;
         if !self.parameters.is_empty() {
             return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, "there is no parameter $1"));

@@ -35,8 +35,10 @@ fn show_root(expr: &Expr, names: &[String]) -> String {
             let name = functions::by_id(*function).map_or("?", |def| def.name);
             format!("{name}({})", list(args, ", "))
         }
-        Expr::Compare { op, left, right } => {
-            format!("({} {} {})", inner(left), op.sign(), inner(right))
+        Expr::Compare { left, right, .. }
+        | Expr::Like { expr: left, pattern: right, .. }
+        | Expr::Regex { expr: left, pattern: right, .. } => {
+            format!("({} {} {})", inner(left), expr.operator().unwrap_or_default(), inner(right))
         }
         Expr::And(parts) => format!("({})", list(parts, " AND ")),
         Expr::Or(parts) => format!("({})", list(parts, " OR ")),
@@ -58,16 +60,6 @@ fn show_root(expr: &Expr, names: &[String]) -> String {
         Expr::InList { expr, list: items, negated } => {
             format!("({} {}IN ({}))", inner(expr), not(*negated), list(items, ", "))
         }
-        Expr::Like { expr, pattern, negated, case_insensitive, .. } => {
-            let op = if *case_insensitive { "~~*" } else { "~~" };
-            let bang = if *negated { "!" } else { "" };
-            format!("({} {bang}{op} {})", inner(expr), inner(pattern))
-        }
-        Expr::Regex { expr, pattern, negated, case_insensitive } => {
-            let op = if *case_insensitive { "~*" } else { "~" };
-            let bang = if *negated { "!" } else { "" };
-            format!("({} {bang}{op} {})", inner(expr), inner(pattern))
-        }
         Expr::IsNull { expr, negated } => format!("({} IS {}NULL)", inner(expr), not(*negated)),
         Expr::IsBool { expr, value, negated } => {
             let value = value.map_or("UNKNOWN", |value| if value { "TRUE" } else { "FALSE" });
@@ -76,9 +68,14 @@ fn show_root(expr: &Expr, names: &[String]) -> String {
         Expr::IsDistinct { left, right, negated } => {
             format!("({} IS {}DISTINCT FROM {})", inner(left), not(*negated), inner(right))
         }
-        Expr::AnyAll { op, left, array, all } => {
+        Expr::AnyAll { left, array, all, .. } | Expr::Quantified { left, array, all, .. } => {
             let word = if *all { "ALL" } else { "ANY" };
-            format!("({} {} {word} ({}))", inner(left), op.sign(), inner(array))
+            format!(
+                "({} {} {word} ({}))",
+                inner(left),
+                expr.operator().unwrap_or_default(),
+                inner(array)
+            )
         }
         Expr::Array { items, .. } => format!("ARRAY[{}]", list(items, ", ")),
         Expr::Subscript { array, index, .. } => format!("{}[{}]", inner(array), inner(index)),

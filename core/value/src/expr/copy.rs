@@ -62,7 +62,8 @@ impl Clone for Expr {
             | Self::IsNull { .. }
             | Self::IsBool { .. }
             | Self::IsDistinct { .. }
-            | Self::AnyAll { .. } => self.clone_predicate(),
+            | Self::AnyAll { .. }
+            | Self::Quantified { .. } => self.clone_predicate(),
         }
     }
 }
@@ -97,6 +98,10 @@ impl Expr {
             }
             Self::AnyAll { op, left, array, all } => {
                 Self::AnyAll { op: *op, left: left.clone(), array: array.clone(), all: *all }
+            }
+            Self::Quantified { test, left, array, all } => {
+                let (test, left) = (test.clone(), left.clone());
+                Self::Quantified { test, left, array: array.clone(), all: *all }
             }
             _ => self.clone(), // the caller passes only the kinds above
         }

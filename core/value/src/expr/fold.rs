@@ -104,7 +104,7 @@ impl Expr {
         let mut lasts = true;
         self.walk(&mut |part| {
             lasts &= match part {
-                Self::Call { .. } => is_immutable(part),
+                Self::Call { .. } | Self::Quantified { .. } => is_immutable(part),
                 // PostgreSQL converts a literal when it parses the expression.
                 Self::Cast { from: DataType::Unknown, to, .. } if to.category() != b'D' => true,
                 Self::Cast { from, to, .. } => {
@@ -150,6 +150,7 @@ fn is_immutable(expr: &Expr) -> bool {
         Expr::Call { function, .. } => {
             functions::by_id(*function).is_some_and(|def| def.volatility == Volatility::Immutable)
         }
+        Expr::Quantified { test, .. } => test.is_indexable(),
         Expr::Cast { expr, from, to, .. } => {
             // With `IntervalStyle = sql_standard`, a sign at the start applies to all fields.
             let is_signed_interval = *to == DataType::Interval
@@ -221,7 +222,8 @@ fn result_type(expr: &Expr) -> Option<DataType> {
         | Expr::IsNull { .. }
         | Expr::IsBool { .. }
         | Expr::IsDistinct { .. }
-        | Expr::AnyAll { .. } => Some(DataType::Bool),
+        | Expr::AnyAll { .. }
+        | Expr::Quantified { .. } => Some(DataType::Bool),
         Expr::Array { element, .. } => Some(stacked_type(element)),
         Expr::Coalesce(args) | Expr::MinMax { args, .. } => of_first(args),
         Expr::NullIf(first, _) => of_first(std::slice::from_ref(first)),
@@ -283,7 +285,7 @@ impl Expr {
                     to.element().as_ref().unwrap_or(to),
                 ) && expr.is_indexable()
             }
-            Self::Call { .. } if !is_immutable(self) => false,
+            Self::Call { .. } | Self::Quantified { .. } if !is_immutable(self) => false,
             _ => self.each_child().all(Self::is_indexable),
         }
     }

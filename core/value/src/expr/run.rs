@@ -18,6 +18,7 @@ use crate::types::DataType;
 use crate::types::padding::ignores_padding;
 use crate::types::record::compare;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
 
 pub(super) type Value<'a> = Result<Cow<'a, Datum>, Stop>;
 /// The result of a condition. `None` is SQL's unknown.
@@ -85,6 +86,7 @@ impl<'a> Evaluation<'a> {
             | Expr::IsDistinct { .. }
             | Expr::InList { .. }
             | Expr::AnyAll { .. }
+            | Expr::Quantified { .. }
             | Expr::Like { .. }
             | Expr::Regex { .. } => self.truth_value(expr, depth),
             Expr::Call { function, args, .. } => self.call(*function, args, depth),
@@ -201,6 +203,9 @@ impl<'a> Evaluation<'a> {
             }
             Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated, depth),
             Expr::AnyAll { op, left, array, all } => self.any_all(*op, left, array, *all, depth),
+            Expr::Quantified { test, left, array, all } => {
+                self.quantified(test, [left, array], *all, depth)
+            }
             Expr::Like { .. } | Expr::Regex { .. } => self.matches(expr, depth),
             _ => self.datum_truth(expr, depth), // another expression of type boolean
         }
@@ -249,7 +254,24 @@ impl<'a> Evaluation<'a> {
         if let Datum::Array(array) = &*array {
             self.step(array.items.len());
         }
-        any_all(op, &left, &array, all)
+        any_all(&array, all, |item| Ok(compare(op, &left, item)))
+    }
+
+    #[inline(never)]
+    fn quantified(
+        &self,
+        test: &Expr,
+        [left, array]: [&'a Expr; 2],
+        all: bool,
+        depth: usize,
+    ) -> Truth {
+        let depth = self.deeper(depth)?;
+        let mut locals = [self.value(left, depth)?.into_owned(), Datum::Null];
+        any_all(&*self.value(array, depth)?, all, |item| {
+            work::charge(work::EXPRESSION);
+            locals[1] = item.clone();
+            self.in_let(&locals).truth(test, depth)
+        })
     }
 
     #[inline(never)]
@@ -403,7 +425,7 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-fn any_all(op: CompareOp, left: &Datum, array: &Datum, all: bool) -> Truth {
+fn any_all(array: &Datum, all: bool, mut test: impl FnMut(&Datum) -> Truth) -> Truth {
     let items: &Array = match array {
         Datum::Array(array) => array,
         Datum::Null => return Ok(None),
@@ -414,7 +436,7 @@ fn any_all(op: CompareOp, left: &Datum, array: &Datum, all: bool) -> Truth {
     };
     let mut unknown = false;
     for item in &items.items {
-        match compare(op, left, item) {
+        match test(item)? {
             Some(value) if value != all => return Ok(Some(!all)),
             Some(_) => {}
             None => unknown = true,

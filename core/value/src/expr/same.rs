@@ -62,6 +62,9 @@ fn has_same_root(one: &Expr, other: &Expr) -> bool {
         Expr::AnyAll { op, all, .. } => {
             same!(Expr::AnyAll { op: o, all: a, .. } if (o, a) == (op, all))
         }
+        Expr::Quantified { test, all, .. } => {
+            same!(Expr::Quantified { test: t, all: a, .. } if (t, a) == (test, all))
+        }
         Expr::Array { element, .. } => same!(Expr::Array { element: e, .. } if e == element),
         Expr::Subscript { base, .. } => same!(Expr::Subscript { base: b, .. } if b == base),
         Expr::Row { ty, is_whole, .. } => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::datum::Datum;
-use crate::functions::{FunctionDef, FunctionId, Implementation};
+use crate::functions::{self, FunctionDef, FunctionId, Implementation};
 use crate::types::DataType;
 use crate::types::record::RowType;
 use shardforge_base::budget;
@@ -237,6 +237,18 @@ pub enum Expr {
         /// `ALL` if true, `ANY` otherwise.
         all: bool,
     },
+    /// `x op ANY (array)` or `ALL`, for an operator that is no comparison.
+    Quantified {
+        /// The operator, applied to [`Expr::Local`] 0 for the left operand and 1 for an element. It reads nothing else, and
+        /// is not among the operands.
+        test: Box<Expr>,
+        /// Left operand.
+        left: Box<Expr>,
+        /// The array.
+        array: Box<Expr>,
+        /// `ALL` if true, `ANY` otherwise.
+        all: bool,
+    },
     /// `ARRAY[…]`.
     Array {
         /// The type of its elements.
@@ -319,6 +331,25 @@ impl Expr {
         matches!(self, Self::Const(Datum::Bool(true), _))
     }
 
+    /// Returns the name of the operator at the root, or `None` if there is none.
+    pub fn operator(&self) -> Option<&'static str> {
+        let of = |names: [_; 4], negated: bool, ignores_case: bool| {
+            Some(names[2 * usize::from(negated) + usize::from(ignores_case)])
+        };
+        match *self {
+            Self::Compare { op, .. } | Self::AnyAll { op, .. } => Some(op.sign()),
+            Self::Quantified { ref test, .. } => test.operator(),
+            Self::Like { negated, case_insensitive, .. } => {
+                of(["~~", "~~*", "!~~", "!~~*"], negated, case_insensitive)
+            }
+            Self::Regex { negated, case_insensitive, .. } => {
+                of(["~", "~*", "!~", "!~*"], negated, case_insensitive)
+            }
+            Self::Call { function, ref args, .. } => functions::operator_of(function, args.len()),
+            _ => None, // has a syntax of its own
+        }
+    }
+
     /// Returns the direct operands in the order of evaluation.
     pub fn children(&self) -> Vec<&Self> {
         self.each_child().collect()
@@ -352,6 +383,7 @@ impl Expr {
             | Self::NullIf(left, right)
             | Self::IsDistinct { left, right, .. }
             | Self::AnyAll { left, array: right, .. }
+            | Self::Quantified { left, array: right, .. }
             | Self::Subscript { array: left, index: right, .. }
             | Self::Regex { expr: left, pattern: right, .. } => [&**left, right].get(at).copied(),
             Self::Not(expr)
@@ -398,6 +430,7 @@ impl Expr {
             | Self::NullIf(left, right)
             | Self::IsDistinct { left, right, .. }
             | Self::AnyAll { left, array: right, .. }
+            | Self::Quantified { left, array: right, .. }
             | Self::Subscript { array: left, index: right, .. }
             | Self::Regex { expr: left, pattern: right, .. } => vec![left, right],
             Self::Not(expr)

@@ -25,4 +25,6 @@ pub enum BindHook {
     CommonType,
     /// The last argument is converted to the JSON type of the result, and a key before it to text.
     JsonValue,
+    /// The arguments are cast to text. That is not always their output: it gives `true` for `t`.
+    CastToText,
 }

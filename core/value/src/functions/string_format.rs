@@ -5,8 +5,9 @@ use shardforge_base::identifier::quote_ident;
 
 use super::registry::{Outcome, text};
 use crate::datum::Datum;
-use crate::expr::{EvalContext, cast};
-use crate::types::DataType;
+use crate::expr::EvalContext;
+
+use super::BindHook;
 use crate::types::bounds::check_size;
 
 functions!(
@@ -16,27 +17,22 @@ functions!(
     }
 
     #[sql(1283 quote_literal(TEXT) -> TEXT, Immutable)]
-    #[sql(1285 quote_literal(ANYELEMENT) -> TEXT, Stable)]
-    fn quote_literal(value: &Datum, context: &EvalContext<'_>) -> Outcome {
-        bounded(quote_literal_text(&shown(value, context)))
+    #[sql(1285 quote_literal(ANYELEMENT) -> TEXT, Stable, bind(BindHook::CastToText))]
+    fn quote_literal(string: &str) -> Outcome {
+        bounded(quote_literal_text(string))
     }
 
     #[sql(1289 quote_nullable(TEXT) -> TEXT, Immutable, lax)]
-    #[sql(1290 quote_nullable(ANYELEMENT) -> TEXT, Stable, lax)]
-    fn quote_nullable(value: &Datum, context: &EvalContext<'_>) -> Outcome {
-        if value.is_null() { text("NULL") } else { quote_literal(value, context) }
+    #[sql(1290 quote_nullable(ANYELEMENT) -> TEXT, Stable, lax, bind(BindHook::CastToText))]
+    fn quote_nullable(string: Option<&str>) -> Outcome {
+        string.map_or_else(|| text("NULL"), quote_literal)
     }
 
-    #[sql(2003 textanycat(TEXT, ANYNONARRAY) -> TEXT as "||", Stable)]
-    #[sql(2004 anytextcat(ANYNONARRAY, TEXT) -> TEXT as "||", Stable)]
-    fn concat_as_text(left: &Datum, right: &Datum, context: &EvalContext<'_>) -> Outcome {
-        let as_text =
-            |value: &Datum| cast(value, &value.natural_type(), &DataType::Text, true, context);
-        let side = |value: &Datum| match value {
-            Datum::Bool(_) | Datum::Char(..) => as_text(value),
-            _ => Ok(value.clone()), // its cast is its output
-        };
-        concat(&[side(left)?, side(right)?], context)
+    #[sql(2003 textanycat(TEXT, ANYNONARRAY) -> TEXT as "||", Stable, bind(BindHook::CastToText))]
+    #[sql(2004 anytextcat(ANYNONARRAY, TEXT) -> TEXT as "||", Stable, bind(BindHook::CastToText))]
+    fn concat_as_text(left: &str, right: &str) -> Outcome {
+        check_size(left.len() + right.len())?;
+        text([left, right].concat())
     }
 
     #[sql(3058 concat(ANY) -> TEXT, Stable, lax, variadic)]

@@ -40,6 +40,7 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
         Expr::Column(_) => return Some(Dependence::Row),
         Expr::Deferred { .. } | Expr::Local(_) => return None,
         Expr::Cast { from, to, .. } => is_self_contained(from) && is_self_contained(to),
+        Expr::Quantified { test, .. } => test.is_indexable(),
         Expr::Call { function, .. } => {
             let def = functions::by_id(*function)
                 .filter(|def| def.volatility != Volatility::Volatile && !function.is_routine())?;

@@ -179,7 +179,7 @@ impl World {
             }
             statement => {
                 let plan = plan(statement, &[], self)?;
-                let mut lines = explain(&plan, false);
+                let mut lines = explain(&plan, false).text();
                 if !plan.fields.is_empty() {
                     let fields: Vec<String> = plan
                         .fields

@@ -43,6 +43,8 @@ mod padding;
 #[cfg(debug_assertions)]
 #[path = "sql/panics.rs"]
 mod panics;
+#[path = "sql/plan_choice.rs"]
+mod plan_choice;
 #[path = "sql/protocol.rs"]
 mod protocol;
 #[path = "sql/references.rs"]

@@ -28,7 +28,7 @@
 //! let planned = |text| plan(&shardforge_parser::parse_one(text)?.unwrap().statement, &[], &Empty);
 //!
 //! let sorted = planned("SELECT n FROM generate_series(1, 9) n ORDER BY n DESC").unwrap();
-//! assert!(explain(&sorted, false)[0].contains("Sort"));
+//! assert!(explain(&sorted, false).text()[0].contains("Sort"));
 //! assert_eq!(planned("SELECT * FROM fruit").unwrap_err().state.as_str(), "42P01");
 //! ```
 

@@ -61,7 +61,7 @@ fn one_statement(text: &str, parsed: &Parsed, schema: &Schema) {
     match plan(&parsed.statement, &[], schema) {
         Err(error) => check_error(&error, text),
         Ok(plan) => {
-            let lines = explain(&plan, true);
+            let lines = explain(&plan, true).text();
             assert!(!lines.is_empty(), "nothing to explain in {text:?}");
         }
     }

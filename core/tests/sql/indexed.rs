@@ -17,11 +17,16 @@ struct Twins {
 
 impl Twins {
     fn new(seed: u64) -> Self {
-        let mut world = World::with(CoreConfig {
+        let mut config = CoreConfig {
             row_cache_bytes: [256 << 20, 0][seed as usize % 2],
             initial_shard_count: [1, 4, 16][seed as usize % 3],
             ..CoreConfig::default()
-        });
+        };
+        // The planner then chooses by cost.
+        if 100 <= seed {
+            config.tuning.sql.analytic.large_rows = 50;
+        }
+        let mut world = World::with(config);
         let client = world.client();
         let columns = "g int, id int, a int, b text, f float8, n numeric(6,2)";
         let mut twins = Self { world, client, rng: Rng::new(seed) };
@@ -31,6 +36,8 @@ impl Twins {
         twins.ask("create index keyed_f on keyed (f desc)");
         twins.ask("create index keyed_b on keyed (b, a)");
         twins.ask("create unique index keyed_n on keyed (n, id)");
+        twins.ask("create index keyed_partly on keyed (id) where a >= 2");
+        twins.ask("create index keyed_computed on keyed (upper(b))");
         twins
     }
 
@@ -181,6 +188,74 @@ impl Twins {
             self.compare(&format!("select min({low}), max({high}) from @{conditions}"));
         }
     }
+
+    /// Returns a condition that no single range of one column covers.
+    fn compound(&mut self) -> String {
+        let (x, y) = *self
+            .rng
+            .pick(&[("g", "id"), ("b", "a"), ("a", "b"), ("n", "id"), ("f", "g")])
+            .unwrap();
+        let (v, w, u, op) =
+            (self.value(x), self.value(y), self.value(x), *self.rng.pick(&["<", ">"]).unwrap());
+        let [c, d, e] = [(); 3].map(|()| self.condition());
+        match self.rng.below(13) {
+            0 => format!("({x}, {y}) {op} ({v}, {w})"),
+            1 => format!("({x}, {y}, g) {op}= ({v}, {w}, 1)"),
+            2 => format!("({x} {op} {v} or {x} = {u} and {y} {op} {w})"),
+            3 => format!("({c} or {d})"),
+            4 => format!("({c} and {d} or {e})"),
+            5 => format!("({x}, {y}) in (({v}, {w}), ({u}, {w}))"),
+            6 => format!("b like {} || '%'", self.value("b")),
+            7 => format!("upper(b) {op}= upper({})", self.value("b")),
+            8 => format!("{x} {op}= (select max({x}) from @ where {c} and {d})"),
+            9 => format!("{x} in (select {x} from @ where {c} and {d})"),
+            10 => format!("({x}, {y}) in (select {x}, {y} from @ where {c})"),
+            11 => format!("exists (select from @ i where i.{x} = @.{x} and {c} and {d})"),
+            _ => format!("{c} and {d}"),
+        }
+    }
+
+    /// Compares each rewrite with a statement that an OFFSET or the lack of indexes keeps from it.
+    fn rewritten(&mut self, count: usize) -> String {
+        let mut plans = String::new();
+        for _ in 0..count {
+            let ((order, columns), limit, key) = (self.order(), self.limit(), self.column());
+            let (test, simple) = (self.compound(), self.condition());
+            let test = if self.rng.chance(0.3) { format!("{test} and {simple}") } else { test };
+            let set = *self.rng.pick(&["union", "union all", "except", "intersect all"]).unwrap();
+            let kind = *self.rng.pick(&["left", "right", "full"]).unwrap();
+            let scans = format!("set enable_seqscan = {}", self.rng.chance(0.5));
+            self.ask(&scans);
+            let sql = match self.rng.below(8) {
+                0 | 1 => format!("select {columns} from @ where {test} order by {order}{limit}"),
+                2 => format!("select {columns} from @ order by {order}{limit}"),
+                3 => format!(
+                    "select {key}, count(*), sum(id) from @ group by 1 order by 1, 2{limit}"
+                ),
+                4 => format!(
+                    "select {columns} from (table @ {set} select * from @ where {test} #) s where {simple} order by {order}{limit}"
+                ),
+                5 => format!(
+                    "select k from (select x.id k, y.* from @ x {kind} join @ y on y.g = x.g and y.id = x.a #) s where {simple} order by 1"
+                ),
+                6 => format!(
+                    "select distinct on ({key}) {key}, g, id from @ where {test} order by 1, 2, 3{limit}"
+                ),
+                _ => format!(
+                    "with u as (update @ set a = 5 - a where {test} returning g, id) table u order by 1, 2"
+                ),
+            };
+            let keyed = sql.replace('@', "keyed").replace('#', "");
+            let plan = self.ask(&format!("explain {keyed}"));
+            assert_eq!(
+                self.ask(&sql.replace('@', "bare").replace('#', "offset 0")),
+                self.ask(&keyed),
+                "{keyed}\n{plan}"
+            );
+            plans += &plan;
+        }
+        plans
+    }
 }
 
 #[test]
@@ -210,6 +285,31 @@ fn the_order_of_an_index_is_that_of_a_sort() {
         twins.ordered_queries(150);
         twins.ask("rollback");
         twins.ordered_queries(10);
+    }
+}
+
+#[test]
+fn rewrites_for_indexes_keep_the_rows() {
+    let mut plans = String::new();
+    for seed in 99..105 {
+        let mut twins = Twins::new(seed);
+        twins.fill(200);
+        twins.ask("analyze");
+        plans += &twins.rewritten(200);
+        twins.ask("begin");
+        twins.fill(25);
+        plans += &twins.rewritten(100);
+    }
+    for shape in [
+        "BitmapOr",
+        "ROW(g, id)",
+        "LEAST",
+        "IS NULL) AND",
+        "= ANY ($",
+        "keyed_partly",
+        "keyed_computed",
+    ] {
+        assert!(plans.contains(shape), "{shape}");
     }
 }
 

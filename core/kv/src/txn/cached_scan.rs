@@ -115,6 +115,7 @@ impl Transaction {
         };
         let read = |shard: usize, span: &Span, rows_max, visit: &mut dyn FnMut(RowRef<'_>)| {
             let (shard, reader) = (shards[shard], self.id);
+            self.count_read(shard, false);
             router.try_scan(&SpanRead { shard, reader, span, at, reverse, rows_max }, visit)
         };
         let rest = match shards.len() {

@@ -464,6 +464,7 @@ impl Transaction {
         wait: LockWait,
         body: impl Fn(Wait) -> RequestBody,
     ) -> Result<ShardResponse, TxnError> {
+        self.count_read(shard, true);
         if lock != LockMode::None {
             self.may_lock_in(shard);
         } else if self.is_stale {

@@ -28,6 +28,7 @@ use super::router::Repeat;
 use super::savepoint::Savepoints;
 use super::source::TxnSource;
 use super::spill::{SpillProgress, WRITES_LOST};
+use super::types::CountedReads;
 use super::types::{CommandNumber, Isolation, LockWait, TxnOptions};
 use crate::replica::request::{
     Expect, Grant, LockMode, LockToken, LockedKey, RefreshBody, RefreshSpan, RequestBody,
@@ -167,12 +168,32 @@ pub struct Transaction {
     pub(super) interruption: Cell<Option<LocalBoxFuture<'static, SqlError>>>,
     /// Whether it reads at a closed timestamp, from any replica.
     pub(super) is_stale: bool,
+    /// Its reads, while EXPLAIN ANALYZE counts them.
+    pub counted_reads: RefCell<Option<CountedReads>>,
 }
 
 impl Transaction {
+    #[inline]
+    pub(super) fn count_read(&self, shard: ShardId, is_request: bool) {
+        if let Some(counts) = &mut *self.counted_reads.borrow_mut() {
+            *counts.entry(shard).or_default() += u64::from(is_request);
+        }
+    }
+
     pub(super) fn new(source: Rc<TxnSource>, id: TxnId, options: TxnOptions) -> Self {
         let (state, session, waits_since, lock_wait, interruption, is_stale) = Default::default();
-        Self { source, id, options, state, session, waits_since, lock_wait, interruption, is_stale }
+        Self {
+            source,
+            id,
+            options,
+            state,
+            session,
+            waits_since,
+            lock_wait,
+            interruption,
+            is_stale,
+            counted_reads: RefCell::default(),
+        }
     }
 
     /// Sets the holder of the session's advisory locks, for deadlock detection.

@@ -204,3 +204,6 @@ pub struct BulkRow {
     /// The encoded row.
     pub row: Bytes,
 }
+
+/// The shards that were read, each with the number of requests to it.
+pub type CountedReads = std::collections::BTreeMap<shardforge_base::id::ShardId, u64>;

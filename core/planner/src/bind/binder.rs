@@ -310,8 +310,16 @@ impl<'a> Binder<'a> {
         outer: Vec<(usize, Expr)>,
         source: Option<&Query>,
     ) -> Expr {
-        let subquery =
-            Subquery { kind, plan, outer, number: self.subquery_count, is_deferred: false };
+        let subquery = Subquery {
+            kind,
+            plan,
+            outer,
+            number: self.subquery_count,
+            is_deferred: false,
+            ty: DataType::Unknown,
+            slot: None,
+            memoizes: false,
+        };
         self.subquery_count += 1;
         let level = self.level();
         let number = level.subqueries.len();

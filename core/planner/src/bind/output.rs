@@ -1,13 +1,13 @@
 //! Binds the last steps of a SELECT: the select list, DISTINCT, ORDER BY, row locks and LIMIT.
 //!
 //! With ORDER BY, an item of the select list is postponed if it is volatile or returns a set, and is no key. It is then
-//! computed from the sorted rows, which carry the columns that it reads.
+//! computed from the sorted rows, which carry the columns that it reads. With LIMIT this also applies to an item with a subquery.
 //!
 //! # Source
 //!
 //! PostgreSQL 15, "SELECT List" in the page of SELECT; `planner.c`: `make_sort_input_target`.
 
-use super::apply::apply_with;
+use super::apply::{apply_with, has_subquery};
 use super::binder::{Binder, BoundQuery, Level};
 use super::select::{Items, OutputKey};
 use super::sets::{reads_later, reads_set};
@@ -65,7 +65,14 @@ impl Binder<'_> {
         let mut postponed = if parts.order.is_empty() || select.distinct == Distinct::All {
             Postponed::default()
         } else {
-            postpone(&mut parts, self.level())
+            postpone(
+                &mut parts,
+                self.level(),
+                query.limit.is_some()
+                    && query.offset.is_none()
+                    && !query.with_ties
+                    && query.locking.is_empty(),
+            )
         };
         let plan = self.compute(plan, &mut parts, &mut postponed)?;
         let (fields, width) = (parts.items.fields, parts.items.values.len());
@@ -180,7 +187,7 @@ impl Binder<'_> {
 }
 
 /// Takes the items that are computed after the sort from the select list, and leaves nulls in their places.
-fn postpone(parts: &mut SelectClauses, level: &mut Level) -> Postponed {
+fn postpone(parts: &mut SelectClauses, level: &mut Level, is_limited: bool) -> Postponed {
     let values = &mut parts.items.values;
     let mut is_key = vec![false; values.len()];
     // The functions of one list return their rows side by side, so they are all called in one step.
@@ -200,9 +207,11 @@ fn postpone(parts: &mut SelectClauses, level: &mut Level) -> Postponed {
         });
     }
     let mut postponed = Postponed::default();
+    let is_limited =
+        is_limited && level.subqueries.iter_mut().flatten().all(|own| own.plan.is_repeatable());
     for (at, value) in values.iter_mut().enumerate().filter(|(at, _)| !is_key[*at]) {
         let has_sets = !needs_sets && reads_set(&value.expr);
-        if has_sets || value.expr.is_volatile() {
+        if has_sets || value.expr.is_volatile() || is_limited && has_subquery(&value.expr) {
             postponed.has_sets |= has_sets;
             postponed.places.push(at);
             postponed.exprs.push(std::mem::replace(&mut value.expr, Expr::constant(Datum::Null)));

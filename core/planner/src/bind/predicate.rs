@@ -334,6 +334,11 @@ impl Binder<'_> {
             _ => (SubqueryKind::Scalar, field.ty.clone()),
         };
         let value = self.add_subquery(kind, bound.plan, outer, Some(query));
+        if let Expr::Subquery(number) = value
+            && let Some(Some(added)) = self.level().subqueries.get_mut(number)
+        {
+            added.ty = ty.clone();
+        }
         Ok(Typed::new(value, ty, position))
     }
 }

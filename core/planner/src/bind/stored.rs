@@ -277,10 +277,14 @@ pub fn bind_index<'a>(
     let bind = |stored, is_predicate| {
         bind_stored(stored, StoredKind::of_index(table, is_predicate), names).map(|(own, _)| own)
     };
-    let expressions =
+    let expressions: Vec<_> =
         options.expressions.iter().map(|(text, _)| bind(text, false)).collect::<Result<_, _>>()?;
     let predicate = options.predicate.as_ref().map(|text| bind(text, true)).transpose()?;
-    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate }))
+    let normalized = (
+        expressions.iter().map(Expr::normalized).collect(),
+        predicate.as_ref().map(Expr::normalized),
+    );
+    Ok(options.bound.0.get_or_init(|| BoundIndex { expressions, predicate, normalized }))
 }
 
 impl Binder<'_> {

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use super::descriptor::{IndexDescriptor, TableDescriptor};
+use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -41,6 +41,8 @@ pub struct IndexOptions {
 pub struct BoundIndex {
     pub expressions: Vec<Expr>,
     pub predicate: Option<Expr>,
+    /// Both in the form of [`Expr::normalized`].
+    pub(crate) normalized: (Vec<Expr>, Option<Expr>),
 }
 
 /// A cache for the bound form of an index. A copy is empty, because its table may get other columns.
@@ -97,6 +99,15 @@ impl IndexDescriptor {
     /// Whether users see the index as unique. This includes deferrable keys.
     pub fn is_key(&self) -> bool {
         self.unique || self.constraint && self.options.operators.is_empty()
+    }
+
+    /// Returns the columns in the key of each entry. Unless the index is unique, those of the primary key follow its own.
+    pub fn entry_columns<'a>(
+        &'a self,
+        table: &'a TableDescriptor,
+    ) -> impl Iterator<Item = IndexColumn> + Clone + 'a {
+        let primary = table.primary().filter(|_| !self.unique && !self.primary);
+        self.columns.iter().chain(primary.into_iter().flat_map(|key| &key.columns)).copied()
     }
 
     /// Returns the type of a key.

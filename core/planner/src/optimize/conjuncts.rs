@@ -1,6 +1,7 @@
 //! Splits conditions at their ANDs, and moves them between operators.
 
-use shardforge_value::expr::Expr;
+use super::restriction::{column_of, is_row_independent};
+use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions;
 use shardforge_value::types::DataType;
 
@@ -139,4 +140,37 @@ pub(super) fn is_harmless(expr: &Expr) -> bool {
 pub(super) fn marked(exprs: &[Expr], mut needed: Vec<bool>) -> Vec<bool> {
     exprs.iter().for_each(|expr| mark(expr, &mut needed));
     needed
+}
+
+/// Returns the column to which a condition gives one value for all rows.
+pub(super) fn fixed_column(condition: &Expr) -> Option<usize> {
+    let Expr::Compare { op: CompareOp::Eq, left, right } = condition else { return None };
+    [(left, right), (right, left)]
+        .into_iter()
+        .find_map(|(key, value)| column_of(key).filter(|_| is_row_independent(value)))
+}
+
+/// As [`through`], but a column may be any small expression that always has the same value and needs no subquery.
+pub(super) fn through_computed(expr: &Expr, exprs: &[Expr]) -> Option<Expr> {
+    const NODES_MAX: usize = 32;
+    through(expr, exprs).or_else(|| {
+        let (mut nodes, mut is_plain) = (0, true);
+        expr.walk(&mut |part| {
+            let source = if let Expr::Column(at) = part {
+                exprs.get(*at).filter(|_| nodes <= NODES_MAX)
+            } else {
+                None
+            };
+            source.into_iter().for_each(|source| {
+                source.walk(&mut |part| {
+                    nodes += 1;
+                    is_plain &= !matches!(part, Expr::Deferred { .. } | Expr::Let { .. })
+                        && !matches!(part, Expr::Call { function, .. } if function.is_routine());
+                })
+            });
+        });
+        let mut moved = (is_plain && nodes <= NODES_MAX).then(|| expr.clone())?;
+        substitute(&mut moved, exprs);
+        (!moved.is_volatile()).then_some(moved)
+    })
 }

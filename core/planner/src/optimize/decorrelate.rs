@@ -10,9 +10,10 @@
 //! Galindo-Legaria and Joshi, "Orthogonal Optimization of Subqueries and Aggregation" (2001).
 
 use super::conjuncts;
-use super::estimate::{FIRST_ROWS, HASHED_ROW, KEYED_ROW, estimate};
+use super::estimate::{HASHED_ROW, KEYED_ROW, SEEK, estimate};
 use super::lower::{Lowering, fold};
-use super::{not_in, order};
+use super::restriction::column_of;
+use super::{equivalence, initial, not_in, order};
 use crate::plan::{Aggregate, Estimate, JoinType, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
@@ -234,16 +235,53 @@ fn as_count(plan: &LogicalPlan) -> Option<LogicalPlan> {
     Some(LogicalPlan::Project { input, exprs: vec![has_rows] })
 }
 
-/// Plans a copy. Nested subqueries would make this exponential, so they have no estimate.
-fn trial(lowering: Lowering<'_>, plan: &LogicalPlan, conditions: &[Expr]) -> Option<Estimate> {
-    let own = conditions
-        .iter()
-        .filter(|part| conjuncts::reads_only(part, 0..plan.width()))
-        .cloned()
-        .collect();
-    (!plan.nodes().any(|node| matches!(node, LogicalPlan::Apply { .. }))).then(|| {
-        estimate(&lowering.wanting(None).lower(plan.clone(), own, vec![true; plan.width()]))
-    })
+/// Estimates the rows of a plan that pass those conditions which read only its columns.
+pub(super) fn expected(
+    lowering: Lowering<'_>,
+    plan: &LogicalPlan,
+    conditions: &[Expr],
+) -> Option<Estimate> {
+    let width = plan.width();
+    let own =
+        conditions.iter().filter(|part| conjuncts::reads_only(part, 0..width)).cloned().collect();
+    lowering.wanting(None).trial(plan, own, vec![true; width]).map(|plan| estimate(&plan))
+}
+
+/// Rewrites EXISTS with one equality to the outer row as IN. It may then be null where it was false.
+pub(super) fn as_membership(subquery: &Subquery<LogicalPlan>) -> Option<Subquery<LogicalPlan>> {
+    let own = Correlation(&subquery.outer, 0);
+    let (input, conditions) = own
+        .separate(tested_rows(&subquery.plan).filter(|_| subquery.kind == SubqueryKind::Exists)?)?;
+    let [only] = &conditions[..] else { return None };
+    let (inner, outer) = own.key(only)?;
+    let kind = SubqueryKind::Compare {
+        left: own.lifted(outer.clone()),
+        op: CompareOp::Eq,
+        all: false,
+        by_fields: false,
+    };
+    let plan = LogicalPlan::Project { input: Box::new(input), exprs: vec![inner.clone()] };
+    Some(Subquery { kind, plan, outer: Vec::new(), ty: subquery.ty.clone(), ..*subquery })
+}
+
+/// Rewrites a semi join as an inner join with the distinct keys of its right side, which can then be looked up in `input`.
+/// `width` is that of the left side.
+fn with_distinct_keys(semi: &Unnested, input: &LogicalPlan, width: usize) -> Option<Unnested> {
+    let (JoinType::Semi, [(right, conditions)]) = (semi.kind, &semi.joins[..]) else { return None };
+    let (mut parts, mut keys, mut on, mut is_indexed) = (Vec::new(), Vec::new(), Vec::new(), false);
+    conjuncts::split(Expr::And(conditions.clone()), &mut parts);
+    for part in &parts {
+        let (outer, inner) = equivalence::operands(part).find(|(outer, inner)| {
+            conjuncts::reads_only(outer, 0..width)
+                && conjuncts::reads_only(inner, width..usize::MAX)
+        })?;
+        is_indexed |= column_of(outer).is_some_and(|column| initial::is_indexed(input, column));
+        on.push(Expr::compare(CompareOp::Eq, outer.clone(), Expr::Column(width + keys.len())));
+        keys.push(conjuncts::renamed(inner.clone(), &|at| at - width));
+    }
+    let input = is_indexed.then(|| Box::new(right.clone()))?;
+    let right = LogicalPlan::Aggregate { input, keys, aggregates: Vec::new(), sets: Vec::new() };
+    Some(Unnested { kind: JoinType::Inner, joins: vec![(right, on)], value: semi.value.clone() })
 }
 
 /// Returns a plan with the same columns as the input with its subqueries, or the arguments if no rule applies.
@@ -264,33 +302,43 @@ pub(super) fn rewrite(
         return Err((input, subqueries));
     }
 
+    let outer = LazyCell::new(|| expected(lowering, &input, conditions));
     let runs = LazyCell::new(|| {
-        if stops_early(lowering, &input, conditions) {
-            FIRST_ROWS
-        } else {
-            trial(lowering, &input, conditions).map_or(planning.large_rows, |outer| outer.rows)
-        }
+        first_rows(lowering, &input, conditions)
+            .or_else(|| Some(outer.as_ref()?.rows))
+            .unwrap_or(planning.large_rows)
     });
+    let has_few_keys = |join: &Unnested| {
+        let keys = expected(lowering, &join.joins[0].0, &[]);
+        keys.zip(outer.as_ref()).is_some_and(|(keys, outer)| {
+            keys.cost + keys.rows * KEYED_ROW < outer.cost + outer.rows * HASHED_ROW
+        })
+    };
     let pays = |plan: &LogicalPlan| {
         (planning.is_large(plan) || planning.is_large(&input))
             && 2.0 <= *runs
             && planning.table_rows(plan).sum::<f64>() * HASHED_ROW
                 < *runs
-                    * trial(lowering, plan, &[])
-                        .map_or(10.0 * KEYED_ROW, |each| each.cost + KEYED_ROW)
+                    * expected(lowering, plan, &[])
+                        .map_or(10.0 * KEYED_ROW, |each| each.cost + SEEK)
     };
     let (mut joins, mut joined_width) = (Vec::new(), width);
     for (column, subquery) in (width..).zip(&subqueries) {
         let correlation = Correlation(&subquery.outer, joined_width);
         let truth = required_truth(conditions, column).filter(|_| !needed[column]);
-        let join = truth
-            .and_then(|truth| correlation.condition(subquery, truth))
-            .or_else(|| correlation.not_in(lowering, subquery, truth?))
-            .or_else(|| correlation.aggregate(subquery))
-            .filter(|_| subquery.outer.is_empty() || pays(&subquery.plan));
+        let semi = truth.and_then(|truth| correlation.condition(subquery, truth));
+        let inner = semi
+            .as_ref()
+            .filter(|_| planning.is_large(&input))
+            .and_then(|semi| with_distinct_keys(semi, &input, joined_width));
+        let join = inner.filter(has_few_keys).or_else(|| {
+            semi.or_else(|| correlation.not_in(lowering, subquery, truth?))
+                .or_else(|| correlation.aggregate(subquery))
+                .filter(|_| subquery.outer.is_empty() || pays(&subquery.plan))
+        });
         joined_width += join
             .as_ref()
-            .filter(|join| join.kind == JoinType::Left)
+            .filter(|join| matches!(join.kind, JoinType::Left | JoinType::Inner))
             .map_or(0, |join| join.joins[0].0.width());
         joins.push(join);
     }
@@ -331,36 +379,36 @@ fn joined(
 }
 
 /// Returns the value that the conditions require of a column, if they do not read it otherwise.
-fn required_truth(conditions: &[Expr], column: usize) -> Option<bool> {
+pub(super) fn required_truth(conditions: &[Expr], column: usize) -> Option<bool> {
     let readers: Vec<_> =
         conditions.iter().filter(|part| part.columns().contains(&column)).collect();
-    // The branch around a deferred subquery may have been folded away.
-    let is_value = |part: &Expr| match part {
-        Expr::Deferred { operands, .. } => operands[0] == Expr::Column(column),
-        _ => *part == Expr::Column(column),
-    };
+
     match readers[..] {
-        [part] if is_value(part) => Some(true),
-        [Expr::Not(part)] if is_value(part) => Some(false),
+        [part] if is_value(part, column) => Some(true),
+        [Expr::Not(part)] if is_value(part, column) => Some(false),
         _ => None,
     }
 }
 
-/// Whether LIMIT ends the input after few rows.
-fn stops_early(lowering: Lowering<'_>, input: &LogicalPlan, conditions: &[Expr]) -> bool {
+/// Whether an expression is the value of the subquery with this column. The branch around a deferred one may be gone.
+pub(super) fn is_value(part: &Expr, column: usize) -> bool {
+    match part {
+        Expr::Deferred { operands, .. } => operands[0] == Expr::Column(column),
+        _ => *part == Expr::Column(column),
+    }
+}
+
+/// Returns the number of rows after which LIMIT ends the input, if it does.
+fn first_rows(lowering: Lowering<'_>, input: &LogicalPlan, conditions: &[Expr]) -> Option<f64> {
     let width = input.width();
-    let Some(wanted) =
-        lowering.order.filter(|wanted| wanted.limited && order::reads_first(wanted.keys, width))
-    else {
-        return false;
-    };
+    let wanted = lowering.order.filter(|wanted| order::reads_first(wanted.keys, width))?;
     let is_sorted = || {
-        !input.nodes().any(|node| matches!(node, LogicalPlan::Apply { .. }))
-            && order::is_given(
-                &lowering.lower(input.clone(), conditions.to_vec(), vec![true; width]),
-                wanted.keys,
-            )
+        lowering
+            .trial(input, conditions.to_vec(), vec![true; width])
+            .is_some_and(|plan| order::is_given(&plan, wanted.keys))
     };
-    conditions.iter().all(|part| conjuncts::reads_only(part, 0..width))
-        && (wanted.keys.is_empty() || is_sorted())
+    wanted.rows.filter(|_| {
+        conditions.iter().all(|part| conjuncts::reads_only(part, 0..width))
+            && (wanted.keys.is_empty() || is_sorted())
+    })
 }

@@ -1,6 +1,7 @@
 //! Computes `min` and `max` of an indexed column from the first or last index entry instead of all rows.
 
 use super::lower::Lowering;
+use super::restriction::column_of;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::{Access, Aggregate, LogicalPlan, PhysicalPlan, ScanSource, SortKey};
 use shardforge_value::aggregate::AggregateKind;
@@ -28,7 +29,7 @@ pub(super) fn rows(
             _ => return None, // needs all rows
         };
         match args.as_slice() {
-            [Expr::Column(column)] if filter.is_none() => ends.push((*column, largest)),
+            [value] if filter.is_none() => ends.push((column_of(value)?, largest)),
             _ => return None, // not a plain column
         }
     }
@@ -77,11 +78,7 @@ fn end_of(
     let PhysicalPlan::Limit { input, .. } = &plan else { return None };
     let PhysicalPlan::Scan(scan) = &**input else { return None };
     // With another index, each entry that has to be checked by the filter costs a look-up of its row.
-    let is_primary = match &scan.access {
-        Access::Range { index, .. } => scan.table.indexes.get(*index).is_some_and(|i| i.primary),
-        Access::Full | Access::Points { .. } | Access::Prefixes { .. } | Access::AnyOf { .. } => {
-            true
-        }
-    };
+    let is_primary =
+        !matches!(&scan.access, Access::Range(range) if !scan.table.indexes[range.index].primary);
     (is_primary || scan.filter.is_none()).then_some(plan)
 }

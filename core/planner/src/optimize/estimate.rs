@@ -8,21 +8,24 @@ use super::conjuncts;
 use super::selectivity::Selectivity;
 use crate::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::catalog::statistics::TableStatistics;
+use crate::plan::ScanMethod;
 use crate::plan::{ColumnEstimate, Estimate, JoinType, Lookup, PhysicalPlan};
 use shardforge_value::expr::{CompareOp, Expr};
 
 /// Costs for each row: in a column block, in a range of an index, and found by its key.
 pub(super) const BLOCK_ROW: f64 = 2.0;
 pub(super) const RANGE_ROW: f64 = 30.0;
-pub(super) const KEYED_ROW: f64 = 800.0;
+pub(super) const KEYED_ROW: f64 = 400.0;
+/// The cost of starting to read a range of an index.
+pub(super) const SEEK: f64 = 800.0;
 /// The cost of starting workers.
 pub(super) const BLOCK_START: f64 = 10_000.0;
 /// Costs for each row: added to a hash table, and passed by any other operator.
 pub(super) const HASHED_ROW: f64 = 5.0;
 pub(super) const PASSED_ROW: f64 = 1.0;
 /// The rows of a source without statistics.
-const UNKNOWN_ROWS: f64 = 1_000.0;
-/// The rows that a plan below LIMIT is expected to deliver.
+pub(super) const UNKNOWN_ROWS: f64 = 1_000.0;
+/// The rows of a LIMIT that is no constant, and those of one run of a recursion.
 pub(super) const FIRST_ROWS: f64 = 50.0;
 
 /// Keeps a number of rows in a range in which products of a few of them are finite.
@@ -82,14 +85,28 @@ pub(super) fn lookup_cost(lookup: &Lookup, table: &[ColumnEstimate]) -> f64 {
             .filter_map(|key| table.get(usize::from(key.column)))
     };
     let keys: f64 = columns()
-        .map(|column| column.distinct.unwrap_or(column.table_rows / 10.0).max(1.0))
+        .map(|column| {
+            column
+                .origin
+                .as_ref()
+                .map(|(known, at)| known.columns[*at].distinct)
+                .or(column.distinct)
+                .unwrap_or(column.table_rows / 10.0)
+                .max(1.0)
+        })
         .product();
-    KEYED_ROW
-        + columns().next().map_or(1.0, |column| (column.table_rows / keys).max(1.0))
-            * if index.primary { RANGE_ROW } else { KEYED_ROW }
+    let each = if index.primary || lookup.scan.method == ScanMethod::IndexOnly {
+        RANGE_ROW
+    } else {
+        KEYED_ROW
+    };
+    if index.unique && index.columns.len() == lookup.keys.len() {
+        return KEYED_ROW + each;
+    }
+    SEEK + columns().next().map_or(1.0, |column| (column.table_rows / keys).max(1.0)) * each
 }
 
-fn group_count(input: &Estimate, keys: &[Expr]) -> f64 {
+pub(super) fn group_count(input: &Estimate, keys: &[Expr]) -> f64 {
     let known = Selectivity { columns: &input.columns, now: 0 };
     keys.iter().map(|key| known.distinct(key).unwrap_or(200.0)).product::<f64>().min(input.rows)
 }
@@ -116,6 +133,8 @@ pub(super) fn estimate(plan: &PhysicalPlan) -> Estimate {
         PhysicalPlan::Values { rows, .. } => {
             (own.rows, own.cost) = (rows.len() as f64, rows.len() as f64)
         }
+        PhysicalPlan::CteScan { rows, .. } => (own.rows, own.cost) = (*rows, *rows),
+        PhysicalPlan::Work { .. } => (own.rows, own.cost) = (FIRST_ROWS, FIRST_ROWS),
         PhysicalPlan::Counted { .. } => own.cost -= own.rows * PASSED_ROW,
         PhysicalPlan::Filter { predicate, .. }
         | PhysicalPlan::ViewScan { filter: Some(predicate), .. } => {

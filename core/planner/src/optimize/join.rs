@@ -4,12 +4,14 @@
 //! look-ups, and reads the whole right side only after many left rows. An inner join swaps its sides if
 //! conditions restrict the right side to few rows and the left side can be looked up.
 
-use std::cell::OnceCell;
 use std::rc::Rc;
 
-use super::access::column_of;
-use super::lower::fold;
+use super::access::{IndexConditions, fixed, over_keys};
+use super::lower::{Lowering, fold};
+use super::restriction::column_of;
+use super::scan::covers;
 use super::{conjuncts, order};
+use crate::catalog::descriptor::{IndexColumn, IndexDescriptor};
 use crate::plan::{
     Access, JoinMethod, JoinType, LogicalPlan, Lookup, PhysicalPlan, ScanMethod, ScanSource,
     TableScan,
@@ -41,40 +43,28 @@ pub(super) fn table_of(
         return table_of(input, &[&[fold(predicate.clone())], conjuncts].concat(), &needed);
     }
     let LogicalPlan::Scan { source: ScanSource::Table(table), row_ids } = plan else { return None };
-    Some(TableScan {
-        table: Rc::clone(table),
-        access: Access::Full,
-        filter: conjuncts::join(conjuncts.to_vec()),
-        needed: needed.iter().take(table.columns.len()).copied().collect(),
-        reverse: false,
-        limit: None,
-        offset: None,
-        lock: None,
-        row_ids: *row_ids,
-        reader: OnceCell::new(),
-        method: ScanMethod::Rows,
-        estimate: Rc::default(),
-    })
+    let all = TableScan::full(
+        Rc::clone(table),
+        needed.iter().take(table.columns.len()).copied().collect(),
+    );
+    Some(TableScan { filter: conjuncts::join(conjuncts.to_vec()), row_ids: *row_ids, ..all })
 }
 
 /// Joins two inputs on the conditions `on`. `ordered` means that the left rows are sorted and only the first
 /// of them are needed.
 pub(super) fn join(
+    lowering: Lowering<'_>,
     kind: JoinType,
-    left: Side,
-    right: Side,
+    [left, right]: [Side; 2],
     on: Vec<Expr>,
     lateral: Vec<(usize, Expr)>,
     ordered: bool,
 ) -> PhysicalPlan {
     let (left_width, right_width) = (left.plan.width(), right.plan.width());
-    if !lateral.is_empty() {
-        let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
-        return PhysicalPlan::NestedLoop { kind, left, right, on: conjuncts::join(on), lateral };
-    }
+
     let (mut left_keys, mut right_keys, mut residual) = (Vec::new(), Vec::new(), Vec::new());
     for conjunct in on {
-        match equality(&conjunct, left_width, right_width) {
+        match equality(&conjunct, left_width, right_width).filter(|_| lateral.is_empty()) {
             Some((l, r)) => {
                 left_keys.push(l);
                 right_keys.push(r);
@@ -85,13 +75,20 @@ pub(super) fn join(
     let residual = conjuncts::join(residual);
     if left_keys.is_empty() {
         let (left, right) = (Rc::new(left.plan), Rc::new(right.plan));
-        return PhysicalPlan::NestedLoop { kind, left, right, on: residual, lateral };
+        return PhysicalPlan::NestedLoop {
+            kind,
+            left,
+            right,
+            on: residual,
+            lateral,
+            memoizes: false,
+        };
     }
     let swaps = kind == JoinType::Inner
         && !is_short(&left.plan)
         && is_short(&right.plan)
         && (!ordered || is_one_row(&right.plan));
-    if swaps && let Some(lookup) = lookup(left.table.as_ref(), &left_keys, true) {
+    if swaps && let Some(lookup) = lookup(lowering, left.table.as_ref(), &left_keys, true) {
         let swapped = |column: usize| match column.checked_sub(left_width) {
             Some(column) => column,
             None => column + right_width,
@@ -113,7 +110,7 @@ pub(super) fn join(
     let hashed = is_one_row(&right.plan) || (is_short(&right.plan) && !is_short(&left.plan));
     let lookup = match kind {
         JoinType::Inner | JoinType::Left | JoinType::Semi | JoinType::Anti if !hashed => {
-            lookup(right.table.as_ref(), &right_keys, false).map(Box::new)
+            lookup(lowering, right.table.as_ref(), &right_keys, false).map(Box::new)
         }
         // To find right rows without a match, all of them have to be read.
         _ => None,
@@ -131,30 +128,50 @@ pub(super) fn join(
     }
 }
 
-/// Returns the index whose first columns are join keys. A unique index with all columns is preferred, then
-/// the one with the most. Returns `None` if there is none.
-pub(super) fn lookup(table: Option<&TableScan>, keys: &[Expr], always: bool) -> Option<Lookup> {
-    let scan = table?;
-    let place = |column: u16| {
-        let column = usize::from(column);
-        let fits = scan.table.columns.get(column).is_some_and(|c| order::is_like_key(&c.ty));
-        keys.iter().position(|key| fits && column_of(key) == Some(column))
+/// Returns the index whose first columns are join keys or have a fixed value. A unique index with all columns is preferred,
+/// then the one with the most. Returns `None` if there is none.
+pub(super) fn lookup(
+    lowering: Lowering<'_>,
+    table: Option<&TableScan>,
+    keys: &[Expr],
+    always: bool,
+) -> Option<Lookup> {
+    let (scan, mut conditions) = (table?, Vec::new());
+    scan.filter.iter().for_each(|filter| conjuncts::split(filter.clone(), &mut conditions));
+    let through = |(at, index): (usize, &IndexDescriptor)| {
+        let columns: Vec<_> = keys.iter().map(|key| column_of(&over_keys(index, key))).collect();
+        let place = |key: &IndexColumn| {
+            columns
+                .iter()
+                .position(|own| *own == Some(key.column.into()))
+                .filter(|_| order::is_like_key(index.key_type(&scan.table, key.column)))
+        };
+        let first = index.columns.iter().position(|key| place(key).is_some())?;
+        let all = IndexConditions::new(&scan.table, at, &conditions)?.restrictions(lowering);
+        let value =
+            |key| place(key).map(Expr::Column).or_else(|| fixed(&all, key.column)?.1.cloned());
+        let values: Vec<Expr> = index.columns.iter().map_while(value).collect();
+        (first < values.len()).then_some((
+            index.unique && values.len() == index.columns.len(),
+            at,
+            values,
+        ))
     };
-    let mut best: Option<(bool, usize, Vec<usize>)> = None;
-    for (index, descriptor) in
-        scan.table.indexes.iter().enumerate().filter(|(_, index)| index.options.is_plain())
-    {
-        let found: Vec<usize> =
-            descriptor.columns.iter().map_while(|column| place(column.column)).collect();
-        let whole = descriptor.unique && found.len() == descriptor.columns.len();
-        let better =
-            |known: &(bool, usize, Vec<usize>)| (known.0, known.2.len()) < (whole, found.len());
-        if !found.is_empty() && best.as_ref().is_none_or(better) {
-            best = Some((whole, index, found));
-        }
-    }
-    let (_, index, keys) = best?;
-    Some(Lookup { scan: scan.clone(), index, keys, always, rows_max: LOOKUPS_MAX })
+    let (_, index, keys) = scan
+        .table
+        .indexes
+        .iter()
+        .enumerate()
+        .rev()
+        .filter_map(through)
+        .max_by_key(|(whole, _, values)| (*whole, values.len()))?;
+    let own = &scan.table.indexes[index];
+    let is_covered = !scan.row_ids && !own.primary && covers(&scan.table, own, scan.needed.clone());
+    let scan = TableScan {
+        method: if is_covered { ScanMethod::IndexOnly } else { ScanMethod::Rows },
+        ..scan.clone()
+    };
+    Some(Lookup { scan, index, keys, always, rows_max: LOOKUPS_MAX })
 }
 
 /// Whether a plan probably returns few rows, because of an equality or a limit.
@@ -162,8 +179,8 @@ fn is_short(plan: &PhysicalPlan) -> bool {
     match plan {
         PhysicalPlan::Scan(scan) => match &scan.access {
             Access::Points { .. } | Access::Prefixes { .. } | Access::AnyOf { .. } => true,
-            Access::Range { prefix, .. } => !prefix.is_empty(),
-            Access::Full => false,
+            Access::Range(range) => range.nulls == 0 && !range.prefix.is_empty(),
+            Access::Full | Access::Search { .. } => false,
         },
         PhysicalPlan::Filter { input, .. }
         | PhysicalPlan::Project { input, .. }

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use super::equivalence::derived;
 use super::factor::{factored, restriction_of};
 use super::lower::fold;
 use super::{conjuncts, order};
@@ -75,6 +76,28 @@ impl<'a> JoinGraph<'a> {
         let (mut graph, mut conditions) = (Self::default(), Vec::new());
         graph.output = graph.add(plan, &mut conditions);
         conditions.extend(above.iter().flat_map(|part| numbered(Some(part), &graph.output)));
+        // A condition on the right side of an outer join holds only after that join.
+        let outer: RelationSet = (0..)
+            .zip(&graph.relations)
+            .map(|(at, own)| u32::from(own.kind != JoinType::Inner) << at)
+            .sum();
+        let is_inner = |part: &&Expr| graph.set_of(part) & outer == 0;
+        let mut known: Vec<Expr> = conditions
+            .iter()
+            .filter(|part| matches!(part, Expr::Compare { .. }))
+            .filter(is_inner)
+            .cloned()
+            .collect();
+        let added = derived(&known, &[]);
+        known.extend(added.iter().cloned());
+        conditions.extend(added);
+        for own in graph.relations.iter_mut().filter(|own| own.kind != JoinType::Inner) {
+            own.filters.extend(
+                derived(&own.on, &known)
+                    .into_iter()
+                    .filter(|part| conjuncts::reads_only(part, own.columns.clone())),
+            );
+        }
         for condition in conditions {
             let set = Some(graph.set_of(&condition))
                 .filter(|set| *set != 0 && !condition.is_volatile())

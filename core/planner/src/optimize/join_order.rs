@@ -7,12 +7,12 @@
 //!
 //! Selinger and others, "Access Path Selection in a Relational Database Management System" (1979).
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::access::column_of;
 use super::estimate::{
-    FIRST_ROWS, HASHED_ROW, KEYED_ROW, PASSED_ROW, bounded_rows, estimate, join_rows, lookup_cost,
+    HASHED_ROW, KEYED_ROW, PASSED_ROW, SEEK, bounded_rows, estimate, join_rows, lookup_cost,
 };
 use super::join::Side;
 use super::join_graph::{GraphRelation, JoinGraph, RelationSet};
@@ -30,7 +30,7 @@ use shardforge_value::expr::{CompareOp, Expr};
 
 const EXHAUSTIVE_MAX: usize = 8;
 /// Look-ups up to this cost are preferred to a faster scan, which would conflict with every writer of the table.
-const FEW_LOOKUPS: f64 = 100.0 * KEYED_ROW;
+const FEW_LOOKUPS: f64 = 100.0 * SEEK;
 /// Sorted inputs with so many rows are merged, because their hash table would spill more than once.
 const MERGED_ROWS: f64 = 5e7;
 /// A semi join hashes its left side only if a right row has at most so many matches.
@@ -69,6 +69,8 @@ struct JoinPlanner<'a> {
     shares: BTreeMap<RelationSet, f64>,
     on_shares: Vec<f64>,
     keys: Vec<JoinKey>,
+    /// The cost of a look-up in a relation, by the set of relations that give its keys.
+    lookups: RefCell<BTreeMap<(usize, RelationSet), Option<f64>>>,
 }
 
 /// Plans a join, unless its tables are small and the written order is good enough.
@@ -133,9 +135,11 @@ impl<'a> JoinPlanner<'a> {
             .iter()
             .zip(wanted)
             .for_each(|(column, is_wanted)| needed[*column] |= is_wanted);
-        let (sides, columns, shares, on_shares, keys) = Default::default();
-        let (mut own, mut leaves) =
-            (Self { graph, lowering, needed, sides, columns, shares, on_shares, keys }, Vec::new());
+        let (sides, columns, shares, on_shares, keys, lookups) = Default::default();
+        let (mut own, mut leaves) = (
+            Self { graph, lowering, needed, sides, columns, shares, on_shares, keys, lookups },
+            Vec::new(),
+        );
         for at in 0..own.graph.relations.len() {
             let side = own.side(at, None, Vec::new());
             let Estimate { rows, cost, columns } = estimate(&side.plan);
@@ -235,6 +239,21 @@ impl<'a> JoinPlanner<'a> {
         JoinRange::find(&self.graph, &conditions, (left.set, at), table)
     }
 
+    /// Returns the cost of finding the matches of one row of `left` in the index of a relation.
+    fn lookup_cost(&self, left: RelationSet, at: usize) -> Option<f64> {
+        let keys = self.keys.iter().filter(|(a, b, _)| is_within(*a, left) && *b == 1 << at);
+        let sources = keys.clone().fold(0, |set, (own, ..)| set | own);
+        *self.lookups.borrow_mut().entry((at, sources)).or_insert_with(|| {
+            let columns = &self.graph.relations[at].columns;
+            let keys: Vec<_> = keys
+                .map(|(.., key)| conjuncts::renamed(key.clone(), &|at| at - columns.start))
+                .collect();
+            let lookup =
+                join::lookup(self.lowering, self.sides[at].as_ref()?.table.as_ref(), &keys, false)?;
+            Some(lookup_cost(&lookup, &self.columns[columns.clone()]))
+        })
+    }
+
     /// Returns the cheapest join of two trees, if they may be joined.
     fn joined(
         &self,
@@ -277,13 +296,8 @@ impl<'a> JoinPlanner<'a> {
         }
         if right.parts.is_none() && has_keys && !disabled.nested_loop && !disabled.index_scan {
             let columns = &self.graph.relations[at].columns;
-            let keys: Vec<Expr> = keys()
-                .filter_map(|(.., key)| Some(Expr::Column(column_of(key)? - columns.start)))
-                .collect();
-            if let Some(lookup) =
-                join::lookup(self.sides[at].as_ref()?.table.as_ref(), &keys, false)
-            {
-                let cost = left.rows * lookup_cost(&lookup, &self.columns[columns.clone()]);
+            if let Some(each) = self.lookup_cost(left.set, at) {
+                let cost = left.rows * each;
                 if cost < FEW_LOOKUPS && 2.0 * left.rows <= self.columns[columns.start].table_rows {
                     best = (cost.min(right.cost / 2.0), Strategy::LookUp);
                 } else if cost < best.0 || disabled.hash_join && disabled.merge_join {
@@ -360,7 +374,8 @@ impl<'a> JoinPlanner<'a> {
         mut leaves: Vec<Rc<JoinTree>>,
         all_rows: f64,
     ) -> Option<(usize, Side, Rc<JoinTree>)> {
-        let wanted = self.lowering.order.filter(|wanted| wanted.limited)?;
+        let wanted = self.lowering.order?;
+        let share = (wanted.rows? / all_rows).min(1.0);
         let mut keys = order::through(
             wanted.keys,
             &self.graph.output.iter().copied().map(Expr::Column).collect::<Vec<_>>(),
@@ -376,15 +391,11 @@ impl<'a> JoinPlanner<'a> {
         keys.iter_mut().for_each(|key| {
             conjuncts::shift_down(&mut key.expr, self.graph.relations[at].columns.start)
         });
-        let side = Some(self.side(at, Some(Wanted { keys: &keys, limited: true }), Vec::new()))
+        let rows = bounded_rows(leaves[at].rows * share);
+        let side = Some(self.side(at, Some(Wanted::new(&keys, Some(rows))), Vec::new()))
             .filter(|side| keys.is_empty() || order::is_given(&side.plan, &keys))?;
-        let rows = bounded_rows(leaves[at].rows * (FIRST_ROWS / all_rows).min(1.0));
-        leaves[at] = Rc::new(JoinTree {
-            set,
-            rows,
-            cost: estimate(&side.plan).cost * (rows / FIRST_ROWS).max(1.0),
-            parts: None,
-        });
+
+        leaves[at] = Rc::new(JoinTree { set, rows, cost: estimate(&side.plan).cost, parts: None });
         Some((at, side, self.greedy(leaves, Some(set))?))
     }
 
@@ -450,11 +461,12 @@ impl<'a> JoinPlanner<'a> {
                 right: Rc::new(second.0.plan),
                 on: conjuncts::join(on),
                 lateral,
+                memoizes: false,
             }
         } else {
             let [left, right] =
                 [first.0.plan, second.0.plan].map(|plan| Side { plan, table: None });
-            join::join(kind, left, right, on, lateral, true)
+            join::join(self.lowering, kind, [left, right], on, lateral, true)
         };
         self.set_method(&mut plan, strategy, (right, second.0.table.as_ref()));
         layout.truncate(plan.width());
@@ -479,7 +491,7 @@ impl<'a> JoinPlanner<'a> {
         match strategy {
             Strategy::LookUp => {
                 let rows_max = (4.0 * (right.cost + right.rows * HASHED_ROW) / KEYED_ROW) as usize;
-                *lookup = join::lookup(table, right_keys, disabled.hash_join)
+                *lookup = join::lookup(self.lowering, table, right_keys, disabled.hash_join)
                     .map(|own| Box::new(Lookup { rows_max: own.rows_max.max(rows_max), ..own }));
             }
             Strategy::HashLeft if *kind != JoinType::Right => *method = JoinMethod::HashLeft,

@@ -4,14 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::factor::factored;
+use super::estimate::UNKNOWN_ROWS;
 use super::join_order::reordered;
 use super::order::{self, Wanted};
-use super::{Planning, conjuncts, decorrelate, ends, join, lock};
+use super::{Planning, conjuncts, decorrelate, ends, initial, lock, outer_join};
 use crate::bind::SLOT_BASE;
 use crate::plan::{
-    JoinType, LogicalPlan, PhysicalPlan, ScanSource, SetCall, SortKey, Subquery, SubqueryKind,
-    WindowCall,
+    LogicalPlan, PhysicalPlan, ScanSource, SetCall, SortKey, Subquery, SubqueryKind, WindowCall,
 };
 use shardforge_base::budget;
 use shardforge_value::datum::Datum;
@@ -29,10 +28,21 @@ pub(super) struct Lowering<'a> {
     /// The order in which the next operator's rows are needed.
     pub(super) order: Option<Wanted<'a>>,
     pub(super) planning: &'a Planning<'a>,
-    /// Becomes `Plan::needs_order`.
-    pub(super) needs_order: &'a Cell<bool>,
+    pub(super) shared: &'a LoweringState,
+}
+
+/// What the lowering of one part of a statement leaves for the others.
+#[derive(Default)]
+pub(super) struct LoweringState {
+    /// They become the fields of `Plan` with these names.
+    pub(super) needs_order: Cell<bool>,
+    pub(super) needs_values: Cell<bool>,
     /// The numbers of the deferred subqueries that no join has replaced.
-    pub(super) deferred: &'a RefCell<BTreeSet<usize>>,
+    pub(super) deferred: RefCell<BTreeSet<usize>>,
+    /// The expected rows of the common table expressions that are lowered.
+    pub(super) cte_rows: RefCell<Vec<f64>>,
+    /// The number of copies that are being lowered, each within the other.
+    trials: Cell<usize>,
 }
 
 impl<'a> Lowering<'a> {
@@ -56,14 +66,35 @@ impl<'a> Lowering<'a> {
         self.lower(plan, Vec::new(), needed)
     }
 
+    /// Lowers a copy of a plan, to compare it with another way. Returns `None` within two such copies, and for a large plan,
+    /// because the work would be exponential.
+    pub(super) fn trial(
+        self,
+        plan: &LogicalPlan,
+        conjuncts: Vec<Expr>,
+        needed: Vec<bool>,
+    ) -> Option<PhysicalPlan> {
+        let (trials, nodes_max) = (&self.shared.trials, [64, 12]);
+        if plan.nodes().nth(*nodes_max.get(trials.get())?).is_some() {
+            return None;
+        }
+        trials.update(|count| count + 1);
+        let lowered = self.lower(plan.clone(), conjuncts, needed);
+        trials.update(|count| count - 1);
+        Some(lowered)
+    }
+
     /// Lowers a plan and filters its rows by `conjuncts`. Columns that are not in `needed` may be null.
     pub(super) fn lower(
         self,
-        plan: LogicalPlan,
+        mut plan: LogicalPlan,
         conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
         budget::steps(1 + needed.len() / 64);
+        if let LogicalPlan::Join { .. } = plan {
+            outer_join::simplify(&mut plan, &conjuncts, &needed);
+        }
         let is_join = matches!(plan, LogicalPlan::Join { .. });
         is_join
             .then(|| reordered(self, &plan, &conjuncts, &needed))
@@ -92,40 +123,29 @@ impl<'a> Lowering<'a> {
                 add_filter(fold(predicate), &input, &mut conjuncts);
                 self.lower(*input, conjuncts, needed)
             }
-            LogicalPlan::Scan { source, .. } => match source {
-                ScanSource::Table(table) => {
-                    let scan = super::scan::scan(table, conjuncts, needed, self);
-                    PhysicalPlan::Scan(Rc::new(scan))
-                }
-                ScanSource::View { schema, name, width } => {
-                    let filter = conjuncts::join(conjuncts);
-                    PhysicalPlan::ViewScan { schema, name, width, filter }
-                }
-            },
+            LogicalPlan::Scan { source, .. } => self.scan(source, conjuncts, needed),
             LogicalPlan::Project { input, exprs } => {
                 self.project(*input, exprs, conjuncts, &needed)
             }
             LogicalPlan::Join { kind, left, right, on, lateral } => {
-                self.join(kind, *left, *right, on, lateral, conjuncts, needed)
+                self.join(kind, [*left, *right], (on, lateral), conjuncts, needed)
             }
             LogicalPlan::Apply { input, subqueries } => {
                 self.apply(*input, subqueries, conjuncts, needed)
             }
             LogicalPlan::Sort { input, keys } => {
                 let keys = fold_keys(keys);
-                let input = plain.sort_input(*input, conjuncts, needed, &keys, false);
+                let rows = self
+                    .order
+                    .filter(|order| keys.starts_with(order.keys))
+                    .and_then(|order| order.rows);
+                let input = self.sort_input(*input, conjuncts, needed, Wanted::new(&keys, rows));
                 if self.is_sorted(&input, &keys) {
                     return input;
                 }
                 PhysicalPlan::Sort { input: Rc::new(input), keys }
             }
-            LogicalPlan::Distinct { input, on } => {
-                let on = on.map(|keys| keys.into_iter().map(fold).collect());
-                // A limit on distinct rows may need many input rows.
-                let order = self.order.map(|order| Wanted { limited: false, ..order });
-                let input = Rc::new(self.wanting(order).whole(*input));
-                filtered(PhysicalPlan::Distinct { input, on }, conjuncts)
-            }
+            LogicalPlan::Distinct { input, on } => self.distinct(*input, on, conjuncts),
             LogicalPlan::Limit { input, limit, offset, ties: None } => {
                 let needed = conjuncts::marked(&conjuncts, needed);
                 filtered(plain.limited(*input, limit, offset, needed), conjuncts)
@@ -146,12 +166,30 @@ impl<'a> Lowering<'a> {
                 self.expand(*input, calls, ordinality, conjuncts, needed)
             }
             LogicalPlan::Cte { number, width } => {
-                filtered(PhysicalPlan::CteScan { number, width }, conjuncts)
+                let rows =
+                    self.shared.cte_rows.borrow().get(number).copied().unwrap_or(UNKNOWN_ROWS);
+                filtered(PhysicalPlan::CteScan { number, width, rows }, conjuncts)
             }
             LogicalPlan::Work { number, width } => {
                 filtered(PhysicalPlan::Work { number, width }, conjuncts)
             }
+            LogicalPlan::Aggregate { .. }
+                if self.order.is_some_and(|order| order.groups.is_some()) =>
+            {
+                self.push_down(plan, conjuncts, needed)
+            }
             other => plain.push_down(other, conjuncts, needed),
+        }
+    }
+
+    fn scan(self, source: ScanSource, conjuncts: Vec<Expr>, needed: Vec<bool>) -> PhysicalPlan {
+        match source {
+            ScanSource::Table(table) => {
+                PhysicalPlan::Scan(Rc::new(super::scan::scan(table, conjuncts, needed, self)))
+            }
+            ScanSource::View { schema, name, width } => {
+                PhysicalPlan::ViewScan { schema, name, width, filter: conjuncts::join(conjuncts) }
+            }
         }
     }
 
@@ -171,17 +209,18 @@ impl<'a> Lowering<'a> {
                 for key in &keys {
                     conjuncts::mark(key, &mut needed);
                 }
-                let ends = ends::rows(self, &input, &keys, &aggregates);
-                let input = match ends.filter(|_| sets.is_empty()) {
-                    Some(ends) => ends,
-                    None => self.lower(*input, Vec::new(), needed),
-                };
+                let ends = ends::rows(self.wanting(None), &input, &keys, &aggregates);
+                let first = ends
+                    .or_else(|| self.first_groups(&input, &keys, &needed))
+                    .filter(|_| sets.is_empty());
+                let input =
+                    first.unwrap_or_else(|| self.wanting(None).lower(*input, Vec::new(), needed));
                 PhysicalPlan::Aggregate { input: Rc::new(input), keys, aggregates, sets }
             }
             LogicalPlan::Limit { input, limit, offset, ties } => {
                 let (input, ties) = (Rc::new(self.whole(*input)), ties.map(fold_keys));
                 let (limit, offset) = (limit.map(fold), offset.map(fold));
-                PhysicalPlan::Limit { input, limit, offset, ties }
+                PhysicalPlan::Limit { input, limit, offset, ties, counts_groups: false }
             }
             LogicalPlan::Recursive { number, all, first, step } => {
                 let (first, step) = (Rc::new(self.whole(*first)), Rc::new(self.whole(*step)));
@@ -191,10 +230,6 @@ impl<'a> Lowering<'a> {
                 PhysicalPlan::Renew { input: Rc::new(self.whole(*input)), ctes }
             }
 
-            LogicalPlan::SetOperation { intersect, all, left, right } => {
-                let (left, right) = (Rc::new(self.whole(*left)), Rc::new(self.whole(*right)));
-                PhysicalPlan::SetOperation { intersect, all, left, right }
-            }
             // The caller keeps the conditions above all other operators.
             other => self.whole(other),
         }
@@ -209,8 +244,11 @@ impl<'a> Lowering<'a> {
     ) -> PhysicalPlan {
         let mut exprs: Vec<Expr> = exprs.into_iter().map(fold).collect();
         let (mut below, mut above) = (Vec::new(), Vec::new());
+        // A computed value may fail for a row that another condition removes.
         for conjunct in conjuncts {
-            match conjuncts::through(&conjunct, &exprs) {
+            let computed =
+                || conjuncts::through_computed(&conjunct, &exprs).filter(conjuncts::is_harmless);
+            match conjuncts::through(&conjunct, &exprs).or_else(computed) {
                 Some(moved) => below.push(moved),
                 None => above.push(conjunct),
             }
@@ -236,65 +274,20 @@ impl<'a> Lowering<'a> {
         filtered(projected(input, exprs), above)
     }
 
-    fn sort_input(
+    pub(super) fn sort_input(
         self,
         input: LogicalPlan,
         conjuncts: Vec<Expr>,
         mut needed: Vec<bool>,
-        keys: &[SortKey],
-        limited: bool,
+        wanted: Wanted<'_>,
     ) -> PhysicalPlan {
-        for key in keys {
-            conjuncts::mark(&key.expr, &mut needed);
-        }
-        for conjunct in &conjuncts {
-            conjuncts::mark(conjunct, &mut needed);
-        }
-        self.wanting(Some(Wanted { keys, limited })).lower(input, conjuncts, needed)
-    }
-
-    /// Lowers a limit. Over a sort, it keeps only the first rows. If the rows arrive in the right order, or
-    /// in any, the scan stops early.
-    pub(super) fn limited(
-        self,
-        input: LogicalPlan,
-        limit: Option<Expr>,
-        offset: Option<Expr>,
-        needed: Vec<bool>,
-    ) -> PhysicalPlan {
-        let (limit, offset) = (limit.map(fold), offset.map(fold));
-        match (input, limit) {
-            (LogicalPlan::Sort { input, keys }, Some(limit)) => {
-                let keys = fold_keys(keys);
-                let input = self.sort_input(*input, Vec::new(), needed, &keys, true);
-                if self.is_sorted(&input, &keys) {
-                    return first_rows(input, Some(limit), offset);
-                }
-                PhysicalPlan::TopK { input: Rc::new(input), keys, limit, offset }
-            }
-            (LogicalPlan::Lock { input, tables }, limit) => {
-                let needed = lock::needed(needed, &tables);
-                let input = match *input {
-                    LogicalPlan::Sort { input, keys } => {
-                        // The locks may skip some of the first rows, so all rows are sorted.
-                        let keys = fold_keys(keys);
-                        let input =
-                            self.sort_input(*input, Vec::new(), needed, &keys, limit.is_some());
-                        if self.is_sorted(&input, &keys) {
-                            input
-                        } else {
-                            PhysicalPlan::Sort { input: Rc::new(input), keys }
-                        }
-                    }
-                    other => self.lower(other, Vec::new(), needed), // in any order
-                };
-                lock::rows(input, tables, limit, offset)
-            }
-            (input, limit) => {
-                let order = limit.as_ref().map(|_| Wanted::FIRST_ROWS);
-                first_rows(self.wanting(order).lower(input, Vec::new(), needed), limit, offset)
-            }
-        }
+        wanted
+            .keys
+            .iter()
+            .map(|key| &key.expr)
+            .chain(&conjuncts)
+            .for_each(|expr| conjuncts::mark(expr, &mut needed));
+        self.wanting(Some(wanted)).lower(input, conjuncts, needed)
     }
 
     fn apply(
@@ -304,11 +297,12 @@ impl<'a> Lowering<'a> {
         mut conjuncts: Vec<Expr>,
         needed: Vec<bool>,
     ) -> PhysicalPlan {
-        let (input, subqueries) =
+        let (input, mut subqueries) =
             match decorrelate::rewrite(self, (input, subqueries), &mut conjuncts, &needed) {
                 Ok(join) => return self.lower(join, conjuncts, needed),
                 Err(unchanged) => unchanged,
             };
+        initial::hoist_values(self, &input, &mut subqueries, &mut conjuncts);
         let width = input.width();
         let (below, above): (Vec<Expr>, Vec<Expr>) =
             conjuncts.into_iter().partition(|c| conjuncts::reads_only(c, 0..width));
@@ -380,8 +374,9 @@ impl<'a> Lowering<'a> {
 
     /// Lowers a subquery in an expression.
     pub(super) fn subquery(self, subquery: Subquery<LogicalPlan>) -> Subquery<PhysicalPlan> {
-        let Subquery { kind, plan, outer, number, is_deferred } = subquery;
-        self.deferred.borrow_mut().extend(is_deferred.then_some(number));
+        let Subquery { kind, mut plan, outer, number, is_deferred, ty, slot, .. } = subquery;
+        let memoizes = !outer.is_empty() && self.memoizes(&mut plan);
+        self.shared.deferred.borrow_mut().extend(is_deferred.then_some(number));
         let kind = match kind {
             SubqueryKind::Compare { left, op, all, by_fields } => {
                 SubqueryKind::Compare { left: fold(left), op, all, by_fields }
@@ -392,7 +387,7 @@ impl<'a> Lowering<'a> {
         let needed = vec![!is_test; plan.width()];
         Subquery {
             kind,
-            plan: self.wanting(is_test.then_some(Wanted::FIRST_ROWS)).lower(
+            plan: self.wanting(is_test.then_some(Wanted::new(&[], Some(1.0)))).lower(
                 plan,
                 Vec::new(),
                 needed,
@@ -400,90 +395,21 @@ impl<'a> Lowering<'a> {
             outer,
             number,
             is_deferred,
+            ty,
+            slot,
+            memoizes,
         }
     }
 
-    #[allow(clippy::too_many_arguments)]
-    fn join(
-        self,
-        kind: JoinType,
-        left: LogicalPlan,
-        right: LogicalPlan,
-        on: Option<Expr>,
-        lateral: Vec<(usize, Expr)>,
-        conjuncts: Vec<Expr>,
-        needed: Vec<bool>,
-    ) -> PhysicalPlan {
-        let (left_width, right_width) = (left.width(), right.width());
-        let all = left_width + right_width;
-        let mut pairs = Vec::new();
-        if let Some(on) = on {
-            conjuncts::split(fold(on), &mut pairs);
-        }
-        let mut above = Vec::new();
-        if kind == JoinType::Inner {
-            pairs.extend(conjuncts);
-        } else {
-            above = conjuncts;
-        }
-        // Which input a condition may move to. In an outer join, a condition of ON may move only to the side
-        // whose unmatched rows are dropped, and a condition of WHERE only to the other side.
-        let left_takes_on = matches!(kind, JoinType::Inner | JoinType::Right | JoinType::Semi);
-        let right_takes_on =
-            matches!(kind, JoinType::Inner | JoinType::Left | JoinType::Semi | JoinType::Anti);
-        let left_takes_where = matches!(kind, JoinType::Left | JoinType::Semi | JoinType::Anti);
-        let (mut to_left, mut to_right, mut on) = (Vec::new(), Vec::new(), Vec::new());
-        for mut pair in factored(pairs) {
-            let constant = pair.columns().is_empty();
-            if !constant && left_takes_on && conjuncts::reads_only(&pair, 0..left_width) {
-                to_left.push(pair);
-            } else if !constant && right_takes_on && conjuncts::reads_only(&pair, left_width..all) {
-                conjuncts::shift_down(&mut pair, left_width);
-                to_right.push(pair);
-            } else {
-                on.push(pair);
-            }
-        }
-        let mut kept = Vec::new();
-        for conjunct in above {
-            if left_takes_where && conjuncts::reads_only(&conjunct, 0..left_width) {
-                to_left.push(conjunct);
-            } else {
-                kept.push(conjunct);
-            }
-        }
-        let mut read = needed;
-        read.resize(all, false);
-        for expr in on.iter().chain(&kept).chain(lateral.iter().map(|(_, value)| value)) {
-            conjuncts::mark(expr, &mut read);
-        }
-        let mut right_read = read.split_off(left_width);
-        for expr in &to_left {
-            conjuncts::mark(expr, &mut read);
-        }
-        for expr in &to_right {
-            conjuncts::mark(expr, &mut right_read);
-        }
-        let order = self.order.filter(|order| {
-            order::keeps_left_order(kind) && order::reads_first(order.keys, left_width)
-        });
-        let tables = (
-            join::table_of(&left, &to_left, &read),
-            join::table_of(&right, &to_right, &right_read),
-        );
-        let left = self.wanting(order).lower(left, to_left, read);
-        let right = self.wanting(None).lower(right, to_right, right_read);
-        let ordered = order
-            .is_some_and(|o| o.limited && !o.keys.is_empty() && order::is_given(&left, o.keys));
-        let left = join::Side { plan: left, table: tables.0 };
-        let right = join::Side { plan: right, table: tables.1 };
-        filtered(join::join(kind, left, right, on, lateral, ordered), kept)
+    /// Whether the rows of a plan that runs for each outer row are kept for its parameters.
+    pub(super) fn memoizes(self, plan: &mut LogicalPlan) -> bool {
+        !self.planning.disabled.memoize && plan.nodes().nth(64).is_none() && plan.is_repeatable()
     }
 
     /// Whether a sort can be omitted. The plan then relies on the order.
     pub(super) fn is_sorted(self, plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
         let is_given = order::is_given(plan, keys);
-        self.needs_order.set(self.needs_order.get() || is_given);
+        self.shared.needs_order.set(self.shared.needs_order.get() || is_given);
         is_given
     }
 }
@@ -508,36 +434,7 @@ pub(super) fn filtered(input: PhysicalPlan, conjuncts: Vec<Expr>) -> PhysicalPla
     }
 }
 
-/// Applies a limit and an offset, and limits the number of rows that the scan below reads.
-fn first_rows(mut input: PhysicalPlan, limit: Option<Expr>, offset: Option<Expr>) -> PhysicalPlan {
-    if let Some(limit) = &limit
-        && !limit.is_volatile()
-        && !offset.as_ref().is_some_and(Expr::is_volatile)
-    {
-        limit_scan(&mut input, limit, offset.as_ref());
-    }
-    PhysicalPlan::Limit { input: Rc::new(input), limit, offset, ties: None }
-}
-
-fn limit_scan(plan: &mut PhysicalPlan, limit: &Expr, offset: Option<&Expr>) {
-    match plan {
-        PhysicalPlan::Scan(scan) => {
-            let scan = Rc::make_mut(scan);
-            (scan.limit, scan.offset) = (Some(limit.clone()), offset.cloned());
-        }
-        PhysicalPlan::Project { input, .. } | PhysicalPlan::Apply { input, .. } => {
-            limit_scan(Rc::make_mut(input), limit, offset);
-        }
-        // A left join returns at least one row for each left row.
-        PhysicalPlan::NestedLoop { kind: JoinType::Left, left, .. }
-        | PhysicalPlan::HashJoin { kind: JoinType::Left, left, .. } => {
-            limit_scan(Rc::make_mut(left), limit, offset);
-        }
-        _ => {} // may return fewer rows than it reads
-    }
-}
-
-fn fold_keys(keys: Vec<SortKey>) -> Vec<SortKey> {
+pub(super) fn fold_keys(keys: Vec<SortKey>) -> Vec<SortKey> {
     keys.into_iter().map(|key| SortKey { expr: fold(key.expr), ..key }).collect()
 }
 

@@ -9,29 +9,38 @@ mod access;
 mod conjuncts;
 mod decorrelate;
 mod ends;
+mod equivalence;
 mod estimate;
 mod explain;
 mod factor;
+mod initial;
 mod inline;
 mod join;
 mod join_graph;
 mod join_order;
+mod key_search;
+mod keyset;
+mod limit;
 mod lock;
 mod lower;
 mod not_in;
 mod order;
+mod outer_join;
+mod parameters;
 mod planning;
 mod push_down;
 mod range_join;
 mod renumber;
+mod restriction;
 mod scan;
 mod selectivity;
-mod show;
+mod written_join;
+
 mod statement;
 
 #[cfg(test)]
 mod tests;
 
-pub use explain::explain;
+pub use explain::{Explanation, explain};
 pub use planning::{DisabledMethods, Planning};
 pub use statement::{optimize, plan};

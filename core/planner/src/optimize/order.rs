@@ -7,27 +7,31 @@
 //! Keys sort as their values do, with NULL above all (`value::codec`). An index entry also contains the primary
 //! key after its own columns, wherever two entries could otherwise be equal.
 
-use crate::catalog::descriptor::{IndexColumn, TableDescriptor};
+use crate::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use crate::plan::{Access, JoinMethod, JoinType, PhysicalPlan, SortKey, TableScan};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
+use super::access::over_keys;
 use super::conjuncts;
+use super::restriction::column_of;
 
 /// A requested order of a plan's rows.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<'a> {
     /// The sort keys, over the plan's columns.
     pub(super) keys: &'a [SortKey],
-    /// Whether only the first rows are needed. An index is then worth a look-up for each of them.
-    pub(super) limited: bool,
+    /// About how many rows are needed, if not all. An index is then worth a look-up for each of them.
+    pub(super) rows: Option<f64>,
+    /// Set if the plan is a GROUP BY below projections, and exactly so many of its first groups are needed.
+    pub(super) groups: Option<i64>,
 }
 
 /// Converts an order over the columns of a projection into an order over its input. Returns `None` if a key
-/// is computed.
+/// is volatile or large.
 pub(super) fn through(keys: &[SortKey], exprs: &[Expr]) -> Option<Vec<SortKey>> {
     let moved = |key: &SortKey| {
-        let expr = conjuncts::through(&key.expr, exprs)?;
+        let expr = conjuncts::through_computed(&key.expr, exprs)?;
         Some(SortKey { expr, ..key.clone() })
     };
     keys.iter().map(moved).collect()
@@ -96,16 +100,19 @@ pub(super) fn gives(
     // The index, how many of its first columns have a fixed value, and whether the next one is not null.
     let (at, fixed, not_null) = match access {
         Access::Points { keys, .. } => return keys.len() <= 1,
-        Access::Full if table.hidden_rowid => return false,
-        Access::Full => (0, 0, false),
+        Access::Full | Access::Search { .. } if table.hidden_rowid => return false,
+        Access::Full | Access::Search { .. } => (0, 0, false),
         Access::Prefixes { index, prefixes } => match prefixes.as_slice() {
             [one] => (*index, one.len(), false),
             _ => return false, // the prefixes are in no order
         },
         Access::AnyOf { .. } => return false,
-        Access::Range { index, prefix, low, high, not_null } => {
-            (*index, prefix.len(), low.is_some() || high.is_some() || *not_null)
-        }
+        Access::Range(range) if range.skips => (range.index, 0, false),
+        Access::Range(range) => (
+            range.index,
+            range.prefix.len(),
+            range.low.is_some() || range.high.is_some() || range.not_null,
+        ),
     };
     let Some(index) = table.indexes.get(at) else { return false };
     let behind = table.primary().filter(|_| !index.primary);
@@ -114,11 +121,10 @@ pub(super) fn gives(
     let no_null = index.columns.get(fixed).filter(|_| not_null).map(|key| key.column);
     let mut columns = columns.skip(fixed);
     for key in keys {
-        let column = match &key.expr {
-            Expr::Column(column) => *column,
-            Expr::Const(..) | Expr::Param(_) => continue, // does not affect the order
-            _ => return false,                            // not in any index
-        };
+        if matches!(key.expr, Expr::Const(..) | Expr::Param(_)) {
+            continue; // does not affect the order
+        }
+        let Some(column) = column_of(&over_keys(index, &key.expr)) else { return false };
         if known.iter().any(|known| usize::from(*known) == column) {
             continue;
         }
@@ -127,7 +133,7 @@ pub(super) fn gives(
             return !table.hidden_rowid;
         };
         if usize::from(next.column) != column
-            || !is_in_order(table, *next, reverse, no_null == Some(next.column), key)
+            || !is_in_order((table, index), *next, reverse, no_null == Some(next.column), key)
         {
             return false;
         }
@@ -138,17 +144,17 @@ pub(super) fn gives(
 
 /// Whether the values of a key column arrive in the order that a sort would give them.
 fn is_in_order(
-    table: &TableDescriptor,
+    (table, index): (&TableDescriptor, &IndexDescriptor),
     column: IndexColumn,
     reverse: bool,
     no_null: bool,
     key: &SortKey,
 ) -> bool {
-    let Some(descriptor) = table.columns.get(usize::from(column.column)) else { return false };
+    let nullable = table.columns.get(usize::from(column.column)).is_none_or(|own| own.nullable);
     let descending = column.descending != reverse;
     // NULL is larger than all values: it comes last, or first in descending order.
-    let nulls_fit = key.nulls_first == descending || no_null || !descriptor.nullable;
-    key.descending == descending && nulls_fit && is_like_key(&descriptor.ty)
+    let nulls_fit = key.nulls_first == descending || no_null || !nullable;
+    key.descending == descending && nulls_fit && is_like_key(index.key_type(table, column.column))
 }
 
 /// Whether the keys of a type compare exactly as its values do. Those of json types do not.
@@ -160,7 +166,8 @@ pub(super) fn is_like_key(ty: &DataType) -> bool {
     }
 }
 
-impl Wanted<'_> {
-    /// Few rows in any order.
-    pub(super) const FIRST_ROWS: Self = Self { keys: &[], limited: true };
+impl<'a> Wanted<'a> {
+    pub(super) fn new(keys: &'a [SortKey], rows: Option<f64>) -> Self {
+        Self { keys, rows, groups: None }
+    }
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::catalog::descriptor::TableDescriptor;
 use crate::catalog::statistics::TableStatistics;
 use crate::plan::{LogicalPlan, ScanSource};
+use shardforge_value::datum::Datum;
 
 /// The methods that a session has turned off, with `enable_hashjoin` and the like.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -19,6 +20,16 @@ pub struct DisabledMethods {
     pub index_scan: bool,
     /// Scans of whole tables where an index applies.
     pub full_scan: bool,
+    /// Unions and intersections of indexes.
+    pub bitmap_scan: bool,
+    /// Sorts of only the first rows of a partly sorted input.
+    pub incremental_sort: bool,
+    /// Keeping the results of subqueries for their parameters.
+    pub memoize: bool,
+    /// Plans for the values of parameters, by `plan_cache_mode`.
+    pub custom_plan: bool,
+    /// Plans for all values of parameters.
+    pub generic_plan: bool,
 }
 
 /// The inputs of the optimizer.
@@ -32,6 +43,8 @@ pub struct Planning<'a> {
     pub large_rows: f64,
     /// The value of `now()` for estimates, in microseconds since 2000.
     pub now: i64,
+    /// The values of the parameters, if the plan runs only with these.
+    pub values: &'a [Datum],
 }
 
 impl Default for Planning<'_> {
@@ -41,6 +54,7 @@ impl Default for Planning<'_> {
             disabled: DisabledMethods::default(),
             large_rows: f64::MAX,
             now: 0,
+            values: &[],
         }
     }
 }

@@ -1,9 +1,13 @@
-//! Moves conditions below UNION ALL, and conditions on its keys below GROUP BY.
+//! Moves conditions below set operations, and conditions on their keys below DISTINCT and GROUP BY.
 
 use super::conjuncts;
-use super::lower::{Lowering, filtered};
+use super::estimate::{estimate, group_count};
+use super::lower::{Lowering, filtered, fold};
+use super::order::Wanted;
+use super::restriction::{column_of, is_row_independent};
 use crate::plan::{LogicalPlan, PhysicalPlan};
 use shardforge_value::expr::Expr;
+use std::rc::Rc;
 
 impl Lowering<'_> {
     pub(super) fn push_down(
@@ -40,7 +44,64 @@ impl Lowering<'_> {
                     conditions,
                 )
             }
+            LogicalPlan::SetOperation { intersect, all, left, right } => {
+                let (below, above): (Vec<_>, _) =
+                    conditions.into_iter().partition(treats_equals_alike);
+                let [left, right] = [left, right].map(|side| {
+                    Rc::new(self.lower(*side, below.clone(), vec![true; needed.len()]))
+                });
+                filtered(PhysicalPlan::SetOperation { intersect, all, left, right }, above)
+            }
             other => filtered(self.blocking(other), conditions),
         }
+    }
+
+    pub(super) fn distinct(
+        self,
+        input: LogicalPlan,
+        on: Option<Vec<Expr>>,
+        conditions: Vec<Expr>,
+    ) -> PhysicalPlan {
+        let (on, needed): (Option<Vec<_>>, _) =
+            (on.map(|keys| keys.into_iter().map(fold).collect()), vec![true; input.width()]);
+        let is_key =
+            |column: &usize| on.as_ref().is_none_or(|keys| keys.contains(&Expr::Column(*column)));
+        let (below, above): (Vec<_>, Vec<_>) = conditions
+            .into_iter()
+            .partition(|part| treats_equals_alike(part) && part.columns().iter().all(is_key));
+        // Each distinct row may need many input rows.
+        let input_rows = |rows: f64| {
+            let all = estimate(&self.wanting(None).trial(&input, below.clone(), needed.clone())?);
+            let keys = on.clone().unwrap_or_else(|| (0..needed.len()).map(Expr::Column).collect());
+            Some(rows * all.rows / group_count(&all, &keys))
+        };
+        let order = self.order.map(|order| {
+            Wanted::new(
+                order.keys,
+                order
+                    .rows
+                    .filter(|_| above.is_empty() && self.planning.is_large(&input))
+                    .and_then(input_rows),
+            )
+        });
+        filtered(
+            PhysicalPlan::Distinct {
+                input: Rc::new(self.wanting(order).lower(input, below, needed)),
+                on,
+            },
+            above,
+        )
+    }
+}
+
+/// Whether a condition has the same result for values that are equal, such as 1.0 and 1.00, and cannot fail for any.
+fn treats_equals_alike(condition: &Expr) -> bool {
+    let mut parts = condition.children().into_iter();
+    match condition {
+        Expr::And(_) | Expr::Or(_) | Expr::Not(_) => parts.all(treats_equals_alike),
+        Expr::Compare { .. } | Expr::InList { .. } | Expr::AnyAll { .. } | Expr::IsNull { .. } => {
+            parts.all(|part| column_of(part).is_some() || is_row_independent(part))
+        }
+        _ => matches!(condition, Expr::Column(_)),
     }
 }

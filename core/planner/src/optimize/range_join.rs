@@ -2,10 +2,10 @@
 //!
 //! The right side becomes a lateral scan with the ends of the range as parameters.
 
-use super::access::column_of;
-use super::estimate::{KEYED_ROW, RANGE_ROW};
+use super::estimate::{KEYED_ROW, RANGE_ROW, SEEK};
 use super::join_graph::{JoinGraph, RelationSet};
 use super::lower::Lowering;
+use super::restriction::column_of;
 use super::{conjuncts, order};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_value::expr::{CompareOp, Expr};
@@ -76,7 +76,7 @@ impl<'a> JoinRange<'a> {
     /// Returns the cost of the scans for all left rows.
     pub(super) fn cost(&self, left_rows: f64, table_rows: f64) -> f64 {
         let found = table_rows * (left_rows * RANGE_SHARE).min(1.0);
-        2.0 * left_rows * KEYED_ROW + found * if self.is_primary { RANGE_ROW } else { KEYED_ROW }
+        2.0 * left_rows * SEEK + found * if self.is_primary { RANGE_ROW } else { KEYED_ROW }
     }
 
     /// Returns for each end its parameter with the value, and the condition for a scan whose first column has the number

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::bind::SLOT_BASE;
 use crate::plan::{
-    Access, Aggregate, PhysicalPlan, SortKey, Subquery, SubqueryKind, TableScan, WindowCall,
+    Aggregate, PhysicalPlan, SortKey, Subquery, SubqueryKind, TableScan, WindowCall,
 };
 use shardforge_value::expr::Expr;
 
@@ -59,20 +59,7 @@ impl Renumber {
 
     /// Renumbers a scan.
     pub(super) fn scan(&self, scan: &mut TableScan) {
-        match &mut scan.access {
-            Access::Full => {}
-            Access::Points { keys, .. } | Access::Prefixes { prefixes: keys, .. } => {
-                self.exprs(keys.iter_mut().flatten());
-            }
-            Access::AnyOf { prefix, array, .. } => {
-                self.exprs(prefix);
-                self.expr(array);
-            }
-            Access::Range { prefix, low, high, .. } => {
-                self.exprs(prefix);
-                self.exprs(low.iter_mut().chain(high).map(|bound| &mut bound.value));
-            }
-        }
+        self.exprs(scan.access.exprs_mut());
         self.exprs(scan.filter.iter_mut().chain(&mut scan.limit).chain(&mut scan.offset));
     }
 
@@ -83,6 +70,7 @@ impl Renumber {
                 self.expr(left);
             }
             self.captures(&mut subquery.outer);
+            subquery.slot.iter_mut().for_each(|slot| self.slot(slot));
             self.plan(&mut subquery.plan);
         }
     }
@@ -105,7 +93,10 @@ impl Renumber {
         self.input(left);
         self.input(right);
         self.exprs(left_keys.iter_mut().chain(right_keys).chain(residual));
-        lookup.iter_mut().for_each(|lookup| self.scan(&mut lookup.scan));
+        if let Some(lookup) = lookup {
+            self.scan(&mut lookup.scan);
+            self.exprs(&mut lookup.keys);
+        }
     }
 
     fn window(&self, partition: &mut [Expr], order: &mut [SortKey], calls: &mut [WindowCall]) {
@@ -161,12 +152,14 @@ impl Renumber {
             PhysicalPlan::TopK { input, keys, limit, offset } => {
                 self.input(input);
                 self.keys(keys);
-                self.expr(limit);
-                self.exprs(offset);
+                self.exprs(offset.iter_mut().chain([limit]));
             }
-            // The order for WITH TIES reads only columns.
-            PhysicalPlan::Limit { input, limit, offset, .. }
-            | PhysicalPlan::Lock { input, limit, offset, .. } => {
+            PhysicalPlan::Limit { input, limit, offset, ties, .. } => {
+                self.input(input);
+                self.exprs(limit.iter_mut().chain(offset));
+                self.keys(ties.as_deref_mut().unwrap_or_default());
+            }
+            PhysicalPlan::Lock { input, limit, offset, .. } => {
                 self.input(input);
                 self.exprs(limit.iter_mut().chain(offset));
             }

@@ -1,47 +1,51 @@
-//! Chooses how a table is read: by which index, or in column blocks.
+//! Chooses how a table is read: by which indexes, or in column blocks.
 //!
 //! A scan of few rows always uses an index that applies. A scan of the whole table would conflict with every writer.
 
-use super::access::AccessPath;
-use super::estimate::{
-    BLOCK_ROW, BLOCK_START, FIRST_ROWS, HASHED_ROW, KEYED_ROW, RANGE_ROW, bounded_rows,
-    table_estimate,
-};
-use super::lower::Lowering;
-use super::order::Wanted;
-use super::selectivity::Selectivity;
-use super::{access, conjuncts, order};
-use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use crate::catalog::statistics::TableStatistics;
-use crate::plan::{Access, Estimate, ScanMethod, TableScan};
-use shardforge_value::expr::Expr;
-use shardforge_value::types::DataType;
-use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::rc::Rc;
 
-/// Score of an index that gives the requested order. Every condition scores at least ten, so the order only
-/// breaks ties.
-const ORDER_SCORE: usize = 5;
+use super::access::{self, AccessPath, END_SCORE};
+use super::estimate::{
+    BLOCK_ROW, BLOCK_START, HASHED_ROW, KEYED_ROW, RANGE_ROW, SEEK, bounded_rows, table_estimate,
+};
+use super::lower::Lowering;
+use super::order::{self, Wanted};
+use super::selectivity::Selectivity;
+use super::{conjuncts, key_search, parameters};
+use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::plan::{Access, Estimate, ScanMethod, TableScan};
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
 
-struct ScanCandidate {
-    path: AccessPath,
+/// Score of an index that gives the requested order. It only breaks ties.
+const ORDER_SCORE: usize = END_SCORE / 2;
+/// A scan of so few rows takes less time than planning it again.
+const CHEAP_ROWS: f64 = 100.0;
+
+pub(super) struct ScanCandidate {
+    pub(super) path: AccessPath,
     method: ScanMethod,
-    /// The rows that it reads.
+    /// The rows in its ranges, and those that it reads before a LIMIT ends it.
+    pub(super) all_rows: f64,
     rows: f64,
     cost: f64,
 }
 
-struct ScanPlanner<'a> {
-    table: &'a TableDescriptor,
-    conjuncts: &'a [Expr],
+#[derive(Clone, Copy)]
+pub(super) struct ScanPlanner<'a> {
+    pub(super) table: &'a TableDescriptor,
+    pub(super) conjuncts: &'a [Expr],
     needed: &'a [bool],
-    lowering: Lowering<'a>,
-    known: Selectivity<'a>,
+    pub(super) lowering: Lowering<'a>,
+    pub(super) known: Selectivity<'a>,
     /// The rows of the table, and those that pass the conditions.
-    rows: (f64, f64),
+    pub(super) rows: (f64, f64),
     /// Whether the rows are locked or changed.
     needs_versions: bool,
+    is_large: bool,
+    /// Whether the table is large and has statistics of its columns. Only then costs decide.
+    pub(super) has_values: bool,
 }
 
 /// Plans a scan. An additional element of `needed` asks for row ids.
@@ -54,9 +58,10 @@ pub(super) fn scan(
     let (planning, row_ids) = (lowering.planning, table.columns.len() < needed.len());
     needed.truncate(table.columns.len());
     let statistics = (planning.statistics)(&table);
-    let whole = table_estimate(&table, statistics.as_ref());
+    let mut whole = table_estimate(&table, statistics.as_ref());
     let known = Selectivity { columns: &whole.columns, now: planning.now };
     let rows = bounded_rows(whole.rows * known.of_all(&conjuncts));
+    let large = statistics.filter(|known| planning.large_rows <= known.rows);
     let planner = ScanPlanner {
         table: &table,
         conjuncts: &conjuncts,
@@ -65,181 +70,272 @@ pub(super) fn scan(
         known,
         rows: (whole.rows, rows),
         needs_versions: row_ids,
+        is_large: large.is_some(),
+        has_values: large.is_some_and(|known| !known.columns.is_empty()),
     };
-    let ScanCandidate { path: AccessPath { access, used, reverse, .. }, method, cost, .. } =
-        planner.best(statistics.as_deref().filter(|known| planning.large_rows <= known.rows));
-    let filter = conjuncts::join(
-        conjuncts
-            .into_iter()
-            .enumerate()
-            .filter(|(at, _)| !used.contains(at))
-            .map(|(_, conjunct)| conjunct)
-            .collect(),
-    );
+    let best = planner.best();
+    if planner.needs_values(&best) {
+        lowering.shared.needs_values.set(true);
+    }
+    let rows = bounded_rows(rows.min(best.all_rows) * best.rows / best.all_rows.max(1.0));
+    let first_rows = (best.rows < best.all_rows).then_some(best.rows as usize + 1);
+    let ScanCandidate { path: AccessPath { access, used, reverse, .. }, method, cost, .. } = best;
+    for column in conjuncts.iter().filter_map(conjuncts::fixed_column) {
+        whole.columns.iter_mut().skip(column).take(1).for_each(|own| own.distinct = Some(1.0));
+    }
+    let rest = conjuncts.into_iter().enumerate().filter(|(at, _)| !used.contains(at));
+    let filter = conjuncts::join(rest.map(|(_, conjunct)| conjunct).collect());
     filter.iter().for_each(|filter| conjuncts::mark(filter, &mut needed));
-    let (limit, offset, lock, reader, estimate) =
-        (None, None, None, OnceCell::new(), Rc::new(Estimate { rows, cost, ..whole }));
+    let estimate = Rc::new(Estimate { rows, cost, ..whole });
     TableScan {
-        table,
         access,
         filter,
-        needed,
         reverse,
-        limit,
-        offset,
-        lock,
+        first_rows,
         row_ids,
-        reader,
         method,
         estimate,
+        ..TableScan::full(table, needed)
     }
 }
 
-impl ScanPlanner<'_> {
-    fn best(&self, large: Option<&TableStatistics>) -> ScanCandidate {
-        let planning = self.lowering.planning;
-        let has_values = large.is_some_and(|known| !known.columns.is_empty());
-        let paths = access::paths(self.table, self.conjuncts, self.lowering)
+impl<'a> ScanPlanner<'a> {
+    /// Returns the planner for all rows that pass other conditions.
+    pub(super) fn with(self, conjuncts: &'a [Expr]) -> Self {
+        Self { conjuncts, lowering: self.lowering.wanting(None), ..self }
+    }
+
+    /// Returns the useful paths through one index.
+    pub(super) fn candidates(&self, may_skip: bool) -> Vec<ScanCandidate> {
+        let paths = access::paths(self.table, self.conjuncts, may_skip, self.lowering);
+        let all = paths
             .into_iter()
-            .filter(|_| !planning.disabled.index_scan);
+            .filter_map(|path| self.ordered(path))
+            .map(|path| self.candidate(path));
+        all.filter(|own| own.cost.is_finite()).collect()
+    }
+
+    fn best(&self) -> ScanCandidate {
+        let (planning, full) = (self.lowering.planning, self.candidate(AccessPath::FULL));
+        let mut all = if planning.disabled.index_scan {
+            Vec::new()
+        } else {
+            self.candidates(self.has_values)
+        };
+        let is_point = |own: &ScanCandidate| matches!(&own.path.access, Access::Points { keys, .. } if keys.len() == 1);
+        if !planning.disabled.index_scan
+            && !planning.disabled.bitmap_scan
+            && !all.iter().any(is_point)
+        {
+            all.extend(key_search::best(self, &all).map(|(path, rows, cost)| ScanCandidate {
+                path,
+                method: ScanMethod::Rows,
+                all_rows: rows,
+                rows,
+                cost,
+            }));
+        }
         // The value of a parameter may be much rarer than the average one. So an index that it restricts is always used.
-        let has_parameter =
-            |path: &AccessPath| path.used.iter().any(|at| reads_parameter(&self.conjuncts[*at]));
         let is_generic = self.conjuncts.iter().any(reads_parameter);
         let rank = |own: &ScanCandidate| {
             (
                 is_generic && own.path.score <= ORDER_SCORE,
-                if has_values && !matches!(own.path.access, Access::Points { .. }) {
-                    own.cost as u64
-                } else {
-                    0
-                },
+                if self.has_values && !is_point(own) { own.cost as u64 } else { 0 },
                 Reverse(own.path.score),
             )
         };
-        let full = || {
-            self.candidate(AccessPath {
-                score: 0,
-                access: Access::Full,
-                used: Vec::new(),
-                reverse: false,
-            })
-        };
-        let best = paths
-            .filter_map(|path| self.ordered(path))
-            .map(|path| self.candidate(path))
-            .min_by_key(rank)
-            .unwrap_or_else(full);
-        let is_certain = match &best.path.access {
-            Access::Full => true,
-            _ if planning.disabled.full_scan || has_parameter(&best.path) => false,
-            Access::Range { low, high, .. } => {
-                has_values
-                    && low
-                        .iter()
-                        .chain(high)
-                        .all(|bound| self.known.constant(&bound.value).is_some())
-            }
-            _ => has_values,
-        };
+        let best =
+            all.into_iter().min_by_key(rank).unwrap_or_else(|| self.candidate(AccessPath::FULL));
+        if !self.is_large || !self.is_certain(&best.path) || best.rows < planning.large_rows {
+            return best;
+        }
         // A sort would delay the first row of a cursor.
         let loses_order = self.lowering.order.is_some_and(|wanted| {
-            !wanted.limited && best.path.reverse && best.path.score == ORDER_SCORE
+            wanted.rows.is_none() && best.path.reverse && best.path.score == ORDER_SCORE
         });
         let cost = self.rows.0 * BLOCK_ROW;
-        if large.is_some()
-            && is_certain
-            && !self.needs_versions
+        if !self.needs_versions
             && !loses_order
-            && planning.large_rows <= best.rows
-            && cost < best.cost
+            && planning.large_rows <= full.rows
+            && cost < best.cost.min(full.cost)
         {
-            return ScanCandidate {
+            ScanCandidate {
                 method: ScanMethod::Blocks,
                 cost: cost + BLOCK_START.min(self.rows.0 * HASHED_ROW),
-                ..full()
-            };
+                ..full
+            }
+        } else if full.cost < best.cost && !loses_order {
+            full
+        } else {
+            best
         }
-        best
+    }
+
+    /// Whether the estimate of a path is good enough to read the whole table instead.
+    fn is_certain(&self, path: &AccessPath) -> bool {
+        let has_parameter = path.narrowing.iter().any(|at| reads_parameter(&self.conjuncts[*at]));
+        match &path.access {
+            Access::Full => true,
+            _ if self.lowering.planning.disabled.full_scan || has_parameter || !self.has_values => {
+                false
+            }
+            Access::Range(range) => range
+                .low
+                .iter()
+                .chain(&range.high)
+                .all(|bound| self.known.constant(&bound.value).is_some()),
+            _ => true,
+        }
+    }
+
+    /// Whether some values of the client's parameters may need another path than the chosen one.
+    fn needs_values(&self, best: &ScanCandidate) -> bool {
+        let (path, is_open) =
+            (&best.path, |at: &usize| parameters::reads_client(&self.conjuncts[*at]));
+        let open: Vec<usize> = (0..self.conjuncts.len()).filter(is_open).collect();
+        if open.is_empty() || matches!(path.access, Access::Points { .. }) {
+            return false;
+        }
+        let checks_all = open.iter().all(|at| path.used.contains(at));
+        if !self.is_large {
+            return !checks_all && self.table.indexes.iter().any(|index| !index.options.is_plain());
+        }
+        let share = |at: &usize| match &self.conjuncts[*at] {
+            own if !is_open(at) => self.known.of_all([own]),
+            own => {
+                conjuncts::fixed_column(own).map_or(1.0, |column| self.known.of_commonest(column))
+            }
+        };
+        let is_cheap =
+            self.rows.0 * path.narrowing.iter().map(share).product::<f64>() <= CHEAP_ROWS;
+        let reads_only_result = match self.lowering.order.filter(|wanted| wanted.rows.is_some()) {
+            Some(wanted) => self.gives(path, wanted),
+            None => self.secondary(path).is_none() || best.method == ScanMethod::IndexOnly,
+        };
+        !(is_cheap || checks_all && reads_only_result)
+    }
+
+    fn gives(&self, path: &AccessPath, wanted: Wanted<'_>) -> bool {
+        wanted.keys.is_empty() || order::gives(self.table, &path.access, path.reverse, wanted.keys)
     }
 
     /// Prefers a path that has the wanted order. Returns `None` for one that is of no use.
     fn ordered(&self, mut path: AccessPath) -> Option<AccessPath> {
-        if let Some(Wanted { keys: keys @ [_, ..], limited }) = self.lowering.order {
+        if let Some(Wanted { keys: keys @ [_, ..], rows, .. }) = self.lowering.order {
             let given = [false, true]
                 .into_iter()
                 .find(|reverse| order::gives(self.table, &path.access, *reverse, keys));
             // Reading all rows through a secondary index is slower than a sort.
-            if let Some(reverse) =
-                given.filter(|_| 0 < path.score || limited || self.secondary(&path).is_none())
+            if let Some(reverse) = given
+                .filter(|_| 0 < path.score || rows.is_some() || self.secondary(&path).is_none())
             {
                 path.reverse = reverse;
                 path.score += ORDER_SCORE;
             }
         }
-        (0 < path.score).then_some(path)
+        (0 < path.score || self.has_values && !path.narrowing.is_empty()).then_some(path)
     }
 
     fn secondary(&self, path: &AccessPath) -> Option<&IndexDescriptor> {
         path.access.index().map(|at| &self.table.indexes[at]).filter(|index| !index.primary)
     }
 
-    fn candidate(&self, path: AccessPath) -> ScanCandidate {
-        let index = self.secondary(&path);
-        let mut rows =
-            self.rows.0 * self.known.of_all(path.used.iter().map(|at| &self.conjuncts[*at]));
-        // Expressions and predicates have no statistics. Such an index was made for its condition.
-        if index.is_some_and(|index| !index.options.is_plain()) {
-            rows = self.rows.1.min(self.lowering.planning.large_rows / 2.0);
+    /// Returns the number of rows in the ranges of a path.
+    fn rows_of(&self, path: &AccessPath) -> f64 {
+        let rows =
+            self.rows.0 * self.known.of_all(path.narrowing.iter().map(|at| &self.conjuncts[*at]));
+        let options = self.secondary(path).map(|index| &index.options);
+        let predicate = options.and_then(|own| own.bound.0.get()?.predicate.as_ref());
+        match &path.access {
+            Access::Points { keys, .. } => keys.len() as f64,
+            // Expressions have no statistics. Such an index was made for its condition.
+            _ if END_SCORE <= path.score
+                && options.is_some_and(|own| !own.expressions.is_empty()) =>
+            {
+                rows.min(CHEAP_ROWS)
+            }
+            _ => rows.min(self.rows.0 * self.known.of_all(predicate)),
         }
-        if self.lowering.order.is_some_and(|wanted| {
-            wanted.limited
-                && (wanted.keys.is_empty()
-                    || order::gives(self.table, &path.access, path.reverse, wanted.keys))
-        }) {
-            rows *= (FIRST_ROWS / self.rows.1).min(1.0);
-        }
-        let (method, each) = match index {
-            Some(index) if self.covers(index) => (ScanMethod::IndexOnly, RANGE_ROW),
-            Some(_) => (ScanMethod::Rows, KEYED_ROW),
-            None => (ScanMethod::Rows, RANGE_ROW),
-        };
-        ScanCandidate { path, method, rows, cost: KEYED_ROW + rows.max(1.0) * each }
     }
 
-    /// Whether the entries of an index contain all needed values. Keys of other types lose details such as the scale.
-    fn covers(&self, index: &IndexDescriptor) -> bool {
-        if self.needs_versions || !index.options.is_plain() || index.options.is_checked_later() {
-            return false;
-        }
-        let mut missing = self.needed.to_vec();
-        self.conjuncts.iter().for_each(|conjunct| conjuncts::mark(conjunct, &mut missing));
-        let is_exact = |at: usize| {
-            missing[at] = false;
-            matches!(
-                self.table.columns[at].ty,
-                DataType::Bool
-                    | DataType::Int2
-                    | DataType::Int4
-                    | DataType::Int8
-                    | DataType::Text
-                    | DataType::Varchar(_)
-                    | DataType::Date
-                    | DataType::Timestamp
-                    | DataType::Timestamptz
-                    | DataType::Uuid
-            )
+    fn candidate(&self, path: AccessPath) -> ScanCandidate {
+        let all_rows = self.rows_of(&path);
+        let wanted = self
+            .lowering
+            .order
+            .filter(|wanted| self.gives(&path, *wanted))
+            .and_then(|wanted| wanted.rows);
+        let share = wanted.map_or(1.0, |rows| (rows / self.rows.1).min(1.0));
+        let mut read = self.needed.to_vec();
+        let unchecked = self.conjuncts.iter().enumerate().filter(|(at, _)| !path.used.contains(at));
+        unchecked.for_each(|(_, conjunct)| conjuncts::mark(conjunct, &mut read));
+        let (method, each) = match self.secondary(&path) {
+            Some(index) if !self.needs_versions && covers(self.table, index, read) => {
+                (ScanMethod::IndexOnly, RANGE_ROW)
+            }
+            Some(_) => (ScanMethod::Rows, KEYED_ROW),
+            None if matches!(path.access, Access::Points { .. }) => (ScanMethod::Rows, KEYED_ROW),
+            None => (ScanMethod::Rows, RANGE_ROW),
         };
-        [index]
-            .into_iter()
-            .chain(self.table.primary())
-            .flat_map(|index| &index.columns)
-            .map(|key| usize::from(key.column))
-            .all(is_exact)
-            && !missing.contains(&true)
+        let seeks = match &path.access {
+            Access::Prefixes { prefixes, .. } => prefixes.len() as f64,
+            Access::Range(range) if range.skips => {
+                let first = usize::from(self.table.indexes[range.index].columns[0].column);
+                let is_decoded =
+                    self.table.columns.get(first).is_some_and(|own| {
+                        is_exact(&own.ty) || matches!(own.ty, DataType::Enum(_))
+                    });
+                let seeks = self
+                    .known
+                    .distinct(&Expr::Column(first))
+                    .filter(|_| is_decoded)
+                    .map(|values| 2.0 * values);
+                seeks
+                    .filter(|seeks| {
+                        seeks * SEEK < self.rows.0 * RANGE_ROW / 4.0
+                            || self.lowering.planning.disabled.full_scan
+                    })
+                    .unwrap_or(f64::INFINITY)
+            }
+            _ => 1.0,
+        };
+        let rows = all_rows * share;
+        ScanCandidate {
+            path,
+            method,
+            all_rows,
+            rows,
+            cost: (seeks * share).max(1.0) * SEEK + rows.max(1.0) * each,
+        }
     }
+}
+
+/// Whether the entries of an index contain the values of the `missing` columns.
+pub(super) fn covers(
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+    mut missing: Vec<bool>,
+) -> bool {
+    if !index.options.expressions.is_empty() || index.options.is_checked_later() {
+        return false;
+    }
+    let is_exact = |at: usize| {
+        missing[at] = false;
+        is_exact(&table.columns[at].ty)
+    };
+    let keys = [index].into_iter().chain(table.primary()).flat_map(|index| &index.columns);
+    keys.map(|key| usize::from(key.column)).all(is_exact) && !missing.contains(&true)
 }
 
 fn reads_parameter(expr: &Expr) -> bool {
     conjuncts::contains(expr, |part| matches!(part, Expr::Param(_)))
+}
+
+/// Whether a key contains the whole value. Those of other types lose details such as the scale.
+fn is_exact(ty: &DataType) -> bool {
+    use DataType::{Bool, Date, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
+    matches!(
+        ty,
+        Bool | Int2 | Int4 | Int8 | Text | Varchar(_) | Date | Timestamp | Timestamptz | Uuid
+    )
 }

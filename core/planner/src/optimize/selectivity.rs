@@ -89,6 +89,13 @@ impl<'a> Selectivity<'a> {
         self.column(expr)?.distinct
     }
 
+    /// Returns the share of the most common value of a column.
+    pub(super) fn of_commonest(self, column: usize) -> f64 {
+        self.statistics(&Expr::Column(column)).map_or(1.0, |known| {
+            known.common.first().map_or(known.distinct.max(1.0).recip(), |(_, share)| *share)
+        })
+    }
+
     /// Returns the value of an expression that needs no row, no parameter and no session.
     pub(super) fn constant(self, expr: &Expr) -> Option<Datum> {
         eval(
@@ -157,6 +164,12 @@ impl<'a> Selectivity<'a> {
                 1.0 - parts.iter().take(LIST_MAX).map(|part| 1.0 - self.of(part)).product::<f64>()
             }
             Expr::Not(part) => 1.0 - self.of(part),
+            Expr::Const(value, _) => f64::from(value.as_bool() == Some(true)),
+            Expr::IsBool { expr, value: Some(truth), negated } => {
+                unless(&(truth == negated), self.of(expr))
+            }
+            // It is the same for all rows, and the plan matters only if it is true.
+            _ if condition.columns().is_empty() => 1.0,
             Expr::Compare { op, left, right } if left.columns().is_empty() => {
                 self.compared(op.flipped(), right, left)
             }
@@ -238,6 +251,11 @@ impl<'a> Selectivity<'a> {
     fn like(self, expr: &Expr, pattern: &Expr) -> Option<f64> {
         let (column, pattern) = (self.statistics(expr)?, self.constant(pattern)?);
         let pattern = pattern.as_str().filter(|text| text.len() <= 256)?;
+        // The texts with a start of some length are rarely more than one group of the histogram can show.
+        let rare =
+            0.5f64
+                .powi(pattern.chars().filter(|own| !matches!(own, '%' | '_')).count().clamp(1, 10)
+                    as i32);
         let test = |value: &Datum| {
             value
                 .as_str()
@@ -246,7 +264,7 @@ impl<'a> Selectivity<'a> {
         Some(weighted(
             column,
             test,
-            (column.bounds.iter().filter(|bound| test(bound)).count() as f64 + 0.5)
+            (column.bounds.iter().filter(|bound| test(bound)).count() as f64 + rare)
                 / (column.bounds.len() + 1) as f64,
         ))
     }

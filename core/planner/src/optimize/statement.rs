@@ -1,17 +1,19 @@
 //! Entry point of the optimizer.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use super::Planning;
 use super::conjuncts;
+use super::estimate::estimate;
+use super::initial;
 use super::inline::inline_ctes;
-use super::lower::{Lowering, fold};
+use super::lower::{Lowering, LoweringState, fold};
 use super::renumber::Renumber;
 use crate::bind::{self, BoundRoot, BoundStatement, Names};
 use crate::plan::{
-    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource, MergePlan,
-    ModifySource, Plan, PlanRoot, TableScan, UpdatePlan,
+    ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, InsertPlan, JoinSource,
+    LogicalPlan, MergePlan, ModifySource, Plan, PlanRoot, ScanSource, TableScan, UpdatePlan,
 };
 use shardforge_base::border::PanicSite;
 use shardforge_base::budget;
@@ -34,18 +36,47 @@ pub fn plan(
 }
 
 /// Converts a bound statement into a plan that the executor can run.
-pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
+pub fn optimize(mut bound: BoundStatement, planning: &Planning<'_>) -> Plan {
     PanicSite::Optimizer.pass();
+    if !planning.values.is_empty() {
+        super::parameters::substitute(&mut bound, planning.values);
+    }
     let BoundStatement { mut root, fields, parameters, slot_types, mut ctes, changes } = bound;
     if let (BoundRoot::Query(query), []) = (&mut root, changes.as_slice()) {
         inline_ctes(query, &mut ctes, planning);
     }
-    let (needs_order, slots) = (&Cell::new(false), &RefCell::new(slot_types));
-    let deferred = &RefCell::default();
-    let lowering =
-        Lowering { parameters: &parameters, slots, order: None, planning, needs_order, deferred };
-    let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).collect();
-    let lower = |root| match root {
+    let (shared, slots) = (&LoweringState::default(), &RefCell::new(slot_types));
+    let lowering = Lowering { parameters: &parameters, slots, order: None, planning, shared };
+    let note_rows = |cte: &_| shared.cte_rows.borrow_mut().push(estimate(cte).rows);
+    let ctes = ctes.into_iter().map(|cte| lowering.whole(cte)).inspect(note_rows).collect();
+    let lower = |root| lower_root(lowering, root);
+
+    let (root, changes) =
+        (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
+    let parameter_slots = parameters.len() + slots.borrow().len();
+    let disabled = planning.disabled;
+    let needs_values = planning.values.is_empty()
+        && !parameters.is_empty()
+        && !disabled.custom_plan
+        && (shared.needs_values.get() || disabled.generic_plan);
+    let mut plan = Plan {
+        root,
+        fields,
+        parameters,
+        parameter_slots,
+        ctes,
+        changes,
+        needs_order: shared.needs_order.get(),
+        needs_values,
+    };
+    if !slots.borrow().is_empty() {
+        renumber(&mut plan, shared.deferred.take());
+    }
+    plan
+}
+
+fn lower_root(lowering: Lowering<'_>, root: BoundRoot) -> PlanRoot {
+    match root {
         BoundRoot::Merge(bind::BoundJoin { table, plan, first }, actions, returning) => {
             PlanRoot::Merge(MergePlan {
                 source: JoinSource { table, plan: lowering.whole(plan), first },
@@ -67,23 +98,7 @@ pub fn optimize(bound: BoundStatement, planning: &Planning<'_>) -> Plan {
         BoundRoot::Delete { source, returning } => {
             PlanRoot::Delete(DeletePlan { source: change(lowering, source), returning })
         }
-    };
-    let (root, changes) =
-        (lower(root), changes.into_iter().map(|(number, root)| (number, lower(root))).collect());
-    let parameter_slots = parameters.len() + slots.borrow().len();
-    let mut plan = Plan {
-        root,
-        fields,
-        parameters,
-        parameter_slots,
-        ctes,
-        changes,
-        needs_order: needs_order.get(),
-    };
-    if !slots.borrow().is_empty() {
-        renumber(&mut plan, deferred.take());
     }
-    plan
 }
 
 fn folded(assignments: Vec<(usize, Expr)>) -> Vec<(usize, Expr)> {
@@ -115,19 +130,23 @@ fn change(lowering: Lowering<'_>, source: bind::BoundChange) -> ChangeSource {
 
 /// Selects the access to the rows that a statement changes.
 fn modify(lowering: Lowering<'_>, source: bind::BoundModify) -> ModifySource {
-    let bind::BoundModify { table, subqueries, filter } = source;
+    let bind::BoundModify { table, mut subqueries, filter } = source;
     let width = table.columns.len();
     let mut all = Vec::new();
     if let Some(filter) = filter {
         conjuncts::split(fold(filter), &mut all);
     }
+    let rows = LogicalPlan::Scan { source: ScanSource::Table(table.clone()), row_ids: false };
+    initial::hoist_values(lowering, &rows, &mut subqueries, &mut all);
     let (below, above): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|conjunct| conjuncts::reads_only(conjunct, 0..width));
     let condition = conjuncts::join(below.clone());
     // The whole row and all its index entries are written again.
     let needed = vec![true; width + 1]; // the scan must find the versions, as for row ids
 
-    let scan = TableScan { row_ids: false, ..super::scan::scan(table, below, needed, lowering) };
+    let plain = super::scan::scan(table, below.clone(), needed, lowering);
+    let keyed = initial::scan_by_subquery(lowering, &plain, &mut subqueries, [&below, &above]);
+    let scan = TableScan { row_ids: false, ..keyed.unwrap_or(plain) };
     let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery)).collect();
     ModifySource { scan, condition, subqueries, filter: conjuncts::join(above) }
 }

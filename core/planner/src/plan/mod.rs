@@ -7,15 +7,14 @@
 mod logical;
 mod parts;
 mod physical;
+mod scan;
 mod statement;
 mod walk;
 mod window;
 
 pub use logical::{LogicalPlan, ScanSource};
-pub use physical::{
-    Access, ActualRows, ColumnEstimate, Estimate, JoinMethod, Lookup, PhysicalPlan, RangeBound,
-    ScanMethod, TableScan,
-};
+pub use physical::{ActualCosts, ActualRows, ColumnEstimate, Estimate, JoinMethod, PhysicalPlan};
+pub use scan::{Access, KeyRange, KeySearch, Lookup, RangeBound, ScanMethod, TableScan};
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,
     LockedTable, MergeAction, MergePlan, ModifySource, Plan, PlanRoot, RowCheck, RowLock,

@@ -2,7 +2,7 @@
 
 use shardforge_value::aggregate::AggregateKind;
 use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::functions::FunctionId;
+use shardforge_value::functions::{self, FunctionId, Volatility};
 use shardforge_value::types::DataType;
 
 /// Which rows a join returns.
@@ -42,6 +42,16 @@ pub struct SetCall {
     pub args: Vec<Expr>,
     /// Number of columns of its rows.
     pub width: usize,
+}
+
+impl SetCall {
+    /// Whether the function or one of its arguments is volatile.
+    pub fn is_volatile(&self) -> bool {
+        self.function
+            .and_then(functions::by_id)
+            .is_some_and(|def| def.volatility == Volatility::Volatile)
+            || self.args.iter().any(Expr::is_volatile)
+    }
 }
 
 /// One aggregate function in a grouping.
@@ -124,4 +134,11 @@ pub struct Subquery<P> {
     pub number: usize,
     /// Whether it runs only when an [`Expr::Deferred`] is evaluated. Its column then has a number for each row.
     pub is_deferred: bool,
+    /// The type of the value of a scalar subquery.
+    pub ty: DataType,
+    /// If set, it runs before the input of its operator, which reads this parameter. The parameter gets its value, or for
+    /// IN an array of the values of its first column. `outer` reads no column then.
+    pub slot: Option<usize>,
+    /// Whether it has the same rows for the same parameters, so that they can be kept.
+    pub memoizes: bool,
 }

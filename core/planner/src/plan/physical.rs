@@ -1,118 +1,20 @@
 //! Physical plan nodes.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
-use super::{Aggregate, JoinType, LockedTable, RowLock, SetCall, SortKey, Subquery, WindowCall};
-use crate::catalog::descriptor::TableDescriptor;
+use super::{Aggregate, JoinType, LockedTable, SetCall, SortKey, Subquery, WindowCall};
+
+use super::{Lookup, TableScan};
 use crate::catalog::statistics::TableStatistics;
 use shardforge_base::budget;
+use shardforge_base::id::ShardId;
 use shardforge_value::expr::Expr;
-
-/// One end of a range of keys.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct RangeBound {
-    /// The value, of the column's type. Reads no column. Null makes the range empty.
-    pub value: Expr,
-    /// Whether the range includes the value itself.
-    pub inclusive: bool,
-}
-
-/// How a scan finds the rows of a table. The values read no column, so they are computed before the scan
-/// begins.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Access {
-    /// Reads all rows.
-    Full,
-    /// Reads the rows with these keys. Each is a complete key of a unique index. A key that contains a null
-    /// finds nothing, and a key that occurs twice finds its row once.
-    Points {
-        /// Position in the table's `indexes`.
-        index: usize,
-        /// The keys. Their values have the columns' types.
-        keys: Vec<Vec<Expr>>,
-    },
-    /// Reads rows whose index key begins with one of these prefixes. A prefix that contains a null finds
-    /// nothing, and a prefix that occurs twice finds its rows once.
-    Prefixes {
-        /// Position in the table's `indexes`.
-        index: usize,
-        /// Values of the first key columns, of the columns' types. All prefixes have the same length.
-        prefixes: Vec<Vec<Expr>>,
-    },
-    /// Reads rows whose index key begins with `prefix` and whose next key column equals an element of an
-    /// array.
-    AnyOf {
-        /// Position in the table's `indexes`.
-        index: usize,
-        /// Values of the first key columns, of the columns' types.
-        prefix: Vec<Expr>,
-        /// The array. Its elements have the column's type, or both are integers.
-        array: Expr,
-    },
-    /// Reads rows whose index key begins with `prefix` and whose next key column is between the bounds.
-    Range {
-        /// Position in the table's `indexes`.
-        index: usize,
-        /// Values of the first key columns.
-        prefix: Vec<Expr>,
-        /// Lower bound of the next key column.
-        low: Option<RangeBound>,
-        /// Upper bound of the next key column.
-        high: Option<RangeBound>,
-        /// Whether to skip nulls in the next key column. A bound skips them, too.
-        not_null: bool,
-    },
-}
-
-/// A scan of a stored table.
-#[derive(Clone, Debug)]
-pub struct TableScan {
-    /// The table. Its columns are in the order of their ordinals.
-    pub table: Rc<TableDescriptor>,
-    /// How its rows are found.
-    pub access: Access,
-    /// Only rows for which this is true are returned. Omits conditions that `access` fully checks.
-    pub filter: Option<Expr>,
-    /// Which columns are read. The others may be null.
-    pub needed: Vec<bool>,
-    /// Whether to scan backwards.
-    pub reverse: bool,
-    /// How many rows that pass the filter are needed. Reads no column. Null means no limit.
-    pub limit: Option<Expr>,
-    /// How many more rows an OFFSET skips. The scan reads them in addition to `limit`.
-    pub offset: Option<Expr>,
-    /// How to lock the rows that are found. Rows that the filter removes are locked, too.
-    pub lock: Option<RowLock>,
-    /// Whether a column that identifies the row follows the table's columns: its version and key as `bytea`.
-    pub row_ids: bool,
-    /// The executor's codec for the table's rows and keys, cached by the first scan.
-    pub reader: OnceCell<Rc<dyn std::any::Any>>,
-    /// How the rows are read.
-    pub method: ScanMethod,
-    /// What the optimizer expects.
-    pub estimate: Rc<Estimate>,
-}
-
-/// How a join reads only the matching rows of its right side, through an index.
-#[derive(Clone, Debug)]
-pub struct Lookup {
-    /// The scan of the right side. Its access is `Full`, and its filter contains all conditions on the right
-    /// rows alone.
-    pub scan: TableScan,
-    /// Position in the table's `indexes`.
-    pub index: usize,
-    /// Positions of the join's keys that are the first columns of the index.
-    pub keys: Vec<usize>,
-    /// Whether to use the index for any number of left rows. If false, the join reads the whole right side
-    /// once there are many.
-    pub always: bool,
-    /// The number of keys and rows after which the join reads the whole right side instead.
-    pub rows_max: usize,
-}
 
 /// A tree of operators that the executor runs. A copy of a node shares its inputs and subqueries.
 #[derive(Clone, Debug)]
@@ -150,6 +52,8 @@ pub enum PhysicalPlan {
     CteScan {
         /// Its number.
         number: usize,
+        /// The expected number of rows.
+        rows: f64,
         /// Number of columns.
         width: usize,
     },
@@ -187,6 +91,8 @@ pub enum PhysicalPlan {
         on: Option<Expr>,
         /// Parameters that the right side reads: (parameter, value over the left row).
         lateral: Vec<(usize, Expr)>,
+        /// Whether the right side has the same rows for the same parameters, so that they can be kept.
+        memoizes: bool,
     },
     /// Joins by a hash table over the keys of the right side, or by index look-ups in it if there are few
     /// left rows.
@@ -258,6 +164,8 @@ pub enum PhysicalPlan {
         offset: Option<Expr>,
         /// The order of the input, if the rows that are equal to the last one in it are returned as well (WITH TIES).
         ties: Option<Vec<SortKey>>,
+        /// Whether rows that are equal in the order of `ties` count as one.
+        counts_groups: bool,
     },
     /// Locks rows and returns a part of them. Rows that the offset skips are locked, too.
     Lock {
@@ -367,17 +275,6 @@ impl PhysicalPlan {
     }
 }
 
-/// How a scan reads its rows.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
-pub enum ScanMethod {
-    /// Row by row.
-    Rows,
-    /// From the keys of a secondary index alone.
-    IndexOnly,
-    /// In column blocks, on worker threads. The scan reads the whole table forwards.
-    Blocks,
-}
-
 /// How a join with equal keys finds matching rows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub enum JoinMethod {
@@ -396,6 +293,21 @@ pub struct ActualRows {
     pub rows: Arc<AtomicU64>,
     /// The number of its runs.
     pub loops: Rc<Cell<u64>>,
+    /// Its time and its requests, if they are measured.
+    pub costs: Option<Rc<RefCell<ActualCosts>>>,
+}
+
+/// What all runs of an operator have taken, with its inputs.
+#[derive(Clone, Debug, Default)]
+pub struct ActualCosts {
+    /// The time until the first row of each run.
+    pub startup: Duration,
+    /// The time for all rows.
+    pub total: Duration,
+    /// The shards that it has read.
+    pub shards: BTreeSet<ShardId>,
+    /// The requests to them. A read from this node's cache is none.
+    pub round_trips: u64,
 }
 
 /// What the optimizer expects of the values of a column.
@@ -418,16 +330,4 @@ pub struct Estimate {
     pub cost: f64,
     /// The first columns. Nothing is known about the others.
     pub columns: Vec<ColumnEstimate>,
-}
-impl Access {
-    /// Returns the position of the index that it reads.
-    pub fn index(&self) -> Option<usize> {
-        match self {
-            Self::Full => None,
-            Self::Points { index, .. }
-            | Self::Prefixes { index, .. }
-            | Self::AnyOf { index, .. }
-            | Self::Range { index, .. } => Some(*index),
-        }
-    }
 }

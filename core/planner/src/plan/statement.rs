@@ -60,6 +60,8 @@ pub struct Plan {
     pub changes: Vec<(usize, PlanRoot)>,
     /// Whether a sort was omitted because rows arrive in order. A join that spills must then restore their order.
     pub needs_order: bool,
+    /// Whether a plan for the actual values of the parameters may be much faster.
+    pub needs_values: bool,
 }
 
 /// The operation of a statement.

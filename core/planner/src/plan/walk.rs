@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::rc::Rc;
 
+use super::SetCall;
 use super::{Aggregate, LogicalPlan, PhysicalPlan, ScanMethod, Subquery, SubqueryKind, WindowCall};
 use shardforge_base::budget;
 use shardforge_value::expr::Expr;
@@ -101,7 +102,17 @@ impl LogicalPlan {
         false
     }
 
-    fn exprs_mut(&mut self) -> Vec<&mut Expr> {
+    /// Whether a second run with the same parameters may be omitted, or has the same rows. The plan does not change.
+    pub(crate) fn is_repeatable(&mut self) -> bool {
+        let has_effect = |node: &Self| match node {
+            Self::Expand { calls, .. } => calls.iter().any(SetCall::is_volatile),
+            _ => matches!(node, Self::Lock { .. } | Self::Renew { .. } | Self::Work { .. }),
+        };
+        !self.nodes().any(has_effect) && !self.has_expr(Expr::is_volatile)
+    }
+
+    /// Returns the expressions of this node.
+    pub(crate) fn exprs_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Self::Values { rows, .. } => rows.iter_mut().flatten().collect(),
             Self::Expand { calls, .. } => {

@@ -524,6 +524,11 @@ impl Hot {
                 nested_loop: text("enable_nestloop") == "off",
                 index_scan: text("enable_indexscan") == "off",
                 full_scan: text("enable_seqscan") == "off",
+                bitmap_scan: text("enable_bitmapscan") == "off",
+                incremental_sort: text("enable_incremental_sort") == "off",
+                memoize: text("enable_memoize") == "off",
+                custom_plan: text("plan_cache_mode") == "force_generic_plan",
+                generic_plan: text("plan_cache_mode") == "force_custom_plan",
             },
             work_bytes: text("work_mem")
                 .parse::<usize>()

@@ -17,7 +17,7 @@ use super::join::lookup::LookupJoinOp;
 use super::join::merge::MergeJoinOp;
 use super::join::nested_loop::nested_loop;
 use super::join::pairs::{JoinInputs, Shape};
-use super::limit::{LimitOp, limits, sliced};
+use super::limit::{LimitOp, first_groups, limits, sliced};
 use super::lock::LockOp;
 use super::operator::{BoxOperator, appended, first_rows, postponed};
 use super::paced::one_by_one;
@@ -31,8 +31,6 @@ use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinMethod, JoinType, PhysicalPlan, ScanMethod, SetCall, SortKey};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
-use shardforge_value::functions;
-use shardforge_value::functions::Volatility;
 
 /// Creates the operator for a plan.
 pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
@@ -55,8 +53,8 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::Apply { input, subqueries } => {
             Box::new(ApplyOp::new(build(input), subqueries))
         }
-        PhysicalPlan::NestedLoop { kind, left, right, on, lateral } => {
-            join_without_keys(*kind, [left, right], on.clone(), lateral)
+        PhysicalPlan::NestedLoop { kind, left, right, on, lateral, memoizes } => {
+            join_without_keys(*kind, [left, right], on.clone(), (lateral, *memoizes))
         }
         PhysicalPlan::HashJoin { .. } => join_by_keys(plan),
         PhysicalPlan::Aggregate { input, keys, aggregates, sets } => {
@@ -75,7 +73,14 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         PhysicalPlan::TopK { input, keys, limit, offset } => {
             top_rows(input, keys.clone(), limit.clone(), offset.clone())
         }
-        PhysicalPlan::Limit { input, limit, offset, ties } => {
+        PhysicalPlan::Limit {
+            input,
+            limit: Some(count),
+            ties: Some(keys),
+            counts_groups: true,
+            ..
+        } => first_groups(build(input), keys, count.clone()),
+        PhysicalPlan::Limit { input, limit, offset, ties, .. } => {
             let (limit, offset, ties) = (limit.clone(), offset.clone(), ties.clone());
             let input = if limit.is_some() { build_lazy(input) } else { build(input) };
             Box::new(LimitOp { input, limit, offset, left: None, ties, last: None })
@@ -125,7 +130,7 @@ fn join_by_keys(plan: &PhysicalPlan) -> BoxOperator {
     let join = join_inputs(*kind, [left, right], [left_keys, right_keys], residual.clone());
     match lookup.as_deref() {
         _ if *method == JoinMethod::Merge => Box::new(MergeJoinOp::new(join)),
-        Some(lookup) => Box::new(LookupJoinOp::new(join, lookup.clone())),
+        Some(lookup) => Box::new(LookupJoinOp::new(join, lookup)),
         None => hash_join(join, *method),
     }
 }
@@ -134,9 +139,9 @@ fn join_without_keys(
     kind: JoinType,
     [left, right]: [&PhysicalPlan; 2],
     on: Option<Expr>,
-    lateral: &[(usize, Expr)],
+    lateral: (&[(usize, Expr)], bool),
 ) -> BoxOperator {
-    if !lateral.is_empty() {
+    if !lateral.0.is_empty() {
         let shape = Shape { kind, left_width: left.width(), right_width: right.width() };
         return Box::new(LateralOp::new(shape, (build(left), right.clone()), on, lateral));
     }
@@ -215,13 +220,7 @@ fn has_effects(mut plan: &PhysicalPlan) -> bool {
                 (input, subqueries.iter().any(|subquery| !subquery.outer.is_empty()))
             }
             PhysicalPlan::Expand { input, calls, .. } => {
-                let is_volatile = |call: &SetCall| {
-                    call.function
-                        .and_then(functions::by_id)
-                        .is_some_and(|def| def.volatility == Volatility::Volatile)
-                        || call.args.iter().any(Expr::is_volatile)
-                };
-                (input, calls.iter().any(is_volatile))
+                (input, calls.iter().any(SetCall::is_volatile))
             }
             PhysicalPlan::Counted { input, .. } => (input, false),
             PhysicalPlan::Append { inputs } => return inputs.iter().any(has_effects),

@@ -2,49 +2,70 @@
 
 use std::rc::Rc;
 
+use super::counted::fresh_time;
 use super::cursor::{Cursor, Fetched};
 use super::planned::Planned;
 use crate::context::execution::ExecContext;
 use shardforge_base::budget;
 use shardforge_base::error::SqlError;
+use shardforge_base::time::Mono;
 use shardforge_parser::ast::Explain;
 use shardforge_planner::optimize;
 use shardforge_planner::plan::{ActualRows, PhysicalPlan};
+use shardforge_value::datum::Datum;
 
-/// Returns the lines that describe a plan. With ANALYZE the plan is executed first.
+/// Returns the values of the result of EXPLAIN. With ANALYZE the plan is executed first. Its planning began at `began`.
 pub(crate) async fn explain(
     wanted: &Explain,
     mut planned: Rc<Planned>,
+    began: Mono,
     context: &Rc<ExecContext>,
-) -> Result<Vec<String>, SqlError> {
-    if wanted.json {
-        return Err(SqlError::unsupported("EXPLAIN (FORMAT JSON)"));
-    }
+) -> Result<Vec<Datum>, SqlError> {
     context.authorize_plan(&planned.needs, planned.catalog_version)?;
-    let mut time = None;
+    let has_summary = wanted.summary.unwrap_or(wanted.analyze && wanted.timing);
+    let planned_at = if has_summary { fresh_time(context).await } else { began };
+    let mut times = vec![("Planning Time", planned_at.since(began))];
     if wanted.analyze {
         if let Some(plan) = Rc::get_mut(&mut planned).and_then(|own| Rc::get_mut(&mut own.plan)) {
-            plan.root.query_mut().into_iter().chain(&mut plan.ctes).for_each(add_counters);
+            plan.root
+                .query_mut()
+                .into_iter()
+                .chain(&mut plan.ctes)
+                .for_each(|query| add_counters(query, wanted.timing));
         }
-        let began = context.services.clock.now().mono;
         let mut cursor = Cursor::start(&planned, context).await?;
         while let Fetched::Rows(_) = cursor.next(u64::MAX).await? {}
-        let millis = context.services.clock.now().mono.since(began).as_secs_f64() * 1e3;
-        time = (wanted.timing && wanted.summary.unwrap_or(true)).then_some(millis);
+        times.push(("Execution Time", fresh_time(context).await.since(planned_at)));
     }
-    let mut lines = budget::bounded(|| Ok(optimize::explain(&planned.plan, wanted.costs)))?;
-    let written = context.temporary_bytes.get();
-
-    lines.extend((0 < written).then(|| format!("Temporary Files: {} kB", written.div_ceil(1_024))));
-    lines.extend(time.map(|millis| format!("Execution Time: {millis:.3} ms")));
-    Ok(lines)
+    let written = context.temporary_bytes.get().div_ceil(1_024);
+    let times = times
+        .into_iter()
+        .filter(|_| has_summary)
+        .map(|(name, time)| (name, format!("{:.3}", time.as_secs_f64() * 1e3), "ms"));
+    let totals = (0 < written)
+        .then(|| ("Temporary Files", written.to_string(), "kB"))
+        .into_iter()
+        .chain(times);
+    budget::bounded(|| {
+        let plan = optimize::explain(&planned.plan, wanted.costs);
+        if wanted.json {
+            return Ok(vec![Datum::Json(
+                plan.json(totals.map(|(name, value, _)| (name.to_owned(), value)).collect()).into(),
+            )]);
+        }
+        let totals = totals.map(|(name, value, unit)| format!("{name}: {value} {unit}"));
+        Ok(plan.text().into_iter().chain(totals).map(|line| Datum::text(&line)).collect())
+    })
 }
 
-fn add_counters(plan: &mut PhysicalPlan) {
+fn add_counters(plan: &mut PhysicalPlan, timing: bool) {
     if matches!(plan, PhysicalPlan::Values { width: 0, .. }) {
         return;
     }
-    plan.inputs_mut().into_iter().for_each(add_counters);
+    plan.inputs_mut().into_iter().for_each(|input| add_counters(input, timing));
     let input = Rc::new(std::mem::replace(plan, PhysicalPlan::Append { inputs: Vec::new() }));
-    *plan = PhysicalPlan::Counted { input, actual: ActualRows::default() };
+    *plan = PhysicalPlan::Counted {
+        input,
+        actual: ActualRows { costs: timing.then(Rc::default), ..ActualRows::default() },
+    };
 }

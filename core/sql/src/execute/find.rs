@@ -101,11 +101,12 @@ impl<'a> RowFinder<'a> {
     ) -> Result<Vec<WideRow>, SqlError> {
         let mut rest = match rest {
             Some(rest) => rest,
-            None => Box::new(Candidates {
-                scanner: Scanner::new(&source.scan, self.access, run).await?.whole_rows(),
-                rows: Default::default(),
-                subqueries: Subqueries::new(&source.subqueries),
-            }),
+            None => {
+                let mut subqueries = Subqueries::new(&source.subqueries);
+                subqueries.begin(run).await?;
+                let scanner = Scanner::new(&source.scan, self.access, run).await?.whole_rows();
+                Box::new(Candidates { scanner, rows: Default::default(), subqueries })
+            }
         };
         if rest.rows.len() == 0 {
             let Some(rows) = rest.scanner.next(run).await? else { return Ok(Vec::new()) };
@@ -220,13 +221,16 @@ async fn scanned(
     run: &PlanState,
 ) -> Result<Vec<WideRow>, SqlError> {
     if locks_while_reading(source, run) {
+        let subqueries = &mut Subqueries::new(&source.subqueries);
+        subqueries.begin(run).await?;
         let rows = point::rows_of(&source.scan, access, run, lock).await?;
-        return matching(source, &mut Subqueries::new(&source.subqueries), rows, run).await;
+        return matching(source, subqueries, rows, run).await;
     }
     for _ in 0..LOOKS_MAX {
         let look = run.begin_look();
-        let rows = point::rows_of(&source.scan, access, run, LockMode::None).await?;
         let subqueries = &mut Subqueries::new(&source.subqueries);
+        subqueries.begin(run).await?;
+        let rows = point::rows_of(&source.scan, access, run, LockMode::None).await?;
         let rows = matching(source, subqueries, rows, run).await?;
         if let Some(rows) = locked(source, subqueries, rows, access, lock, run).await? {
             return Ok(rows);

@@ -128,3 +128,45 @@ pub(crate) fn count_of(value: &Datum, what: &str) -> Result<Option<usize>, SqlEr
         },
     }
 }
+
+/// Returns the rows of a sorted input that have one of its first `count` keys.
+pub(super) fn first_groups(input: BoxOperator, keys: &[SortKey], count: Expr) -> BoxOperator {
+    Box::new(FirstGroupsOp {
+        input,
+        keys: keys.iter().map(|key| key.expr.clone()).collect(),
+        count,
+        begun: 0,
+        last: Row::new(),
+    })
+}
+
+struct FirstGroupsOp {
+    input: BoxOperator,
+    keys: Vec<Expr>,
+    count: Expr,
+    /// The number of groups so far, and the keys of the last one.
+    begun: usize,
+    last: Row,
+}
+
+impl Operator for FirstGroupsOp {
+    fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
+        Box::pin(async move {
+            let (_, count) = limits(Some(&self.count), None, run).await?;
+            if count < self.begun {
+                return Ok(None);
+            }
+            let Some(mut rows) = self.input.pull(run).await? else { return Ok(None) };
+            for at in 0..rows.len() {
+                let keys = run.values(&self.keys, &rows[at]).await?;
+                self.begun += usize::from(keys != self.last);
+                self.last = keys;
+                if count < self.begun {
+                    rows.truncate(at);
+                    break;
+                }
+            }
+            Ok(Some(rows))
+        })
+    }
+}

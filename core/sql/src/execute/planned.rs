@@ -54,6 +54,8 @@ pub(crate) struct PlanFacts {
     pub(crate) temporary: Rc<TemporaryObjects>,
     pub(crate) services: Rc<Services>,
     pub(crate) disabled: DisabledMethods,
+    /// The values of the parameters, if the plan runs only with these.
+    pub(crate) values: Option<Rc<[Datum]>>,
 }
 
 impl PlanFacts {
@@ -67,6 +69,7 @@ impl PlanFacts {
             temporary: Rc::clone(&context.facts.temporary),
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
+            values: None,
         })
     }
 
@@ -82,6 +85,11 @@ impl PlanFacts {
     /// Returns the type with this OID, which may be that of an array.
     pub(crate) fn type_of_oid(&self, oid: u32) -> Option<DataType> {
         self.catalog.data_type(oid, -1)
+    }
+
+    /// Asks for a plan that runs only with these parameters.
+    pub(crate) fn with_values(self, values: &[Datum]) -> Self {
+        Self { values: (!self.disabled.custom_plan).then(|| values.into()), ..self }
     }
 
     pub(crate) fn lookup(&self) -> CatalogScope<'_> {
@@ -106,6 +114,7 @@ impl PlanFacts {
             temporary: Rc::clone(&context.facts.temporary),
             services: Rc::clone(&context.services),
             disabled: context.facts.disabled,
+            values: None,
         })
     }
 
@@ -146,6 +155,7 @@ impl PlanFacts {
             &Planning {
                 statistics,
                 disabled: self.disabled,
+                values: self.values.as_deref().unwrap_or_default(),
                 large_rows: self.services.analytic().large_rows as f64,
                 now: moment_micros(self.services.clock.now().wall),
             },
@@ -238,8 +248,7 @@ pub(crate) struct Planned {
     pub(crate) is_brief: bool,
     /// The statement calls routines that may change rows.
     pub(crate) calls_writers: bool,
-    /// A table has a partial or expression index, so the plan may depend on the values of literals.
-    pub(crate) needs_literals: bool,
+
     pub(crate) is_call: bool,
     /// For each output parameter of CALL, the name that was passed for it. Empty for other arguments.
     pub(crate) outputs: Vec<Vec<ast::Name>>,
@@ -295,7 +304,7 @@ fn bind_and_optimize(
     facts: &PlanFacts,
     variables: VariableLookup<'_>,
 ) -> Result<Planned, SqlError> {
-    let (tables, calls_writers, volatility, needs_literals, outputs) = Default::default();
+    let (tables, calls_writers, volatility, outputs) = Default::default();
     let names = Recorder {
         facts,
         variables,
@@ -303,12 +312,12 @@ fn bind_and_optimize(
         tables,
         calls_writers,
         volatility,
-        needs_literals,
+
         outputs,
     };
     let bound = bind::bind(statement, hints, &names)?;
     let tables = names.tables.take();
-    let mut plan = facts.optimize(bound, names.needs.borrow().has_policies);
+    let plan = facts.optimize(bound, names.needs.borrow().has_policies);
     coverage::complete(&plan, &mut names.needs.borrow_mut())?;
     let may_read_target = !plan.changes.is_empty()
         || plan.root.target().is_some_and(|target| {
@@ -341,8 +350,7 @@ fn bind_and_optimize(
         catalog_version: facts.catalog.version(),
         search_path: Rc::clone(&facts.search_path),
         calls_writers: names.calls_writers.get(),
-        needs_literals: names.needs_literals.get()
-            || plan.root.query_mut().is_some_and(|query| query.reads_blocks()),
+
         tuned_for: (facts.services.statistics.epoch(), facts.disabled),
         calls_volatile: names.volatility.get() == Some('v'),
         may_read_target,
@@ -365,7 +373,7 @@ struct Recorder<'a> {
     /// That of the most volatile routine: `i`, `s` or `v`.
     volatility: Cell<Option<char>>,
     outputs: RefCell<Vec<Vec<ast::Name>>>,
-    needs_literals: Cell<bool>,
+
     needs: RefCell<PlanAccess>,
 }
 
@@ -373,15 +381,6 @@ impl Recorder<'_> {
     fn recorded(&self, found: Option<bind::Relation>) -> Option<bind::Relation> {
         if let Some(bind::Relation::Table(table)) = &found {
             self.tables.borrow_mut().push(table.id);
-            if table.indexes.iter().any(|index| {
-                index.options.has_entries()
-                    && index
-                        .options
-                        .stored()
-                        .any(|own| own.text.contains(|c: char| c == '\'' || c.is_ascii_digit()))
-            }) {
-                self.needs_literals.set(true);
-            }
         }
         found
     }

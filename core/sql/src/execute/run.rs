@@ -1,6 +1,6 @@
 //! The execution state of one plan: parameters, common table expressions, and the evaluation of expressions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -74,6 +74,8 @@ pub(crate) struct PlanState {
     pub(super) params: RefCell<Vec<Datum>>,
     /// Rows of common table expressions. Their memory stays charged until the plan ends or runs again.
     pub(super) ctes: Ctes,
+    /// The memory that was ever given to memos, in bytes.
+    pub(super) memo_bytes: Cell<usize>,
 }
 
 /// The state before a statement reads its rows. It allows to read them again.
@@ -95,6 +97,7 @@ impl PlanState {
             context,
             plan,
             params: RefCell::new(params),
+            memo_bytes: Cell::new(0),
             ctes,
         }
     }
@@ -141,6 +144,7 @@ impl PlanState {
             ctes,
             changes: Vec::new(),
             needs_order: false,
+            needs_values: false,
         };
         Self { command: CommandNumber::NEWEST, ..Self::new(&Rc::new(plan), context) }
     }

@@ -1,12 +1,12 @@
 //! Table scans: read rows by their keys, by ranges of an index, or all of them.
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::row_id::{OldRow, lock_mode, row_id};
 use super::run::{BATCH_BYTES_MAX, PlanState, bytes_of, row_bytes};
-use super::scan_keys::{bound, key_value, range, without_null};
+use super::scan_steps::{KeySteps, SkippedRange, Step, steps_of};
 use crate::store::table_access::{TableAccess, lock_failure};
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::SqlError;
@@ -19,8 +19,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::types::{Found, GetRequest, LockWait, ScanRequest};
 use shardforge_planner::catalog::counters::ScanCounters;
-use shardforge_planner::catalog::descriptor::IndexDescriptor;
-use shardforge_planner::plan::{Access, ScanMethod, TableScan};
+use shardforge_planner::plan::{ScanMethod, TableScan};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
@@ -41,6 +40,8 @@ pub(crate) struct Scanner {
     row_ids: bool,
     reverse: bool,
     left: Option<usize>,
+    /// How many of the next rows are dropped, for OFFSET.
+    dropped: usize,
     batch: usize,
     /// Number of requested rows that did not exist or did not satisfy the filter.
     missed: usize,
@@ -57,19 +58,6 @@ pub(crate) struct Scanner {
     pub(super) decoded: Cell<usize>,
 }
 
-/// A part of the scan.
-#[derive(Clone, Debug)]
-enum Step {
-    /// Rows by their keys.
-    Rows(VecDeque<RoutedKey>),
-    /// Rows in a span.
-    Span(Span, Route),
-    /// Entries of a unique index by their keys.
-    Entries(IndexId, VecDeque<RoutedKey>),
-    /// Index entries in a span.
-    EntrySpan(IndexId, Span, Route),
-}
-
 impl Scanner {
     /// Starts a scan. Evaluates the values of its keys, ranges and limits.
     pub(crate) async fn new(
@@ -77,18 +65,15 @@ impl Scanner {
         access: &Rc<TableAccess>,
         run: &PlanState,
     ) -> Result<Self, SqlError> {
-        let left = match &scan.limit {
-            Some(_) => {
-                let (limit, offset) = (scan.limit.as_ref(), scan.offset.as_ref());
-                let (skip, give) = super::limit::limits(limit, offset, run).await?;
-                Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX)
-            }
-            None => None,
+        let (skip, give) = match &scan.limit {
+            Some(limit) => super::limit::limits(Some(limit), scan.offset.as_ref(), run).await?,
+            None => (0, usize::MAX),
         };
         let mut scanner = Self::idle(scan, access, scan.access.index(), run)?;
         scanner.counters.add(1, 0);
-        scanner.left = left;
-        scanner.plan(&scan.access, run).await?;
+        scanner.left = Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX);
+        scanner.dropped = if scan.drops_offset { skip } else { 0 };
+        scanner.steps = steps_of(&scan.access, access, run).await?;
         Ok(scanner)
     }
 
@@ -117,10 +102,15 @@ impl Scanner {
             row_ids: scan.row_ids,
             reverse: scan.reverse,
             left: None,
+            dropped: 0,
             // If rows will be locked, start with few. A row that changes before it is locked causes another run.
-            batch: if scan.row_ids { FIRST_BATCH_TO_LOCK } else { FIRST_BATCH },
+            batch: if scan.row_ids {
+                FIRST_BATCH_TO_LOCK
+            } else {
+                scan.first_rows.unwrap_or(FIRST_BATCH)
+            },
             missed: 0,
-            covering: scan.access.index().filter(|_| scan.method == ScanMethod::IndexOnly),
+            covering: index.filter(|_| scan.method == ScanMethod::IndexOnly),
             undecoded: Default::default(),
             is_one_by_one: run.context.nesting.goes_row_by_row.get()
                 && scan.filter.as_ref().is_some_and(Expr::is_volatile),
@@ -153,119 +143,10 @@ impl Scanner {
     ) -> Result<Self, SqlError> {
         let mut scanner = Self::idle(scan, access, Some(index), run)?;
         scanner.counters.add(wanted.len(), 0);
-        scanner.push_keys(&access.descriptor.indexes[index], wanted);
+        let mut steps = KeySteps::new(access, index);
+        wanted.iter().for_each(|values| steps.push(values));
+        scanner.steps = steps.steps;
         Ok(scanner)
-    }
-
-    async fn plan(&mut self, access: &Access, run: &PlanState) -> Result<(), SqlError> {
-        match access {
-            Access::Full => {
-                let span = self.access.span(IndexId(0));
-                self.steps.push_back(Step::Span(span, Route::All));
-            }
-            Access::Points { index, keys } => {
-                let wanted = without_null(keys, run).await?;
-                let table = Rc::clone(&self.access);
-                self.push_points(&table.descriptor.indexes[*index], wanted);
-            }
-            Access::Prefixes { index, prefixes } => {
-                let wanted = without_null(prefixes, run).await?;
-                let table = Rc::clone(&self.access);
-                self.push_prefixes(&table.descriptor.indexes[*index], wanted);
-            }
-            Access::AnyOf { index, prefix, array } => {
-                let mut start = run.values(prefix, &[]).await?;
-                let array = run.value(array).await?;
-                let table = Rc::clone(&self.access);
-                let descriptor = &table.descriptor.indexes[*index];
-                let next = descriptor.columns.get(start.len());
-                let ty = next.map(|next| descriptor.key_type(&table.descriptor, next.column));
-                let (Datum::Array(array), Some(ty)) = (array, ty) else { return Ok(()) };
-                if start.iter().any(Datum::is_null) {
-                    return Ok(());
-                }
-                let mut wanted = Vec::with_capacity(array.items.len());
-                for value in array.items.iter().filter_map(|item| key_value(item, ty)) {
-                    start.push(value);
-                    wanted.push(start.clone());
-                    start.pop();
-                }
-                self.push_keys(descriptor, wanted);
-            }
-            Access::Range { index, prefix, low, high, not_null } => {
-                let values = run.values(prefix, &[]).await?;
-                let low = bound(low.as_ref(), run).await?;
-                let high = bound(high.as_ref(), run).await?;
-                let is_null = |bound: &Option<(Datum, bool)>| {
-                    bound.as_ref().is_some_and(|(value, _)| value.is_null())
-                };
-                if values.iter().any(Datum::is_null) || is_null(&low) || is_null(&high) {
-                    return Ok(());
-                }
-                let table = Rc::clone(&self.access);
-                let descriptor = &table.descriptor.indexes[*index];
-                let start = table.index_prefix(descriptor, &values);
-                let span = range(descriptor, values.len(), start, (low, high), *not_null);
-                let route = match values.is_empty() {
-                    true => Route::All,
-                    false => table.index_route(descriptor, &values),
-                };
-                self.push_span(descriptor, span, route);
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the rows whose index key begins with one of these lists of values. The lists have the same length.
-    fn push_keys(&mut self, index: &IndexDescriptor, wanted: Vec<Vec<Datum>>) {
-        match wanted.first() {
-            Some(first) if index.unique && first.len() == index.columns.len() => {
-                self.push_points(index, wanted);
-            }
-            Some(_) => self.push_prefixes(index, wanted),
-            None => {}
-        }
-    }
-
-    fn push_points(&mut self, index: &IndexDescriptor, wanted: Vec<Vec<Datum>>) {
-        let (mut seen, mut keys) = (BTreeSet::new(), VecDeque::new());
-        for values in wanted {
-            let (key, hash) = self.access.complete_key(index, &values);
-            if seen.insert(key.clone()) {
-                keys.push_back((key, hash));
-            }
-        }
-        if !keys.is_empty() {
-            self.steps.push_back(match index.primary {
-                true => Step::Rows(keys),
-                false => Step::Entries(index.id, keys),
-            });
-        }
-    }
-
-    fn push_prefixes(&mut self, index: &IndexDescriptor, wanted: Vec<Vec<Datum>>) {
-        let mut seen = BTreeSet::new();
-        for values in wanted {
-            let prefix = self.access.index_prefix(index, &values);
-            if seen.insert(prefix.clone()) {
-                self.push_prefix(index, &values, prefix);
-            }
-        }
-    }
-
-    fn push_prefix(&mut self, index: &IndexDescriptor, values: &[Datum], prefix: Vec<u8>) {
-        let route = self.access.index_route(index, values);
-        self.push_span(index, Span::prefix(prefix.into()), route);
-    }
-
-    fn push_span(&mut self, index: &IndexDescriptor, span: Span, route: Route) {
-        if span.is_empty() {
-            return;
-        }
-        self.steps.push_back(match index.primary {
-            true => Step::Span(span, route),
-            false => Step::EntrySpan(index.id, span, route),
-        });
     }
 
     fn decode(&self, row: &[u8]) -> Result<Row, SqlError> {
@@ -328,6 +209,7 @@ impl Scanner {
         let Some(Step::Span(span, route)) = self.steps.front() else { return Ok(None) };
         if self.lock != LockMode::None
             || self.row_ids
+            || 0 < self.dropped
             || self.left == Some(0)
             || self.is_one_by_one
             || self.has_arrays
@@ -406,7 +288,7 @@ impl Scanner {
                 if let Some(rest) = batch.resume {
                     self.steps.push_front(Step::Span(rest, route));
                 }
-                Ok(batch.rows)
+                Ok(self.without_dropped(batch.rows))
             }
             Step::Entries(index, mut keys) => {
                 let now = self.first_keys(&mut keys);
@@ -423,9 +305,57 @@ impl Scanner {
                 if let Some(rest) = batch.resume {
                     self.steps.push_front(Step::EntrySpan(index, rest, route));
                 }
-                self.rows_of(index, batch.rows, run).await
+                // An entry may lack its row only if the transaction has written one.
+                if run.context.open.txn.has_writes() {
+                    let rows = self.rows_of(index, batch.rows, run).await?;
+                    return Ok(self.without_dropped(rows));
+                }
+                let entries = self.without_dropped(batch.rows);
+                self.rows_of(index, entries, run).await
+            }
+            Step::Skip(skip) => Box::pin(self.skip(skip, run)).await.map(|()| Vec::new()),
+            Step::Search(search) => {
+                self.steps.push_front(Box::pin(search.run(&self.access, run)).await?);
+                Ok(Vec::new())
             }
         }
+    }
+
+    /// Removes the rows that OFFSET still drops.
+    fn without_dropped(&mut self, mut rows: Vec<Found>) -> Vec<Found> {
+        let count = rows.drain(..self.dropped.min(rows.len())).len();
+        work::charge(work::COMPARISON * count as u64);
+        (self.dropped, self.missed) = (self.dropped - count, self.missed.saturating_sub(count));
+        self.left = self.left.map(|left| left - count);
+        rows
+    }
+
+    /// Finds the next value of the first key column, and adds the range with that value.
+    async fn skip(&mut self, mut skip: Box<SkippedRange>, run: &PlanState) -> Result<(), SqlError> {
+        let index = &self.access.descriptor.indexes[skip.index];
+        let request = self.request(
+            self.access.index_ref(index.id),
+            skip.rest.clone(),
+            Route::All,
+            LockMode::None,
+        );
+        let batch = run
+            .context
+            .open
+            .txn
+            .scan_as_of(ScanRequest { rows_max: skip.rows_max, ..request }, run.command)
+            .await?;
+        let range = match (batch.rows.first(), batch.resume) {
+            (Some(first), _) => skip.take_value(&self.access, &first.key, self.reverse)?,
+            // Only deleted keys were there.
+            (None, Some(rest)) => {
+                (skip.rest, skip.rows_max) = (rest, (4 * skip.rows_max).min(limit::SCAN_ROWS_MAX));
+                None
+            }
+            (None, None) => return Ok(()),
+        };
+        [Step::Skip(skip)].into_iter().chain(range).for_each(|step| self.steps.push_front(step));
+        Ok(())
     }
 
     /// Returns the keys for the next request. These are all keys, unless a limit may make some unnecessary.
@@ -542,4 +472,10 @@ impl Scanner {
     fn failed(&self, failure: TxnError) -> SqlError {
         lock_failure(failure, self.wait, &self.access.descriptor.name)
     }
+}
+
+/// Returns the codec of a scan's table. The plan keeps it.
+pub(super) fn reader_of(scan: &TableScan) -> Rc<TableAccess> {
+    let access = || Rc::new(TableAccess::new(Rc::clone(&scan.table))) as _;
+    Rc::clone(scan.reader.get_or_init(access)).downcast().expect("only a scan sets the reader")
 }

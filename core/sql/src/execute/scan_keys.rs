@@ -3,12 +3,12 @@
 use super::run::PlanState;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::{Key, Span};
-use shardforge_planner::catalog::descriptor::IndexDescriptor;
+use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::plan::RangeBound;
 use shardforge_value::codec::encode_key_column;
 use shardforge_value::datum::Datum;
-use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
+use smallvec::SmallVec;
 
 /// The first byte of a key column with a value, and of one with NULL, in ascending order.
 const TAGS: (u8, u8) = (0x01, 0x02);
@@ -25,53 +25,41 @@ pub(super) fn key_value(value: &Datum, ty: &DataType) -> Option<Datum> {
     }
 }
 
-/// Evaluates keys. Drops those with a NULL, because NULL equals nothing.
-pub(super) async fn without_null(
-    keys: &[Vec<Expr>],
-    run: &PlanState,
-) -> Result<Vec<Vec<Datum>>, SqlError> {
-    let mut wanted = Vec::with_capacity(keys.len());
-    for key in keys {
-        let values = run.values(key, &[]).await?;
-        if values.iter().all(|value| !value.is_null()) {
-            wanted.push(values);
-        }
-    }
-    Ok(wanted)
-}
-
-/// The end of a range, and whether the range includes it.
-type KeyBound = Option<(Datum, bool)>;
+/// The end of a range in one or more columns, and whether the range includes it.
+pub(super) type KeyBound = Option<(SmallVec<[Datum; 1]>, bool)>;
 
 pub(super) async fn bound(
     bound: Option<&RangeBound>,
     run: &PlanState,
 ) -> Result<KeyBound, SqlError> {
-    match bound {
-        None => Ok(None),
-        Some(bound) => Ok(Some((run.value(&bound.value).await?, bound.inclusive))),
+    let Some(bound) = bound else { return Ok(None) };
+    let mut values = SmallVec::from_buf([run.value(&bound.value).await?]);
+    if !bound.tail.is_empty() {
+        values.extend(
+            run.values(&bound.tail, &[]).await?.into_iter().take_while(|value| !value.is_null()),
+        );
     }
+    Ok(Some((values, bound.inclusive)))
 }
 
 /// Returns the span of keys that begin with `start` and whose next column is between the bounds. NULLs are excluded
 /// if there is a bound or if `not_null` is set.
 pub(super) fn range(
-    index: &IndexDescriptor,
-    at: usize,
+    next: Option<IndexColumn>,
     start: Vec<u8>,
-    (low, high): (KeyBound, KeyBound),
+    [low, high]: &[KeyBound; 2],
     not_null: bool,
 ) -> Span {
-    let Some(column) = index.columns.get(at) else {
+    let Some(column) = next else {
         return Span::prefix(start.into());
     };
     if low.is_none() && high.is_none() && !not_null {
         return Span::prefix(start.into());
     }
     let descending = column.descending;
-    let encoded = |value: &Datum| {
+    let encoded = |values: &[Datum]| {
         let mut key = start.clone();
-        encode_key_column(&mut key, value, descending);
+        values.iter().for_each(|value| encode_key_column(&mut key, value, descending));
         Key::from(key)
     };
     let tagged = |tag: u8| {
@@ -82,14 +70,14 @@ pub(super) fn range(
     // If the column is descending, the span begins with the highest value.
     let (first, last) = if descending { (high, low) } else { (low, high) };
     let begin = match first {
-        Some((value, true)) => encoded(&value),
-        Some((value, false)) => after(encoded(&value)),
+        Some((value, true)) => encoded(value),
+        Some((value, false)) => after(encoded(value)),
         None if descending => tagged(!TAGS.0),
         None => tagged(TAGS.0),
     };
     let end = match last {
-        Some((value, true)) => after(encoded(&value)),
-        Some((value, false)) => encoded(&value),
+        Some((value, true)) => after(encoded(value)),
+        Some((value, false)) => encoded(value),
         None if descending => after(tagged(!TAGS.0)),
         None => tagged(TAGS.1),
     };

@@ -5,8 +5,7 @@ use std::rc::Rc;
 
 use super::operator::Operator;
 use super::run::{BATCH_BYTES_MAX, BATCH_ROWS, Pending, PlanState, row_bytes};
-use super::scan::Scanner;
-use crate::store::table_access::TableAccess;
+use super::scan::{Scanner, reader_of};
 use shardforge_planner::plan::TableScan;
 use shardforge_value::datum::Row;
 use shardforge_value::expr::{CompareOp, Expr};
@@ -48,9 +47,7 @@ impl Operator for ScanOp {
             let scanner = match &mut self.scanner {
                 Some(scanner) => scanner,
                 None => {
-                    let access = || Rc::new(TableAccess::new(Rc::clone(&self.scan.table))) as _;
-                    let access = Rc::clone(self.scan.reader.get_or_init(access)).downcast();
-                    let access = access.expect("only a scan sets the reader");
+                    let access = reader_of(&self.scan);
                     self.scanner.insert(Scanner::new(&self.scan, &access, run).await?)
                 }
             };

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use super::build::rows_of;
 use super::cte_rows::DeferredSubquery;
+use super::memo::Memo;
 use super::merge_sort::sorted;
 use super::operator::{BoxOperator, Operator, release};
 use super::paced::paced;
@@ -38,6 +39,7 @@ impl ApplyOp {
 impl Operator for ApplyOp {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<Row>>> {
         Box::pin(async move {
+            self.subqueries.begin(run).await?;
             let next = match self.rest.take() {
                 None => self.input.pull(run).await?,
                 rest => rest,
@@ -59,14 +61,36 @@ impl Operator for ApplyOp {
 #[derive(Default)]
 pub(super) struct Subqueries {
     all: Rc<[Subquery<PhysicalPlan>]>,
-    once: Vec<Option<Vec<Row>>>,
+    once: Vec<(Option<Vec<Row>>, Memo)>,
     /// The number of rows so far.
     count: i64,
 }
 
 impl Subqueries {
     pub(super) fn new(subqueries: &Rc<[Subquery<PhysicalPlan>]>) -> Self {
-        Self { all: Rc::clone(subqueries), once: vec![None; subqueries.len()], count: 0 }
+        Self {
+            all: Rc::clone(subqueries),
+            once: subqueries.iter().map(|_| Default::default()).collect(),
+            count: 0,
+        }
+    }
+
+    /// Runs the subqueries whose values the input reads as parameters, unless they have run.
+    pub(super) async fn begin(&mut self, run: &PlanState) -> Result<(), SqlError> {
+        for (subquery, (once, _)) in self.all.iter().zip(&mut self.once) {
+            let Some(slot) = subquery.slot.filter(|_| once.is_none()) else { continue };
+            let mut value = Box::pin(computed(subquery, &Datum::Null, once, run)).await?;
+            if let SubqueryKind::Compare { by_fields, .. } = subquery.kind {
+                let first = |row: &Row| match &row[0] {
+                    Datum::Record(record) if by_fields => record.values[0].clone(),
+                    value => value.clone(),
+                };
+                value =
+                    Datum::array(subquery.ty.clone(), once.iter().flatten().map(first).collect());
+            }
+            run.set_param(slot, value);
+        }
+        Ok(())
     }
 
     /// Appends the subqueries' values to a row. A subquery may read the values of earlier ones.
@@ -89,10 +113,23 @@ impl Subqueries {
                 SubqueryKind::Compare { left, .. } => run.evaluator().value(left, row).await?,
                 _ => Datum::Null, // only a comparison has a left side
             };
+            let ((once, memo), mut key) = (&mut self.once[at], Row::new());
             for (slot, expr) in &subquery.outer {
-                run.set_param(*slot, run.evaluator().value(expr, row).await?);
+                let value = run.evaluator().value(expr, row).await?;
+                key.extend(subquery.memoizes.then(|| value.clone()));
+                run.set_param(*slot, value);
             }
-            let value = computed(subquery, &left, &mut self.once[at], run).await?;
+            key.extend(subquery.memoizes.then(|| left.clone()));
+            let value = match memo.get(&key) {
+                Some(known) => known[0][0].clone(),
+                None => {
+                    let value = computed(subquery, &left, once, run).await?;
+                    if subquery.memoizes && 1 < self.count {
+                        memo.put(key, vec![vec![value.clone()]], run);
+                    }
+                    value
+                }
+            };
             memory.add(std::slice::from_ref(&value))?;
             row.push(value);
         }
@@ -160,7 +197,7 @@ async fn computed(
     run: &PlanState,
 ) -> Result<Datum, SqlError> {
     let kind = &subquery.kind;
-    if !subquery.outer.is_empty() {
+    if !subquery.outer.is_empty() && subquery.slot.is_none() {
         let rows = depended_on(subquery, run).await?;
         release(&rows, run);
         return value(kind, left, &rows);

@@ -132,6 +132,7 @@ impl CallFrame {
         let CompiledCode { code, plans } = &*self.compiled;
         if let Some(SitePlan { planned, catalog, used }) = plans.borrow().get(&site)
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
+            && facts.values.is_none()
             && planned.search_path == facts.search_path
             && planned.tuned_for == (facts.services.statistics.epoch(), facts.disabled)
             && planned.needs.is_for(facts.role)
@@ -149,6 +150,9 @@ impl CallFrame {
         let types: Vec<_> = self.slots.iter().map(|slot| Some(slot.ty.clone())).collect();
         let planned =
             Rc::new(planned::plan_with(&planned_part(statement), &types, facts, &variables)?);
+        if facts.values.is_some() {
+            return Ok(planned);
+        }
         plans.borrow_mut().insert(
             site,
             SitePlan {
@@ -184,7 +188,8 @@ impl CallFrame {
                     self.context.absorb(&context)?;
                     return result.map(|()| ResultRows::default());
                 }
-                let planned = plan(&PlanFacts::of(&context).await?)?;
+                let facts = PlanFacts::of(&context).await?;
+                let planned = plan(&facts)?;
                 if !planned.tables.is_empty() && std::mem::take(&mut is_stale) {
                     Box::pin(open.begin_statement(&context.services)).await?;
                     continue;
@@ -197,6 +202,11 @@ impl CallFrame {
                     Box::pin(open.await_tables(table, tables, wait, &context.services)).await?;
                     continue;
                 }
+                let planned = if planned.plan.needs_values {
+                    plan(&facts.with_values(&values))?
+                } else {
+                    planned
+                };
                 if let Statement::CreateTableAs(create) = statement {
                     check_writable(statement, &context)?;
                     open.volatile.forbid_repeat();

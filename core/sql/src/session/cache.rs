@@ -77,7 +77,6 @@ impl Session {
             .filter(|entry| entry.database == self.database.oid)
             .filter(|entry| *entry.path == *self.settings.hot().search_path)
             .and_then(|entry| entry.prepared.clone())
-            .filter(|prepared| !prepared.needs_literals())
             .and_then(|prepared| {
                 let types = &prepared.parameters;
                 let parameters = values(sql, scratch.literals(), types)?;
@@ -171,10 +170,7 @@ impl Session {
         }
         let hints: Vec<_> = text.literals().iter().map(|literal| type_of(literal.kind)).collect();
         let plan = self.plan(&statement, &hints, self.services.catalog.newest()?).ok()?;
-        if plan.parameters.len() != hints.len()
-            || plan.needs_literals
-            || PLAN_BYTES_MAX < plan.bytes
-        {
+        if plan.parameters.len() != hints.len() || PLAN_BYTES_MAX < plan.bytes {
             return None;
         }
         prepared.parameters = plan.parameters.clone();

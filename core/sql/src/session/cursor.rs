@@ -50,7 +50,7 @@ impl Session {
         let query = Rc::new(Statement::Query(declare.query.clone()));
         let mut prepared = Prepared::raw(Rc::clone(&text), query);
         prepared.parameters.clone_from(&request.prepared.parameters);
-        let plan = self.current_plan(&prepared, open).await?;
+        let plan = self.current_plan(&prepared, &request.parameters, open).await?;
         prepared.fields.clone_from(&plan.fields);
         let context = self.context(open, &request.parameters);
         let source = Cursor::start(&plan, &context).await?;

@@ -136,28 +136,29 @@ impl Session {
         hints: Vec<Option<DataType>>,
     ) -> Result<Prepared, SqlError> {
         let mut prepared = Prepared::raw(text, Rc::clone(&statement));
+        let open = self.transactions.open.clone().filter(|open| open.has_begun());
+        let plan = async |statement: &Statement| match &open {
+            Some(open) => self.plan(statement, &hints, open.catalog().await?),
+            None => self.plan_outside(statement, &hints).await,
+        };
         if let Work::Planned(slot) = &prepared.work {
-            let open = self.transactions.open.clone().filter(|open| open.has_begun());
-            let plan = match &open {
-                Some(open) => self.plan(&statement, &hints, open.catalog().await?)?,
-                None => self.plan_outside(&statement, &hints).await?,
-            };
+            let plan = plan(&statement).await?;
             prepared.parameters = plan.parameters.clone();
             prepared.fields = plan.fields.clone();
             if open.is_none_or(|open| !open.has_own_catalog()) {
                 *slot.borrow_mut() = Some(plan);
             }
-        } else if let Statement::DeclareCursor(declare) = &*statement {
-            let open = self.transactions.open.clone().filter(|open| open.has_begun());
-            let query = Statement::Query(declare.query.clone());
-            let plan = match &open {
-                Some(open) => self.plan(&query, &hints, open.catalog().await?)?,
-                None => self.plan_outside(&query, &hints).await?,
-            };
-            prepared.parameters.clone_from(&plan.parameters);
-        } else {
-            self.refine_utility(&mut prepared)?;
+            return Ok(prepared);
         }
+        let inner = match &*statement {
+            Statement::DeclareCursor(declare) => Some(Statement::Query(declare.query.clone())),
+            Statement::Explain(wanted) => Some(wanted.statement.clone()),
+            _ => None, // has no parameters
+        };
+        if let Some(inner) = inner {
+            prepared.parameters.clone_from(&plan(&inner).await?.parameters);
+        }
+        self.refine_utility(&mut prepared)?;
         Ok(prepared)
     }
 
@@ -231,6 +232,7 @@ impl Session {
             search_path: self.search_path(),
             services: Rc::clone(&self.services),
             disabled: self.settings.hot().disabled,
+            values: None,
         }
     }
 
@@ -490,7 +492,7 @@ impl Session {
         }
         self.transactions.journal.end();
         let open = self.open_transaction(false).await?;
-        let plan = self.current_plan(prepared, &open).await?;
+        let plan = self.current_plan(prepared, parameters, &open).await?;
         let context = self.context(&open, parameters);
         self.start(&plan, &context).await
     }

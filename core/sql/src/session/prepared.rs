@@ -64,11 +64,6 @@ impl Prepared {
         }
         Some(describe(fields, formats))
     }
-
-    /// Whether its plan should be made for each set of literals.
-    pub(super) fn needs_literals(&self) -> bool {
-        matches!(&self.work, Work::Planned(plan) if plan.borrow().as_ref().is_some_and(|plan| plan.needs_literals))
-    }
 }
 
 /// A statement with values for its parameters.

@@ -66,7 +66,8 @@ impl Session {
         let open = self.open_transaction(request.autocommit).await?;
         let completion = match &request.prepared.work {
             Work::Planned(_) => {
-                let planned = self.current_plan(&request.prepared, &open).await?;
+                let planned =
+                    self.current_plan(&request.prepared, &request.parameters, &open).await?;
                 self.run_planned(request, &planned, &open).await?
             }
             Work::Empty | Work::Utility => {

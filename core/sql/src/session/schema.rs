@@ -11,12 +11,14 @@ use super::prepared::{Prepared, Work};
 use super::run::Request;
 use super::session::Session;
 use crate::context::transaction::OpenTransaction;
-use crate::execute::planned::Planned;
+use crate::execute::planned::{self, Planned};
 use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_parser::ast::Statement;
+use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
 
 /// Pause before a refused statement is repeated.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -32,11 +34,21 @@ impl Session {
     pub(super) async fn current_plan(
         &self,
         prepared: &Prepared,
+        values: &[Datum],
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..PLANS_MAX {
             let planned = self.plan_in(prepared, open).await?;
             match self.use_tables(&planned, open)? {
+                None if planned.plan.needs_values => {
+                    let Some(statement) = &prepared.statement else { return Ok(planned) };
+                    return Box::pin(self.plan_once(
+                        statement,
+                        (&prepared.parameters, values),
+                        open,
+                    ))
+                    .await;
+                }
                 None => return Ok(planned),
                 Some(table) => self.await_tables(table, &planned, open).await?,
             }
@@ -44,14 +56,17 @@ impl Session {
         Err(changed_too_often())
     }
 
-    /// As [`Self::current_plan`], for a statement that is not prepared.
+    /// As [`Self::current_plan`], for a plan that runs only once, with parameters of these types and values.
     pub(super) async fn plan_once(
         &self,
         statement: &Statement,
+        (types, values): (&[DataType], &[Datum]),
         open: &Rc<OpenTransaction>,
     ) -> Result<Rc<Planned>, SqlError> {
         for _ in 0..PLANS_MAX {
-            let planned = self.plan(statement, &[], open.catalog().await?)?;
+            let hints: Vec<_> = types.iter().cloned().map(Some).collect();
+            let facts = self.plan_facts(open.catalog().await?).with_values(values);
+            let planned = Rc::new(planned::plan(statement, &hints, &facts)?);
             match self.use_tables(&planned, open)? {
                 None => return Ok(planned),
                 Some(table) => self.await_tables(table, &planned, open).await?,

@@ -127,10 +127,7 @@ impl Session {
             self.commit_block().await?;
         }
         // Others have no plan. Their texts, such as those of savepoints, would displace plans from the cache.
-        if !several
-            && !request.prepared.needs_literals()
-            && matches!(runner, Runner::Block | Runner::Plan)
-        {
+        if !several && matches!(runner, Runner::Block | Runner::Plan) {
             self.remember_statement(uncommented(sql), &request.prepared);
         }
         self.complete(&request.prepared, completion);

@@ -247,10 +247,20 @@ impl Session {
         let tag = match statement {
             Statement::Explain(wanted) => {
                 let context = self.context(open, &request.parameters);
-                let plan = self.plan_once(&wanted.statement, open).await?;
-                let lines = explain::explain(wanted, plan, &context).await?;
-                let rows = lines.into_iter().map(|line| vec![Datum::text(&line)]).collect();
-                self.send_table(&text_fields(&["QUERY PLAN"]), rows, formats)?;
+                let began = self.services.clock.now().mono;
+                let plan = self
+                    .plan_once(
+                        &wanted.statement,
+                        (&request.prepared.parameters, &request.parameters),
+                        open,
+                    )
+                    .await?;
+                let lines = explain::explain(wanted, plan, began, &context).await?;
+                self.send_table(
+                    &[plan_field(wanted.json)],
+                    lines.into_iter().map(|line| vec![line]).collect(),
+                    formats,
+                )?;
                 "EXPLAIN".to_owned()
             }
             Statement::FinishPrepared { gid, commit } => {
@@ -329,8 +339,8 @@ impl Session {
                 self.settings_view().show_to(name, self.authority(&self.last_catalog()))?;
                 prepared.fields = Some(text_fields(&[&Settings::spelling(name)]).into());
             }
-            Some(Statement::Explain(_)) => {
-                prepared.fields = Some(text_fields(&["QUERY PLAN"]).into());
+            Some(Statement::Explain(wanted)) => {
+                prepared.fields = Some([plan_field(wanted.json)].into());
             }
             Some(Statement::Fetch(fetch)) if !fetch.is_move => {
                 let cursor = self.portals.get(&fetch.name.text);
@@ -398,7 +408,7 @@ impl Session {
             values.push(restrict_value(value, ty, rules, &context).await?);
         }
         let parameters: Rc<[Datum]> = values.into();
-        let plan = self.current_plan(&inner, open).await?;
+        let plan = self.current_plan(&inner, &parameters, open).await?;
         let context = self.context(open, &parameters);
         if let (None, Some(fields)) = (&request.formats, &plan.fields) {
             self.replies.push(ClientReply::RowDescription(describe(fields, &Formats::All(0))));
@@ -412,4 +422,8 @@ impl Session {
 
 fn text_fields(names: &[&str]) -> Vec<Field> {
     names.iter().map(|name| plain(name, DataType::Text)).collect()
+}
+
+fn plan_field(is_json: bool) -> Field {
+    plain("QUERY PLAN", if is_json { DataType::Json } else { DataType::Text })
 }

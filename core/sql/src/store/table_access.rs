@@ -411,6 +411,20 @@ impl TableAccess {
         index.columns.iter().map(decode).collect()
     }
 
+    /// Decodes the first column of an index key.
+    pub(crate) fn first_key_value(
+        &self,
+        index: &IndexDescriptor,
+        key: &Key,
+    ) -> Result<Datum, CodecError> {
+        let (first, columns) = (index.columns[0], key.0.get(PREFIX_BYTES..).unwrap_or_default());
+        decode_key_column(
+            &mut KeyReader::new(columns),
+            index.key_type(&self.descriptor, first.column),
+            first.descending,
+        )
+    }
+
     /// Returns a row with the values that an entry of a plain index contains. The others are NULL.
     pub(crate) fn decode_entry(&self, index: usize, entry: &Found) -> Result<Vec<Datum>, SqlError> {
         let (table, row_key) = (&self.descriptor, self.row_key_of_entry(&entry.row));

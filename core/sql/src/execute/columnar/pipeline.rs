@@ -26,7 +26,7 @@ const JOBS_MAX: usize = 32;
 const CONVERTED_VALUES: usize = 8_192;
 
 /// Produces batches.
-pub(super) trait BatchSource {
+pub(in super::super) trait BatchSource {
     /// Returns the next batches, possibly none, or `None` at the end.
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>>;
 }
@@ -104,7 +104,7 @@ pub(in super::super) fn column_exprs(columns: std::ops::Range<usize>) -> Vec<Exp
 }
 
 impl Pipeline {
-    pub(super) fn new(source: impl BatchSource + 'static) -> Self {
+    pub(in super::super) fn new(source: impl BatchSource + 'static) -> Self {
         Self { source: Some(Box::new(source)), ..Self::default() }
     }
 
@@ -177,7 +177,7 @@ impl Pipeline {
     }
 
     /// Returns the next batches, or `None` at the end. No batch is empty.
-    pub(super) async fn batches(
+    pub(in super::super) async fn batches(
         &mut self,
         run: &PlanState,
     ) -> Result<Option<Vec<ColumnBatch>>, SqlError> {

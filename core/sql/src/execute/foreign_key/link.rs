@@ -1,6 +1,5 @@
 //! A foreign key with both of its tables.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -21,25 +20,8 @@ use shardforge_kv::txn::types::{CommandNumber, Isolation};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
-use shardforge_planner::plan::{Access, ScanMethod, TableScan};
+use shardforge_planner::plan::TableScan;
 use shardforge_value::datum::{Datum, Row};
-
-fn full_scan(table: &Rc<TableDescriptor>) -> TableScan {
-    TableScan {
-        table: Rc::clone(table),
-        access: Access::Full,
-        filter: None,
-        needed: vec![true; table.columns.len()],
-        reverse: false,
-        limit: None,
-        offset: None,
-        lock: None,
-        method: ScanMethod::Rows,
-        estimate: Rc::default(),
-        row_ids: false,
-        reader: OnceCell::new(),
-    }
-}
 
 /// A foreign key with both of its tables.
 pub(crate) struct ForeignLink {
@@ -245,7 +227,10 @@ impl ForeignLink {
 
     /// Returns a scan that reads at least the rows with these values. It uses an index that begins with referring columns.
     async fn scanner(&self, values: &[Row], run: &PlanState) -> Result<Scanner, SqlError> {
-        let scan = full_scan(&self.child.descriptor);
+        let scan = TableScan::full(
+            Rc::clone(&self.child.descriptor),
+            vec![true; self.child.descriptor.columns.len()],
+        );
         let place =
             |column: u16| self.child_columns.iter().position(|known| *known == usize::from(column));
         let indexes = self

@@ -2,12 +2,16 @@
 
 use super::pairs::Shape;
 use crate::execute::build::build;
+use crate::execute::memo::Memo;
 use crate::execute::operator::{BoxOperator, Operator};
-use crate::execute::run::{Pending, PlanState};
+use crate::execute::run::{Pending, PlanState, bytes_of};
 use shardforge_base::error::SqlError;
 use shardforge_planner::plan::{JoinType, PhysicalPlan};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
+
+/// The right rows of one left row are kept up to this size.
+const KEPT_BYTES_MAX: usize = 16 << 10;
 
 /// A left row, and its right rows that were not read yet.
 struct OpenRow {
@@ -15,6 +19,8 @@ struct OpenRow {
     params: Row,
     right: BoxOperator,
     has_match: bool,
+    /// The right rows so far, if they are few and will be kept.
+    kept: Option<Vec<Row>>,
     /// Memory that the operators of `right` have charged, in bytes.
     bytes: usize,
 }
@@ -30,6 +36,7 @@ pub(in super::super) struct LateralOp {
     values: Vec<Expr>,
     lefts: std::vec::IntoIter<Row>,
     open: Option<OpenRow>,
+    memo: Option<Memo>,
 }
 
 impl LateralOp {
@@ -37,15 +44,25 @@ impl LateralOp {
         shape: Shape,
         (left, right): (BoxOperator, PhysicalPlan),
         on: Option<Expr>,
-        lateral: &[(usize, Expr)],
+        (lateral, memoizes): (&[(usize, Expr)], bool),
     ) -> Self {
         let (slots, values) = lateral.iter().cloned().unzip();
-        Self { shape, left, right, on, slots, values, lefts: Vec::new().into_iter(), open: None }
+        Self {
+            shape,
+            left,
+            right,
+            on,
+            slots,
+            values,
+            lefts: Vec::new().into_iter(),
+            open: None,
+            memo: memoizes.then(Memo::default),
+        }
     }
 
     /// Joins a left row with its next batch of right rows. Returns whether further ones can change the result.
     async fn advance(
-        &self,
+        &mut self,
         open: &mut OpenRow,
         out: &mut Vec<Row>,
         run: &PlanState,
@@ -58,7 +75,14 @@ impl LateralOp {
         let before = charged();
         let rows = open.right.pull(run).await?;
         open.bytes = (open.bytes + charged()).saturating_sub(before);
-        let Some(rows) = rows else { return Ok(false) };
+        let Some(rows) = rows else {
+            if let Some((memo, rows)) = self.memo.as_mut().zip(open.kept.take()) {
+                memo.put(open.params.clone(), rows, run);
+            }
+            return Ok(false);
+        };
+        open.kept.take_if(|kept| KEPT_BYTES_MAX < bytes_of(kept) + bytes_of(&rows));
+        open.kept.iter_mut().for_each(|kept| kept.extend(rows.iter().cloned()));
         for right in rows {
             run.context.tick(1).await;
             let pair: Row = open.left.iter().cloned().chain(right).collect();
@@ -89,13 +113,12 @@ impl Operator for LateralOp {
                     None => {
                         let Some(left) = self.lefts.next() else { break };
                         let params = run.values(&self.values, &left).await?;
-                        OpenRow {
-                            left,
-                            params,
-                            right: build(&self.right),
-                            has_match: false,
-                            bytes: 0,
-                        }
+                        let (right, kept): (BoxOperator, _) =
+                            match self.memo.as_mut().map(|memo| memo.get(&params)) {
+                                Some(Some(rows)) => (Box::new(Some(rows.clone())), None),
+                                memo => (build(&self.right), memo.map(|_| Vec::new())),
+                            };
+                        OpenRow { left, params, right, kept, has_match: false, bytes: 0 }
                     }
                 };
                 if self.advance(&mut open, &mut out, run).await? {

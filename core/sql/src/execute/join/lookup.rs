@@ -10,7 +10,7 @@ use super::pairs::{JoinInputs, Probe};
 use crate::execute::columnar::hash_join::hash_join;
 use crate::execute::operator::{BoxOperator, Operator, resumed};
 use crate::execute::run::{Pending, PlanState, bytes_of, row_bytes};
-use crate::execute::scan::Scanner;
+use crate::execute::scan::{Scanner, reader_of};
 use crate::execute::scan_keys::key_value;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
@@ -50,8 +50,8 @@ struct FoundRows {
 }
 
 impl LookupJoinOp {
-    pub(in super::super) fn new(join: JoinInputs, lookup: Lookup) -> Self {
-        let access = Rc::new(TableAccess::new(Rc::clone(&lookup.scan.table)));
+    pub(in super::super) fn new(join: JoinInputs, lookup: &Lookup) -> Self {
+        let (access, lookup) = (reader_of(&lookup.scan), lookup.clone());
         let found = FoundRows { lookup, access, cost: 0, by_key: BTreeMap::new(), bytes: 0 };
         Self { join: Some(join), rest: Box::new(None), found, lefts: VecDeque::new() }
     }
@@ -108,15 +108,15 @@ impl FoundRows {
         let (Lookup { scan, index, keys: columns, always, rows_max }, access) =
             (&self.lookup, &self.access);
         let descriptor = &access.descriptor.indexes[*index];
-        let value = |key: &Row, (at, column): (&usize, &IndexColumn)| {
-            key_value(&key[*at], &access.descriptor.columns[usize::from(column.column)].ty)
-        };
-        let wanted: BTreeSet<Row> = keys
-            .iter()
-            .filter_map(|key| {
-                columns.iter().zip(&descriptor.columns).map(|pair| value(key, pair)).collect()
-            })
-            .collect();
+        let mut wanted = BTreeSet::new();
+        for key in keys {
+            let values = run.values(columns, key).await?;
+            let value = |(value, key): (_, &IndexColumn)| {
+                key_value(value, descriptor.key_type(&access.descriptor, key.column))
+            };
+            wanted
+                .extend(values.iter().zip(&descriptor.columns).map(value).collect::<Option<Row>>());
+        }
         let whole = descriptor.unique && columns.len() == descriptor.columns.len();
         self.cost += wanted.len() * if whole { 1 } else { SPAN_COST };
         if !always && *rows_max < self.cost {

@@ -1,0 +1,246 @@
+//! The lines of EXPLAIN, and their two formats.
+
+use std::sync::atomic::Ordering;
+
+use crate::plan::ActualRows;
+use shardforge_base::budget;
+use shardforge_value::types::json::quote;
+
+/// The description of a plan.
+#[derive(Debug)]
+pub struct Explanation {
+    /// Each line with the depth of its operator.
+    pub(super) lines: Vec<(usize, ExplainLine)>,
+    /// Whether estimates are shown.
+    pub(super) costs: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum ExplainLine {
+    Node(ExplainNode),
+    /// A property of the last node at its depth, as `Name: value`.
+    Detail(String),
+    /// The name of the subquery that follows.
+    Heading(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ExplainNode {
+    title: String,
+    /// The parts of the title, for JSON. The first is the type of the node.
+    properties: Vec<(&'static str, String)>,
+    /// Cost, rows and width.
+    pub(super) estimate: Option<[f64; 3]>,
+    pub(super) actual: Option<ActualRows>,
+}
+
+/// The members of a JSON object: names, and values as JSON.
+type Members = Vec<(String, String)>;
+
+/// The names of internal functions begin with a zero byte.
+fn string(text: &str) -> String {
+    let mut out = String::new();
+    quote(&mut out, &text.replace('\0', ""));
+    out
+}
+
+/// Returns an array of objects whose opening bracket is in a line with this indentation.
+fn objects(all: &[Members], indent: usize) -> String {
+    let pad = " ".repeat(indent);
+    format!(
+        "[\n{pad}  {}\n{pad}]",
+        all.iter()
+            .map(|own| object(own, indent + 2))
+            .collect::<Vec<_>>()
+            .join(&format!(",\n{pad}  "))
+    )
+}
+
+fn object(members: &Members, indent: usize) -> String {
+    let pad = " ".repeat(indent);
+    let lines = members
+        .iter()
+        .map(|(name, value)| format!("{pad}  \"{name}\": {value}"))
+        .collect::<Vec<_>>()
+        .join(",\n");
+    budget::build(lines.len());
+    format!("{{\n{lines}\n{pad}}}")
+}
+
+impl ExplainNode {
+    /// Sets the type, which is otherwise the start of the title.
+    pub(super) fn is(&mut self, kind: &str) -> &mut Self {
+        kind.clone_into(&mut self.properties[0].1);
+        self
+    }
+
+    pub(super) fn with(&mut self, name: &'static str, value: &str) -> &mut Self {
+        self.properties.push((name, value.to_owned()));
+        self
+    }
+
+    /// Returns its numbers in groups. Each has its name in JSON, the text before it in a line, and its value.
+    fn numbers(&self) -> Vec<Vec<(&'static str, &'static str, String)>> {
+        let mut groups = Vec::from_iter(self.estimate.map(|[cost, rows, width]| {
+            vec![
+                ("Startup Cost", "  (cost=", "0.00".to_owned()),
+                ("Total Cost", "..", format!("{cost:.2}")),
+                ("Plan Rows", " rows=", format!("{rows:.0}")),
+                ("Plan Width", " width=", format!("{width:.0}")),
+            ]
+        }));
+        let Some(ActualRows { rows, loops, costs }) = &self.actual else { return groups };
+        let (runs, costs, mut actual) =
+            (loops.get().max(1), costs.as_ref().map(|own| own.borrow()), Vec::new());
+        if let Some(costs) = &costs {
+            let [startup, total] = [costs.startup, costs.total]
+                .map(|time| format!("{:.3}", time.as_secs_f64() * 1e3 / runs as f64));
+            actual.extend([
+                ("Actual Startup Time", " (actual time=", startup),
+                ("Actual Total Time", "..", total),
+            ]);
+        }
+        actual.push((
+            "Actual Rows",
+            if costs.is_some() { " rows=" } else { " (actual rows=" },
+            (rows.load(Ordering::Relaxed) / runs).to_string(),
+        ));
+        actual.push(("Actual Loops", " loops=", loops.get().to_string()));
+        groups.push(actual);
+        groups
+    }
+
+    /// Returns the number of shards and of round trips, if it has read any.
+    fn requests(&self) -> Option<(usize, u64)> {
+        let costs = self.actual.as_ref()?.costs.as_ref()?.borrow();
+        (!costs.shards.is_empty()).then(|| (costs.shards.len(), costs.round_trips))
+    }
+
+    fn text(&self) -> String {
+        let mut groups = self.numbers();
+        let is_unused = self.actual.as_ref().is_some_and(|own| own.loops.get() == 0);
+        groups.truncate(groups.len() - usize::from(is_unused));
+        let line = groups.iter().fold(self.title.clone(), |line, group| {
+            group.iter().fold(line, |line, (_, before, value)| line + before + value) + ")"
+        });
+        line + if is_unused { " (never executed)" } else { "" }
+    }
+
+    fn members(&self) -> Members {
+        let mut all: Vec<_> =
+            self.properties.iter().map(|(name, value)| (*name, string(value))).collect();
+        all.insert(1, ("Parallel Aware", self.title.starts_with("Parallel").to_string()));
+        all.extend(self.numbers().concat().into_iter().map(|(name, _, value)| (name, value)));
+        all.extend(self.requests().into_iter().flat_map(|(shards, trips)| {
+            [("Shards", shards.to_string()), ("Round Trips", trips.to_string())]
+        }));
+        all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+}
+
+impl Explanation {
+    pub(super) fn node(&mut self, depth: usize, title: &str) -> &mut ExplainNode {
+        let end =
+            [" on ", " ("].iter().filter_map(|end| title.find(end)).min().unwrap_or(title.len());
+        let node = ExplainNode {
+            title: title.to_owned(),
+            properties: vec![("Node Type", title[..end].to_owned())],
+            ..ExplainNode::default()
+        };
+        self.lines.push((depth, ExplainLine::Node(node)));
+        let Some((_, ExplainLine::Node(node))) = self.lines.last_mut() else {
+            unreachable!("it was just added")
+        };
+        node
+    }
+
+    pub(super) fn detail(&mut self, depth: usize, text: &str) {
+        self.lines.push((depth, ExplainLine::Detail(text.to_owned())));
+    }
+
+    pub(super) fn heading(&mut self, depth: usize, text: String) {
+        self.lines.push((depth, ExplainLine::Heading(text)));
+    }
+
+    /// Returns the lines in PostgreSQL's layout.
+    pub fn text(&self) -> Vec<String> {
+        let mut out = Vec::new();
+        for (depth, line) in &self.lines {
+            budget::build(6 * depth);
+            let pad = " ".repeat(6 * depth + 2);
+            match line {
+                ExplainLine::Node(node) => {
+                    out.push(if *depth == 0 {
+                        node.text()
+                    } else {
+                        format!("{}->  {}", &pad[6..], node.text())
+                    });
+                    out.extend(node.requests().map(|(shards, trips)| {
+                        format!("{pad}Shards: {shards}  Round Trips: {trips}")
+                    }));
+                }
+                ExplainLine::Detail(text) | ExplainLine::Heading(text) => out.push(pad + text),
+            }
+        }
+        out.iter().map(|line| line.replace('\0', "")).collect()
+    }
+
+    /// Returns the document of `FORMAT JSON`. `totals` are further members beside the plan, with their values as JSON.
+    pub fn json(&self, totals: Vec<(String, String)>) -> String {
+        // The changes in WITH come first, and belong below the statement.
+        let last = self.lines.iter().rposition(|line| matches!(line, (0, ExplainLine::Node(_))));
+        let (mut changes, mut statement) = self.lines.split_at(last.unwrap_or(0));
+        let changes = std::iter::from_fn(|| node_members(&mut changes, 8, Vec::new())).collect();
+        let plan = object(&node_members(&mut statement, 4, changes).unwrap_or_default(), 4);
+        objects(&[[vec![("Plan".to_owned(), plan)], totals].concat()], 0)
+    }
+}
+
+/// Takes the first node and all that belongs to it from the lines. `plans` are its first children.
+fn node_members(
+    lines: &mut &[(usize, ExplainLine)],
+    indent: usize,
+    mut plans: Vec<Members>,
+) -> Option<Members> {
+    budget::step();
+    let (depth, ExplainLine::Node(node)) = lines.split_off_first()? else { return None };
+    let (mut members, mut heading, mut sides) =
+        (node.members(), None, ["Outer", "Inner"].into_iter());
+    while let Some((own, line)) = lines.first().filter(|(own, _)| depth <= own) {
+        match line {
+            ExplainLine::Node(_) if own == depth => break,
+            ExplainLine::Node(_) => {
+                let mut child = node_members(lines, indent + 4, Vec::new())?;
+                let relation = match heading.take() {
+                    Some(name) => {
+                        child.insert(1, ("Subplan Name".to_owned(), string(name)));
+                        if name.starts_with("SubPlan") { "SubPlan" } else { "InitPlan" }
+                    }
+                    None => sides
+                        .next()
+                        .filter(|_| !matches!(&*node.title, "Append" | "BitmapOr" | "BitmapAnd"))
+                        .unwrap_or("Member"),
+                };
+                child.insert(1, ("Parent Relationship".to_owned(), string(relation)));
+                plans.push(child);
+                continue;
+            }
+            ExplainLine::Heading(name) => heading = Some(name.as_str()),
+            ExplainLine::Detail(text) => {
+                members.extend(text.split_once(": ").map(|(name, value)| {
+                    (
+                        name.to_owned(),
+                        if name.ends_with(" Key") {
+                            format!("[{}]", string(value))
+                        } else {
+                            string(value)
+                        },
+                    )
+                }))
+            }
+        }
+        *lines = &lines[1..];
+    }
+    members.extend((!plans.is_empty()).then(|| ("Plans".to_owned(), objects(&plans, indent + 2))));
+    Some(members)
+}

@@ -1,0 +1,136 @@
+//! Unions and intersections of indexes, as in `user_id = $1 OR reference = $2`.
+
+use super::access::{AccessPath, END_SCORE, EQUAL_SCORE};
+use super::conjuncts;
+use super::estimate::{KEYED_ROW, RANGE_ROW, SEEK};
+use super::restriction::POINTS_MAX;
+use super::scan::{ScanCandidate, ScanPlanner};
+use crate::plan::{Access, KeySearch};
+use shardforge_base::budget;
+use shardforge_value::expr::Expr;
+
+/// The most ranges in a union. Complete keys of one index count as one.
+const RANGES_MAX: usize = 256;
+/// So many conditions beside an OR may narrow its branches.
+const SHARED_MAX: usize = 8;
+/// A search may collect so many keys, however small the table seems to be.
+const KEYS_MIN: f64 = 10_000.0;
+
+/// A search with the rows that it finds, the cost of their keys, and the conditions that it uses.
+struct Searched {
+    keys: KeySearch,
+    rows: f64,
+    cost: f64,
+    narrowing: Vec<usize>,
+}
+
+impl Searched {
+    fn of(own: &ScanCandidate) -> Option<Self> {
+        let skips = matches!(&own.path.access, Access::Range(range) if range.skips);
+        (!skips && !own.path.narrowing.is_empty()).then(|| Self {
+            keys: KeySearch::Index(own.path.access.clone()),
+            rows: own.all_rows,
+            cost: SEEK + own.all_rows * RANGE_ROW,
+            narrowing: own.path.narrowing.clone(),
+        })
+    }
+
+    fn total(&self) -> f64 {
+        self.cost + self.rows * KEYED_ROW
+    }
+}
+
+/// Returns the cheapest search that is more than one of the `plain` paths, with its rows and its cost.
+pub(super) fn best(
+    planner: &ScanPlanner<'_>,
+    plain: &[ScanCandidate],
+) -> Option<(AccessPath, f64, f64)> {
+    let is_used = |at: &usize| plain.iter().any(|own| own.path.narrowing.contains(at));
+    let mut all: Vec<Searched> = (0..planner.conjuncts.len())
+        .filter(|at| !is_used(at))
+        .filter_map(|at| of_condition(planner, at))
+        .collect();
+    if planner.has_values && 1 < all.len() + plain.len() {
+        all.extend(plain.iter().filter_map(Searched::of));
+    }
+    all.sort_by(|a, b| a.total().total_cmp(&b.total()));
+    let best = all.into_iter().reduce(|best, next| {
+        let (rows, cost) = (best.rows * next.rows / planner.rows.0, best.cost + next.cost);
+        // Conditions are seldom independent, so the gain must be clear.
+        if best.total() < 2.0 * (cost + rows * KEYED_ROW)
+            || next.narrowing.iter().any(|at| best.narrowing.contains(at))
+        {
+            return best;
+        }
+        Searched {
+            keys: KeySearch::All(vec![best.keys, next.keys]),
+            rows,
+            cost,
+            narrowing: [best.narrowing, next.narrowing].concat(),
+        }
+    })?;
+    let (cost, keys_max) = (best.total(), (planner.rows.0 / 4.0).max(KEYS_MIN) as usize);
+    let access = match best.keys {
+        KeySearch::Index(_) => return None,
+        KeySearch::Any(mut parts) if matches!(parts[..], [KeySearch::Index(_)]) => {
+            let KeySearch::Index(points) = parts.remove(0) else { return None };
+            points
+        }
+        keys => Access::Search { keys: Box::new(keys), keys_max },
+    };
+    Some((
+        AccessPath {
+            score: EQUAL_SCORE - END_SCORE,
+            access,
+            narrowing: best.narrowing,
+            ..AccessPath::FULL
+        },
+        best.rows,
+        cost,
+    ))
+}
+
+/// Returns the search for one condition that no range of an index covers.
+fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
+    budget::step();
+    let Expr::Or(branches) = &planner.conjuncts[at] else { return None };
+    if POINTS_MAX / 10 < branches.len() {
+        return None;
+    }
+    let shared = planner
+        .conjuncts
+        .iter()
+        .filter(|part| matches!(part, Expr::Compare { .. } | Expr::IsNull { .. }))
+        .take(SHARED_MAX);
+    let (mut parts, mut rows, mut cost) = (Vec::new(), 0.0, 0.0);
+    for branch in branches {
+        let mut conditions = Vec::new();
+        conjuncts::split(branch.clone(), &mut conditions);
+        let count = conditions.len();
+        conditions.extend(shared.clone().cloned());
+        let inner = planner.with(&conditions);
+        let plain = inner.candidates(false);
+        let plain = plain
+            .iter()
+            .filter_map(Searched::of)
+            .filter(|own| own.narrowing.iter().any(|at| *at < count));
+        let best = plain
+            .chain((0..count).filter_map(|at| of_condition(&inner, at)))
+            .min_by(|a, b| a.total().total_cmp(&b.total()))?;
+        (rows, cost) = (rows + best.rows, cost + best.cost);
+        match (parts.last_mut(), best.keys) {
+            (
+                Some(KeySearch::Index(Access::Points { index, keys })),
+                KeySearch::Index(Access::Points { index: same, keys: added }),
+            ) if *index == same => keys.extend(added),
+            (_, KeySearch::Any(nested)) => parts.extend(nested),
+            (_, keys) => parts.push(keys),
+        }
+    }
+    (parts.len() <= RANGES_MAX).then(|| Searched {
+        keys: KeySearch::Any(parts),
+        rows,
+        cost,
+        narrowing: vec![at],
+    })
+}

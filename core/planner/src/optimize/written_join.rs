@@ -1,0 +1,97 @@
+//! Lowers a join in its written order, and moves conditions to its inputs.
+
+use super::factor::factored;
+use super::lower::{Lowering, filtered, fold};
+use super::{conjuncts, equivalence, join, order};
+use crate::plan::{JoinType, LogicalPlan, PhysicalPlan};
+use shardforge_value::expr::Expr;
+
+/// The conditions of a join by the place that checks them.
+#[derive(Default)]
+struct PlacedConditions {
+    left: Vec<Expr>,
+    right: Vec<Expr>,
+    on: Vec<Expr>,
+    above: Vec<Expr>,
+}
+
+/// In an outer join, a condition of ON may move only to the side whose unmatched rows are dropped, and a condition of WHERE
+/// only to the other side.
+fn placed(
+    kind: JoinType,
+    left_width: usize,
+    on: Option<Expr>,
+    mut above: Vec<Expr>,
+) -> PlacedConditions {
+    let (mut pairs, mut own) = (Vec::new(), PlacedConditions::default());
+    on.into_iter().for_each(|on| conjuncts::split(fold(on), &mut pairs));
+    if kind == JoinType::Inner {
+        pairs.append(&mut above);
+    }
+    let keeps_left = order::keeps_left_order(kind);
+    let is_left = |part: &Expr| conjuncts::reads_only(part, 0..left_width);
+    (own.left, own.above) = above.into_iter().partition(|part| keeps_left && is_left(part));
+    let mut pairs = factored(pairs);
+    if keeps_left {
+        pairs.extend(equivalence::derived(&pairs, &own.left));
+    }
+    for mut pair in pairs {
+        let constant = pair.columns().is_empty();
+        if !constant
+            && matches!(kind, JoinType::Inner | JoinType::Right | JoinType::Semi)
+            && is_left(&pair)
+        {
+            own.left.push(pair);
+        } else if !constant && keeps_left && conjuncts::reads_only(&pair, left_width..usize::MAX) {
+            conjuncts::shift_down(&mut pair, left_width);
+            own.right.push(pair);
+        } else {
+            own.on.push(pair);
+        }
+    }
+    own
+}
+
+impl Lowering<'_> {
+    pub(super) fn join(
+        self,
+        kind: JoinType,
+        [left, mut right]: [LogicalPlan; 2],
+        (on, lateral): (Option<Expr>, Vec<(usize, Expr)>),
+        conjuncts: Vec<Expr>,
+        mut read: Vec<bool>,
+    ) -> PhysicalPlan {
+        let left_width = left.width();
+        let own = placed(kind, left_width, on, conjuncts);
+        read.resize(left_width + right.width(), false);
+        for expr in own.on.iter().chain(&own.above).chain(lateral.iter().map(|(_, value)| value)) {
+            conjuncts::mark(expr, &mut read);
+        }
+        let right_read = conjuncts::marked(&own.right, read.split_off(left_width));
+        let read = conjuncts::marked(&own.left, read);
+        let order = self.order.filter(|order| {
+            order::keeps_left_order(kind) && order::reads_first(order.keys, left_width)
+        });
+        let is_repeatable = !lateral.is_empty()
+            && self.memoizes(&mut right)
+            && !own.right.iter().any(Expr::is_volatile);
+        let left = join::Side {
+            table: join::table_of(&left, &own.left, &read),
+            plan: self.wanting(order).lower(left, own.left, read),
+        };
+        let right = join::Side {
+            table: join::table_of(&right, &own.right, &right_read),
+            plan: self.wanting(None).lower(right, own.right, right_read),
+        };
+        let ordered = order.is_some_and(|wanted| {
+            wanted.rows.is_some()
+                && !wanted.keys.is_empty()
+                && order::is_given(&left.plan, wanted.keys)
+        });
+        let mut plan = join::join(self, kind, [left, right], own.on, lateral, ordered);
+        if let PhysicalPlan::NestedLoop { memoizes, .. } = &mut plan {
+            *memoizes = is_repeatable;
+        }
+        filtered(plan, own.above)
+    }
+}

@@ -1,0 +1,125 @@
+//! The planner's choices, by units of work: no cliffs for the statements of applications, and no plan far from the best one.
+
+use shardforge_core::base::rng::Rng;
+use shardforge_core::base::work;
+
+use crate::harness::{Client, World};
+
+const SCHEMA: &str = "\
+    create table users (id int primary key, email text unique, country int);
+    insert into users select g, 'u' || g, g % 7 from generate_series(1, 3000) g;
+    create table orders (id int primary key, buyer int, state text, total int, created timestamp, ref int unique);
+    insert into orders select g, g * 7 % 3000, case when g % 500 = 0 then 'open' else 'done' end, g % 97,
+        timestamp '2024-01-01' + g * interval '1 hour', -g from generate_series(1, 12000) g;
+    create table stock (shop int, item int, amount int, primary key (shop, item));
+    insert into stock select g % 3, g / 3, g % 50 from generate_series(1, 12000) g;
+    create index on orders (buyer); create index on orders (state); create index on orders (created);
+    create index on orders (total) where state = 'open'; create unique index on users (upper(email)); analyze";
+
+struct Shop(World, Client);
+
+impl Shop {
+    fn new() -> Self {
+        let mut world = World::new();
+        let client = world.client();
+        let mut shop = Self(world, client);
+        shop.ask(SCHEMA);
+        shop
+    }
+
+    fn ask(&mut self, sql: &str) -> String {
+        let answer = self.0.query(&self.1, sql);
+        assert!(!answer.contains("ERROR"), "{sql}\n{answer}");
+        answer
+    }
+
+    /// Returns the units of work of the second run of a query, and its rows.
+    fn units(&mut self, sql: &str) -> (u64, String) {
+        let (rows, before) = (self.ask(sql), work::total());
+        self.ask(sql);
+        (work::total() - before, rows)
+    }
+
+    /// Returns the number of rows and index entries that a statement reads, and its result.
+    fn reads(&mut self, sql: &str) -> (u64, String) {
+        self.ask("select pg_stat_reset()");
+        let rows = self.ask(sql);
+        let count = self.ask("select sum(seq_tup_read + idx_tup_fetch) from pg_stat_user_tables");
+        (count.lines().next().unwrap().parse().unwrap(), rows)
+    }
+}
+
+#[test]
+fn statements_for_few_rows_read_few_rows() {
+    let (mut shop, mut slow) = (Shop::new(), Vec::new());
+    for line in include_str!("few_rows.sql").lines() {
+        let (sql, values) = line.split_once(" -- ").unwrap();
+        shop.ask(&format!("deallocate all; reset all; prepare p as {sql}"));
+        let (reads, rows) = shop.reads(&format!("execute p ({values})"));
+        shop.ask("set enable_indexscan = off; set plan_cache_mode = force_generic_plan");
+        assert_eq!(rows, shop.ask(&format!("execute p ({values})")), "{sql}");
+        slow.extend((!(1..400).contains(&reads)).then_some((reads, sql)));
+    }
+    assert_eq!(slow, []);
+}
+
+#[test]
+fn the_chosen_plan_costs_at_most_three_times_the_best() {
+    let (mut shop, mut rng, mut slow) = (Shop::new(), Rng::new(1), Vec::new());
+    for _ in 0..40 {
+        let tests = [
+            "o.id < #",
+            "buyer = #",
+            "buyer < #",
+            "state = 'open'",
+            "state = 'done'",
+            "total = #",
+            "(ref = -# or buyer = #)",
+            "email = 'u#'",
+            "country = 1",
+            "u.id > #",
+        ];
+        let [first, second] = [(); 2]
+            .map(|()| rng.pick(&tests).unwrap().replace('#', &(3u64 << rng.below(11)).to_string()));
+        let (join, order) = (
+            rng.pick(&["join", "left join"]).unwrap(),
+            rng.pick(&["", "order by created desc limit 10", "order by email, o.id limit 5"])
+                .unwrap(),
+        );
+        let sql = format!(
+            "select sum(total) from (select total from orders o {join} users u on u.id = buyer where {first} and {second} {order}) s"
+        );
+        shop.ask("reset all");
+        let (chosen, rows) = shop.units(&sql);
+        for method in
+            ["seqscan", "indexscan", "bitmapscan", "nestloop", "hashjoin", "incremental_sort"]
+        {
+            shop.ask(&format!("reset all; set enable_{method} = off"));
+            let (units, same) = shop.units(&sql);
+            assert_eq!(rows, same, "{sql} without {method}");
+            slow.extend(
+                (3 * units < chosen).then(|| format!("{sql}: {chosen}, without {method} {units}")),
+            );
+        }
+    }
+    assert!(slow.is_empty(), "{slow:#?}");
+}
+
+#[test]
+fn explain_has_times_requests_and_json() {
+    let mut shop = Shop::new();
+    let query =
+        "select (select max(id) from users) from orders where buyer = 7 or ref = -1 order by total";
+    let text = shop.ask(&format!("explain analyze {query}"));
+    for part in
+        ["(actual time=", "Shards: 1  Round Trips: 3", "Planning Time: ", "Execution Time: "]
+    {
+        assert!(text.contains(part), "{part}\n{text}");
+    }
+    let json = shop.ask(&format!("explain (analyze, format json) {query}")).replace("EXPLAIN", "");
+    let found = shop.ask(&format!("select j #>> '{{0,Plan,Actual Rows}}', jsonb_path_query_array(j, 'strict $.**.\"Index Name\"') from cast($j${json}$j$ as jsonb) j"));
+    assert_eq!(
+        found, "4|[\"users_pkey\", \"orders_buyer_idx\", \"orders_ref_key\"]\nSELECT 1\n",
+        "{json}"
+    );
+}

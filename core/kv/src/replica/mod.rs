@@ -30,6 +30,7 @@ mod block;
 mod catalog;
 mod closed;
 pub mod command;
+mod dead_ranges;
 pub mod error;
 mod fence;
 pub mod gc;

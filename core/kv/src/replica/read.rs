@@ -35,10 +35,11 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
+use shardforge_base::work;
 use smallvec::SmallVec;
 
 /// The results of reads with more keys are not cached, because such reads are seldom repeated.
-const CACHED_KEYS_MAX: usize = 16;
+const CACHED_KEYS_MAX: usize = 1_024;
 /// Reads of the store for one refresh, so that it ends within the time limit of a request.
 const REFRESH_READS_MAX: usize = 160;
 
@@ -168,29 +169,59 @@ impl Replica {
         }
         self.wait_for_keys(term, keys, at).await?;
         let family = family_of(index_ref.index);
-        let versions = match self.newest_below(term, family, keys, at).await? {
-            Some(versions) => versions,
-            None => self.stored_versions(term, family, keys, reader, at).await?,
-        };
+        let mut versions = Vec::with_capacity(keys.len());
+        for some in keys.chunks(limit::KEYS_READ_MAX) {
+            versions.extend(
+                self.versions_below(
+                    term,
+                    (family, some),
+                    (reader, at),
+                    keys.len() <= CACHED_KEYS_MAX,
+                )
+                .await?,
+            );
+        }
         self.check_age(at)?;
         Ok(versions.into_iter().map(|version| version.map(stored)).collect())
     }
 
-    /// Returns the newest versions of a few keys, and caches them. Returns `None` if one of them is above `at`, which
-    /// is rare, or if there are too many keys.
-    async fn newest_below(
+    /// Returns the newest versions at or below `at` of as many keys as one read of the store takes. It reads only those that
+    /// the cache lacks, and adds them with `fills_cache`.
+    async fn versions_below(
         &self,
         term: u64,
-        family: Family,
-        keys: &[Key],
-        at: Timestamp,
-    ) -> Result<Option<Vec<Option<Version>>>, ReplicaError> {
-        if CACHED_KEYS_MAX < keys.len() || self.are_spilled(keys, at) {
-            return Ok(None);
+        (family, keys): (Family, &[Key]),
+        (reader, at): (BatchReader, Timestamp),
+        fills_cache: bool,
+    ) -> Result<Vec<Option<Version>>, ReplicaError> {
+        let (is_spilled, cache) = (self.are_spilled(keys, at), self.ports.machine.newest());
+        let cached = |key| {
+            (!is_spilled && 0 < self.config.row_cache_bytes)
+                .then(|| cache.borrow().version(key, at))?
+        };
+        let known: Vec<_> = keys.iter().map(cached).collect();
+        work::charge(keys.len() as u64);
+        let missing: Vec<Key> = keys
+            .iter()
+            .zip(&known)
+            .filter(|(_, known)| known.is_none())
+            .map(|(key, _)| key.clone())
+            .collect();
+        let mut read = Vec::new();
+        if let Some(first) = missing.first() {
+            if fills_cache && !is_spilled {
+                read = self.newest_of_keys(term, family, &missing, at).await?;
+            }
+            if read.is_empty() || read.iter().flatten().any(|version| at < version.timestamp) {
+                read = expect_versions(
+                    self.read_at(term, versions_at(family, &missing, at), (first, reader, at))
+                        .await?,
+                    missing.len(),
+                );
+            }
         }
-        let versions = self.newest_of_keys(term, family, keys, at).await?;
-        let above = versions.iter().flatten().any(|version| at < version.timestamp);
-        Ok((!above).then_some(versions))
+        let mut read = read.into_iter();
+        Ok(known.into_iter().map(|known| known.or_else(|| read.next()).flatten()).collect())
     }
 
     /// Returns the newest versions of keys, from the cache or from the store. Cached versions are used only if none
@@ -383,8 +414,8 @@ impl Replica {
         self.wait_for_span(term, &body.span, body.at).await?;
         let rows_max = usize::try_from(body.rows_max).unwrap_or(usize::MAX);
         let (rows, resume) = match self.scan_memory(body, rows_max) {
-            Some(scanned) => scanned,
-            None => self.scan_store(term, body, rows_max).await?,
+            Ok(scanned) => scanned,
+            Err(span) => self.scan_store(term, body, span, rows_max).await?,
         };
         self.check_age(body.at)?;
         if resume.is_some() {
@@ -396,13 +427,20 @@ impl Replica {
         Ok(Piece { rows, resume })
     }
 
-    fn scan_memory(&self, body: &ScanBody, rows_max: usize) -> Option<Scanned> {
+    /// Answers a scan from the cache. Otherwise returns its span without the deleted keys that it is known to meet first.
+    fn scan_memory(&self, body: &ScanBody, rows_max: usize) -> Result<Scanned, Span> {
         if self.is_spilled(&body.span.start, body.at) {
-            return None;
+            return Err(body.span.clone());
         }
         let newest = self.ports.machine.newest().borrow();
-        let piece = newest.ranges().scan(&body.span, body.at, body.reverse, rows_max)?;
-        Some((piece.to_rows(), piece.resume))
+        // B117: an old reader skips keys that were deleted after its timestamp.
+        let at = bug!(self.config.faults, 117, Timestamp::MAX, body.at);
+        let span = newest.ranges().dead.trimmed(body.span.clone(), at, body.reverse);
+        if span.is_empty() {
+            return Ok((Vec::new(), None));
+        }
+        let piece = newest.ranges().scan(&span, body.at, body.reverse, rows_max).ok_or(span)?;
+        Ok((piece.to_rows(), piece.resume))
     }
 
     /// Scans the store, and caches the result if it consists of the newest versions.
@@ -410,16 +448,17 @@ impl Replica {
         &self,
         term: u64,
         body: &ScanBody,
+        span: Span,
         rows_max: usize,
     ) -> Result<Scanned, ReplicaError> {
         let stamp = self.ports.machine.newest().borrow().ranges().stamp();
         let family = family_of(body.index_ref.index);
-        let request = scan_at(family, body.span.clone(), body.at, body.reverse, rows_max);
+        let request = scan_at(family, span.clone(), body.at, body.reverse, rows_max);
         let reader = BatchReader { txn: body.txn.id, last_batch: body.last_batch };
         let reply = self.read_at(term, request, (&body.span.start, reader, body.at)).await?;
         let (rows, resume, newest) = expect_rows(reply);
         if newest {
-            let covered = body.span.scanned(resume.as_ref(), body.reverse);
+            let covered = span.scanned(resume.as_ref(), body.reverse);
             self.ports.machine.newest().borrow_mut().ranges_mut().found(stamp, &covered, &rows);
         }
         Ok((rows, resume))
@@ -554,24 +593,6 @@ impl Replica {
                 .spills()
                 .unfinished()
                 .all(|other| other.txn == txn || !other.tables.contains_key(&table_of(key)))
-    }
-
-    /// Returns the newest versions of keys at or below `at` from the store, which reads them in pieces.
-    async fn stored_versions(
-        &self,
-        term: u64,
-        family: Family,
-        keys: &[Key],
-        reader: BatchReader,
-        at: Timestamp,
-    ) -> Result<Vec<Option<Version>>, ReplicaError> {
-        let mut all = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(limit::KEYS_READ_MAX) {
-            let reply =
-                self.read_at(term, versions_at(family, keys, at), (&keys[0], reader, at)).await?;
-            all.extend(expect_versions(reply, keys.len()));
-        }
-        Ok(all)
     }
 }
 

@@ -21,6 +21,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::simple::SimpleExpr;
 use std::rc::{Rc, Weak};
 
 /// The plan of an embedded statement, with the catalog and the types of the variables that it depends on.
@@ -28,6 +29,7 @@ pub(super) struct SitePlan {
     pub(super) planned: Rc<Planned>,
     pub(super) catalog: Weak<Catalog>,
     pub(super) used: Vec<usize>,
+    pub(super) simple: Option<SimpleExpr>,
 }
 
 /// The code of a routine with the plans of its statements.
@@ -50,6 +52,11 @@ pub(super) struct VariableSlot {
 }
 
 impl VariableSlot {
+    /// Whether a new value needs only a cast.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.is_open && self.rules == TypeRules::default()
+    }
+
     pub(super) fn new((value, ty): TypedValue) -> Self {
         match &value {
             Datum::Record(record) if ty == DataType::Record => Self {

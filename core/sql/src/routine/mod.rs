@@ -8,6 +8,7 @@ mod frame;
 mod interface;
 mod query;
 mod raise;
+mod simple;
 mod step;
 mod trigger;
 

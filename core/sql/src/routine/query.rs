@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::frame::{CallFrame, CompiledCode, ResultRows, SitePlan, TypedValue};
+use super::simple::SimpleExpr;
 use crate::context::execution::ExecContext;
 use crate::ddl;
 use crate::execute::cursor::{Cursor, Fetched};
@@ -27,6 +28,9 @@ const ATTEMPTS_MAX: usize = 100;
 
 impl CallFrame {
     pub(super) async fn value(&self, site: SiteId) -> Result<TypedValue, SqlError> {
+        if let Some(value) = self.simple_value(site)? {
+            return Ok(value);
+        }
         let mut result = self.site(site, 2).await?;
         let Some([(_, ty)]) = result.ty.as_ref().map(|ty| ty.fields.as_slice()) else {
             let message = "query must return one column";
@@ -130,7 +134,7 @@ impl CallFrame {
 
     fn plan(&self, site: SiteId, facts: &PlanFacts) -> Result<Rc<Planned>, SqlError> {
         let CompiledCode { code, plans } = &*self.compiled;
-        if let Some(SitePlan { planned, catalog, used }) = plans.borrow().get(&site)
+        if let Some(SitePlan { planned, catalog, used, .. }) = plans.borrow().get(&site)
             && catalog.as_ptr() == Rc::as_ptr(&facts.catalog)
             && facts.values.is_none()
             && planned.search_path == facts.search_path
@@ -159,6 +163,7 @@ impl CallFrame {
                 planned: Rc::clone(&planned),
                 catalog: Rc::downgrade(&facts.catalog),
                 used: used.take(),
+                simple: SimpleExpr::of(&planned, self.slots.len()),
             },
         );
         Ok(planned)

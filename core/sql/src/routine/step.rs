@@ -45,7 +45,9 @@ impl CallFrame {
     async fn step(&mut self, step: &CodeStep) -> Result<CodeFlow, SqlError> {
         match step {
             CodeStep::Block(block) => return self.block(block).await,
-            CodeStep::Loop(label, kind, steps) => return self.repeat(label, kind, steps).await,
+            CodeStep::Loop(label, kind, steps) => {
+                return Box::pin(self.repeat(label, kind, steps)).await;
+            }
             CodeStep::Branch(branches, otherwise) => {
                 return self.branch(branches, otherwise.as_deref()).await;
             }
@@ -214,6 +216,12 @@ impl CallFrame {
             (_, None) => 1,
             (_, Some(_)) => usize::MAX,
         };
+        if keep == 1
+            && !matches!(self.returns, DataType::Row(_) | DataType::Record)
+            && let Some(value) = self.simple_value(site)?
+        {
+            return Ok(CodeFlow::Return(Some(self.convert(value, &self.returns)?)));
+        }
         let mut result = self.site(site, keep).await?;
         if self.set.is_some() {
             return self.emit_all(result).await.map(|()| CodeFlow::Next);
@@ -347,7 +355,13 @@ impl CallFrame {
                 Ok(true) => found = true,
                 end => break end.map(|_| CodeFlow::Next),
             }
-            match self.steps(steps).await {
+            self.context.tick(1).await;
+            let flow = match self.simple_steps(steps) {
+                Ok([]) => continue,
+                Ok(rest) => self.steps(rest).await,
+                Err(error) => Err(error),
+            };
+            match flow {
                 Ok(CodeFlow::Next) => {}
                 Ok(CodeFlow::Leave { continues, label }) if label.is_empty() || label == own => {
                     if !continues {

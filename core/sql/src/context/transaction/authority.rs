@@ -52,7 +52,7 @@ impl HeldAuthority {
 
 impl OpenTransaction {
     /// Whether the privileges of this transaction are certain to be the newest ones.
-    pub(super) fn has_newest_authority(&self) -> bool {
+    pub(crate) fn has_newest_authority(&self) -> bool {
         self.txn.leased_catalog_version() == Some(self.authority_version())
     }
 

@@ -1,0 +1,107 @@
+//! Evaluates the expressions of a routine that need no statement: they read no table, and have no effect.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, "Plan Caching" of PL/pgSQL.
+
+use std::rc::Rc;
+
+use smallvec::SmallVec;
+
+use super::frame::{CallFrame, SitePlan, TypedValue};
+use crate::execute::evaluator::Evaluator;
+use crate::execute::planned::Planned;
+use shardforge_base::error::SqlError;
+use shardforge_base::work;
+use shardforge_parser::plpgsql::program::{AssignTarget, CodeStep, SiteId};
+use shardforge_planner::plan::{PhysicalPlan, PlanRoot};
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::{Expr, Stop, try_eval};
+
+/// An expression whose columns are variables.
+pub(super) struct SimpleExpr {
+    expr: Expr,
+    variables: Vec<usize>,
+}
+
+impl SimpleExpr {
+    /// Returns the expression of a plan that is `SELECT expression` over so many variables.
+    pub(super) fn of(planned: &Planned, count: usize) -> Option<Self> {
+        let PlanRoot::Query(PhysicalPlan::Project { input, exprs }) = &planned.plan.root else {
+            return None;
+        };
+        let (PhysicalPlan::Values { rows, width: 0 }, [expr]) = (&**input, &exprs[..]) else {
+            return None;
+        };
+        let is_alone = rows.len() == 1
+            && planned.plan.ctes.is_empty()
+            && planned.needs.requirements.is_empty();
+        if !is_alone || count < planned.plan.parameter_slots || expr.is_volatile() {
+            return None;
+        }
+        let (mut expr, mut variables) = (expr.clone(), Vec::new());
+        let mut open = vec![&mut expr];
+        while let Some(part) = open.pop() {
+            if let Expr::Param(at) = *part {
+                *part = Expr::Column(variables.len());
+                variables.push(at);
+            }
+            open.extend(part.children_mut());
+        }
+        Some(Self { expr, variables })
+    }
+}
+
+impl CallFrame {
+    /// Returns the value of an expression, or `None` if it has to run as a statement. Its first run always does.
+    pub(super) fn simple_value(&self, site: SiteId) -> Result<Option<TypedValue>, SqlError> {
+        let (context, plans) = (&self.context, self.compiled.plans.borrow());
+        let Some(SitePlan { planned, catalog, used, simple: Some(simple) }) = plans.get(&site)
+        else {
+            return Ok(None);
+        };
+        let is_current =
+            context.open.held_catalog().is_some_and(|held| Rc::as_ptr(&held) == catalog.as_ptr())
+                && context.open.has_newest_authority()
+                && !context.has_changed_settings()
+                && planned.search_path == context.facts.search_path
+                && used
+                    .iter()
+                    .chain(&simple.variables)
+                    .all(|at| planned.parameters[*at] == self.slots[*at].ty);
+        if !is_current || work::is_slice_spent() {
+            return Ok(None);
+        }
+        let row: SmallVec<[Datum; 4]> =
+            simple.variables.iter().map(|at| self.slots[*at].value.clone()).collect();
+        match Evaluator::of(context)
+            .with(|context| try_eval(&simple.expr, &row, context, work::total()))
+        {
+            Ok(value) => Ok(Some((value, planned.plan.fields[0].ty.clone()))),
+            Err(Stop::Failed(error)) => Err(error),
+            Err(Stop::Effect | Stop::Slice) => Ok(None),
+        }
+    }
+
+    /// Runs the assignments of simple expressions to whole variables at the start of some statements, and returns the others.
+    pub(super) fn simple_steps<'a>(
+        &mut self,
+        mut steps: &'a [CodeStep],
+    ) -> Result<&'a [CodeStep], SqlError> {
+        while let [
+            CodeStep::Assign(AssignTarget { variable, field: None, index: None }, site),
+            rest @ ..,
+        ] = steps
+            && self.slots[*variable].is_plain()
+            && !self.compiled.code.variables[*variable].not_null
+            && let Some(value) = self.simple_value(*site)?
+        {
+            let value = self.convert(value, &self.slots[*variable].ty)?;
+            self.context.charge(value.size_bytes())?;
+            self.context
+                .release(std::mem::replace(&mut self.slots[*variable].value, value).size_bytes());
+            steps = rest;
+        }
+        Ok(steps)
+    }
+}

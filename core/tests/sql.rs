@@ -22,6 +22,8 @@ mod counters;
 mod harness;
 #[path = "sql/indexed.rs"]
 mod indexed;
+#[path = "sql/inverted.rs"]
+mod inverted;
 #[path = "sql/lineage.rs"]
 mod lineage;
 #[path = "sql/locking.rs"]

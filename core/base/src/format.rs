@@ -38,8 +38,10 @@ impl ClusterVersion {
     pub const API: Self = Self(5);
     /// Stored values of `bpchar` without a length keep their trailing blanks. Adds version 2 of [`ROW`].
     pub const PADDING: Self = Self(6);
+    /// New GIN and GiST indexes have entries. Adds version 5 of [`TABLE`], and [`TERM`].
+    pub const INVERTED: Self = Self(7);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::PADDING;
+    pub const NEWEST: Self = Self::INVERTED;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -139,6 +141,8 @@ formats! {
     ROW: "row", version 2, oldest 1;
     /// The key of a row or of an index entry, without a version byte: `value::codec`.
     ROW_KEY: "row-key", version 1, oldest 1;
+    /// The terms of a value in an inverted index, without a version byte: `value::terms`.
+    TERM: "term", version 1, oldest 1;
 
     /// The keys of the system tables. The catalog contains this number, and an older one is upgraded before the
     /// first node accepts SQL: `sql::store::upgrade`.
@@ -146,7 +150,7 @@ formats! {
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
     /// The descriptor of a table.
-    TABLE: "table", version 4, oldest 1;
+    TABLE: "table", version 5, oldest 1;
     /// The descriptor of a sequence.
     SEQUENCE: "sequence", version 2, oldest 1;
     /// The descriptor of a schema.

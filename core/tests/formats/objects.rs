@@ -23,7 +23,10 @@ use shardforge_core::planner::catalog::statistics::{ColumnStatistics, TableStati
 use shardforge_core::planner::catalog::stored::{HasStoredSql, Resolutions, StoredLiteral};
 use shardforge_core::planner::catalog::system_table::Described;
 use shardforge_core::value::datum::Datum;
+use shardforge_core::value::expr::{EvalContext, cast};
+use shardforge_core::value::terms::TermKind;
 use shardforge_core::value::types::DataType;
+use shardforge_core::value::types::datetime::Zone;
 
 const RULES: TypeRules = TypeRules { precision: Some(3), domain: Some(16_440) };
 
@@ -66,7 +69,7 @@ fn resolutions(position: u32) -> Resolutions {
 }
 
 /// Adds what version 3 of a table has added.
-pub(crate) fn table(mut table: TableDescriptor) -> TableDescriptor {
+pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor {
     table.columns[0].rules = RULES;
     table.indexes[0].options = IndexOptions {
         expressions: vec![("-id".into(), DataType::Int8)],
@@ -78,6 +81,7 @@ pub(crate) fn table(mut table: TableDescriptor) -> TableDescriptor {
         classes: vec![None],
         operators: vec!["=".into()],
         deferred: Some(false),
+        is_inverted: 4 < version,
         ..IndexOptions::default()
     };
     table.triggers.push(TriggerDescriptor {
@@ -202,4 +206,30 @@ pub(crate) fn statistics() -> TableStatistics {
 
 pub(crate) fn lineage() -> TableLineage {
     TableLineage { table: 16_400, sources: vec![(16_384, 0), (16_384, 2)] }
+}
+
+/// Terms are never decoded, so the sample must equal those of today.
+pub(crate) fn terms() -> Case {
+    let values = [
+        (3802, r#"{"a": [1.0, "x", {"b": null}], "c": true}"#),
+        (1007, "{1,null}"),
+        (1009, "{}"),
+        (3614, "cat:1 dog"),
+        (25, "Größe 42"),
+        (3926, "[-5,300)"),
+        (3906, "(1.5,)"),
+    ];
+    let (zone, mut all) = (Zone::default(), Vec::new());
+    for (oid, text) in values {
+        let ty = DataType::from_oid(oid, -1).unwrap();
+        let value =
+            cast(&Datum::text(text), &DataType::Unknown, &ty, true, &EvalContext::new(&zone))
+                .unwrap();
+        for term in TermKind::of(&ty, Some("gin_trgm_ops")).unwrap().terms(&value) {
+            all.extend(term.head.into_iter().chain(term.position.to_be_bytes()));
+        }
+    }
+    crate::values::case(shardforge_core::base::format::TERM, all, Vec::clone, |bytes| {
+        Ok(bytes.to_vec())
+    })
 }

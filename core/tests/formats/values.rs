@@ -95,7 +95,7 @@ pub fn cases() -> Vec<Case> {
     cases.extend(group_records());
     cases.extend(rows());
     cases.extend(catalog());
-    cases.extend([snapshot_chunk(), peer_message()]);
+    cases.extend([snapshot_chunk(), peer_message(), objects::terms()]);
     cases
 }
 
@@ -502,7 +502,7 @@ fn catalog() -> [Case; 15] {
     });
     let tables = objects::with_texts(4, |version| match version {
         1 | 2 => table(version),
-        _ => objects::table(table(version)),
+        _ => objects::table(table(version), version),
     });
     let types = objects::with_texts(3, move |version| match version {
         1 => ty.clone(),

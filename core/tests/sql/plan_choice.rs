@@ -123,3 +123,21 @@ fn explain_has_times_requests_and_json() {
         "{json}"
     );
 }
+
+#[test]
+fn the_head_of_a_queue_is_found_behind_its_tombstones() {
+    let mut shop = Shop::new();
+    let (old, first) = (shop.0.client(), "select min(id) from orders");
+    shop.0.query(&old, "begin isolation level repeatable read; select from users limit 1");
+    let (before, _) = shop.units(first);
+    shop.ask("delete from orders where id < 9000");
+    shop.units(first);
+    let (after, rows) = shop.units(first);
+    assert!(
+        rows.starts_with("9000\n") && after < 10 * before,
+        "{before} and {after} units: {rows}"
+    );
+    assert_eq!(shop.0.query(&old, first), "1\nSELECT 1\n");
+    shop.ask("insert into orders (id) values (4000)");
+    assert_eq!(shop.ask(first), "4000\nSELECT 1\n");
+}

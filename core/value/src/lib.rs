@@ -34,5 +34,6 @@ pub mod codec;
 pub mod datum;
 pub mod expr;
 pub mod functions;
+pub mod terms;
 pub mod types;
 pub mod vector;

@@ -18,7 +18,14 @@ const NAMES: u64 = 6;
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
 /// Pairs of queries that must return the same rows, with a name.
-const EQUAL: [(&str, &str, &str); 12] = [
+const EQUAL: [(&str, &str, &str); 15] = [
+    ("cards", "SELECT count(*) FROM (TABLE cards ORDER BY place LIMIT 6) c", "SELECT 6"),
+    ("tags", "SELECT count(*) FROM cards WHERE tags @> '{9}'", "SELECT 6"),
+    (
+        "terms",
+        "SELECT place FROM cards WHERE tags && '{1}' OR body @> '{\"n\": 0}' AND days @> 22",
+        "SELECT place FROM cards WHERE tags[1] = 1 OR body ->> 'n' = '0' AND 22 < upper(days)",
+    ),
     ("dials", "SELECT mark FROM dials", "SELECT generate_series(0, 7)"),
     (
         "bookings",
@@ -63,6 +70,9 @@ const TURN: &str = "WITH turned AS (UPDATE dials SET mark = (mark + 1) % 8 \
     RETURNING id, mark = mark_now(id) AS is_written, marks_differ() AS is_hidden) \
     SELECT 'turn', * FROM turned WHERE NOT is_written OR NOT is_hidden";
 
+/// Moves the first card of the queue to its end. The places of the cards stay different modulo 6.
+const NEXT_CARD: &str = "UPDATE cards SET place = place + 6, tags[1] = (tags[1] + 1) % 3 \
+    WHERE place IN (SELECT place FROM cards ORDER BY place LIMIT 1 FOR UPDATE SKIP LOCKED)";
 /// Reads the dials one by one, between statements that have snapshots of their own.
 const READ_DIALS: &str = "SELECT 'snapshot' FROM generate_series(0, 7) g \
     HAVING count(DISTINCT mark_before(after_a_read(g))) <> 8";
@@ -191,7 +201,13 @@ _ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket
 
     fn draw(&mut self, rng: &mut Rng) -> String {
         self.id += 1;
-        match rng.below(100) {
+        match rng.below(116) {
+            100..108 => NEXT_CARD.to_owned(),
+            108..110 => format!(
+                "UPDATE cards SET body = '{{\"n\": {}}}' WHERE tags @> '{{2}}'",
+                rng.below(2)
+            ),
+            110.. => audit(&EQUAL[rng.below(3) as usize]),
             0 => define_pay(rng.between(1, 3)),
             1 => "REFRESH MATERIALIZED VIEW old_purses".to_owned(),
             2..6 => TURN.to_owned(),

@@ -67,3 +67,9 @@ CREATE FUNCTION mark_before(dial int) RETURNS int STABLE LANGUAGE sql AS 'SELECT
 CREATE FUNCTION mark_now(dial int) RETURNS int LANGUAGE sql AS 'SELECT mark FROM dials WHERE id = dial';
 -- At READ COMMITTED its statement takes a new timestamp.
 CREATE FUNCTION after_a_read(dial int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN PERFORM FROM dials; RETURN dial; END $$;
+
+-- A queue of six cards with inverted indexes. The first card gets a new key at the end, and leaves a tombstone.
+CREATE TABLE cards (place int PRIMARY KEY, tags int[], body jsonb, days int4range);
+INSERT INTO cards SELECT g, ARRAY[g % 3, 9], jsonb_build_object('n', g % 2), int4range(g, g + 20) FROM generate_series(0, 5) g;
+CREATE INDEX cards_terms ON cards USING gin (tags, body);
+CREATE INDEX cards_days ON cards USING gist (days);

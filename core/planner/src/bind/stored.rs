@@ -290,11 +290,9 @@ pub fn bind_index<'a>(
 impl Binder<'_> {
     /// Prepares the partial and expression indexes of a table for the optimizer.
     pub(super) fn bind_indexes(&self, table: &Rc<TableDescriptor>) -> Result<(), SqlError> {
-        for index in table
-            .indexes
-            .iter()
-            .filter(|index| !index.options.is_plain() && index.options.has_entries())
-        {
+        for index in table.indexes.iter().filter(|index| {
+            !index.options.is_plain() && index.options.has_entries() || index.options.is_inverted
+        }) {
             bind_index(table, index, self.names)?;
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
 use shardforge_value::expr::Expr;
+use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
 
 /// A key whose column is this number plus `n` is expression `n` of its index.
@@ -31,6 +32,9 @@ pub struct IndexOptions {
     pub operators: Vec<String>,
     /// For a DEFERRABLE constraint, whether it is INITIALLY DEFERRED.
     pub deferred: Option<bool>,
+    /// Whether a row has an entry for each term of its keys. An index from before cluster version 7 has none.
+    #[serde(skip)]
+    pub is_inverted: bool,
     /// Set by the binder.
     #[serde(skip)]
     pub bound: BoundIndexCell,
@@ -74,7 +78,7 @@ impl IndexOptions {
         self.operators.first().is_some_and(|operator| operator != "=")
     }
 
-    /// Whether the index has entries. Those of other methods than `btree` and `hash` exist only in the catalog.
+    /// Whether a row has at most one entry, with its keys. Any other index is inverted, or exists only in the catalog.
     pub fn has_entries(&self) -> bool {
         self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
     }
@@ -82,6 +86,11 @@ impl IndexOptions {
     /// Whether each row has an entry that consists of its columns.
     pub fn is_plain(&self) -> bool {
         self.expressions.is_empty() && self.predicate.is_none() && self.has_entries()
+    }
+
+    /// Returns the kind of terms for the key at a position, which has this type.
+    pub fn term_kind(&self, at: usize, ty: &DataType) -> Option<TermKind> {
+        TermKind::of(ty, self.classes.get(at).and_then(Option::as_deref))
     }
 
     /// Returns the expressions and the predicate.

@@ -179,6 +179,16 @@ impl Described for TableDescriptor {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
+            (5, parts) => {
+                let (inverted, rest): (Vec<bool>, Vec<u8>) = from_postcard(parts)?;
+                let mut table = Self::decode(&[&[4], &rest[..]].concat())?;
+                table
+                    .indexes
+                    .iter_mut()
+                    .zip(inverted)
+                    .for_each(|(index, flag)| index.options.is_inverted = flag);
+                Ok(table)
+            }
             (version, parts) => {
                 decode_resolved(parts, 3 < version, |parts: (Self, Vec<_>, Vec<_>, _, _)| {
                     let (mut table, rules, options, triggers, (materialized, partitioning)) = parts;
@@ -198,15 +208,22 @@ impl Described for TableDescriptor {
         }
     }
 
-    /// The fields of each version follow those of the version before.
+    /// The fields of each version follow those of the version before. Version 5 contains version 4. Only a table with an
+    /// inverted index needs it, so the previous program can read all others.
     fn encode(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
         let kinds = (&self.materialized, &self.partitioning);
-        to_versioned(
-            Self::FORMAT,
+        let inverted: Vec<_> = options.iter().map(|own| own.is_inverted).collect();
+        let fourth = to_versioned(
+            Format { version: 4, ..Self::FORMAT },
             &(self, rules, options, &self.triggers, kinds, resolutions(self)),
-        )
+        );
+        if inverted.contains(&true) {
+            to_versioned(Self::FORMAT, &(inverted, &fourth[1..]))
+        } else {
+            fourth
+        }
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) struct IndexConditions<'a> {
     index: &'a IndexDescriptor,
     types: KeyTypes<'a>,
     /// The expressions of the index are columns in them.
-    pub(super) conjuncts: Cow<'a, [Expr]>,
+    conjuncts: Cow<'a, [Expr]>,
     /// Positions of the conditions that all rows of a partial index pass.
     implied: Vec<usize>,
 }
@@ -90,8 +90,7 @@ impl<'a> IndexConditions<'a> {
         if index.options.is_plain() {
             return Some(own);
         }
-        let (keys, predicate) =
-            &index.options.bound.0.get().filter(|_| index.options.has_entries())?.normalized;
+        let (keys, predicate) = &index.options.bound.0.get()?.normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();
             own.implied = (0..all.len()).filter(|at| predicate.implies(&all[*at])).collect();
@@ -211,7 +210,9 @@ pub(super) fn paths(
 ) -> Vec<AccessPath> {
     let (of_columns, mut paths) =
         (restrictions(KeyTypes(table, &[]), conjuncts, lowering), Vec::new());
-    for own in (0..table.indexes.len()).filter_map(|at| IndexConditions::new(table, at, conjuncts))
+    for own in (0..table.indexes.len())
+        .filter(|at| table.indexes[*at].options.has_entries())
+        .filter_map(|at| IndexConditions::new(table, at, conjuncts))
     {
         let of_keys = matches!(own.conjuncts, Cow::Owned(_)).then(|| own.restrictions(lowering));
         let all = of_keys.as_ref().unwrap_or(&of_columns);

@@ -146,7 +146,11 @@ pub(super) fn lookup(
                 .position(|own| *own == Some(key.column.into()))
                 .filter(|_| order::is_like_key(index.key_type(&scan.table, key.column)))
         };
-        let first = index.columns.iter().position(|key| place(key).is_some())?;
+        let first = index
+            .columns
+            .iter()
+            .position(|key| place(key).is_some())
+            .filter(|_| index.options.has_entries())?;
         let all = IndexConditions::new(&scan.table, at, &conditions)?.restrictions(lowering);
         let value =
             |key| place(key).map(Expr::Column).or_else(|| fixed(&all, key.column)?.1.cloned());

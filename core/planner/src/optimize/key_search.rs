@@ -1,9 +1,10 @@
-//! Unions and intersections of indexes, as in `user_id = $1 OR reference = $2`.
+//! Unions and intersections of indexes, as in `user_id = $1 OR reference = $2`, and searches in inverted indexes.
 
-use super::access::{AccessPath, END_SCORE, EQUAL_SCORE};
+use super::access::{AccessPath, END_SCORE, EQUAL_SCORE, IndexConditions, over_keys};
 use super::conjuncts;
 use super::estimate::{KEYED_ROW, RANGE_ROW, SEEK};
-use super::restriction::POINTS_MAX;
+use super::order::{self, Wanted};
+use super::restriction::{POINTS_MAX, column_of, is_row_independent};
 use super::scan::{ScanCandidate, ScanPlanner};
 use crate::plan::{Access, KeySearch};
 use shardforge_base::budget;
@@ -15,6 +16,9 @@ const RANGES_MAX: usize = 256;
 const SHARED_MAX: usize = 8;
 /// A search may collect so many keys, however small the table seems to be.
 const KEYS_MIN: f64 = 10_000.0;
+
+/// Terms have no statistics. The search itself notices one that most rows have.
+const TERM_ROWS: f64 = 20.0;
 
 /// A search with the rows that it finds, the cost of their keys, and the conditions that it uses.
 struct Searched {
@@ -69,7 +73,21 @@ pub(super) fn best(
             narrowing: [best.narrowing, next.narrowing].concat(),
         }
     })?;
-    let (cost, keys_max) = (best.total(), (planner.rows.0 / 4.0).max(KEYS_MIN) as usize);
+    // If many rows match, a scan in the same order soon has the first of them.
+    let is_in_order = |wanted: &Wanted<'_>| {
+        wanted.keys.is_empty() || order::gives(planner.table, &Access::Full, false, wanted.keys)
+    };
+    let first = planner
+        .lowering
+        .order
+        .filter(is_in_order)
+        .and_then(|wanted| wanted.rows)
+        .filter(|_| planner.has_values);
+    let (cost, keys_max) = (
+        best.total(),
+        first.map_or((planner.rows.0 / 8.0).max(KEYS_MIN), |rows| (rows * planner.rows.0).sqrt())
+            as usize,
+    );
     let access = match best.keys {
         KeySearch::Index(_) => return None,
         KeySearch::Any(mut parts) if matches!(parts[..], [KeySearch::Index(_)]) => {
@@ -93,7 +111,7 @@ pub(super) fn best(
 /// Returns the search for one condition that no range of an index covers.
 fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
     budget::step();
-    let Expr::Or(branches) = &planner.conjuncts[at] else { return None };
+    let Expr::Or(branches) = &planner.conjuncts[at] else { return of_terms(planner, at) };
     if POINTS_MAX / 10 < branches.len() {
         return None;
     }
@@ -133,4 +151,40 @@ fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
         cost,
         narrowing: vec![at],
     })
+}
+
+/// Returns the search in an inverted index for one condition.
+fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
+    let (table, condition) = (planner.table, &planner.conjuncts[at]);
+    let (left, right) = match condition {
+        Expr::Call { args, .. } => (args.first()?, args.get(1)?),
+        Expr::Like { expr, pattern, escape: None, .. } => (&**expr, &**pattern),
+        _ => return None,
+    };
+    let (operand, operator, value) = match condition.operator()? {
+        operator if is_row_independent(right) => (left, operator, right),
+        _ if !is_row_independent(left) => return None,
+        operator @ ("&&" | "@@" | "@@@" | "%") => (right, operator, left),
+        "@>" => (right, "<@", left),
+        "<@" => (right, "@>", left),
+        "<%" => (right, "%>", left),
+        _ => return None,
+    };
+    table.indexes.iter().enumerate().filter(|(_, own)| own.options.is_inverted).find_map(
+        |(index, own)| {
+            let column = column_of(&over_keys(own, operand))?;
+            let key = own.columns.iter().position(|key| usize::from(key.column) == column)?;
+            own.options
+                .term_kind(key, own.key_type(table, own.columns[key].column))
+                .filter(|kind| kind.supports(operator))?;
+            IndexConditions::new(table, index, planner.conjuncts)?;
+            let keys = KeySearch::Terms { index, key, operator, value: value.clone() };
+            Some(Searched {
+                keys,
+                rows: TERM_ROWS.min(planner.rows.0),
+                cost: 2.0 * SEEK,
+                narrowing: vec![at],
+            })
+        },
+    )
 }

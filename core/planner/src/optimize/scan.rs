@@ -14,7 +14,7 @@ use super::order::{self, Wanted};
 use super::selectivity::Selectivity;
 use super::{conjuncts, key_search, parameters};
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
-use crate::plan::{Access, Estimate, ScanMethod, TableScan};
+use crate::plan::{Access, Estimate, KeySearch, ScanMethod, TableScan};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
 
@@ -193,7 +193,9 @@ impl<'a> ScanPlanner<'a> {
         let (path, is_open) =
             (&best.path, |at: &usize| parameters::reads_client(&self.conjuncts[*at]));
         let open: Vec<usize> = (0..self.conjuncts.len()).filter(is_open).collect();
-        if open.is_empty() || matches!(path.access, Access::Points { .. }) {
+        let is_searched = matches!(&path.access, Access::Search { keys, .. } if matches!(**keys, KeySearch::Terms { .. }))
+            && open == path.narrowing;
+        if open.is_empty() || is_searched || matches!(path.access, Access::Points { .. }) {
             return false;
         }
         let checks_all = open.iter().all(|at| path.used.contains(at));

@@ -195,6 +195,26 @@ impl<'a> Selectivity<'a> {
             Expr::Column(_) => self
                 .statistics(condition)
                 .map_or(0.5, |column| weighted(column, |value| value.as_bool() == Some(true), 0.5)),
+            Expr::Call { .. }
+                if matches!(
+                    condition.operator(),
+                    Some(
+                        "@>" | "<@"
+                            | "&&"
+                            | "?"
+                            | "?|"
+                            | "?&"
+                            | "@@"
+                            | "@?"
+                            | "%"
+                            | "<%"
+                            | "%>"
+                            | "^@"
+                    )
+                ) =>
+            {
+                NARROW
+            }
             _ => WIDE,
         };
         share.clamp(0.0, 1.0)

@@ -86,6 +86,17 @@ pub struct KeyRange {
 pub enum KeySearch {
     /// The rows of an access through one index.
     Index(Access),
+    /// The rows for which `key operator value` may be true, by an inverted index.
+    Terms {
+        /// Position in the table's `indexes`.
+        index: usize,
+        /// The position of the key in the index.
+        key: usize,
+        /// An operator that the kind of its terms supports.
+        operator: &'static str,
+        /// It reads no column.
+        value: Expr,
+    },
     /// The union.
     Any(Vec<KeySearch>),
     /// The intersection.
@@ -96,6 +107,7 @@ impl KeySearch {
     fn exprs_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Self::Index(access) => access.exprs_mut(),
+            Self::Terms { value, .. } => vec![value],
             Self::Any(parts) | Self::All(parts) => {
                 parts.iter_mut().flat_map(Self::exprs_mut).collect()
             }

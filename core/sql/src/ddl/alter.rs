@@ -37,11 +37,11 @@ pub(super) async fn create_index(
     create_table::storage_options(context, &create.options, create.tablespace.as_ref())?;
     context.open.catalog().await?;
     let (columns, options) = super::index::describe(create, table, context)?;
-    let has_entries = options.has_entries();
+    let has_entries = options.has_entries() || options.is_inverted;
     if !has_entries {
         context.notice(
             NoticeSeverity::Notice,
-            SqlError::new(sqlstate::SUCCESS, "queries do not use indexes of this access method"),
+            SqlError::new(sqlstate::SUCCESS, "queries do not use this index"),
         );
     }
     if is_taken(&catalog, table, create.name.as_ref()) {

@@ -4,11 +4,13 @@ use super::definition::{resolve, resolve_again};
 use crate::context::execution::ExecContext;
 use crate::pg_catalog::ACCESS_METHODS;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::stored::StoredSql;
+use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range;
 use std::rc::Rc;
@@ -33,12 +35,17 @@ pub(super) fn describe(
         }
     }
     check_count(create.columns.len())?;
+    let may_invert = !options.has_entries()
+        && options.method.as_deref() != Some("brin")
+        && ClusterVersion::INVERTED <= context.services.config.node_services.cluster_version();
     for key in &create.columns {
         let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
         // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
         if options.has_entries() && (create.unique || ty != DataType::Jsonb) || ty.is_transient() {
             check_type(&ty)?;
         }
+        options.is_inverted |=
+            may_invert && TermKind::of(&ty, key.class.as_ref().map(|name| &*name.text)).is_some();
         let column = match bound {
             shardforge_value::expr::Expr::Column(at) => at as u16,
             _ => {

@@ -197,6 +197,11 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
                 {
                     expected.add(&entry.key, &entry.row);
                 }
+                for (key, term) in constraints::terms(&access, context, index, &row).await? {
+                    let entry = access.term_entry((index.id, key), &term, &found.key)?;
+                    expected.add(&entry.key, &entry.row);
+                    context.tick(1).await;
+                }
             }
             context.tick(1 + indexes.len()).await;
         }

@@ -16,6 +16,8 @@ use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
+use shardforge_value::terms::Term;
+use std::collections::BTreeSet;
 
 /// Returns the bound expressions of a table's computed columns and CHECK constraints. They are bound once.
 pub(crate) fn rules<'a>(
@@ -163,9 +165,7 @@ pub(super) async fn keys(
             index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect(),
         ));
     }
-    if !index.options.has_entries() {
-        return Ok(None);
-    }
+
     let bound = bind_index(&access.descriptor, index, &PlanFacts::held(context)?)?;
     let evaluator = Evaluator::of(context);
     if let Some(predicate) = &bound.predicate
@@ -191,8 +191,29 @@ pub(crate) async fn entry(
     if index.options.is_plain() {
         return access.index_entry(index, row, key).map(Some);
     }
+    if !index.options.has_entries() {
+        return Ok(None);
+    }
     let values = Box::pin(keys(access, context, index, row)).await?;
     values.map(|values| access.entry_of(index, values.iter(), key)).transpose()
+}
+
+/// Returns the terms of a row in an index, each after the position of its key. Only an inverted index has any.
+pub(crate) async fn terms(
+    access: &TableAccess,
+    context: &ExecContext,
+    index: &IndexDescriptor,
+    row: &[Datum],
+) -> Result<BTreeSet<(usize, Term)>, SqlError> {
+    let values =
+        if index.options.is_inverted { keys(access, context, index, row).await? } else { None };
+    let mut all = Vec::new();
+    for (at, (value, key)) in values.iter().flatten().zip(&index.columns).enumerate() {
+        context.pause_if_spent().await;
+        let kind = index.options.term_kind(at, index.key_type(&access.descriptor, key.column));
+        all.extend(kind.into_iter().flat_map(|kind| kind.terms(value)).map(|term| (at, term)));
+    }
+    Ok(all.into_iter().collect())
 }
 
 /// Checks that a row belongs to a partition, and to the one that the statement names. `at` is the ordinal of the key.

@@ -17,6 +17,7 @@ use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::types::ScanRequest;
 use shardforge_planner::plan::KeySearch;
+use shardforge_value::terms::TermQuery;
 
 /// The keys that each range gives in the first round.
 const FIRST_KEYS: usize = 32;
@@ -25,6 +26,8 @@ const KEYS_PER_ROW: usize = 4;
 /// The memory of the collected keys, and that of each beyond its bytes.
 const BYTES_MAX: usize = 16 << 20;
 const KEY_BYTES: usize = 96;
+/// Further terms are not searched.
+const RANGES_MAX: usize = 2_048;
 
 /// A condition on the ranges that contain a row.
 #[derive(Clone, Debug)]
@@ -71,6 +74,16 @@ impl RowSearch {
                         steps_of(access, table, run).await?,
                     ));
                 }
+                &KeySearch::Terms { index, key, operator, ref value } => {
+                    let own = &table.descriptor.indexes[index];
+                    let kind = own
+                        .options
+                        .term_kind(key, own.key_type(&table.descriptor, own.columns[key].column));
+                    let query = kind
+                        .expect("the planner has chosen a key with terms")
+                        .query(operator, &run.value(value).await?);
+                    return Ok(self.add_terms(&query, (index, key), table));
+                }
                 KeySearch::Any(parts) => (1, parts),
                 KeySearch::All(parts) => (parts.len(), parts),
             };
@@ -80,6 +93,27 @@ impl RowSearch {
             }
             Ok(RangeTest::AtLeast(least, tests))
         })
+    }
+
+    fn add_terms(
+        &mut self,
+        query: &TermQuery,
+        (index, key): (usize, usize),
+        table: &TableAccess,
+    ) -> RangeTest {
+        let id = table.descriptor.indexes[index].id;
+        match query {
+            // This holds for all rows.
+            _ if RANGES_MAX <= self.ranges.len() => RangeTest::AtLeast(0, Vec::new()),
+            TermQuery::Between(first, last) => {
+                let (span, route) = table.term_span((id, key), first, last);
+                self.add_range(index, [Step::EntrySpan(id, span, route)].into())
+            }
+            TermQuery::AtLeast(least, parts) => RangeTest::AtLeast(
+                *least,
+                parts.iter().map(|part| self.add_terms(part, (index, key), table)).collect(),
+            ),
+        }
     }
 
     fn add_range(&mut self, index: usize, steps: VecDeque<Step>) -> RangeTest {

@@ -4,6 +4,7 @@
 //! a bulk load instead. Index entries are derived from rows only in this module.
 
 pub(crate) mod encode;
+mod entries;
 mod load;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,7 +12,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::bulk::BulkBatch;
-use super::exclusion::note_entry;
 use super::foreign_key::check_early;
 use super::row_id::OldRow;
 use super::run::row_bytes;
@@ -25,7 +25,7 @@ use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
-use shardforge_base::{bug, limit, work};
+use shardforge_base::{limit, work};
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
@@ -261,23 +261,6 @@ impl<'a> TableWriter<'a> {
         constraints::check(&self.access, self.context, privilege::INSERT, row).await
     }
 
-    /// Writes the entry of an existing row for a new index. `at` is the position of the index in `indexes`.
-    pub(crate) async fn fill_entry(
-        &mut self,
-        at: usize,
-        row: &[Datum],
-        key: &Key,
-    ) -> Result<(), SqlError> {
-        let access = Rc::clone(&self.access);
-        let index = &access.descriptor.indexes[at];
-        let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
-        else {
-            return Ok(());
-        };
-        self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
-        self.flush_if_full().await
-    }
-
     /// Inserts a row.
     pub(crate) async fn insert(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         self.check(row).await?;
@@ -385,16 +368,7 @@ impl<'a> TableWriter<'a> {
         let hash = self.access.hash_of(&old.values, &old.key)?;
         let (index_ref, tag) = (self.access.rows(), self.tags[0]);
         self.push(index_ref, hash, old.key.clone(), WriteKind::Delete, old.version, tag);
-        let access = Rc::clone(&self.access);
-        for (at, index) in access.descriptor.indexes.iter().enumerate() {
-            if !index.primary
-                && let Some(entry) =
-                    constraints::entry(&access, self.context, index, (&old.values, &old.key))
-                        .await?
-            {
-                self.remove_entry(at, entry.key, entry.hash);
-            }
-        }
+        self.remove_entries(old).await?;
         self.flush_if_full().await?;
         self.fire(TriggerKind::DELETE, Some(&old.values), None).await
     }
@@ -432,84 +406,6 @@ impl<'a> TableWriter<'a> {
         self.flush_writes().await
     }
 
-    async fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
-        let access = Rc::clone(&self.access);
-        for (at, index) in access.descriptor.indexes.iter().enumerate() {
-            if index.primary {
-                continue;
-            }
-            let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
-            else {
-                continue;
-            };
-            note_entry(self.context, index, &entry.key)?;
-            if self.is_bulk {
-                self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
-            } else {
-                let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
-                let insert = self.new_entry(at, entry.row);
-                self.push(index_ref, entry.hash, entry.key, insert, None, tag);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the write for a new key of the index at this position.
-    fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
-        let nesting = &self.context.nesting;
-        match self.locked.contains(&at) && !nesting.has_parts() && !nesting.has_nested_writes.get()
-        {
-            true => WriteKind::InsertLocked(row),
-            false
-                if self.access.descriptor.indexes[at].unique
-                    || self.access.descriptor.indexes[at].primary =>
-            {
-                WriteKind::Insert(row)
-            }
-            // The entry contains the key of its row, which is checked.
-            false => WriteKind::Put(row),
-        }
-    }
-
-    async fn move_entries(
-        &mut self,
-        old: &OldRow,
-        new: &[Datum],
-        key: &Key,
-    ) -> Result<(), SqlError> {
-        let access = Rc::clone(&self.access);
-        for (at, index) in access.descriptor.indexes.iter().enumerate() {
-            if index.primary {
-                continue;
-            }
-            let gone =
-                constraints::entry(&access, self.context, index, (&old.values, &old.key)).await?;
-            let come = constraints::entry(&access, self.context, index, (new, key)).await?;
-            // B79: a row that leaves a partial index keeps its entry.
-            let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
-            if let Some(gone) = gone {
-                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
-                    continue;
-                }
-                self.remove_entry(at, gone.key, gone.hash);
-            }
-            let Some(come) = come else { continue };
-            note_entry(self.context, index, &come.key)?;
-            let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
-            let kind =
-                if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
-            self.push(index_ref, come.hash, come.key, kind, None, tag);
-        }
-        Ok(())
-    }
-
-    /// Deletes an index entry. It needs no check, because only a change of its row can change it.
-    fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
-        let index = &self.access.descriptor.indexes[at];
-        let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
-        self.push(self.access.index_ref(index.id), hash, key, kind, None, self.tags[at]);
-    }
-
     fn push(
         &mut self,
         index_ref: IndexRef,
@@ -545,6 +441,10 @@ impl<'a> TableWriter<'a> {
         if self.refers && !self.context.nesting.has_parts() {
             check_early(&self.access.descriptor, self.context).await?;
         }
+        self.flush_batch().await
+    }
+
+    async fn flush_batch(&mut self) -> Result<(), SqlError> {
         if self.refusals.is_some() {
             return if self.is_batch_full() { Box::pin(self.append()).await } else { Ok(()) };
         }

@@ -15,5 +15,6 @@ pub(crate) mod restore;
 pub mod rows;
 pub(crate) mod statistics;
 pub(crate) mod table_access;
+mod term_keys;
 pub mod two_phase;
 pub mod upgrade;

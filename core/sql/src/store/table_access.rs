@@ -39,7 +39,7 @@ use shardforge_value::types::DataType;
 use shardforge_value::types::enums::UNKNOWN_LABEL;
 
 /// Length of table id and index id in bytes.
-const PREFIX_BYTES: usize = 8;
+pub(super) const PREFIX_BYTES: usize = 8;
 /// Size to which the scratch buffer is reduced after a large row, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
@@ -492,7 +492,7 @@ fn hash_of_route(route: Route) -> Result<u16, SqlError> {
     }
 }
 
-fn checked(key: Vec<u8>, what: &str) -> Result<Key, SqlError> {
+pub(super) fn checked(key: Vec<u8>, what: &str) -> Result<Key, SqlError> {
     if limit::KEY_BYTES_MAX < key.len() {
         let message = format!("{what} size {} exceeds maximum {}", key.len(), limit::KEY_BYTES_MAX);
         return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));

@@ -17,14 +17,14 @@ const OPERATORS_MAX: usize = 200;
 
 /// A path.
 #[derive(Debug)]
-pub(super) struct JsonPath {
-    pub(super) strict: bool,
-    pub(super) root: PathExpr,
+pub(crate) struct JsonPath {
+    pub(crate) strict: bool,
+    pub(crate) root: PathExpr,
 }
 
 /// An expression in a path. Conditions are expressions, too.
 #[derive(Debug)]
-pub(super) enum PathExpr {
+pub(crate) enum PathExpr {
     /// `$`
     Root,
     /// `@`
@@ -52,7 +52,7 @@ pub(super) enum PathExpr {
 
 /// A step from a value to others.
 #[derive(Debug)]
-pub(super) enum PathStep {
+pub(crate) enum PathStep {
     /// `.name`
     Member(String),
     /// `.*`
@@ -80,7 +80,7 @@ struct Parser<'a> {
 /// # Errors
 ///
 /// 42601 for a syntax error, 22P02 for an empty text, 54001 if the path nests too deeply.
-pub(super) fn parse(text: &str) -> Result<JsonPath, SqlError> {
+pub(crate) fn parse(text: &str) -> Result<JsonPath, SqlError> {
     if text.trim().is_empty() {
         let message = format!("invalid input syntax for type jsonpath: \"{text}\"");
         return Err(SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message));

@@ -12,7 +12,9 @@ use crate::types::DataType;
 use crate::types::bounds::Allowance;
 
 /// Default of `pg_trgm.similarity_threshold`.
-const SIMILAR: f32 = 0.3;
+pub(crate) const SIMILAR: f32 = 0.3;
+/// Default of `pg_trgm.word_similarity_threshold`.
+pub(crate) const SIMILAR_WORD: f32 = 0.6;
 
 functions!(
     #[sql(14400 similarity(TEXT, TEXT) -> FLOAT4, Immutable)]
@@ -45,8 +47,7 @@ functions!(
 
     #[sql(14411 word_similarity_op(TEXT, TEXT) -> BOOL as "<%", Immutable)]
     fn word_similarity_op(word: &str, within: &str) -> Outcome {
-        const THRESHOLD: f32 = 0.6;
-        Ok(Datum::Bool(THRESHOLD <= best_share(word, within)?))
+        Ok(Datum::Bool(SIMILAR_WORD <= best_share(word, within)?))
     }
 
     #[sql(14412 word_similarity_commutator_op(TEXT, TEXT) -> BOOL as "%>", Immutable)]
@@ -61,6 +62,11 @@ fn trigrams(text: &str) -> Result<BTreeSet<[char; 3]>, SqlError> {
 
 fn trigram_list(text: &str) -> Result<Vec<[char; 3]>, SqlError> {
     Allowance::begin().spend(text.len() as u64)?;
+    Ok(each_trigram(text))
+}
+
+/// Returns the trigrams of all words in their order. Indexes store them.
+pub(crate) fn each_trigram(text: &str) -> Vec<[char; 3]> {
     let mut all = Vec::new();
     for word in
         text.to_lowercase().split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty())
@@ -71,7 +77,7 @@ fn trigram_list(text: &str) -> Result<Vec<[char; 3]>, SqlError> {
             all.push(last);
         }
     }
-    Ok(all)
+    all
 }
 
 fn share(left: &str, right: &str) -> Result<f32, SqlError> {

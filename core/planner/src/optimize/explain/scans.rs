@@ -71,6 +71,14 @@ impl Explanation {
             KeySearch::Index(access) => {
                 (access.index().unwrap_or_default(), conditions(table, access))
             }
+            KeySearch::Terms { index, key, operator, value } => (
+                *index,
+                vec![format!(
+                    "({} {operator} {})",
+                    key_names(table, *index)[*key],
+                    show(value, &[])
+                )],
+            ),
             KeySearch::Any(parts) | KeySearch::All(parts) => {
                 self.node(
                     depth,

@@ -1,0 +1,188 @@
+//! Writes the index entries of new, changed and deleted rows.
+
+use super::TableWriter;
+use crate::execute::constraints;
+use crate::execute::exclusion::note_entry;
+use crate::execute::row_id::OldRow;
+use bytes::Bytes;
+use shardforge_base::bug;
+use shardforge_base::error::SqlError;
+use shardforge_base::key::Key;
+use shardforge_kv::txn::types::WriteKind;
+use shardforge_value::datum::Datum;
+use shardforge_value::expr::is_identical;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+impl TableWriter<'_> {
+    /// Writes the entry of an existing row for a new index. `at` is the position of the index in `indexes`.
+    pub(crate) async fn fill_entry(
+        &mut self,
+        at: usize,
+        row: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        let index = &access.descriptor.indexes[at];
+        if index.options.is_inverted {
+            return Box::pin(self.change_terms(at, None, Some((row, key)))).await;
+        }
+        let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
+        else {
+            return Ok(());
+        };
+        self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
+        self.flush_if_full().await
+    }
+
+    pub(super) async fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if index.primary {
+                continue;
+            } else if index.options.is_inverted {
+                Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
+            }
+            let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
+            else {
+                continue;
+            };
+            note_entry(self.context, index, &entry.key)?;
+            if self.is_bulk {
+                self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?;
+            } else {
+                let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
+                let insert = self.new_entry(at, entry.row);
+                self.push(index_ref, entry.hash, entry.key, insert, None, tag);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the write for a new key of the index at this position.
+    pub(super) fn new_entry(&self, at: usize, row: Bytes) -> WriteKind {
+        let nesting = &self.context.nesting;
+        match self.locked.contains(&at) && !nesting.has_parts() && !nesting.has_nested_writes.get()
+        {
+            true => WriteKind::InsertLocked(row),
+            false
+                if self.access.descriptor.indexes[at].unique
+                    || self.access.descriptor.indexes[at].primary =>
+            {
+                WriteKind::Insert(row)
+            }
+            // The entry contains the key of its row, which is checked.
+            false => WriteKind::Put(row),
+        }
+    }
+
+    pub(super) async fn move_entries(
+        &mut self,
+        old: &OldRow,
+        new: &[Datum],
+        key: &Key,
+    ) -> Result<(), SqlError> {
+        let access = Rc::clone(&self.access);
+        for (at, index) in access.descriptor.indexes.iter().enumerate() {
+            if index.primary {
+                continue;
+            } else if index.options.is_inverted {
+                Box::pin(self.change_terms(at, Some((&old.values, &old.key)), Some((new, key))))
+                    .await?;
+            }
+            let gone =
+                constraints::entry(&access, self.context, index, (&old.values, &old.key)).await?;
+            let come = constraints::entry(&access, self.context, index, (new, key)).await?;
+            // B79: a row that leaves a partial index keeps its entry.
+            let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
+            if let Some(gone) = gone {
+                if come.as_ref().is_some_and(|come| gone.key == come.key && gone.row == come.row) {
+                    continue;
+                }
+                self.remove_entry(at, gone.key, gone.hash);
+            }
+            let Some(come) = come else { continue };
+            note_entry(self.context, index, &come.key)?;
+            let (index_ref, tag) = (access.index_ref(index.id), self.tags[at]);
+            let kind =
+                if index.unique { WriteKind::Insert(come.row) } else { WriteKind::Put(come.row) };
+            self.push(index_ref, come.hash, come.key, kind, None, tag);
+        }
+        Ok(())
+    }
+
+    /// Deletes an index entry. It needs no check, because only a change of its row can change it.
+    fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
+        let index = &self.access.descriptor.indexes[at];
+        let kind = if index.unique { WriteKind::Free } else { WriteKind::Delete };
+        self.push(self.access.index_ref(index.id), hash, key, kind, None, self.tags[at]);
+    }
+
+    pub(super) async fn remove_entries(&mut self, old: &OldRow) -> Result<(), SqlError> {
+        let (access, row) = (Rc::clone(&self.access), (&old.values[..], &old.key));
+        for (at, index) in
+            access.descriptor.indexes.iter().enumerate().filter(|(_, index)| !index.primary)
+        {
+            if index.options.is_inverted {
+                Box::pin(self.change_terms(at, Some(row), None)).await?;
+            } else if let Some(entry) =
+                constraints::entry(&access, self.context, index, row).await?
+            {
+                self.remove_entry(at, entry.key, entry.hash);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the difference between the entries of two rows in an inverted index.
+    async fn change_terms(
+        &mut self,
+        at: usize,
+        old: Option<(&[Datum], &Key)>,
+        new: Option<(&[Datum], &Key)>,
+    ) -> Result<(), SqlError> {
+        let (access, context) = (Rc::clone(&self.access), self.context);
+        let (index, same) =
+            (&access.descriptor.indexes[at], old.zip(new).filter(|(old, new)| old.1 == new.1));
+        if same.is_some_and(|(old, new)| {
+            index.ordinals(&access.descriptor).all(|at| is_identical(&old.0[at], &new.0[at]))
+        }) {
+            return Ok(());
+        }
+        let mut terms = [BTreeSet::new(), BTreeSet::new()];
+        for (terms, row) in terms.iter_mut().zip([old, new]) {
+            if let Some((row, _)) = row {
+                *terms = constraints::terms(&access, context, index, row).await?;
+            }
+        }
+        // B116: a row with a new key keeps the entries of its unchanged terms.
+        let keeps_common = bug!(context.services.config.faults, 116, true, same.is_some());
+        for (side, (_, row_key)) in
+            [old, new].into_iter().enumerate().filter_map(|(side, row)| Some((side, row?)))
+        {
+            for (key, term) in
+                terms[side].iter().filter(|own| !(keeps_common && terms[1 - side].contains(own)))
+            {
+                let entry = access.term_entry((index.id, *key), term, row_key)?;
+                match side {
+                    0 => self.remove_entry(at, entry.key, entry.hash),
+                    _ if self.is_bulk => {
+                        self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?
+                    }
+                    _ => self.push(
+                        access.index_ref(index.id),
+                        entry.hash,
+                        entry.key,
+                        WriteKind::Put(entry.row),
+                        None,
+                        self.tags[at],
+                    ),
+                }
+                context.tick(2).await;
+                // Other entries of the row may be missing, so no constraint is checked yet.
+                self.flush_batch().await?;
+            }
+        }
+        Ok(())
+    }
+}

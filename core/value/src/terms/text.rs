@@ -1,0 +1,76 @@
+//! Terms of full text search, and trigrams.
+
+use std::collections::BTreeSet;
+
+use super::query::{Term, TermQuery};
+use crate::datum::Datum;
+use crate::functions::trigram::{SIMILAR, SIMILAR_WORD, each_trigram};
+use crate::types::compound::Compound;
+use crate::types::compound::tsquery::{self, TextQuery};
+
+/// A rare letter that stands for a wildcard. Trigrams with it are not searched.
+const WILDCARD: char = '\u{1c2}';
+
+fn lexeme(word: &str) -> Term {
+    Term::new(b'l', word.as_bytes())
+}
+
+pub(super) fn lexemes(vector: &Compound) -> Vec<Term> {
+    vector.items(0).iter().filter_map(Datum::as_str).map(lexeme).collect()
+}
+
+pub(super) fn lexeme_query(query: &Compound) -> Option<TermQuery> {
+    Some(
+        tsquery::parse(query.text(), None)
+            .ok()?
+            .map_or(TermQuery::any([]), |query| required(&query)),
+    )
+}
+
+fn required(query: &TextQuery) -> TermQuery {
+    match query {
+        TextQuery::Word(word, _, is_prefix) => {
+            // No text contains this byte.
+            let mut last = lexeme(word);
+            last.head.extend(is_prefix.then_some(0xff));
+            TermQuery::Between(lexeme(word), last)
+        }
+        TextQuery::Not(_) => TermQuery::EVERYTHING,
+        TextQuery::And(pair) | TextQuery::Phrase(pair, _) => {
+            TermQuery::all(pair.iter().map(required))
+        }
+        TextQuery::Or(pair) => TermQuery::any(pair.iter().map(required)),
+    }
+}
+
+/// The lower case of sigma depends on its neighbours, which a part of a pattern lacks.
+fn trigram(letters: [char; 3]) -> Term {
+    Term::new(b't', String::from_iter(letters).replace('ς', "σ").as_bytes())
+}
+
+pub(super) fn trigrams(text: &str) -> Vec<Term> {
+    BTreeSet::from_iter(each_trigram(text)).into_iter().map(trigram).collect()
+}
+
+pub(super) fn trigram_query(operator: &str, value: &str) -> Option<TermQuery> {
+    if operator.starts_with('%') {
+        // The similarity is at most the share of these trigrams that the key has.
+        let (terms, share) =
+            (trigrams(value), if operator == "%" { SIMILAR } else { SIMILAR_WORD });
+        return Some(TermQuery::at_least(
+            ((terms.len() as f32 * share) as usize).max(1),
+            terms.into_iter().map(TermQuery::of),
+        ));
+    }
+    let (mut rest, mut text) = (value.chars(), String::new());
+    while let Some(next) = rest.next() {
+        text.push(match next {
+            '%' | '_' => WILDCARD,
+            '\\' => rest.next()?,
+            _ => next,
+        });
+    }
+    let certain: BTreeSet<_> =
+        each_trigram(&text).into_iter().filter(|own| !own.contains(&WILDCARD)).collect();
+    Some(TermQuery::all(certain.into_iter().rev().map(trigram).map(TermQuery::of)))
+}

@@ -44,6 +44,9 @@ impl FaultPlan {
                 length,
             );
         }
+        if has_schema {
+            self.add_stranded_fence(seed, length);
+        }
         // Only if no other fault damages disks, because that could destroy the last good copy.
         let three = <[NodeId; 3]>::try_from(nodes).ok();
         let damages = self.classes.contains(&FaultClass::Flip);
@@ -92,6 +95,15 @@ impl FaultPlan {
                 self.events.push((length * rng.below(1_000) as u32 / 1_000, fault));
             }
         }
+    }
+
+    /// Kills the gateway of one of the last schema changes. After an earlier one, the next change would repair the table.
+    fn add_stranded_fence(&mut self, seed: u64, length: Duration) {
+        self.classes.push(FaultClass::AimedFault);
+        let drawn =
+            AimedFault::draw(&mut Rng::stream(seed, "stranded fence"), [ProtocolStep::Fence; 3]);
+        let aimed = AimedFault { target: FaultTarget::Gateway, blow: Blow::Kill, ..drawn };
+        self.events.push((length.saturating_sub(Duration::from_secs(1)), Fault::Aimed(aimed)));
     }
 
     /// Leaves a gateway without the outcome of a commit until its timeout is over.

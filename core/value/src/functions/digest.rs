@@ -91,50 +91,7 @@ fn charge_digest(len: usize) {
 
 /// Returns the MD5 sum as hexadecimal digits.
 pub(crate) fn md5_hex(bytes: &[u8]) -> String {
-    hex(&md5_digest(bytes))
-}
-
-/// Rotation counts of the four operations in each round.
-const SHIFTS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
-
-/// Computes the digest of RFC 1321. SQL offers it as a checksum; it is not secure.
-fn md5_digest(message: &[u8]) -> [u8; 16] {
-    let mut state: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
-    // The RFC defines these constants by the sine function.
-    let constants: [u32; 64] =
-        std::array::from_fn(|i| ((i as f64 + 1.0).sin().abs() * 4_294_967_296.0) as u32);
-    let mut padded = message.to_vec();
-    padded.push(0x80);
-    while padded.len() % 64 != 56 {
-        padded.push(0);
-    }
-    padded.extend_from_slice(&(message.len() as u64).wrapping_mul(8).to_le_bytes());
-    for block in padded.as_chunks::<64>().0 {
-        let (words, _) = block.as_chunks::<4>();
-        let [mut a, mut b, mut c, mut d] = state;
-        for i in 0..64 {
-            let (f, word) = match i / 16 {
-                0 => ((b & c) | (!b & d), i),
-                1 => ((d & b) | (!d & c), (5 * i + 1) % 16),
-                2 => (b ^ c ^ d, (3 * i + 5) % 16),
-                _ => (c ^ (b | !d), (7 * i) % 16),
-            };
-            let sum = a
-                .wrapping_add(f)
-                .wrapping_add(constants[i])
-                .wrapping_add(u32::from_le_bytes(words[word]));
-            (a, d, c) = (d, c, b);
-            b = b.wrapping_add(sum.rotate_left(SHIFTS[i / 16][i % 4]));
-        }
-        for (part, value) in state.iter_mut().zip([a, b, c, d]) {
-            *part = part.wrapping_add(value);
-        }
-    }
-    let mut out = [0; 16];
-    for (chunk, part) in out.as_chunks_mut::<4>().0.iter_mut().zip(state) {
-        *chunk = part.to_le_bytes();
-    }
-    out
+    hex(&md5::Md5::digest(bytes))
 }
 
 /// An algorithm: its name, the size of its blocks in bytes, and its function.
@@ -142,7 +99,7 @@ type Algorithm = (&'static str, usize, fn(&[u8]) -> Vec<u8>);
 
 const ALGORITHMS: [Algorithm; 6] = [
     ("sha1", 64, |bytes| sha1::Sha1::digest(bytes).to_vec()),
-    ("md5", 64, |bytes| md5_digest(bytes).to_vec()),
+    ("md5", 64, |bytes| md5::Md5::digest(bytes).to_vec()),
     ("sha224", 64, |bytes| Sha224::digest(bytes).to_vec()),
     ("sha256", 64, |bytes| Sha256::digest(bytes).to_vec()),
     ("sha384", 128, |bytes| Sha384::digest(bytes).to_vec()),

@@ -12,6 +12,7 @@ use crate::datum::{Datum, Row, Text};
 use crate::expr::{CompareOp, EvalContext};
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::map::FixedMap;
 use shardforge_base::work;
 
 /// The OID of a function in the registry.
@@ -194,6 +195,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
 
 struct Registry {
     by_oid: Vec<&'static FunctionDef>,
+    index: FixedMap<u32, &'static FunctionDef>,
     by_name: Vec<&'static FunctionDef>,
     operators: Vec<OperatorDef>,
 }
@@ -210,13 +212,16 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
         })
         .collect();
     operators.sort_by_key(|def| def.name);
-    Registry { by_oid, by_name, operators }
+    let mut index = FixedMap::default();
+    for def in all() {
+        index.insert(def.oid, def);
+    }
+    Registry { by_oid, index, by_name, operators }
 });
 
 /// Returns the function with this OID.
 pub fn by_id(id: FunctionId) -> Option<&'static FunctionDef> {
-    let all = &REGISTRY.by_oid;
-    all.binary_search_by_key(&id.0, |def| def.oid).ok().map(|at| all[at])
+    REGISTRY.index.get(&id.0).copied()
 }
 
 fn run_of<T>(sorted: &'static [T], name: &str, key: impl Fn(&T) -> &str) -> &'static [T] {

@@ -77,3 +77,8 @@ fn an_embedded_expression_is_read_to_its_end() {
 fn patterns_with_any_and_casts_of_concatenation() {
     run(include_str!("../slt/quantified_patterns.slt"));
 }
+
+#[test]
+fn search_settings() {
+    run(include_str!("../slt/search_settings.slt"));
+}

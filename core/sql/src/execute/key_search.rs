@@ -79,9 +79,12 @@ impl RowSearch {
                     let kind = own
                         .options
                         .term_kind(key, own.key_type(&table.descriptor, own.columns[key].column));
-                    let query = kind
-                        .expect("the planner has chosen a key with terms")
-                        .query(operator, &run.value(value).await?);
+                    let (kind, value) = (
+                        kind.expect("the planner has chosen a key with terms"),
+                        run.value(value).await?,
+                    );
+                    let query =
+                        run.evaluator().with(|context| kind.query(operator, &value, context));
                     return Ok(self.add_terms(&query, (index, key), table));
                 }
                 KeySearch::Any(parts) => (1, parts),

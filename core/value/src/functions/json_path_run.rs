@@ -22,6 +22,7 @@ const MEMBER_NOT_FOUND: &str = "2203A";
 const NON_NUMERIC: &str = "22036";
 const NOT_A_NUMBER: &str = "2203B";
 const NOT_SINGLE: &str = "22038";
+const OBJECT_NOT_FOUND: &str = "2203C";
 
 fn fail<T>(state: &'static str, message: impl Into<String>) -> Result<T, SqlError> {
     Err(SqlError::new(SqlState::new(state), message))
@@ -49,6 +50,8 @@ pub(super) struct PathRun<'a> {
 struct Here<'a> {
     current: &'a str,
     last: Option<usize>,
+    /// Whether a step follows `.**`. One that does not fit its value then finds nothing, also in strict mode.
+    is_descendant: bool,
 }
 
 impl<'a> PathRun<'a> {
@@ -59,7 +62,7 @@ impl<'a> PathRun<'a> {
 
     /// Returns all values as JSON text.
     pub(super) fn all(&self) -> Result<Vec<String>, SqlError> {
-        self.items(&self.path.root, Here { current: self.root, last: None })
+        self.items(&self.path.root, Here { current: self.root, last: None, is_descendant: false })
     }
 
     fn push(&self, out: &mut Vec<String>, item: &str) -> Result<(), SqlError> {
@@ -92,11 +95,19 @@ impl<'a> PathRun<'a> {
             }
             PathExpr::Steps(base, steps) => {
                 out = self.items(base, here)?;
+                let mut here = here;
                 for step in steps {
                     let mut next = Vec::new();
                     for item in &out {
-                        self.step(item, step, here, true, &mut next)?;
+                        match self.step(item, step, here, true, &mut next) {
+                            Err(error)
+                                if here.is_descendant
+                                    && [ARRAY_NOT_FOUND, MEMBER_NOT_FOUND, OBJECT_NOT_FOUND]
+                                        .contains(&error.state.as_str()) => {}
+                            result => result?,
+                        }
                     }
+                    here.is_descendant |= matches!(step, PathStep::AnyLevel(..));
                     out = next;
                 }
             }
@@ -206,9 +217,10 @@ impl<'a> PathRun<'a> {
             PathStep::Member(_) if strict => {
                 fail(MEMBER_NOT_FOUND, "jsonpath member accessor can only be applied to an object")
             }
-            PathStep::AnyMember if strict => {
-                fail("2203C", "jsonpath wildcard member accessor can only be applied to an object")
-            }
+            PathStep::AnyMember if strict => fail(
+                OBJECT_NOT_FOUND,
+                "jsonpath wildcard member accessor can only be applied to an object",
+            ),
             PathStep::Member(_) | PathStep::AnyMember => Ok(()),
             PathStep::AnyElement if kind == JsonKind::Array => {
                 let mut values = parts(item).into_iter().flatten();
@@ -256,7 +268,8 @@ impl<'a> PathRun<'a> {
                 None => first,
             };
             let len = i64::try_from(values.len()).unwrap_or(i64::MAX);
-            if self.path.strict && (first < 0 || last < first || len <= last) {
+            if self.path.strict && !here.is_descendant && (first < 0 || last < first || len <= last)
+            {
                 return fail(INVALID_SUBSCRIPT, "jsonpath array subscript is out of bounds");
             }
             for at in first.max(0)..=last.min(len - 1) {

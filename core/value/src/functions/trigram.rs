@@ -7,14 +7,40 @@ use std::collections::BTreeSet;
 use shardforge_base::error::SqlError;
 
 use super::registry::Outcome;
+use super::registry::{FunctionId, by_id, call};
 use crate::datum::Datum;
+use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::bounds::Allowance;
+use shardforge_base::error::sqlstate;
 
-/// Default of `pg_trgm.similarity_threshold`.
-pub(crate) const SIMILAR: f32 = 0.3;
-/// Default of `pg_trgm.word_similarity_threshold`.
-pub(crate) const SIMILAR_WORD: f32 = 0.6;
+/// The name and the default of a setting.
+pub(crate) struct Threshold(&'static str, f64);
+
+pub(crate) const SIMILAR: Threshold = Threshold("pg_trgm.similarity_threshold", 0.3);
+pub(crate) const SIMILAR_WORD: Threshold = Threshold("pg_trgm.word_similarity_threshold", 0.6);
+
+impl Threshold {
+    /// Returns the value in the session, or 22023 if it is not between 0 and 1.
+    pub(crate) fn value(self, context: &EvalContext<'_>) -> Result<f64, SqlError> {
+        let (Self(name, default), setting) =
+            (self, by_id(FunctionId(3294)).expect("current_setting is declared"));
+        let set = context
+            .catalog
+            .map(|_| call(setting, &[Datum::text(name), Datum::Bool(true)], context))
+            .transpose()?;
+        let Some(text) = set.as_ref().and_then(Datum::as_str).filter(|text| !text.is_empty())
+        else {
+            return Ok(default);
+        };
+        text.trim().parse().ok().filter(|share| (0.0..=1.0).contains(share)).ok_or_else(|| {
+            SqlError::new(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                format!("invalid value for parameter \"{name}\": \"{text}\""),
+            )
+        })
+    }
+}
 
 functions!(
     #[sql(14400 similarity(TEXT, TEXT) -> FLOAT4, Immutable)]
@@ -23,8 +49,8 @@ functions!(
     }
 
     #[sql(14401 similarity_op(TEXT, TEXT) -> BOOL as "%", Stable)]
-    fn similarity_op(left: &str, right: &str) -> Outcome {
-        Ok(Datum::Bool(SIMILAR <= share(left, right)?))
+    fn similarity_op(left: &str, right: &str, context: &EvalContext<'_>) -> Outcome {
+        Ok(Datum::Bool(SIMILAR.value(context)? <= share(left, right)?.into()))
     }
 
     #[sql(14402 similarity_dist(TEXT, TEXT) -> FLOAT4 as "<->", Immutable)]
@@ -45,14 +71,14 @@ functions!(
         best_share(word, within).map(Datum::Float4)
     }
 
-    #[sql(14411 word_similarity_op(TEXT, TEXT) -> BOOL as "<%", Immutable)]
-    fn word_similarity_op(word: &str, within: &str) -> Outcome {
-        Ok(Datum::Bool(SIMILAR_WORD <= best_share(word, within)?))
+    #[sql(14411 word_similarity_op(TEXT, TEXT) -> BOOL as "<%", Stable)]
+    fn word_similarity_op(word: &str, within: &str, context: &EvalContext<'_>) -> Outcome {
+        Ok(Datum::Bool(SIMILAR_WORD.value(context)? <= best_share(word, within)?.into()))
     }
 
-    #[sql(14412 word_similarity_commutator_op(TEXT, TEXT) -> BOOL as "%>", Immutable)]
-    fn word_similarity_commutator(within: &str, word: &str) -> Outcome {
-        word_similarity_op(word, within)
+    #[sql(14412 word_similarity_commutator_op(TEXT, TEXT) -> BOOL as "%>", Stable)]
+    fn word_similarity_commutator(within: &str, word: &str, context: &EvalContext<'_>) -> Outcome {
+        word_similarity_op(word, within, context)
     }
 );
 

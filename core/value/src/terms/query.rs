@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{json, range, text};
 use crate::codec::encode_key_column;
 use crate::datum::Datum;
+use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::compound::range::subtype;
 use crate::types::type_table::oid;
@@ -148,7 +149,7 @@ impl TermKind {
 
     /// Returns the query for the keys for which `key operator value` may be true. An invalid value narrows nothing, so that the
     /// operator reports its error.
-    pub fn query(self, operator: &str, value: &Datum) -> TermQuery {
+    pub fn query(self, operator: &str, value: &Datum, context: &EvalContext<'_>) -> TermQuery {
         let query = match (self, value) {
             (_, Datum::Null) => return TermQuery::any([]),
             _ if is_large(value) => None,
@@ -164,7 +165,7 @@ impl TermKind {
             }
             (Self::Lexemes, Datum::Compound(query)) => text::lexeme_query(query),
             (Self::Trigrams, _) => {
-                value.as_str().and_then(|value| text::trigram_query(operator, value))
+                value.as_str().and_then(|value| text::trigram_query(operator, value, context))
             }
             (Self::Range, _) => Some(range::query(operator, value)),
             _ => None,

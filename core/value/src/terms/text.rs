@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::query::{Term, TermQuery};
 use crate::datum::Datum;
+use crate::expr::EvalContext;
 use crate::functions::trigram::{SIMILAR, SIMILAR_WORD, each_trigram};
 use crate::types::compound::Compound;
 use crate::types::compound::tsquery::{self, TextQuery};
@@ -52,11 +53,16 @@ pub(super) fn trigrams(text: &str) -> Vec<Term> {
     BTreeSet::from_iter(each_trigram(text)).into_iter().map(trigram).collect()
 }
 
-pub(super) fn trigram_query(operator: &str, value: &str) -> Option<TermQuery> {
+pub(super) fn trigram_query(
+    operator: &str,
+    value: &str,
+    context: &EvalContext<'_>,
+) -> Option<TermQuery> {
     if operator.starts_with('%') {
         // The similarity is at most the share of these trigrams that the key has.
         let (terms, share) =
             (trigrams(value), if operator == "%" { SIMILAR } else { SIMILAR_WORD });
+        let share = share.value(context).ok().filter(|share| 0.0 < *share)? as f32;
         return Some(TermQuery::at_least(
             ((terms.len() as f32 * share) as usize).max(1),
             terms.into_iter().map(TermQuery::of),

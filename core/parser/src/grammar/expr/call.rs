@@ -185,3 +185,9 @@ fn plain_call(name: ObjectName, args: Vec<Expr>) -> FunctionCall {
 fn expression(call: FunctionCall) -> Expr {
     Expr { position: call.name.position(), kind: ExprKind::Function(call) }
 }
+
+/// Parses CAST in FROM, as a call that returns its argument.
+pub(crate) fn table_cast(cursor: &mut Cursor) -> Result<FunctionCall, SqlError> {
+    let name = Name::new("coalesce", false, cursor.position());
+    Ok(plain_call(ObjectName { parts: vec![name] }, vec![super::operand::word(cursor)?]))
+}

@@ -6,7 +6,7 @@ mod operand;
 mod operator;
 mod window;
 
-pub(super) use call::{named_call, table_call};
+pub(super) use call::{named_call, table_call, table_cast};
 pub(super) use literal::number;
 pub(super) use operator::binary;
 pub(crate) use operator::{infix, prefix};

@@ -109,7 +109,7 @@ fn parentheses(cursor: &mut Cursor) -> Result<Expr, SqlError> {
 }
 
 /// Parses an operand that begins with a word.
-fn word(cursor: &mut Cursor) -> Result<Expr, SqlError> {
+pub(super) fn word(cursor: &mut Cursor) -> Result<Expr, SqlError> {
     let position = cursor.position();
     let rest: fn(&mut Cursor) -> Result<ExprKind, SqlError> =
         match (cursor.keyword(), cursor.second_is_open()) {

@@ -10,7 +10,7 @@ use crate::ast::{
 };
 use crate::cursor::Cursor;
 use crate::error::unsupported;
-use crate::grammar::expr::{binary, named_call, number, table_call};
+use crate::grammar::expr::{binary, named_call, number, table_call, table_cast};
 
 /// Parses an item with the joins that follow it.
 pub(crate) fn table(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
@@ -83,6 +83,15 @@ fn item(cursor: &mut Cursor) -> Result<TableRef, SqlError> {
             cursor.refuse(&["AS"]).map(|()| call)
         })?;
         return functions(cursor, calls);
+    }
+    if cursor.at_word("cast") {
+        let call = table_cast(cursor)?;
+        return match functions(cursor, vec![call])? {
+            TableRef::Function(own) if own.alias.is_none() => {
+                Err(unsupported("CAST in FROM without an alias", own.position()))
+            }
+            item => Ok(item),
+        };
     }
     if at_call(cursor) {
         let call = table_call(cursor)?;

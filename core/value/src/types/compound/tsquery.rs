@@ -275,34 +275,41 @@ impl TextQuery {
             Self::Or(pair) => {
                 pair[0].matches(vector, allowance)? || pair[1].matches(vector, allowance)?
             }
-            Self::Phrase(..) => {
-                let found = self.places(vector, allowance)?;
-                found.is_negated || !found.ends.is_empty()
-            }
+            Self::Phrase(..) => self.places(vector, allowance)?.is_some_and(|found| found.is_any()),
         })
     }
 
-    fn places(&self, vector: &Compound, allowance: &Allowance) -> Result<Matches, SqlError> {
+    /// Returns `None` if the result depends on a lexeme without positions.
+    fn places(
+        &self,
+        vector: &Compound,
+        allowance: &Allowance,
+    ) -> Result<Option<Matches>, SqlError> {
         let (left, right) = match self {
             Self::Word(..) => {
-                let all = self
-                    .occurrences(vector, allowance)?
-                    .into_iter()
-                    .flatten()
-                    .filter(|at| self.accepts(*at));
-                return Ok(Matches {
+                let all = self.occurrences(vector, allowance)?;
+                if all.iter().any(Vec::is_empty) {
+                    return Ok(None);
+                }
+                let all = all.into_iter().flatten().filter(|at| self.accepts(*at));
+                return Ok(Some(Matches {
                     ends: all.map(|at| u32::from(at & POSITION)).collect(),
                     is_negated: false,
                     width: 0,
-                });
+                }));
             }
             Self::Not(inner) => {
                 let found = inner.places(vector, allowance)?;
-                return Ok(Matches { is_negated: !found.is_negated, ..found });
+                return Ok(found.map(|found| Matches { is_negated: !found.is_negated, ..found }));
             }
             Self::And(pair) | Self::Or(pair) | Self::Phrase(pair, _) => {
                 (pair[0].places(vector, allowance)?, pair[1].places(vector, allowance)?)
             }
+        };
+        let (Some(left), Some(right)) = (&left, &right) else {
+            return Ok(left
+                .or(right)
+                .filter(|known| !known.is_any() && !matches!(self, Self::Or(_))));
         };
         let (width, shift) = match self {
             Self::Phrase(_, distance) => (left.width + u32::from(*distance) + right.width, 0),
@@ -319,6 +326,12 @@ impl TextQuery {
         let ends = lefts
             .union(&rights)
             .filter(|at| holds(lefts.contains(at), rights.contains(at)) != is_negated);
-        Ok(Matches { ends: ends.copied().collect(), is_negated, width })
+        Ok(Some(Matches { ends: ends.copied().collect(), is_negated, width }))
+    }
+}
+
+impl Matches {
+    fn is_any(&self) -> bool {
+        self.is_negated || !self.ends.is_empty()
     }
 }

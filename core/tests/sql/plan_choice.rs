@@ -3,7 +3,7 @@
 use shardforge_core::base::rng::Rng;
 use shardforge_core::base::work;
 
-use crate::harness::{Client, World};
+use crate::harness::{Client, World, new_replies, send_waiting};
 
 const SCHEMA: &str = "\
     create table users (id int primary key, email text unique, country int);
@@ -137,7 +137,40 @@ fn the_head_of_a_queue_is_found_behind_its_tombstones() {
         rows.starts_with("9000\n") && after < 10 * before,
         "{before} and {after} units: {rows}"
     );
-    assert_eq!(shop.0.query(&old, first), "1\nSELECT 1\n");
+    assert_eq!(shop.0.query(&old, first), "1\nSELECT 1\n-- InTransaction\n");
     shop.ask("insert into orders (id) values (4000)");
     assert_eq!(shop.ask(first), "4000\nSELECT 1\n");
+}
+
+#[test]
+fn a_subquery_keeps_its_value_while_a_change_waits_for_the_row() {
+    let Shop(mut world, first) = Shop::new();
+    let second = world.client();
+    world.query(&first, "begin; update users set country = 9 where id = 1");
+    world.query(&second, "begin isolation level read committed");
+    send_waiting(
+        &mut world,
+        &second,
+        "delete from users where id = (select min(id) from users where country < 9) returning id",
+    );
+    world.query(&first, "commit");
+    assert_eq!(new_replies(&mut world, &second), "1\nDELETE 1\n-- InTransaction\n");
+}
+
+#[test]
+fn only_policies_search_the_computed_values_of_hidden_rows() {
+    let mut shop = Shop::new();
+    shop.ask("create extension pg_trgm; create index words on users using gin (email gin_trgm_ops); create role ann; grant select on users to ann;
+        alter table users enable row level security; create policy own on users using (country = 1); set role ann");
+    for rest in [
+        "where email like '%u299%'",
+        "where upper(email) = 'U7'",
+        "where (upper(email) = 'U7') is true and upper(email) = 'U7' or id = 1",
+        "join (values ('U7')) v (name) on upper(email) = name",
+    ] {
+        let plan = shop.ask(&format!("explain select * from users {rest}"));
+        assert!(!plan.contains("Index"), "{plan}");
+    }
+    let plan = shop.ask("reset role; alter policy own on users using (upper(email) = 'U7'); set role ann; explain select * from users");
+    assert!(plan.contains("users_upper_idx"), "{plan}");
 }

@@ -148,15 +148,14 @@ impl Binder<'_> {
                 .map_err(|(one, other)| super::special::no_common_type(word, &one, &other, 0))?;
             fields.push(Field { name: l.name.clone(), ty, table_oid: 0, column: 0 });
         }
-        let left = self.retype(left, &fields)?;
+        // The last operator of a chain removes all duplicates.
+        let left = match self.retype(left, &fields)? {
+            LogicalPlan::Distinct { input, on: None } if !operation.all => *input,
+            other => other,
+        };
         let right = self.retype(right, &fields)?;
         let intersect = match operation.op {
             SetOperator::Union => {
-                // The last UNION of a chain removes all duplicates.
-                let left = match left {
-                    LogicalPlan::Distinct { input, on: None } if !operation.all => *input,
-                    other => other,
-                };
                 let mut inputs = match left {
                     LogicalPlan::Append { inputs } => inputs,
                     other => vec![other],

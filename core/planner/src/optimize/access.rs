@@ -83,6 +83,7 @@ impl<'a> IndexConditions<'a> {
         table: &'a TableDescriptor,
         at: usize,
         conjuncts: &'a [Expr],
+        lowering: Lowering<'_>,
     ) -> Option<Self> {
         let index = &table.indexes[at];
         let types = KeyTypes(table, &index.options.expressions);
@@ -97,8 +98,12 @@ impl<'a> IndexConditions<'a> {
             conjuncts::join(all).filter(|all| all.implies(predicate))?;
         }
         if !keys.is_empty() {
-            own.conjuncts =
-                conjuncts.iter().map(|part| over_keys(index, part).into_owned()).collect();
+            let hides_rows = (lowering.planning.hides_rows)(table);
+            let converted = |part: &Expr| match hides_rows && !is_of_policy(part, conjuncts) {
+                true => part.clone(),
+                false => over_keys(index, part).into_owned(),
+            };
+            own.conjuncts = conjuncts.iter().map(converted).collect();
         }
         Some(own)
     }
@@ -180,6 +185,11 @@ impl<'a> IndexConditions<'a> {
     }
 }
 
+/// Whether a condition is a part of the policies, which are the first condition of their scan.
+fn is_of_policy(condition: &Expr, all: &[Expr]) -> bool {
+    matches!(&all[0], Expr::IsBool { expr, .. } if conjuncts::contains(expr, |part| part == condition))
+}
+
 /// Returns the restriction that gives a column one value, and that value unless it is IS NULL.
 pub(super) fn fixed(all: &[Restriction], column: u16) -> Option<(&Restriction, Option<&Expr>)> {
     all.iter().filter(|own| own.column == usize::from(column)).find_map(|own| match &own.kind {
@@ -212,7 +222,7 @@ pub(super) fn paths(
         (restrictions(KeyTypes(table, &[]), conjuncts, lowering), Vec::new());
     for own in (0..table.indexes.len())
         .filter(|at| table.indexes[*at].options.has_entries())
-        .filter_map(|at| IndexConditions::new(table, at, conjuncts))
+        .filter_map(|at| IndexConditions::new(table, at, conjuncts, lowering))
     {
         let of_keys = matches!(own.conjuncts, Cow::Owned(_)).then(|| own.restrictions(lowering));
         let all = of_keys.as_ref().unwrap_or(&of_columns);

@@ -314,11 +314,22 @@ pub(super) fn rewrite(
             keys.cost + keys.rows * KEYED_ROW < outer.cost + outer.rows * HASHED_ROW
         })
     };
-    let pays = |plan: &LogicalPlan| {
+    // A subquery runs once for equal values of the outer row.
+    let runs_of = |subquery: &Subquery<LogicalPlan>| {
+        let known = outer.as_ref().filter(|_| !planning.disabled.memoize);
+        let values = |(_, value): &(usize, Expr)| known?.columns.get(column_of(value)?)?.distinct;
+        subquery
+            .outer
+            .iter()
+            .map(values)
+            .product::<Option<f64>>()
+            .map_or(*runs, |count| runs.min(count))
+    };
+    let pays = |subquery @ Subquery { plan, .. }: &Subquery<LogicalPlan>| {
         (planning.is_large(plan) || planning.is_large(&input))
             && 2.0 <= *runs
             && planning.table_rows(plan).sum::<f64>() * HASHED_ROW
-                < *runs
+                < runs_of(subquery)
                     * expected(lowering, plan, &[])
                         .map_or(10.0 * KEYED_ROW, |each| each.cost + SEEK)
     };
@@ -334,7 +345,7 @@ pub(super) fn rewrite(
         let join = inner.filter(has_few_keys).or_else(|| {
             semi.or_else(|| correlation.not_in(lowering, subquery, truth?))
                 .or_else(|| correlation.aggregate(subquery))
-                .filter(|_| subquery.outer.is_empty() || pays(&subquery.plan))
+                .filter(|_| subquery.outer.is_empty() || pays(subquery))
         });
         joined_width += join
             .as_ref()

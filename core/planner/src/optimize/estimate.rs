@@ -23,10 +23,18 @@ pub(super) const BLOCK_START: f64 = 10_000.0;
 /// Costs for each row: added to a hash table, and passed by any other operator.
 pub(super) const HASHED_ROW: f64 = 5.0;
 pub(super) const PASSED_ROW: f64 = 1.0;
+/// The cost of each row that a sort keeps.
+pub(super) const SORTED_ROW: f64 = 40.0;
 /// The rows of a source without statistics.
 pub(super) const UNKNOWN_ROWS: f64 = 1_000.0;
 /// The rows of a LIMIT that is no constant, and those of one run of a recursion.
 pub(super) const FIRST_ROWS: f64 = 50.0;
+
+/// Returns the cost of one request of a scan, which has found `rows` by their keys or in a range. A unit is about 10 ns.
+#[inline]
+pub fn read_cost(rows: usize, by_keys: bool) -> f64 {
+    SEEK + rows as f64 * if by_keys { KEYED_ROW } else { RANGE_ROW }
+}
 
 /// Keeps a number of rows in a range in which products of a few of them are finite.
 pub(super) fn bounded_rows(rows: f64) -> f64 {

@@ -138,8 +138,12 @@ pub(super) fn lookup(
 ) -> Option<Lookup> {
     let (scan, mut conditions) = (table?, Vec::new());
     scan.filter.iter().for_each(|filter| conjuncts::split(filter.clone(), &mut conditions));
+    let hides_rows = (lowering.planning.hides_rows)(&scan.table);
     let through = |(at, index): (usize, &IndexDescriptor)| {
-        let columns: Vec<_> = keys.iter().map(|key| column_of(&over_keys(index, key))).collect();
+        let columns: Vec<_> = keys
+            .iter()
+            .map(|key| if hides_rows { column_of(key) } else { column_of(&over_keys(index, key)) })
+            .collect();
         let place = |key: &IndexColumn| {
             columns
                 .iter()
@@ -151,7 +155,8 @@ pub(super) fn lookup(
             .iter()
             .position(|key| place(key).is_some())
             .filter(|_| index.options.has_entries())?;
-        let all = IndexConditions::new(&scan.table, at, &conditions)?.restrictions(lowering);
+        let all =
+            IndexConditions::new(&scan.table, at, &conditions, lowering)?.restrictions(lowering);
         let value =
             |key| place(key).map(Expr::Column).or_else(|| fixed(&all, key.column)?.1.cloned());
         let values: Vec<Expr> = index.columns.iter().map_while(value).collect();
@@ -207,6 +212,7 @@ fn is_short(plan: &PhysicalPlan) -> bool {
         | PhysicalPlan::Append { .. }
         | PhysicalPlan::Recursive { .. }
         | PhysicalPlan::Work { .. }
+        | PhysicalPlan::Fallback { .. }
         | PhysicalPlan::SetOperation { .. } => false,
     }
 }

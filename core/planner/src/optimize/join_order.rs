@@ -88,7 +88,9 @@ pub(super) fn reordered(
     {
         return None;
     }
+    let (shared, before) = (lowering.shared, lowering.shared.uncertain_scans.get());
     let (mut planner, leaves) = JoinPlanner::new(graph, lowering, needed);
+    shared.needs_values.update(|needs| needs || before < shared.uncertain_scans.get());
     let mut best = if leaves.len() <= EXHAUSTIVE_MAX {
         planner.exhaustive(&leaves)
     } else {

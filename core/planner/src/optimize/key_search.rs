@@ -8,6 +8,7 @@ use super::restriction::{POINTS_MAX, column_of, is_row_independent};
 use super::scan::{ScanCandidate, ScanPlanner};
 use crate::plan::{Access, KeySearch};
 use shardforge_base::budget;
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
 /// The most ranges in a union. Complete keys of one index count as one.
@@ -122,7 +123,8 @@ fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
         .take(SHARED_MAX);
     let (mut parts, mut rows, mut cost) = (Vec::new(), 0.0, 0.0);
     for branch in branches {
-        let mut conditions = Vec::new();
+        // The first place is that of policies.
+        let mut conditions = vec![Expr::constant(Datum::Bool(true))];
         conjuncts::split(branch.clone(), &mut conditions);
         let count = conditions.len();
         conditions.extend(shared.clone().cloned());
@@ -131,7 +133,7 @@ fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
         let plain = plain
             .iter()
             .filter_map(Searched::of)
-            .filter(|own| own.narrowing.iter().any(|at| *at < count));
+            .filter(|own| own.narrowing.iter().any(|at| (1..count).contains(at)));
         let best = plain
             .chain((0..count).filter_map(|at| of_condition(&inner, at)))
             .min_by(|a, b| a.total().total_cmp(&b.total()))?;
@@ -157,6 +159,7 @@ fn of_condition(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
 fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
     let (table, condition) = (planner.table, &planner.conjuncts[at]);
     let (left, right) = match condition {
+        _ if (planner.lowering.planning.hides_rows)(table) => return None,
         Expr::Call { args, .. } => (args.first()?, args.get(1)?),
         Expr::Like { expr, pattern, escape: None, .. } => (&**expr, &**pattern),
         _ => return None,
@@ -177,7 +180,7 @@ fn of_terms(planner: &ScanPlanner<'_>, at: usize) -> Option<Searched> {
             own.options
                 .term_kind(key, own.key_type(table, own.columns[key].column))
                 .filter(|kind| kind.supports(operator))?;
-            IndexConditions::new(table, index, planner.conjuncts)?;
+            IndexConditions::new(table, index, planner.conjuncts, planner.lowering)?;
             let keys = KeySearch::Terms { index, key, operator, value: value.clone() };
             Some(Searched {
                 keys,

@@ -55,7 +55,12 @@ impl Lowering<'_> {
             (LogicalPlan::Sort { input, keys }, Some(limit)) => {
                 let (keys, is_large) = (fold_keys(keys), self.planning.is_large(&input));
                 let input = match count.filter(|_| is_large) {
-                    Some(count) => self.top_candidates(*input, &keys, count, needed),
+                    Some(count) => self.top_candidates(
+                        *input,
+                        &keys,
+                        (count, total(offset.as_ref(), None).unwrap_or(0)),
+                        needed,
+                    ),
                     None => self.sort_input(*input, Vec::new(), needed, Wanted::new(&keys, rows)),
                 };
                 if self.is_sorted(&input, &keys) {
@@ -88,13 +93,30 @@ impl Lowering<'_> {
         self,
         mut input: LogicalPlan,
         keys: &[SortKey],
-        count: i64,
+        (count, dropped): (i64, i64),
         mut needed: Vec<bool>,
     ) -> PhysicalPlan {
         keys.iter().for_each(|key| conjuncts::mark(&key.expr, &mut needed));
+        let copy = super::fallback::applies(&mut input, count).then(|| input.clone());
+        let early = self.early_candidates(input, keys, (count, dropped), needed.clone());
+        match copy {
+            Some(input) => self.with_fallback(early, &input, (keys, count), needed),
+            None => early,
+        }
+    }
+
+    /// As [`Self::top_candidates`], for matching rows that are spread evenly.
+    fn early_candidates(
+        self,
+        mut input: LogicalPlan,
+        keys: &[SortKey],
+        (count, dropped): (i64, i64),
+        needed: Vec<bool>,
+    ) -> PhysicalPlan {
         let (rows, groups) =
             (count.max(1) as f64, pass_limit(&mut input, keys, count).then_some(count));
-        let whole = self.wanting(Some(Wanted { keys, rows: Some(rows), groups }));
+        let whole =
+            self.wanting(Some(Wanted { keys, rows: Some(rows), groups, dropped: dropped as f64 }));
         let has_prefix =
             1 < keys.len() && groups.is_none() && !self.planning.disabled.incremental_sort;
         let copy = (has_prefix && input.nodes().nth(64).is_none()).then(|| input.clone());
@@ -166,7 +188,7 @@ fn pass_limit(plan: &mut LogicalPlan, keys: &[SortKey], count: i64) -> bool {
 }
 
 /// Applies a limit and an offset, and limits the number of rows that the scan below reads.
-fn first_rows(
+pub(super) fn first_rows(
     mut input: PhysicalPlan,
     limit: Option<Expr>,
     mut offset: Option<Expr>,

@@ -37,6 +37,8 @@ pub(super) struct LoweringState {
     /// They become the fields of `Plan` with these names.
     pub(super) needs_order: Cell<bool>,
     pub(super) needs_values: Cell<bool>,
+    /// The number of scans that have many rows for some values of the parameters, and maybe few for others.
+    pub(super) uncertain_scans: Cell<usize>,
     /// The numbers of the deferred subqueries that no join has replaced.
     pub(super) deferred: RefCell<BTreeSet<usize>>,
     /// The expected rows of the common table expressions that are lowered.

@@ -13,6 +13,7 @@ mod equivalence;
 mod estimate;
 mod explain;
 mod factor;
+mod fallback;
 mod initial;
 mod inline;
 mod join;
@@ -41,6 +42,7 @@ mod statement;
 #[cfg(test)]
 mod tests;
 
+pub use estimate::read_cost;
 pub use explain::{Explanation, explain};
 pub use planning::{DisabledMethods, Planning};
 pub use statement::{optimize, plan};

@@ -25,6 +25,8 @@ pub(super) struct Wanted<'a> {
     pub(super) rows: Option<f64>,
     /// Set if the plan is a GROUP BY below projections, and exactly so many of its first groups are needed.
     pub(super) groups: Option<i64>,
+    /// How many of `rows` an OFFSET drops.
+    pub(super) dropped: f64,
 }
 
 /// Converts an order over the columns of a projection into an order over its input. Returns `None` if a key
@@ -86,6 +88,7 @@ pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
         | PhysicalPlan::Append { .. }
         | PhysicalPlan::Recursive { .. }
         | PhysicalPlan::Work { .. }
+        | PhysicalPlan::Fallback { .. }
         | PhysicalPlan::SetOperation { .. } => false,
     }
 }
@@ -168,6 +171,6 @@ pub(super) fn is_like_key(ty: &DataType) -> bool {
 
 impl<'a> Wanted<'a> {
     pub(super) fn new(keys: &'a [SortKey], rows: Option<f64>) -> Self {
-        Self { keys, rows, groups: None }
+        Self { keys, rows, groups: None, dropped: 0.0 }
     }
 }

@@ -37,6 +37,8 @@ pub struct DisabledMethods {
 pub struct Planning<'a> {
     /// Returns the statistics of a table.
     pub statistics: &'a dyn Fn(&TableDescriptor) -> Option<Rc<TableStatistics>>,
+    /// Whether policies hide rows of a table. The time of a search in an index of computed values would reveal them.
+    pub hides_rows: &'a dyn Fn(&TableDescriptor) -> bool,
     /// Methods to avoid.
     pub disabled: DisabledMethods,
     /// The number of rows from which on a table is planned by cost. Smaller ones use an index wherever one applies.
@@ -51,6 +53,7 @@ impl Default for Planning<'_> {
     fn default() -> Self {
         Self {
             statistics: &|_| None,
+            hides_rows: &|_| false,
             disabled: DisabledMethods::default(),
             large_rows: f64::MAX,
             now: 0,

@@ -169,6 +169,7 @@ impl Renumber {
             }
             PhysicalPlan::Append { .. }
             | PhysicalPlan::Recursive { .. }
+            | PhysicalPlan::Fallback { .. }
             | PhysicalPlan::SetOperation { .. }
             | PhysicalPlan::Renew { .. }
             | PhysicalPlan::Counted { .. } => {

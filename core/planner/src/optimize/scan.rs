@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 
 use super::access::{self, AccessPath, END_SCORE};
+use super::estimate::SORTED_ROW;
 use super::estimate::{
     BLOCK_ROW, BLOCK_START, HASHED_ROW, KEYED_ROW, RANGE_ROW, SEEK, bounded_rows, table_estimate,
 };
@@ -154,17 +155,25 @@ impl<'a> ScanPlanner<'a> {
             wanted.rows.is_none() && best.path.reverse && best.path.score == ORDER_SCORE
         });
         let cost = self.rows.0 * BLOCK_ROW;
+        let unsorted = self
+            .lowering
+            .order
+            .filter(|wanted| self.gives(&best.path, *wanted) && !self.gives(&full.path, *wanted));
+        let best_cost = best.cost
+            - unsorted
+                .and_then(|wanted| wanted.rows)
+                .map_or(0.0, |rows| rows.min(self.rows.1) * SORTED_ROW);
         if !self.needs_versions
             && !loses_order
             && planning.large_rows <= full.rows
-            && cost < best.cost.min(full.cost)
+            && cost < best_cost.min(full.cost)
         {
             ScanCandidate {
                 method: ScanMethod::Blocks,
                 cost: cost + BLOCK_START.min(self.rows.0 * HASHED_ROW),
                 ..full
             }
-        } else if full.cost < best.cost && !loses_order {
+        } else if full.cost < best_cost && !loses_order {
             full
         } else {
             best
@@ -208,13 +217,20 @@ impl<'a> ScanPlanner<'a> {
                 conjuncts::fixed_column(own).map_or(1.0, |column| self.known.of_commonest(column))
             }
         };
-        let is_cheap =
-            self.rows.0 * path.narrowing.iter().map(share).product::<f64>() <= CHEAP_ROWS;
+        let rows_max = self.rows.0 * path.narrowing.iter().map(share).product::<f64>();
+        if rows_max <= CHEAP_ROWS {
+            return false;
+        }
+        self.lowering.shared.uncertain_scans.update(|count| count + 1);
+        let has_common_value = self.has_values
+            && self.lowering.planning.large_rows <= rows_max
+            && open.iter().all(|at| conjuncts::fixed_column(&self.conjuncts[*at]).is_some());
         let reads_only_result = match self.lowering.order.filter(|wanted| wanted.rows.is_some()) {
             Some(wanted) => self.gives(path, wanted),
+            None if has_common_value => false,
             None => self.secondary(path).is_none() || best.method == ScanMethod::IndexOnly,
         };
-        !(is_cheap || checks_all && reads_only_result)
+        !(checks_all && reads_only_result)
     }
 
     fn gives(&self, path: &AccessPath, wanted: Wanted<'_>) -> bool {
@@ -302,12 +318,17 @@ impl<'a> ScanPlanner<'a> {
             _ => 1.0,
         };
         let rows = all_rows * share;
+        let drops = wanted.is_some() && (0..self.conjuncts.len()).all(|at| path.used.contains(&at));
+        let dropped =
+            self.lowering.order.filter(|_| drops).map_or(0.0, |wanted| wanted.dropped.min(rows));
         ScanCandidate {
             path,
             method,
             all_rows,
             rows,
-            cost: (seeks * share).max(1.0) * SEEK + rows.max(1.0) * each,
+            cost: (seeks * share).max(1.0) * SEEK
+                + (rows - dropped).max(1.0) * each
+                + dropped * RANGE_ROW,
         }
     }
 }

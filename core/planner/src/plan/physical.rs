@@ -201,6 +201,17 @@ pub enum PhysicalPlan {
         /// The right input.
         right: Rc<PhysicalPlan>,
     },
+    /// Returns the rows of `left`, or those of `right` if the scans of `left` cost too much. Neither input has effects.
+    Fallback {
+        /// A plan that is expected to end early, with few rows.
+        left: Rc<PhysicalPlan>,
+        /// A plan whose cost does not depend on where the rows are.
+        right: Rc<PhysicalPlan>,
+        /// The limit for `left`, in the units of [`crate::optimize::read_cost`].
+        cost_max: f64,
+        /// The limit ends when `left` has returned so many rows.
+        rows: usize,
+    },
     /// A recursive query; see [`super::LogicalPlan::Recursive`].
     Recursive {
         /// Its number, under which the second term reads the rows.
@@ -270,6 +281,7 @@ impl PhysicalPlan {
             Self::Window { input, calls, .. } => input.width() + calls.len(),
             Self::Recursive { first, .. } => first.width(),
             Self::Append { inputs } => inputs.first().map_or(0, Self::width),
+            Self::Fallback { left, .. } => left.width(),
             Self::SetOperation { right, .. } => right.width(), // a chain is deep on the left
         }
     }

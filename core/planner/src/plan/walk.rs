@@ -63,6 +63,7 @@ macro_rules! physical_inputs {
             Self::NestedLoop { left, right, .. }
             | Self::HashJoin { left, right, .. }
             | Self::SetOperation { left, right, .. }
+            | Self::Fallback { left, right, .. }
             | Self::Recursive { first: left, step: right, .. } => {
                 vec![$unshare(left), $unshare(right)]
             }
@@ -186,7 +187,9 @@ impl PhysicalPlan {
             let Some(node) = open.pop() else { break };
             match node {
                 Self::Scan(scan) if scan.method == ScanMethod::Blocks => return true,
-                Self::HashJoin { left, lookup: Some(_), .. } => open.push(left),
+                Self::HashJoin { left, lookup: Some(_), .. } | Self::Fallback { left, .. } => {
+                    open.push(left)
+                }
                 _ => open.extend(node.inputs()),
             }
         }

@@ -19,6 +19,7 @@ use super::join::nested_loop::nested_loop;
 use super::join::pairs::{JoinInputs, Shape};
 use super::limit::{LimitOp, first_groups, limits, sliced};
 use super::lock::LockOp;
+use super::operator::resumed;
 use super::operator::{BoxOperator, appended, first_rows, postponed};
 use super::paced::one_by_one;
 use super::project::{projection, selection};
@@ -95,11 +96,48 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
             Box::new(Pipeline::concatenated(inputs.iter().map(build).map(Pipeline::of)))
         }
         PhysicalPlan::Append { inputs } => appended(inputs.iter().map(build)),
-        PhysicalPlan::SetOperation { intersect, all, left, right } => {
-            let inputs = [build(left), build(right)];
-            set_operation((*intersect, *all), inputs, left.width(), plan.reads_blocks())
+        PhysicalPlan::Fallback { left, right, cost_max, rows } => {
+            fallback(build(left), Rc::clone(right), (*cost_max, *rows))
         }
+        PhysicalPlan::SetOperation { .. } => set_operations(plan.clone()),
     }
+}
+
+/// Runs a chain of set operations in a loop, so that its length takes no stack.
+fn set_operations(last: PhysicalPlan) -> BoxOperator {
+    postponed(async move |run: &PlanState| {
+        let (mut chain, mut first) = (Vec::new(), &last);
+        loop {
+            let left = match first {
+                PhysicalPlan::SetOperation { left, .. } => left,
+                PhysicalPlan::Append { inputs }
+                    if matches!(inputs[..], [PhysicalPlan::SetOperation { .. }, ..]) =>
+                {
+                    &inputs[0]
+                }
+                _ => break,
+            };
+            chain.push(std::mem::replace(&mut first, left));
+        }
+        let mut rows = build(first);
+        for plan in chain.into_iter().rev() {
+            let PhysicalPlan::SetOperation { intersect, all, right, .. } = plan else {
+                rows = appended(
+                    [rows].into_iter().chain(plan.inputs().into_iter().skip(1).map(build)),
+                );
+                continue;
+            };
+            rows = set_operation(
+                (*intersect, *all),
+                [rows, build(right)],
+                right.width(),
+                plan.reads_blocks(),
+            );
+            // The operator has read and dropped its inputs when it returns a batch.
+            rows = resumed(rows.pull(run).await?.unwrap_or_default(), rows);
+        }
+        Ok(rows)
+    })
 }
 
 fn join_inputs(
@@ -169,6 +207,27 @@ fn sorting(input: &PhysicalPlan, keys: &[SortKey]) -> BoxOperator {
         _ => build(input), // nothing to combine with the sort
     };
     Box::new(sort_rows(input, width, keys, usize::MAX))
+}
+
+/// Returns all rows of `first`, or those of `second` once the scans of `first` have cost more than `cost_max`.
+fn fallback(
+    mut first: BoxOperator,
+    second: Rc<PhysicalPlan>,
+    (cost_max, enough): (f64, usize),
+) -> BoxOperator {
+    postponed(async move |run: &PlanState| {
+        let (mut kept, mut bytes, end) = (Vec::new(), 0, run.read_cost.get() + cost_max);
+        while let Some(rows) = first.pull(run).await? {
+            bytes += bytes_of(&rows);
+            if end < run.read_cost.get() && kept.len() + rows.len() < enough
+                || super::run::BATCH_BYTES_MAX < bytes
+            {
+                return Ok(build(&second));
+            }
+            kept.extend(rows);
+        }
+        Ok(Box::new(Some(kept)) as BoxOperator)
+    })
 }
 
 /// Creates the operator for ORDER BY with LIMIT.

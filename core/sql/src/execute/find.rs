@@ -197,7 +197,10 @@ async fn read_portion(
 
 /// Whether the scan locks all rows that it reads. For a repeated single statement this prevents further conflicts.
 fn locks_while_reading(source: &ModifySource, run: &PlanState) -> bool {
-    (source.scan.filter.is_none() && source.filter.is_none())
+    // A locking scan repeats the statement if a row has changed. A subquery could then choose other rows.
+    (source.scan.filter.is_none()
+        && source.filter.is_none()
+        && source.subqueries.iter().all(|own| own.slot.is_none()))
         || (run.context.open.is_autocommit() && 0 < run.context.open.replays)
 }
 

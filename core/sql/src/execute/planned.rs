@@ -150,10 +150,18 @@ impl PlanFacts {
                 .current(table.oid)
                 .map(|known| if has_policies { without_values(known) } else { known })
         };
+        let hides_rows = &|table: &TableDescriptor| {
+            let protections = &self.catalog.present().security.protections;
+            has_policies
+                && protections
+                    .get(&(table.database, table.oid, None))
+                    .is_some_and(|own| own.row_security)
+        };
         optimize::optimize(
             bound,
             &Planning {
                 statistics,
+                hides_rows,
                 disabled: self.disabled,
                 values: self.values.as_deref().unwrap_or_default(),
                 large_rows: self.services.analytic().large_rows as f64,

@@ -76,6 +76,8 @@ pub(crate) struct PlanState {
     pub(super) ctes: Ctes,
     /// The memory that was ever given to memos, in bytes.
     pub(super) memo_bytes: Cell<usize>,
+    /// The cost of its row scans so far, in the units of the optimizer.
+    pub(super) read_cost: Cell<f64>,
 }
 
 /// The state before a statement reads its rows. It allows to read them again.
@@ -98,6 +100,7 @@ impl PlanState {
             plan,
             params: RefCell::new(params),
             memo_bytes: Cell::new(0),
+            read_cost: Cell::new(0.0),
             ctes,
         }
     }

@@ -19,6 +19,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::types::{Found, GetRequest, LockWait, ScanRequest};
 use shardforge_planner::catalog::counters::ScanCounters;
+use shardforge_planner::optimize::read_cost;
 use shardforge_planner::plan::{ScanMethod, TableScan};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -43,6 +44,8 @@ pub(crate) struct Scanner {
     /// How many of the next rows are dropped, for OFFSET.
     dropped: usize,
     batch: usize,
+    /// The factor from one batch to the next.
+    growth: usize,
     /// Number of requested rows that did not exist or did not satisfy the filter.
     missed: usize,
     steps: VecDeque<Step>,
@@ -110,6 +113,7 @@ impl Scanner {
                 scan.first_rows.unwrap_or(FIRST_BATCH)
             },
             missed: 0,
+            growth: if scan.first_rows.is_some() { 2 } else { 4 },
             covering: index.filter(|_| scan.method == ScanMethod::IndexOnly),
             undecoded: Default::default(),
             is_one_by_one: run.context.nesting.goes_row_by_row.get()
@@ -166,7 +170,9 @@ impl Scanner {
         let mut batch = std::mem::take(&mut self.undecoded);
         if batch.len() == 0 {
             let Some(step) = self.steps.pop_front() else { return Ok(None) };
+            let by_keys = self.covering.is_none() && !matches!(step, Step::Span(..));
             batch = self.step(step, run).await?.into_iter();
+            run.read_cost.update(|cost| cost + read_cost(batch.len(), by_keys));
             self.counters.add(0, batch.len());
             run.context.tick(batch.len() + 1).await;
         } else {
@@ -230,6 +236,7 @@ impl Scanner {
             return Err(error);
         }
         self.counters.add(0, rows.len());
+        run.read_cost.update(|cost| cost + read_cost(rows.len(), false));
         self.record_request(request.rows_max);
         self.steps.pop_front();
         if let Some(rest) = rest {
@@ -310,7 +317,10 @@ impl Scanner {
                     let rows = self.rows_of(index, batch.rows, run).await?;
                     return Ok(self.without_dropped(rows));
                 }
-                let entries = self.without_dropped(batch.rows);
+                let mut entries = self.without_dropped(batch.rows);
+                if let (Some(left), None, LockMode::None) = (self.left, &self.filter, self.lock) {
+                    entries.truncate(left);
+                }
                 self.rows_of(index, entries, run).await
             }
             Step::Skip(skip) => Box::pin(self.skip(skip, run)).await.map(|()| Vec::new()),
@@ -383,7 +393,7 @@ impl Scanner {
 
     /// Records a request for `rows_max` rows. The next request may be larger.
     fn record_request(&mut self, rows_max: usize) {
-        self.batch = (self.batch * 4).min(limit::SCAN_ROWS_MAX);
+        self.batch = (self.batch * self.growth).min(limit::SCAN_ROWS_MAX);
         self.missed = self.missed.saturating_add(rows_max);
     }
 

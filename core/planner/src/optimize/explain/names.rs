@@ -74,7 +74,9 @@ fn full_names(plan: &PhysicalPlan) -> Vec<String> {
             keys.chain(aggregates).collect()
         }
         PhysicalPlan::Append { inputs } => inputs.first().map(plan_names).unwrap_or_default(),
-        PhysicalPlan::SetOperation { left, .. } => plan_names(left),
+        PhysicalPlan::SetOperation { left, .. } | PhysicalPlan::Fallback { left, .. } => {
+            plan_names(left)
+        }
         PhysicalPlan::Expand { input, calls, .. } => {
             let mut names = plan_names(input);
             names.extend(calls.iter().map(|call| function_name(call).to_owned()));

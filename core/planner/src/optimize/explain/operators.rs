@@ -171,6 +171,7 @@ impl Explanation {
             PhysicalPlan::NestedLoop { .. }
             | PhysicalPlan::HashJoin { .. }
             | PhysicalPlan::Recursive { .. }
+            | PhysicalPlan::Fallback { .. }
             | PhysicalPlan::SetOperation { .. } => self.pair(plan, depth),
         }
     }
@@ -272,6 +273,10 @@ impl Explanation {
             PhysicalPlan::SetOperation { intersect, left, right, .. } => {
                 let word = if *intersect { "SetOp Intersect" } else { "SetOp Except" };
                 self.node(depth, word);
+                self.both(left, right, depth);
+            }
+            PhysicalPlan::Fallback { left, right, .. } => {
+                self.node(depth, "Fallback");
                 self.both(left, right, depth);
             }
             PhysicalPlan::Recursive { first, step, .. } => {

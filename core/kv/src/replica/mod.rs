@@ -50,6 +50,7 @@ mod proposer;
 pub mod range_cache;
 mod read;
 mod recover;
+mod refresh;
 #[expect(clippy::module_inception, reason = "the file has the name of its main type")]
 pub mod replica;
 pub mod request;

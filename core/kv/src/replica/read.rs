@@ -15,13 +15,12 @@ use super::lock::Acquired;
 use super::range_cache::RowRef;
 use super::replica::Replica;
 use super::request::{
-    GetBody, KeyRead, LockMode, LockToken, RefreshBody, RefreshSpan, ScanBody, ShardResponse,
+    GetBody, KeyRead, LockMode, LockToken, ScanBody, ShardResponse,
     SpanRead, StoredVersion, TxnRef, Wait,
 };
 use super::row_cache::NewestVersion;
-use super::spill::table_of;
 use crate::mvcc::read::{
-    expect_changed, expect_rows, expect_versions, family_of, scan_at, versions_at,
+    expect_rows, expect_versions, family_of, scan_at, versions_at,
 };
 use crate::mvcc::version::is_tombstone;
 use crate::step::event::Event;
@@ -30,7 +29,6 @@ use crate::storage::provisional::BatchReader;
 use bytes::Bytes;
 use shardforge_base::border::PanicSite;
 use shardforge_base::bug;
-use shardforge_base::id::TxnId;
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
@@ -40,8 +38,6 @@ use smallvec::SmallVec;
 
 /// The results of reads with more keys are not cached, because such reads are seldom repeated.
 const CACHED_KEYS_MAX: usize = 1_024;
-/// Reads of the store for one refresh, so that it ends within the time limit of a request.
-const REFRESH_READS_MAX: usize = 160;
 
 /// The result of a scan: live rows, and the rest of the span.
 struct Piece {
@@ -523,76 +519,6 @@ impl Replica {
                 Err(ReplicaError::LockTimeout)
             }
         }
-    }
-
-    pub(super) async fn refresh(&self, body: &RefreshBody) -> Result<ShardResponse, ReplicaError> {
-        let term = self.enter().await?;
-        self.confirm(term).await?;
-        {
-            let mut leader = self.leader.borrow_mut();
-            let spans = body.spans.iter().map(|read| &read.span);
-            let points = spans.clone().filter(|span| span.is_point()).map(|span| &span.start);
-            leader.tscache.raise_keys(points, body.to, body.txn);
-            for span in spans.filter(|span| !span.is_point()) {
-                leader.tscache.raise_span(span, body.to, Some(body.txn));
-            }
-        }
-        let mut rest = body.spans.clone();
-        for _ in 0..REFRESH_READS_MAX {
-            let Some(read) = rest.pop() else { return Ok(ShardResponse::Refreshed(true)) };
-            self.wait_for_span(term, &read.span, body.to).await?;
-            let (has_changed, resume) = self.search_changes(term, body.txn, &read, body.to).await?;
-            self.check_age(read.from)?;
-            if has_changed {
-                return Ok(ShardResponse::Refreshed(false));
-            }
-            rest.extend(resume.map(|span| RefreshSpan { span, ..read }));
-        }
-        Ok(ShardResponse::Unsearched(rest))
-    }
-
-    /// Searches the first part of a span for a version above the timestamp of its read, up to `up_to`. Returns whether
-    /// there is one, and the rest of the span.
-    async fn search_changes(
-        &self,
-        term: u64,
-        txn: TxnId,
-        read: &RefreshSpan,
-        up_to: Timestamp,
-    ) -> Result<(bool, Option<Span>), ReplicaError> {
-        // B65: the whole span is searched, in one step.
-        if bug!(self.config.faults, 65, false, self.is_unwritten(txn, read)) {
-            return Ok((false, None));
-        }
-        let versions_max = bug!(self.config.faults, 65, usize::MAX, limit::VERSIONS_READ_MAX);
-        let (family, span, after) = (family_of(read.index_ref.index), read.span.clone(), read.from);
-        let request = ReadRequest::ChangedIn { family, span, after, up_to, versions_max };
-        let (reply, has_skipped) = match self.is_spilled(&read.span.start, after) {
-            true => {
-                Box::pin(self.read_filtered(term, request, BatchReader::of(txn), up_to)).await?
-            }
-            false => (self.pinned(term, request).await?, false),
-        };
-        let (found, resume) = expect_changed(reply);
-        // The reads of PREPARE TRANSACTION must stay valid until an unknown time.
-        let is_guarded =
-            || self.ports.machine.spills().record(txn).is_some_and(|own| own.guards.is_some());
-        Ok((found.is_some() || (has_skipped && is_guarded()), resume))
-    }
-
-    /// Whether it is certain without a search that no other transaction has written to the table or index of a read since.
-    fn is_unwritten(&self, txn: TxnId, read: &RefreshSpan) -> bool {
-        let (machine, key) = (&self.ports.machine, &read.span.start);
-        self.leader.borrow().began <= read.from
-            && !machine.dead_versions().is_written_after(
-                family_of(read.index_ref.index),
-                &key.0,
-                read.from,
-            )
-            && machine
-                .spills()
-                .unfinished()
-                .all(|other| other.txn == txn || !other.tables.contains_key(&table_of(key)))
     }
 }
 

@@ -151,6 +151,8 @@ impl Buffer {
         };
         let (command, replaced) = (self.commands.current(), known.map(|known| known.command));
         let is_moved = is_move || known.is_some_and(|known| known.is_moved);
+        // A fence must also refuse the earlier write, whose descriptor may have lacked an index.
+        let index_ref = known.map_or(index_ref, |known| known.index_ref);
         let new = Buffered { index_ref, hash, row, is_moved, expect, tag, command };
         let bytes = self.bytes - known.map_or(0, |known| cost(&key, known)) + cost(&key, &new);
         let count = self.writes.len() + usize::from(known.is_none());

@@ -22,6 +22,7 @@ use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
+use std::collections::BTreeMap;
 
 /// The outcome for a transaction that the shard has aborted, or that has lost a lock.
 const LOST: CommitOutcome = CommitOutcome::Changed(u32::MAX);
@@ -91,11 +92,11 @@ impl Replica {
             return Ok(CommitOutcome::Pushed(later.next()));
         }
         latch.decide(at);
-        let tables = body
-            .writes
-            .iter()
-            .map(|write| (write.index_ref.table, write.index_ref.version))
-            .collect();
+        let mut tables = BTreeMap::new();
+        for IndexRef { table, version, .. } in body.writes.iter().map(|write| write.index_ref) {
+            let oldest = tables.entry(table).or_insert(version);
+            *oldest = version.min(*oldest);
+        }
         let change = SpillChange::Write { writes: written(&body.writes), tables };
         self.propose(term, Part::Spill { txn, at, change }, Tail::latched(latch)).await?;
         // The versions exclude other writers from now on.

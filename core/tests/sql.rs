@@ -36,6 +36,8 @@ mod naive_window;
 mod notify;
 #[path = "sql/objects.rs"]
 mod objects;
+#[path = "sql/online.rs"]
+mod online;
 #[path = "sql/overrides.rs"]
 mod overrides;
 #[path = "sql/packets.rs"]

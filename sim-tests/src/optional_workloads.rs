@@ -90,6 +90,8 @@ pub enum Extra {
     Api,
     /// ALTER SYSTEM, the lineage of tables, and the counters of rows.
     Operators,
+    /// Indexes that are built and replaced while their tables are written.
+    Online,
 }
 
 /// The extra workloads and faults of a run.
@@ -184,6 +186,19 @@ impl Setting {
         self.numbered(first, (0..count).map(|_| W::default()))
     }
 
+    fn schema_clients<B: Work + Default + 'static>(
+        &self,
+        first: usize,
+        tables: Range<u32>,
+    ) -> Vec<Box<dyn ClientScript>> {
+        // A schema change after the faults have ended could repair damage that a fault has left. So half of the seeds stop them before.
+        let end =
+            if Rng::stream(self.seed, "builders").chance(0.5) { &self.healed } else { &self.stop };
+        let builders = (first..first + BUILDERS).map(|n| self.client(n, B::default(), end));
+        let writer = |n| self.client(n, Writer::new(n, tables.clone()), &self.stop);
+        builders.chain((first + BUILDERS..).take(WRITERS).map(writer)).collect()
+    }
+
     fn numbered<W: Work + 'static>(
         &self,
         first: usize,
@@ -204,7 +219,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -229,6 +244,7 @@ impl Extra {
         Self::Dependents,
         Self::Api,
         Self::Operators,
+        Self::Online,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -255,6 +271,7 @@ impl Extra {
             Self::Dependents => Some("dependent objects"),
             Self::Api => Some("api"),
             Self::Operators => Some("operators"),
+            Self::Online => Some("online builds"),
         }
     }
 
@@ -262,7 +279,7 @@ impl Extra {
     fn probability(self) -> f64 {
         match self {
             Self::Schema | Self::Shards => 0.5,
-            Self::Topology | Self::Light | Self::Dependents | Self::Operators => 0.2,
+            Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
             Self::Splits | Self::Stale | Self::Api => 0.3,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
@@ -282,6 +299,7 @@ impl Extra {
         match self {
             Self::Schema => schema::TABLES.map(schema::create).collect(),
             Self::Numbers => vec![numbers::schema()],
+            Self::Online => schema::ONLINE.map(schema::create).collect(),
             Self::Heap => schema::HEAPS.map(schema::create).collect(),
             Self::Large => vec![large::schema()],
             Self::Heavy => heavy::schema(),
@@ -311,16 +329,8 @@ impl Extra {
     pub fn clients(self, setting: &Setting) -> Vec<Box<dyn ClientScript>> {
         let (first, stop) = (self.first_client(), &setting.stop);
         match self {
-            Self::Schema => {
-                // A schema change after the faults have ended could repair damage that a fault has left. So
-                // half of the seeds stop them before.
-                let early = Rng::stream(setting.seed, "builders").chance(0.5);
-                let healed = if early { &setting.healed } else { stop };
-                let builder = |n| setting.client(n, Builder::default(), healed);
-                let writer = |n| setting.client(n, Writer::new(n, schema::TABLES), stop);
-                let (builders, writers) = (first..first + BUILDERS, first + BUILDERS..);
-                builders.map(builder).chain(writers.take(WRITERS).map(writer)).collect()
-            }
+            Self::Schema => setting.schema_clients::<Builder>(first, schema::TABLES),
+            Self::Online => setting.schema_clients::<schema::OnlineBuilder>(first, schema::ONLINE),
             Self::Numbers => {
                 let buyer = |n| setting.client(n, SequenceClient::new(n), stop);
                 let importer = setting.client(first, SequenceImportClient::default(), stop);
@@ -403,6 +413,7 @@ impl Extra {
         match self {
             Self::Schema => check_tables(judge, world, history, schema::TABLES),
             Self::Numbers => judge.hear(numbers_check::check(&history.numbers)),
+            Self::Online => check_builds(judge, world, history),
             Self::Heap => check_tables(judge, world, history, schema::HEAPS),
             Self::Savepoints => check_tables(judge, world, history, savepoints::TABLES),
             Self::Large => check_large(judge, world, history),
@@ -488,6 +499,19 @@ fn check_tables(
         }
     }
     judge.hear(tables::check(&seen))
+}
+
+/// Checks that all builds end within half a minute, and then their tables.
+fn check_builds(judge: &Judge, world: &mut World, history: &History) -> Result<(), Violation> {
+    let running = "SELECT index_relid::regclass, phase FROM pg_stat_progress_create_index";
+    for _ in 0..30 {
+        if retry(world, &[running.to_owned()])?.is_empty() {
+            break;
+        }
+        world.run_for(std::time::Duration::from_secs(1));
+    }
+    check_audits(judge, world, history, [running, schema::ONLINE_AUDIT].map(str::to_owned))?;
+    check_tables(judge, world, history, schema::ONLINE)
 }
 
 /// Checks that no audit has a row, and that each committed transfer has written its receipt once.

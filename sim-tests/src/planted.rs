@@ -115,6 +115,7 @@ pub const BUGS: &[Bug] = &[
     may(115, "a load that is stopped commits the rows that it has"),
     may(116, "a row with a new key keeps its entries in an inverted index"),
     may(117, "an old reader skips keys that were deleted after its timestamp"),
+    may(118, "an online build uses rows from before it has locked them"),
     may(15, "a read after a pause does not look at the lease again"),
     may(21, "scanned ranges are not validated"),
     may(22, "some write-write conflicts are ignored"),

@@ -262,7 +262,12 @@ fn add_extras(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut Fault
     if [Extra::Shards, Extra::Spills, Extra::TwoPhase].iter().any(|extra| extras.contains(extra)) {
         plan.add_commit_faults(run.seed, SAFETY_PHASE);
     }
-    plan.add_extra(run.seed, ids, SAFETY_PHASE, extras.contains(&Extra::Schema));
+    plan.add_extra(
+        run.seed,
+        ids,
+        SAFETY_PHASE,
+        [Extra::Schema, Extra::Online].iter().any(|own| extras.contains(own)),
+    );
     if extras.contains(&Extra::Large) {
         // Even a follower that was down for a moment needs a snapshot.
         let config = &mut cluster.config;

@@ -222,6 +222,7 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         }
     }
     shared.step.spawn_detached(instance.background_task());
+    shared.step.spawn_detached(Rc::clone(&instance).resume_index_jobs());
     instance.accept();
     shared.serving.set(true);
     shared.outbox.push(Effect::ServiceChanged(true));

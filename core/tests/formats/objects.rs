@@ -7,9 +7,11 @@ use super::values::described;
 
 use shardforge_core::auth::principal::{Principal, RoleGrant, RoleOptions};
 use shardforge_core::auth::privilege::AclItem;
+use shardforge_core::base::time::Wall;
 use shardforge_core::parser::ast::{ParameterMode, PartitionBound, RoutineOptions, TriggerKind};
 use shardforge_core::planner::catalog::descriptor::TableDescriptor;
 use shardforge_core::planner::catalog::index::IndexOptions;
+use shardforge_core::planner::catalog::index::{BuildPhase, IndexBuild};
 use shardforge_core::planner::catalog::objects::{
     DefaultSetting, DomainDefinition, TableLineage, TypeDescriptor, TypeRules, TypeShape,
     ViewDescriptor,
@@ -82,6 +84,12 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         operators: vec!["=".into()],
         deferred: Some(false),
         is_inverted: 4 < version,
+        build: (4 < version).then_some(IndexBuild {
+            phase: BuildPhase::Dropping,
+            since: 3,
+            replaces: Some(16_440),
+            session: (7, Wall(9)),
+        }),
         ..IndexOptions::default()
     };
     table.triggers.push(TriggerDescriptor {

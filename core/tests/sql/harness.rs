@@ -271,6 +271,10 @@ impl Client {
         self.inputs.borrow_mut().push_back(Input::ClientRequested { session, request });
     }
 
+    pub fn disconnect(&self) {
+        self.inputs.borrow_mut().push_back(Input::ClientDisconnected { session: self.session });
+    }
+
     pub fn take(&self) -> Vec<ClientReply> {
         self.received.replies.take()
     }

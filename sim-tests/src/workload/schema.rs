@@ -19,6 +19,8 @@ use crate::history::{Clearing, History, Look, Row, RowChange, Span, TxnOutcome};
 pub const TABLES: Range<u32> = 0..2;
 /// The tables without a primary key whose schema does not change.
 pub const HEAPS: Range<u32> = 11..12;
+/// The tables whose indexes are built with CONCURRENTLY.
+pub const ONLINE: Range<u32> = 30..32;
 /// Indexes that a builder may create: the words before the index name, and the columns.
 const INDEXES: [(&str, &str); 4] =
     [("INDEX", "b"), ("UNIQUE INDEX", "b"), (FAILING, "c"), ("INDEX", "c, b")];
@@ -85,7 +87,9 @@ pub fn by_id(rows: &Rows) -> Result<BTreeMap<u64, Row>, String> {
 
 /// Returns whether the error is a duplicate in the unique index on `c`. These are expected.
 fn is_about_c(error: &SqlError) -> bool {
-    let is_on_c = |name: &String| TABLES.into_iter().any(|table| *name == index_name(table, ON_C));
+    let is_on_c = |name: &String| {
+        TABLES.chain(ONLINE).any(|table| name.starts_with(&index_name(table, ON_C)))
+    };
     error.state == sqlstate::UNIQUE_VIOLATION && error.constraint.as_ref().is_some_and(is_on_c)
 }
 
@@ -382,5 +386,56 @@ impl Work for Builder {
 
     fn pause_max(&self) -> Option<Duration> {
         Some(BUILDER_PAUSE)
+    }
+}
+
+/// Returns each table that differs from one of its indexes.
+pub const ONLINE_AUDIT: &str = "SELECT t FROM unnest('{small30, small31}'::regclass[]) t WHERE shardforge_check_table(t) <> '{}'";
+
+/// A client that builds indexes with CONCURRENTLY, and compares them with their table.
+#[derive(Debug, Default)]
+pub struct OnlineBuilder {
+    statement: String,
+    differences: Rows,
+}
+
+impl Work for OnlineBuilder {
+    fn begin(&mut self, rng: &mut Rng) -> bool {
+        let (table, index) = (pick(&ONLINE, rng), rng.below(INDEXES.len() as u64) as usize);
+        let (name, (kind, columns)) = (index_name(table, index), INDEXES[index]);
+        self.statement = match rng.below(20) {
+            0..6 => format!(
+                "CREATE {kind} CONCURRENTLY IF NOT EXISTS {name} ON small{table} ({columns})"
+            ),
+            6..10 => format!("REINDEX INDEX CONCURRENTLY {name}"),
+            10..13 => format!("DROP INDEX IF EXISTS {name}, {}", index_name(table, ON_C)),
+            13 => format!("ALTER TABLE small{table} ALTER c TYPE int USING c + 0"),
+            _ => ONLINE_AUDIT.to_owned(),
+        };
+        true
+    }
+
+    fn statement(&mut self, step: usize, rows: &Rows, _: &str) -> Option<String> {
+        self.differences = if step == 0 { Rows::new() } else { rows.clone() };
+        (step == 0).then(|| self.statement.clone())
+    }
+
+    fn end(&mut self, history: &mut History, span: Span, _: TxnOutcome) {
+        history.tables.disagreements.extend(
+            self.differences
+                .drain(..)
+                .map(|table| format!("{span:?}: an index differs from {table:?}")),
+        );
+    }
+
+    /// The other builder may drop the index, or fail to build it.
+    fn allows(&self, error: &SqlError) -> bool {
+        Builder::default().allows(error)
+            || error.state == sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE
+                && !error.message.contains("does not match")
+    }
+
+    fn pause_max(&self) -> Option<Duration> {
+        Some(BUILDER_PAUSE / 3)
     }
 }

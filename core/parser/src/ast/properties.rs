@@ -133,7 +133,12 @@ impl Statement {
 }
 
 fn of_object(statement: &ObjectStatement) -> Properties {
-    let in_block = !matches!(statement, ObjectStatement::AlterSystem(_));
+    let in_block = !matches!(
+        statement,
+        ObjectStatement::AlterSystem(_)
+            | ObjectStatement::Reindex { concurrently: true, .. }
+            | ObjectStatement::Reindex { kind: ObjectKind::Schema | ObjectKind::Database, .. }
+    );
     Properties { in_block, ..Properties::new(statement.tag(), Runner::Schema) }
 }
 

@@ -31,8 +31,24 @@ pub enum ObjectStatement {
         /// Not `WITH NO DATA`.
         with_data: bool,
     },
-    /// `REFRESH MATERIALIZED VIEW`, and whether it gets rows.
-    Refresh(ObjectName, bool),
+    /// `REFRESH MATERIALIZED VIEW`
+    Refresh {
+        /// The view.
+        name: ObjectName,
+        /// Not `WITH NO DATA`.
+        with_data: bool,
+        /// `CONCURRENTLY`
+        concurrently: bool,
+    },
+    /// `REINDEX`
+    Reindex {
+        /// An index, a table, a schema or a database.
+        kind: super::ObjectKind,
+        /// Its name.
+        name: ObjectName,
+        /// `CONCURRENTLY`
+        concurrently: bool,
+    },
     /// `ALTER DATABASE … SET` and `ALTER ROLE … SET`
     SetDefault {
         /// The database, or all of them.
@@ -75,7 +91,9 @@ impl ObjectStatement {
             Self::CreateDomain(..) => "CREATE DOMAIN",
             Self::CreateComposite(..) => "CREATE TYPE",
             Self::CreateMaterialized { .. } => "CREATE MATERIALIZED VIEW",
-            Self::Refresh(..) => "REFRESH MATERIALIZED VIEW",
+            Self::Reindex { concurrently: true, .. } => "REINDEX CONCURRENTLY",
+            Self::Reindex { .. } => "REINDEX",
+            Self::Refresh { .. } => "REFRESH MATERIALIZED VIEW",
             Self::SetDefault { role: None, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",
             Self::AlterSystem(_) => "ALTER SYSTEM",

@@ -171,5 +171,8 @@ impl Binder<'_> {
 
 fn chosen(table: &TableDescriptor, is_wanted: impl Fn(&IndexDescriptor) -> bool) -> Vec<usize> {
     let indexes = table.indexes.iter().enumerate();
-    indexes.filter(|(_, index)| is_wanted(index)).map(|(at, _)| at).collect()
+    indexes
+        .filter(|(_, index)| index.options.build.is_none() && is_wanted(index))
+        .map(|(at, _)| at)
+        .collect()
 }

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
+use shardforge_base::time::Wall;
 use shardforge_value::expr::Expr;
 use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
@@ -35,9 +36,40 @@ pub struct IndexOptions {
     /// Whether a row has an entry for each term of its keys. An index from before cluster version 7 has none.
     #[serde(skip)]
     pub is_inverted: bool,
+    /// Set while the index is invalid. Queries and constraints do not rely on it then.
+    #[serde(skip)]
+    pub build: Option<IndexBuild>,
     /// Set by the binder.
     #[serde(skip)]
     pub bound: BoundIndexCell,
+}
+
+/// The stored state of an index that is built or replaced while its table is written.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct IndexBuild {
+    /// What writers do with the index, and what comes next.
+    pub phase: BuildPhase,
+    /// The first version of the table's descriptor with this phase.
+    pub since: u32,
+    /// The OID of the index that gets the new entries, for REINDEX.
+    pub replaces: Option<u32>,
+    /// The process number and the start of the session that does the work.
+    pub session: (u32, Wall),
+}
+
+/// The phases of an invalid index. Writers remove the entries of old rows in all of them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub enum BuildPhase {
+    /// Writers add no entries, because older writers would not remove them.
+    DeleteOnly,
+    /// Writers add entries, and the build adds those of the other rows.
+    WriteOnly,
+    /// As `DeleteOnly`, but only REINDEX continues the build.
+    Failed,
+    /// The index has the entries that REINDEX has replaced. Older transactions still read them.
+    Replaced,
+    /// Only older writers still add entries. The index is removed after them.
+    Dropping,
 }
 
 /// The bound expressions and predicate of an index.
@@ -83,9 +115,19 @@ impl IndexOptions {
         self.method.as_deref().is_none_or(|method| method == "hash") || !self.operators.is_empty()
     }
 
+    /// Whether writers add the entries of new rows.
+    #[inline]
+    pub fn takes_entries(&self) -> bool {
+        self.build
+            .is_none_or(|build| matches!(build.phase, BuildPhase::WriteOnly | BuildPhase::Replaced))
+    }
+
     /// Whether each row has an entry that consists of its columns.
     pub fn is_plain(&self) -> bool {
-        self.expressions.is_empty() && self.predicate.is_none() && self.has_entries()
+        self.expressions.is_empty()
+            && self.predicate.is_none()
+            && self.has_entries()
+            && self.build.is_none()
     }
 
     /// Returns the kind of terms for the key at a position, which has this type.

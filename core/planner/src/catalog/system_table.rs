@@ -180,13 +180,11 @@ impl Described for TableDescriptor {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
             (5, parts) => {
-                let (inverted, rest): (Vec<bool>, Vec<u8>) = from_postcard(parts)?;
+                let (states, rest): (Vec<_>, Vec<u8>) = from_postcard(parts)?;
                 let mut table = Self::decode(&[&[4], &rest[..]].concat())?;
-                table
-                    .indexes
-                    .iter_mut()
-                    .zip(inverted)
-                    .for_each(|(index, flag)| index.options.is_inverted = flag);
+                table.indexes.iter_mut().zip(states).for_each(|(index, state)| {
+                    (index.options.is_inverted, index.options.build) = state
+                });
                 Ok(table)
             }
             (version, parts) => {
@@ -209,18 +207,18 @@ impl Described for TableDescriptor {
     }
 
     /// The fields of each version follow those of the version before. Version 5 contains version 4. Only a table with an
-    /// inverted index needs it, so the previous program can read all others.
+    /// inverted or invalid index needs it, so the previous program can read all others.
     fn encode(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
         let kinds = (&self.materialized, &self.partitioning);
-        let inverted: Vec<_> = options.iter().map(|own| own.is_inverted).collect();
+        let states: Vec<_> = options.iter().map(|own| (own.is_inverted, own.build)).collect();
         let fourth = to_versioned(
             Format { version: 4, ..Self::FORMAT },
             &(self, rules, options, &self.triggers, kinds, resolutions(self)),
         );
-        if inverted.contains(&true) {
-            to_versioned(Self::FORMAT, &(inverted, &fourth[1..]))
+        if states.iter().any(|state| *state != (false, None)) {
+            to_versioned(Self::FORMAT, &(states, &fourth[1..]))
         } else {
             fourth
         }

@@ -91,7 +91,8 @@ impl<'a> IndexConditions<'a> {
         if index.options.is_plain() {
             return Some(own);
         }
-        let (keys, predicate) = &index.options.bound.0.get()?.normalized;
+        let (keys, predicate) =
+            &index.options.bound.0.get().filter(|_| index.options.build.is_none())?.normalized;
         if let Some(predicate) = predicate {
             let all: Vec<Expr> = conjuncts.iter().map(Expr::normalized).collect();
             own.implied = (0..all.len()).filter(|at| predicate.implies(&all[*at])).collect();

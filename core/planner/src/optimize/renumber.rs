@@ -116,7 +116,6 @@ impl Renumber {
                 self.exprs(calls.iter_mut().flat_map(|call| &mut call.args));
             }
             PhysicalPlan::CteScan { .. } | PhysicalPlan::Work { .. } => {}
-
             PhysicalPlan::Window { input, partition, order, calls } => {
                 self.input(input);
                 self.window(partition, order, calls);

@@ -14,6 +14,8 @@ use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::advisory::AdvisoryLocks;
+use shardforge_kv::txn::types::Isolation;
+use shardforge_planner::catalog::system_table::SystemTable;
 
 /// Length of the text of a statement that is kept, in bytes. PostgreSQL's `track_activity_query_size`.
 const QUERY_BYTES: usize = 1_023;
@@ -29,6 +31,8 @@ pub struct Activity {
     pub(crate) changed: Cell<Wall>,
     pub(crate) query: RefCell<String>,
     pub(crate) query_start: Cell<Option<Wall>>,
+    /// The OID of the index that it builds, and the number of rows that have their entries.
+    pub(crate) progress: Cell<(u32, i64)>,
     open: RefCell<Weak<OpenTransaction>>,
 }
 
@@ -42,6 +46,7 @@ impl Activity {
             changed: Cell::new(now),
             query: RefCell::default(),
             query_start: Cell::default(),
+            progress: Cell::default(),
             open: RefCell::default(),
         })
     }
@@ -117,7 +122,8 @@ pub struct SessionView {
 pub(crate) struct OpenView {
     pub(crate) number: u64,
     pub(crate) began: Wall,
-    /// The tables that it uses, and those that it has closed to others (`true`).
+    /// The tables that it uses, and those that it has closed to others (`true`). The system table of descriptors is
+    /// among them if it may still write with those of its snapshot.
     pub(crate) tables: Vec<(TableId, TableUse, bool)>,
     pub(crate) waits_since: Option<Wall>,
 }
@@ -125,10 +131,17 @@ pub(crate) struct OpenView {
 impl SessionView {
     fn of(process: u32, client: &ClientInfo) -> Self {
         let activity = &client.activity;
+        let descriptors = |open: &OpenTransaction| {
+            let keeps = open.isolation != Isolation::ReadCommitted
+                && open.has_begun()
+                && !open.is_autocommit()
+                && !open.read_only.get();
+            keeps.then(|| (SystemTable::Tables.index_ref().table, TableUse::Read, false))
+        };
         let open = activity.transaction().map(|open| OpenView {
             number: open.txn.id().number,
             began: open.began,
-            tables: open.txn.used_tables(),
+            tables: open.txn.used_tables().into_iter().chain(descriptors(&open)).collect(),
             waits_since: open.txn.awaited_lock(),
         });
         Self {

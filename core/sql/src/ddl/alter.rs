@@ -2,6 +2,7 @@
 
 use super::create_table;
 use super::fill::{self, Filling};
+use super::index_job;
 use super::{lock, names};
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
@@ -25,7 +26,8 @@ pub(super) async fn create_index(
         let skipped = create.if_not_exists && is_taken(catalog, &table, create.name.as_ref());
         Ok((!skipped).then_some(table))
     };
-    let locked = lock::bind_against(context, TableUse::Write, find).await?;
+    let is_online = create.concurrently && index_job::is_possible(context);
+    let locked = lock::bind_against(context, (!is_online).then_some(TableUse::Write), find).await?;
     let Some(locked) = locked else {
         let name = create.name.as_ref().map_or("", |name| &name.text);
         let exists = names::exists_already(name);
@@ -48,20 +50,10 @@ pub(super) async fn create_index(
         let name = create.name.as_ref().map_or("", |name| &name.text);
         return Err(names::exists_already(name));
     }
-    let name = match &create.name {
-        Some(name) => name.text.clone(),
-        None => {
-            let names: Vec<_> = create
-                .columns
-                .iter()
-                .map(|key| super::index::key_name(&key.value.expr))
-                .chain(create.key.include.iter().map(|name| name.text.as_str()))
-                .collect();
-            let joined = names.join("_");
-            let parts = (table.name.as_str(), joined.as_str(), "idx");
-            names::choose(&catalog, table.database, &table.schema, parts, &[])
-        }
-    };
+    let name = create
+        .name
+        .as_ref()
+        .map_or_else(|| generated_name(create, table, &catalog), |name| name.text.clone());
     let oid = context.new_number().await?;
     let mut new = (**table).clone();
     new.version += 1;
@@ -78,13 +70,30 @@ pub(super) async fn create_index(
         options,
     });
     names::claim(context, &table.schema, &name, oid).await?;
-    lock::fence(context, &locked).await?;
     let at = new.indexes.len() - 1;
-    let filling = Filling { indexes: vec![at], ..Filling::default() };
-    if has_entries {
-        fill::table(context, table, &new, &filling).await?;
+    if !is_online {
+        lock::fence(context, &locked).await?;
+    }
+    if has_entries && is_online {
+        index_job::begin(&mut new, at, None, context);
+    } else if has_entries {
+        fill::table(context, table, &new, &Filling { indexes: vec![at], ..Filling::default() })
+            .await?;
     }
     replace(context, &locked, &new).await
+}
+
+fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catalog) -> String {
+    let keys = create.columns.iter().map(|key| super::index::key_name(&key.value.expr));
+    let names: Vec<_> =
+        keys.chain(create.key.include.iter().map(|name| name.text.as_str())).collect();
+    names::choose(
+        catalog,
+        table.database,
+        &table.schema,
+        (&table.name, &names.join("_"), "idx"),
+        &[],
+    )
 }
 
 /// Whether a relation already has the name of the new index.

@@ -39,6 +39,11 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
     if let [AlterTableAction::Schema(to)] = alter.actions.as_slice() {
         return set_schema(alter, to, context).await;
     }
+    if let [AlterTableAction::ValidateConstraint(name)] = alter.actions.as_slice()
+        && Box::pin(super::validate::online(&alter.name, name, context)).await?
+    {
+        return Ok(());
+    }
     let find = |catalog: &Catalog| match alter.if_exists {
         true => names::find_table(context, catalog, &alter.name),
         false => names::table(context, catalog, &alter.name).map(Some),

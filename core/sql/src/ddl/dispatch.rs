@@ -198,8 +198,11 @@ async fn object(
                 return Ok(format!("SELECT {count}"));
             }
         }
-        ObjectStatement::Refresh(name, with_data) => {
-            materialized::refresh(name, *with_data, context).await?
+        ObjectStatement::Refresh { name, with_data, concurrently } => {
+            materialized::refresh(name, (*with_data, *concurrently), context).await?
+        }
+        ObjectStatement::Reindex { kind, name, concurrently } => {
+            super::reindex::reindex(*kind, name, *concurrently, context).await?
         }
         ObjectStatement::SetDefault { database, role, setting } => {
             database::set_default(database.as_ref(), role.as_ref(), setting.as_ref(), context)
@@ -220,7 +223,7 @@ async fn object(
         ObjectStatement::Security(statement) => security(statement, context).await?,
         ObjectStatement::Do(code) => context.services.routines.run_block(code, context).await?,
     }
-    Ok(statement.tag().to_owned())
+    Ok(statement.tag().trim_end_matches(" CONCURRENTLY").to_owned())
 }
 
 async fn security(statement: &SecurityStatement, context: &ExecContext) -> Result<(), SqlError> {

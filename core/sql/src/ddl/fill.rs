@@ -176,7 +176,7 @@ async fn verify(
 }
 
 /// Changes the message for a duplicate key to PostgreSQL's message for a failed index build.
-fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> SqlError {
+pub(super) fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> SqlError {
     if error.state == sqlstate::UNIQUE_VIOLATION {
         let name = error.constraint.clone().unwrap_or_else(|| table.name.clone());
         error.message = format!("could not create unique index \"{name}\"");

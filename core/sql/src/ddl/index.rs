@@ -10,7 +10,6 @@ use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::stored::StoredSql;
-use shardforge_value::terms::TermKind;
 use shardforge_value::types::DataType;
 use shardforge_value::types::compound::range;
 use std::rc::Rc;
@@ -35,17 +34,14 @@ pub(super) fn describe(
         }
     }
     check_count(create.columns.len())?;
-    let may_invert = !options.has_entries()
-        && options.method.as_deref() != Some("brin")
-        && ClusterVersion::INVERTED <= context.services.config.node_services.cluster_version();
+
     for key in &create.columns {
         let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
         // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
         if options.has_entries() && (create.unique || ty != DataType::Jsonb) || ty.is_transient() {
             check_type(&ty)?;
         }
-        options.is_inverted |=
-            may_invert && TermKind::of(&ty, key.class.as_ref().map(|name| &*name.text)).is_some();
+
         let column = match bound {
             shardforge_value::expr::Expr::Column(at) => at as u16,
             _ => {
@@ -72,7 +68,25 @@ pub(super) fn describe(
         options.uses.extend(stored.columns());
         options.predicate = Some(stored);
     }
+    options.is_inverted = has_terms(table, &columns, &options, context);
     Ok((columns, options))
+}
+
+/// Whether an index is inverted if it is built now.
+pub(super) fn has_terms(
+    table: &TableDescriptor,
+    columns: &[IndexColumn],
+    options: &IndexOptions,
+    context: &ExecContext,
+) -> bool {
+    let ty = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
+        Some(at) => &options.expressions[usize::from(at)].1,
+        None => &table.columns[usize::from(key.column)].ty,
+    };
+    !options.has_entries()
+        && options.method.as_deref() != Some("brin")
+        && ClusterVersion::INVERTED <= context.services.config.node_services.cluster_version()
+        && columns.iter().enumerate().any(|(at, key)| options.term_kind(at, ty(key)).is_some())
 }
 
 /// Fails if an index cannot contain an expression or predicate.

@@ -82,13 +82,14 @@ pub(super) async fn bind<D: Lockable>(
     bind_against(context, TableUse::Read, find).await
 }
 
-/// As [`bind`], but does not wait for transactions that use the table only in a weaker way than `from`.
+/// As [`bind`], but does not wait for transactions that use the table only in a weaker way than `from`. With `None`
+/// it excludes only other schema changes.
 pub(super) async fn bind_against<D: Lockable>(
     context: &ExecContext,
-    from: TableUse,
+    from: impl Into<Option<TableUse>>,
     find: impl Fn(&Catalog) -> Result<Option<Rc<D>>, SqlError>,
 ) -> Result<Option<Locked<D>>, SqlError> {
-    let (open, wait) = (&context.open, context.facts.wait);
+    let (open, wait, from) = (&context.open, context.facts.wait, from.into());
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
         let Some(found) = find(&*open.catalog().await?)? else { return Ok(None) };
@@ -102,7 +103,8 @@ pub(super) async fn bind_against<D: Lockable>(
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
         open.change_catalog()?;
-        if let Some(table) = found.table().filter(|table| !open.is_new(table.id)) {
+        if let Some((table, from)) = found.table().filter(|table| !open.is_new(table.id)).zip(from)
+        {
             open.txn.lock_table(table.id, from, wait).await?;
             if from == TableUse::Read {
                 open.txn.lock_object(table.oid, LockMode::NoKeyExclusive, wait).await?;

@@ -25,6 +25,7 @@ use shardforge_kv::mvcc::version;
 use shardforge_kv::mvcc::version::VersionValue;
 use shardforge_kv::txn::export::block_rows;
 use shardforge_kv::txn::types::BulkRow;
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::system_table::SystemTable;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
@@ -180,11 +181,20 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
     context.audit("check", AuditRecord { action: "read", object, ..AuditRecord::default() });
     let (table, context) =
         (catalog.storage_of(Rc::clone(table)), &context.as_owner(&catalog, table.owner));
-    let access = TableAccess::new(Rc::clone(&table));
+    compare_indexes(&table, |index| index.options.build.is_none(), context).await
+}
+
+/// Returns a message for each chosen index whose entries differ from those of the table's rows.
+pub(super) async fn compare_indexes(
+    table: &Rc<TableDescriptor>,
+    is_chosen: impl Fn(&IndexDescriptor) -> bool,
+    context: &ExecContext,
+) -> Result<Vec<String>, SqlError> {
+    let access = TableAccess::new(Rc::clone(table));
     let mut indexes: Vec<_> = table
         .indexes
         .iter()
-        .filter(|index| index.id != IndexId(0) && !index.primary)
+        .filter(|index| index.id != IndexId(0) && !index.primary && is_chosen(index))
         .map(|index| (index, Entries::default()))
         .collect();
     let mut rows = Rows::new(&access);

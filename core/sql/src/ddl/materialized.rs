@@ -6,9 +6,11 @@ use crate::context::execution::ExecContext;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::TableId;
 use shardforge_base::limit;
+use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{CreateView, ObjectName, Query};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::objects::{MaterializedView, ViewDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
 use std::rc::Rc;
 
 /// Creates a materialized view. Returns the number of its rows if it was filled.
@@ -46,13 +48,16 @@ pub(super) async fn create(
     if with_data { fill(&table, context).await.map(Some) } else { Ok(None) }
 }
 
-/// Gives a materialized view new storage, as TRUNCATE does, and fills it.
+/// Gives a materialized view new storage, as TRUNCATE does, and fills it. With CONCURRENTLY, readers wait only after that.
 pub(super) async fn refresh(
     name: &ObjectName,
-    with_data: bool,
+    (with_data, concurrently): (bool, bool),
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let locked = lock::named_table(context, name).await?;
+    let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
+    let from = if concurrently { TableUse::Write } else { TableUse::Read };
+    let locked =
+        lock::bind_against(context, from, find).await?.ok_or_else(|| names::undefined(name))?;
     let mut new = (*locked.value).clone();
     let Some(own) = &mut new.materialized else {
         let message = format!("\"{name}\" is not a materialized view");
@@ -65,6 +70,10 @@ pub(super) async fn refresh(
     alter::replace(context, &locked, &new).await?;
     if with_data {
         fill(&Rc::new(new), context).await?;
+    }
+    if concurrently {
+        context.open.txn.lock_table(locked.value.id, TableUse::Read, context.facts.wait).await?;
+        context.open.renew_catalog(&context.services).await?;
     }
     Ok(())
 }

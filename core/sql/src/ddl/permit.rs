@@ -158,7 +158,7 @@ impl Permit<'_> {
                 })
             }
             ObjectStatement::DropTrigger(_, table, _)
-            | ObjectStatement::Refresh(table, _)
+            | ObjectStatement::Refresh { name: table, .. }
             | ObjectStatement::CreatePartition(table, ..)
             | ObjectStatement::Detach(table, _)
             | ObjectStatement::AttachIndex(table) => self.own(table),
@@ -175,6 +175,7 @@ impl Permit<'_> {
             }
             ObjectStatement::AlterSystem(_) => self.attribute(|_| false, "run ALTER SYSTEM"),
             ObjectStatement::Do(_) => Ok(()),
+            ObjectStatement::Reindex { kind, name, .. } => self.own_object(*kind, name),
             ObjectStatement::Security(statement) => self.security(statement),
         }
     }

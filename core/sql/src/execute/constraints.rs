@@ -160,7 +160,7 @@ pub(super) async fn keys(
     index: &IndexDescriptor,
     row: &[Datum],
 ) -> Result<Option<Row>, SqlError> {
-    if index.options.is_plain() {
+    if index.options.stored().next().is_none() {
         return Ok(Some(
             index.columns.iter().map(|key| row[usize::from(key.column)].clone()).collect(),
         ));

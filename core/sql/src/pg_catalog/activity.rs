@@ -11,6 +11,7 @@ use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::{Datum, Row};
@@ -126,6 +127,57 @@ pub(super) async fn locks(source: &Source<'_>) -> Vec<Row> {
         for (key, mode, granted) in held {
             let mode = if mode == LockMode::Shared { "ShareLock" } else { "ExclusiveLock" };
             rows.push(advisory(line(mode, granted), &key).done());
+        }
+    }
+    rows
+}
+
+/// Returns the running builds of the current database. Only the node of a build has the number of its rows.
+pub(super) fn index_builds(source: &Source<'_>) -> Vec<Row> {
+    let (context, mut rows) = (source.context, Vec::new());
+    for table in
+        source.catalog.present().tables(source.database).filter(|own| own.partition.is_none())
+    {
+        for (index, build) in
+            table.indexes.iter().filter_map(|own| Some((own.oid, own.options.build?)))
+        {
+            let phase = match build.phase {
+                BuildPhase::DeleteOnly => "waiting for writers before build",
+                BuildPhase::WriteOnly => "building index",
+                BuildPhase::Replaced => "waiting for readers before marking dead",
+                BuildPhase::Dropping => "waiting for readers before dropping",
+                BuildPhase::Failed => continue,
+            };
+            let mut line = Line::nulls(source.view)
+                .int4("pid", build.session.0 as i32)
+                .oid("datid", source.database)
+                .text("datname", &context.facts.database.name)
+                .oid("relid", table.oid)
+                .oid("index_relid", index)
+                .text("phase", phase)
+                .text(
+                    "command",
+                    if build.replaces.is_some() {
+                        "REINDEX CONCURRENTLY"
+                    } else {
+                        "CREATE INDEX CONCURRENTLY"
+                    },
+                );
+            let may_count = [table.owner, READ_ALL_STATS]
+                .into_iter()
+                .any(|role| context.authority(&source.catalog).reaches(role, Reach::Privileges));
+            if let Some(client) =
+                context.services.clients.borrow().get(&build.session.0).filter(|_| may_count)
+            {
+                let ((running, done), total) = (
+                    client.activity.progress.get(),
+                    context.services.statistics.current(table.oid),
+                );
+                line = line
+                    .int8("tuples_done", if running == index { done } else { 0 })
+                    .int8("tuples_total", total.map_or(0, |known| known.rows as i64));
+            }
+            rows.push(line.done());
         }
     }
     rows

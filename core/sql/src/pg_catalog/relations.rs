@@ -271,8 +271,8 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .bool("indisexclusion", !index.options.operators.is_empty())
             .bool("indisprimary", index.primary)
             .bool("indimmediate", index.options.deferred.is_none())
-            .bool("indisvalid", true)
-            .bool("indisready", true)
+            .bool("indisvalid", index.options.build.is_none())
+            .bool("indisready", index.options.takes_entries())
             .bool("indislive", true)
             .bool("indnullsnotdistinct", index.options.nulls_equal)
             .set(

@@ -11,6 +11,7 @@ mod declared;
 mod extended;
 mod fast_path;
 mod inbox;
+mod index_jobs;
 pub mod instance;
 pub mod login;
 pub mod majority;

@@ -63,7 +63,11 @@ impl Session {
                 is_undone = result.is_err() && open.txn.undo_writes(savepoint).await.is_ok();
                 open.txn.release_savepoint(savepoint);
             }
+            let indexes = self.objects.index_jobs.take();
             let error = match result {
+                Ok(completion) if !indexes.is_empty() => {
+                    return Box::pin(self.run_index_jobs(indexes)).await.map(|()| completion);
+                }
                 Ok(completion) => {
                     self.record(request, mark, &completion);
                     return Ok(completion);

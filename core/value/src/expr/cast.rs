@@ -127,6 +127,19 @@ fn cast_text(
             Err(_) if let Some(catalog) = context.catalog => catalog.oid_of(to, text),
             other => other,
         },
+        DataType::Array(element)
+            if matches!(
+                **element,
+                DataType::Regclass
+                    | DataType::Regtype
+                    | DataType::Regproc
+                    | DataType::Regnamespace
+                    | DataType::Regrole
+            ) =>
+        {
+            let names = DataType::array_of(DataType::Text);
+            cast(&parse_text(&names, text, &context.moment())?, &names, to, explicit, context)
+        }
         _ => parse_text(to, text, &context.moment()),
     }
 }

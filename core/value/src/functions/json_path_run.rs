@@ -94,22 +94,7 @@ impl<'a> PathRun<'a> {
                 self.push(&mut out, value)?;
             }
             PathExpr::Steps(base, steps) => {
-                out = self.items(base, here)?;
-                let mut here = here;
-                for step in steps {
-                    let mut next = Vec::new();
-                    for item in &out {
-                        match self.step(item, step, here, true, &mut next) {
-                            Err(error)
-                                if here.is_descendant
-                                    && [ARRAY_NOT_FOUND, MEMBER_NOT_FOUND, OBJECT_NOT_FOUND]
-                                        .contains(&error.state.as_str()) => {}
-                            result => result?,
-                        }
-                    }
-                    here.is_descendant |= matches!(step, PathStep::AnyLevel(..));
-                    out = next;
-                }
+                out = self.steps(self.items(base, here)?, steps, here)?
             }
             PathExpr::Arithmetic(op, operands) => {
                 let left = self.number(
@@ -142,6 +127,29 @@ impl<'a> PathRun<'a> {
                 Some(false) => "false".to_owned(),
                 None => "null".to_owned(),
             }),
+        }
+        Ok(out)
+    }
+
+    fn steps(
+        &self,
+        mut out: Vec<String>,
+        steps: &[PathStep],
+        mut here: Here<'_>,
+    ) -> Result<Vec<String>, SqlError> {
+        for step in steps {
+            let mut next = Vec::new();
+            for item in &out {
+                match self.step(item, step, here, true, &mut next) {
+                    Err(error)
+                        if here.is_descendant
+                            && [ARRAY_NOT_FOUND, MEMBER_NOT_FOUND, OBJECT_NOT_FOUND]
+                                .contains(&error.state.as_str()) => {}
+                    result => result?,
+                }
+            }
+            here.is_descendant |= matches!(step, PathStep::AnyLevel(..));
+            out = next;
         }
         Ok(out)
     }

@@ -60,8 +60,11 @@ pub(super) fn statement(cursor: &mut Cursor) -> Result<Option<ObjectStatement>, 
         ("create", "materialized") => materialized(cursor)?,
         ("refresh", "materialized") => {
             cursor.expect("view")?;
-            cursor.eat("concurrently");
-            ObjectStatement::Refresh(cursor.object_name()?, with_data(cursor))
+            ObjectStatement::Refresh {
+                concurrently: cursor.eat("concurrently"),
+                name: cursor.object_name()?,
+                with_data: with_data(cursor),
+            }
         }
         ("alter", "system") => ObjectStatement::AlterSystem(setting(cursor)?),
         ("alter", "database" | "role" | "user")

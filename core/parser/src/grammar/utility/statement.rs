@@ -33,13 +33,14 @@ pub(crate) fn statement(cursor: &mut Cursor, word: &str) -> Result<Statement, Sq
                 })
             }
         }
+        "reindex" => vacuum::reindex(cursor),
         "lock" => lock::lock(cursor),
         "checkpoint" => {
             cursor.skip(1);
             Ok(Statement::Checkpoint)
         }
         "listen" | "unlisten" | "notify" => notify::statement(cursor, word),
-        "cluster" | "import" | "load" | "reindex" | "security" => {
+        "cluster" | "import" | "load" | "security" => {
             Err(cursor.unsupported(&word.to_ascii_uppercase()))
         }
         _ => Err(cursor.unexpected()),

@@ -1,8 +1,8 @@
-//! Parses VACUUM and ANALYZE.
+//! Parses VACUUM, ANALYZE and REINDEX.
 
 use sqlparser::tokenizer::Token;
 
-use crate::ast::{Statement, Vacuum};
+use crate::ast::{ObjectKind, ObjectStatement, Statement, Vacuum};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
 
@@ -33,6 +33,31 @@ pub(super) fn analyze(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     vacuum.tables = tables(cursor)?;
     Ok(Statement::Analyze(vacuum))
+}
+
+/// Parses `REINDEX [(CONCURRENTLY)] {INDEX | TABLE | SCHEMA | DATABASE} [CONCURRENTLY] name`.
+pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let has_option = cursor.peek_is_open();
+    if has_option {
+        cursor.enclosed(|cursor| {
+            match cursor.eat("concurrently") && cursor.peek() == Some(&Token::RParen) {
+                true => Ok(()),
+                false => Err(cursor.unsupported("this option of REINDEX")),
+            }
+        })?;
+    }
+    cursor.refuse(&["SYSTEM"])?;
+    let kind = cursor.choose(&[
+        ("index", ObjectKind::Index),
+        ("table", ObjectKind::Table),
+        ("schema", ObjectKind::Schema),
+        ("database", ObjectKind::Database),
+    ])?;
+    let concurrently = cursor.eat("concurrently") || has_option;
+    Ok(Statement::Object(
+        ObjectStatement::Reindex { kind, name: cursor.object_name()?, concurrently }.into(),
+    ))
 }
 
 fn tables(cursor: &mut Cursor) -> Result<Vec<crate::ast::ObjectName>, SqlError> {

@@ -4,11 +4,15 @@ use super::TableWriter;
 use crate::execute::constraints;
 use crate::execute::exclusion::note_entry;
 use crate::execute::row_id::OldRow;
+use crate::store::table_access::IndexEntry;
 use bytes::Bytes;
 use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::types::WriteKind;
+use shardforge_kv::txn::types::{Found, LockWait};
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
 use std::collections::BTreeSet;
@@ -35,10 +39,51 @@ impl TableWriter<'_> {
         self.flush_if_full().await
     }
 
+    /// Writes the entries of locked rows for the index at a position, which other transactions maintain, too.
+    ///
+    /// # Errors
+    ///
+    /// 23505 for a duplicate. 55P03 if another transaction has locked a unique key; nothing is written then.
+    pub(crate) async fn backfill(&mut self, at: usize, rows: Vec<Found>) -> Result<(), SqlError> {
+        let (access, context) = (Rc::clone(&self.access), self.context);
+        let (index, wanted, mut entries) =
+            (&access.descriptor.indexes[at], access.key_columns(), Vec::new());
+        for found in rows {
+            let row = (&access.decode_some(&found.row, &wanted)?[..], &found.key);
+            if index.options.is_inverted {
+                Box::pin(self.change_terms(at, None, Some(row))).await?;
+            }
+            entries.extend(constraints::entry(&access, context, index, row).await?);
+            context.tick(2).await;
+        }
+        let index_ref = access.index_ref(index.id);
+        let keys: Vec<_> = entries
+            .iter()
+            .filter(|_| index.unique)
+            .map(|entry| (entry.key.clone(), entry.hash))
+            .collect();
+        let mut stored = context
+            .open
+            .txn
+            .get_routed(index_ref, &keys, LockMode::Exclusive, LockWait::No)
+            .await?
+            .into_iter();
+        for entry in entries {
+            let kind = match stored.next() {
+                None => WriteKind::Put(entry.row),
+                Some(None) => WriteKind::InsertLocked(entry.row),
+                Some(Some(found)) if found.row == entry.row => continue,
+                Some(Some(_)) => WriteKind::Insert(entry.row),
+            };
+            self.push(index_ref, entry.hash, entry.key, kind, None, self.tags[at]);
+        }
+        self.finish().await
+    }
+
     pub(super) async fn add_entries(&mut self, row: &[Datum], key: &Key) -> Result<(), SqlError> {
         let access = Rc::clone(&self.access);
         for (at, index) in access.descriptor.indexes.iter().enumerate() {
-            if index.primary {
+            if index.primary || !index.options.takes_entries() {
                 continue;
             } else if index.options.is_inverted {
                 Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
@@ -90,9 +135,11 @@ impl TableWriter<'_> {
                 Box::pin(self.change_terms(at, Some((&old.values, &old.key)), Some((new, key))))
                     .await?;
             }
-            let gone =
-                constraints::entry(&access, self.context, index, (&old.values, &old.key)).await?;
-            let come = constraints::entry(&access, self.context, index, (new, key)).await?;
+            let gone = self.old_entry(index, old).await?;
+            let come = match index.options.takes_entries() {
+                true => constraints::entry(&access, self.context, index, (new, key)).await?,
+                false => None,
+            };
             // B79: a row that leaves a partial index keeps its entry.
             let gone = bug!(self.context.services.config.faults, 79, come.as_ref().and(gone), gone);
             if let Some(gone) = gone {
@@ -111,6 +158,16 @@ impl TableWriter<'_> {
         Ok(())
     }
 
+    async fn old_entry(
+        &self,
+        index: &IndexDescriptor,
+        old: &OldRow,
+    ) -> Result<Option<IndexEntry>, SqlError> {
+        constraints::entry(&self.access, self.context, index, (&old.values, &old.key))
+            .await
+            .or_else(|error| none_if_invalid(index, error))
+    }
+
     /// Deletes an index entry. It needs no check, because only a change of its row can change it.
     fn remove_entry(&mut self, at: usize, key: Key, hash: u16) {
         let index = &self.access.descriptor.indexes[at];
@@ -125,9 +182,7 @@ impl TableWriter<'_> {
         {
             if index.options.is_inverted {
                 Box::pin(self.change_terms(at, Some(row), None)).await?;
-            } else if let Some(entry) =
-                constraints::entry(&access, self.context, index, row).await?
-            {
+            } else if let Some(entry) = self.old_entry(index, old).await? {
                 self.remove_entry(at, entry.key, entry.hash);
             }
         }
@@ -150,10 +205,13 @@ impl TableWriter<'_> {
             return Ok(());
         }
         let mut terms = [BTreeSet::new(), BTreeSet::new()];
-        for (terms, row) in terms.iter_mut().zip([old, new]) {
-            if let Some((row, _)) = row {
-                *terms = constraints::terms(&access, context, index, row).await?;
-            }
+        if let Some((row, _)) = old {
+            terms[0] = constraints::terms(&access, context, index, row)
+                .await
+                .or_else(|error| none_if_invalid(index, error))?;
+        }
+        if let Some((row, _)) = new.filter(|_| index.options.takes_entries()) {
+            terms[1] = constraints::terms(&access, context, index, row).await?;
         }
         // B116: a row with a new key keeps the entries of its unchanged terms.
         let keeps_common = bug!(context.services.config.faults, 116, true, same.is_some());
@@ -185,4 +243,10 @@ impl TableWriter<'_> {
         }
         Ok(())
     }
+}
+
+/// A row whose keys cannot be computed has no entry in an invalid index. It must be possible to change or delete it.
+fn none_if_invalid<T: Default>(index: &IndexDescriptor, error: SqlError) -> Result<T, SqlError> {
+    let is_of_value = matches!(&error.state.0, [b'2', b'2', ..] | b"54000" | b"P0001");
+    if is_of_value && index.options.build.is_some() { Ok(T::default()) } else { Err(error) }
 }

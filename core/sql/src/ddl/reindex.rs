@@ -1,0 +1,125 @@
+//! REINDEX: gives indexes new entries. A primary key has none, because the rows are stored under it.
+
+use super::{alter, fill, index, index_job, lock, names};
+use crate::context::execution::ExecContext;
+use crate::context::temporary::is_temporary;
+use crate::protocol::NoticeSeverity;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_kv::replica::request::TableUse;
+use shardforge_parser::ast::{ObjectKind, ObjectName};
+use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_planner::catalog::snapshot::Relation;
+
+pub(super) async fn reindex(
+    kind: ObjectKind,
+    name: &ObjectName,
+    concurrently: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let (catalog, database, last) =
+        (context.open.catalog().await?, &context.facts.database, &name.name().text);
+    let all = || {
+        catalog
+            .tables(database.oid)
+            .filter(|own| own.partition.is_none() && !is_temporary(&own.schema))
+    };
+    let (tables, only): (Vec<u32>, _) = match kind {
+        ObjectKind::Index => {
+            match names::find(context, &catalog, name)?.ok_or_else(|| names::undefined(name))? {
+                Relation::Index(table, at) => (vec![table.oid], Some(table.indexes[*at].oid)),
+                _ => {
+                    return Err(SqlError::new(
+                        sqlstate::WRONG_OBJECT_TYPE,
+                        format!("\"{last}\" is not an index"),
+                    ));
+                }
+            }
+        }
+        ObjectKind::Schema if !catalog.has_schema(database.oid, last) => {
+            return Err(names::no_schema(last));
+        }
+        ObjectKind::Schema => {
+            (all().filter(|own| own.schema == *last).map(|own| own.oid).collect(), None)
+        }
+        ObjectKind::Database if *last == database.name => {
+            (all().map(|own| own.oid).collect(), None)
+        }
+        ObjectKind::Database => return Err(SqlError::unsupported("REINDEX of another database")),
+        _ => (vec![names::table(context, &catalog, name)?.oid], None),
+    };
+    for table in tables {
+        rebuild(table, only, concurrently && index_job::is_possible(context), context).await?;
+    }
+    Ok(())
+}
+
+/// Rebuilds one index of a table, or all of them.
+async fn rebuild(
+    table: u32,
+    only: Option<u32>,
+    is_online: bool,
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(table).cloned());
+    let Some(locked) =
+        lock::bind_against(context, (!is_online).then_some(TableUse::Read), find).await?
+    else {
+        return Ok(());
+    };
+    let (old, catalog, mut filling) =
+        (&locked.value, context.open.catalog().await?, fill::Filling::default());
+    let (mut new, mut taken) =
+        (TableDescriptor { version: old.version + 1, ..(**old).clone() }, Vec::new());
+    for (at, own) in old.indexes.iter().enumerate() {
+        let mut own = own.clone();
+        own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
+        if own.primary
+            || only.is_some_and(|only| only != own.oid)
+            || !(own.options.has_entries() || own.options.is_inverted)
+        {
+            continue;
+        }
+        let (oid, is_invalid) = (context.new_number().await?, own.options.build.take().is_some());
+        own.id = alter::added_id(context, &mut new, oid);
+        if !is_online {
+            new.indexes[at] = own;
+            filling.indexes.push(at);
+        } else if is_invalid && only.is_some() {
+            index_job::begin(&mut new, at, None, context);
+        } else if is_invalid || own.options.is_checked_later() {
+            let what = if is_invalid {
+                "invalid index"
+            } else {
+                "deferrable or exclusion constraint index"
+            };
+            let message = format!("cannot reindex {what} \"{}\" concurrently", own.name);
+            if only.is_some() {
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+            }
+            context.notice(
+                NoticeSeverity::Warning,
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message + ", skipping"),
+            );
+        } else {
+            let name = names::choose(
+                &catalog,
+                old.database,
+                &old.schema,
+                (&own.name, "", "ccnew"),
+                &taken,
+            );
+            names::claim(context, &old.schema, &name, oid).await?;
+            taken.push(name.clone());
+            let (replaces, last) = (Some(own.oid), new.indexes.len());
+            new.indexes.push(IndexDescriptor { oid, name, constraint: false, ..own });
+            index_job::begin(&mut new, last, replaces, context);
+        }
+    }
+    if filling.reads_rows() {
+        crate::execute::foreign_key::settle_table(old.oid, context).await?;
+        lock::fence(context, &locked).await?;
+        fill::table(context, old, &new, &filling).await?;
+    }
+    alter::replace(context, &locked, &new).await
+}

@@ -1,0 +1,198 @@
+//! Runs the builds of indexes after their statement has committed, and continues those whose session is gone.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::instance::{Entrance, Instance};
+use super::ports::ReplySink;
+use super::session::Session;
+use super::transaction::Block;
+use crate::context::execution::ExecContext;
+use crate::context::modes::Modes;
+use crate::context::temporary::is_temporary;
+use crate::ddl::index_job::{IndexJob, give_up};
+use crate::protocol::ClientReply;
+use crate::protocol::ClientRequest;
+use futures_util::future::LocalBoxFuture;
+use shardforge_base::error::SqlError;
+use shardforge_base::identifier::quote_ident;
+use shardforge_parser::ast::IsolationLevel;
+use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
+use shardforge_planner::catalog::snapshot::Catalog;
+
+/// How often a step is repeated after a conflict, and the pause before each attempt.
+const ATTEMPTS_MAX: u32 = 500;
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// How long a session that was cancelled tries to record the end of its builds.
+const CANCEL_PATIENCE: Duration = Duration::from_secs(5);
+/// The interval at which a node looks for builds without a session.
+const CHECK_EVERY: Duration = Duration::from_secs(3);
+
+/// Whether an error comes from the state of the cluster or of the connection, and not from the rows or the user.
+fn is_transient(error: &SqlError) -> bool {
+    matches!(&error.state.0, [b'4', b'0', ..] | [b'0', b'8', ..] | b"57P03" | b"72000")
+}
+
+impl Session {
+    /// Builds these indexes. After an error the unfinished ones stay invalid, as in PostgreSQL.
+    pub(super) async fn run_index_jobs(&mut self, indexes: Vec<u32>) -> Result<(), SqlError> {
+        for (done, index) in indexes.iter().enumerate() {
+            let Err(error) = self.run_index_job(IndexJob::new(*index)).await else { continue };
+            if is_transient(&error) || self.services.source.lacks_majority() {
+                return Err(error.hint("The cluster continues the build. DROP INDEX ends it."));
+            }
+            self.inbox.begin_running();
+            let now = self.services.clock.now().mono;
+            (self.statement_deadline, self.transactions.began) = (Some(now + CANCEL_PATIENCE), now);
+            for index in &indexes[done..] {
+                // Ignore a failure. The build then continues in another session.
+                let _ = self
+                    .job_step(Duration::ZERO, async |context| give_up(*index, context).await)
+                    .await;
+            }
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    async fn run_index_job(&mut self, mut job: IndexJob) -> Result<(), SqlError> {
+        loop {
+            self.activity.progress.set((job.index, job.rows));
+            let Some(next) =
+                self.job_step(job.pause, async |context| job.clone().step(context).await).await?
+            else {
+                return Ok(());
+            };
+            job = next;
+        }
+    }
+
+    /// Runs work in a transaction of its own, after a pause. It may run again although it has committed.
+    async fn job_step<T>(
+        &mut self,
+        mut pause: Duration,
+        work: impl AsyncFn(&ExecContext) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let (services, inbox, mut attempts) =
+            (Rc::clone(&self.services), Rc::clone(&self.inbox), 0);
+        let modes = Modes {
+            level: IsolationLevel::ReadCommitted,
+            read_only: false,
+            deferrable: false,
+            allows_stale: false,
+        };
+        loop {
+            let open = self.transactions.open(&services, modes, false);
+            let context = self.context(&open, &Rc::from([]));
+            let attempt = Box::pin(async {
+                if !pause.is_zero() {
+                    services.clock.sleep(pause).await;
+                }
+                open.begin_statement(&services).await?;
+                work(&context).await
+            });
+            let result = match Self::guarded(&inbox, self.statement_expiry(), attempt).await {
+                Ok(value) => self.commit_once().await.map(|()| value),
+                failed => failed,
+            };
+            self.transactions.abort(&services, Block::Idle).await;
+            (attempts, pause) = (attempts + 1, RETRY_PAUSE);
+            if ATTEMPTS_MAX <= attempts
+                || !result.as_ref().is_err_and(|error| error.state.as_str().starts_with("40"))
+            {
+                return result;
+            }
+        }
+    }
+}
+
+/// The connection of a session without a client.
+struct NoClient;
+
+impl ReplySink for NoClient {
+    fn send(&self, _: Vec<ClientReply>) {}
+    fn close(&self) {}
+    fn unsent_bytes(&self) -> usize {
+        0
+    }
+    fn drained(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+}
+
+/// Returns the database, the qualified name and the state of each index whose build has not ended.
+fn unfinished(catalog: &Catalog) -> Vec<(String, String, IndexBuild)> {
+    let mut all = Vec::new();
+    for database in catalog.databases() {
+        for table in catalog
+            .tables(database.oid)
+            .filter(|own| own.partition.is_none() && !is_temporary(&own.schema))
+        {
+            all.extend(table.indexes.iter().filter_map(|index| {
+                let build =
+                    index.options.build.filter(|build| build.phase != BuildPhase::Failed)?;
+                Some((
+                    database.name.clone(),
+                    format!("{}.{}", quote_ident(&table.schema), quote_ident(&index.name)),
+                    build,
+                ))
+            }));
+        }
+    }
+    all
+}
+
+impl Instance {
+    /// Continues builds without a session while this node leads the system shard. It never ends.
+    pub async fn resume_index_jobs(self: Rc<Self>) {
+        let (services, mut checked) = (&self.services, None);
+        loop {
+            services.clock.sleep(CHECK_EVERY).await;
+            let catalog = services.catalog.newest().filter(|own| {
+                checked != Some(own.version()) && !services.source.is_oracle_remote()
+            });
+            let Some((builds, version)) = catalog.map(|own| (unfinished(&own), own.version()))
+            else {
+                continue;
+            };
+            checked = builds.is_empty().then_some(version);
+            for build in builds {
+                // Ignore a failure. The next check finds the build again.
+                let _ = self.resume(build).await;
+            }
+        }
+    }
+
+    async fn resume(self: &Rc<Self>, build: (String, String, IndexBuild)) -> Result<(), SqlError> {
+        let services = &self.services;
+        let has_session =
+            services.all_sessions().await.iter().any(|own| {
+                (own.process, own.connected) == build.2.session && own.state == "active"
+            });
+        if has_session
+            || !unfinished(&*services.catalog.refresh(&services.source).await?).contains(&build)
+        {
+            return Ok(());
+        }
+        let (mut caller, (database, name, _)) = (self.identify_node()?, build);
+        caller.is_node = false; // so that operators see the session, and can cancel it
+        let user = caller.principal.name.clone();
+        let settings = [
+            ("statement_timeout", "0"),
+            ("lock_timeout", "0"),
+            ("transaction_timeout", "0"),
+            ("default_transaction_read_only", "off"),
+            ("application_name", "index build"),
+        ];
+        let (handle, task) = self.connect(Entrance::Call(caller), Rc::new(NoClient));
+        handle.request(ClientRequest::Startup {
+            user,
+            database,
+            parameters: settings.map(|(name, value)| (name.into(), value.into())).into(),
+        });
+        handle.request(ClientRequest::Query(format!("REINDEX INDEX CONCURRENTLY {name}")));
+        handle.request(ClientRequest::Terminate);
+        Box::pin(task).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,178 @@
+//! Schema changes that let writers continue.
+
+use std::time::Duration;
+
+use shardforge_core::sql::protocol::ClientRequest;
+
+use crate::harness::{Client, World, new_replies, send_waiting};
+
+const INDEXES: &str = "select string_agg(indexrelid::regclass || ' ' || indisvalid, ', ' order by indexrelid), shardforge_check_table('t')
+    from pg_index where indrelid = 't'::regclass and not indisprimary";
+
+fn start() -> (World, [Client; 3]) {
+    let mut world = World::new();
+    let clients = [(); 3].map(|()| world.client());
+    world.query(&clients[0], "create table t (id int primary key, v int); insert into t select g, g from generate_series(1, 300) g");
+    (world, clients)
+}
+
+/// Returns the replies within ten seconds.
+fn later(world: &mut World, client: &Client) -> String {
+    (0..200).for_each(|_| world.advance(Duration::from_millis(50)));
+    new_replies(world, client)
+}
+
+fn complete(world: &mut World, client: &Client, sql: &str) -> String {
+    client.send(ClientRequest::Query(sql.into()));
+    world.run();
+    later(world, client)
+}
+
+#[test]
+fn a_build_waits_for_older_transactions_and_no_writer_waits_for_it() {
+    for first in [
+        "begin isolation level read committed; update t set v = 0 where id = 1",
+        "begin isolation level repeatable read; select random() from t",
+    ] {
+        let (mut world, [builder, old, new]) = start();
+        world.query(&old, first);
+        assert_eq!(
+            complete(&mut world, &builder, "create unique index concurrently i on t (v)"),
+            ""
+        );
+        assert_eq!(world.query(&new, "update t set v = -v where id > 200"), "UPDATE 100\n");
+        assert_eq!(world.query(&new, "select id from t where v = 7"), "7\nSELECT 1\n");
+        assert_eq!(
+            world.query(&new, "select phase from pg_stat_progress_create_index"),
+            "waiting for writers before build\nSELECT 1\n"
+        );
+        assert_eq!(
+            world.query(&old, "update t set v = 500 where id = 2; commit"),
+            "UPDATE 1\nCOMMIT\n"
+        );
+        assert_eq!(later(&mut world, &builder), "CREATE INDEX\n");
+        assert_eq!(world.query(&new, INDEXES), "i true|{}\nSELECT 1\n");
+    }
+}
+
+#[test]
+fn a_failed_build_enforces_nothing_and_reindex_continues_it() {
+    for (definition, state) in [
+        ("unique index concurrently i on t (v)", "23505"),
+        ("index concurrently i on t ((1 / v))", "22012"),
+        ("index concurrently i on t using gin ((array[1 / v]))", "22012"),
+    ] {
+        let (mut world, [client, ..]) = start();
+        world.query(&client, "update t set v = 0 where id in (100, 299)");
+        assert!(complete(&mut world, &client, &format!("create {definition}")).contains(state));
+        assert_eq!(world.query(&client, INDEXES), "i false|{}\nSELECT 1\n");
+        assert_eq!(
+            world.query(&client, "update t set v = 0 where id = 1; delete from t where v = 0"),
+            "UPDATE 1\nDELETE 3\n"
+        );
+        assert_eq!(complete(&mut world, &client, "reindex index concurrently i"), "REINDEX\n");
+        assert_eq!(world.query(&client, INDEXES), "i true|{}\nSELECT 1\n");
+    }
+}
+
+#[test]
+fn a_duplicate_that_is_removed_during_the_build_leaves_the_entry_of_its_twin() {
+    let (mut world, [builder, writer, _]) = start();
+    world.query(&writer, "update t set v = 1 where id = 300");
+    world.query(
+        &writer,
+        "begin isolation level read committed; select from t where id = 200 for update",
+    );
+    assert_eq!(complete(&mut world, &builder, "create unique index concurrently i on t (v)"), "");
+    assert!(
+        world
+            .query(&writer, "select tuples_done from pg_stat_progress_create_index")
+            .starts_with("199\n")
+    );
+    assert_eq!(
+        world.query(
+            &writer,
+            "delete from t where id = 300; update t set v = -1 where id = 200; commit"
+        ),
+        "DELETE 1\nUPDATE 1\nCOMMIT\n"
+    );
+    assert_eq!(later(&mut world, &builder), "CREATE INDEX\n");
+    assert_eq!(world.query(&writer, INDEXES), "i true|{}\nSELECT 1\n");
+}
+
+#[test]
+fn a_build_ends_with_a_cancel_and_continues_without_its_session() {
+    for function in [Some("pg_cancel_backend"), Some("pg_terminate_backend"), None] {
+        let is_valid = function.is_none();
+        let (mut world, [builder, old, operator]) = start();
+        world.query(&old, "begin; delete from t where id = 1");
+        send_waiting(&mut world, &builder, "create index concurrently i on t (v)");
+        match function {
+            Some(name) => drop(world.query(
+                &operator,
+                &format!("select {name}(pid) from pg_stat_progress_create_index"),
+            )),
+            None => builder.disconnect(),
+        }
+        assert!(!later(&mut world, &builder).contains("CREATE INDEX\n"));
+        assert_eq!(complete(&mut world, &old, "commit"), "COMMIT\n");
+        assert_eq!(world.query(&operator, INDEXES), format!("i {is_valid}|{{}}\nSELECT 1\n"));
+    }
+}
+
+#[test]
+fn reindex_keeps_the_index_with_its_constraints() {
+    let (mut world, [client, reader, _]) = start();
+    world.query(&client, "alter table t add unique (v); create table child (v int references t (v)); create role ann");
+    world.query(&reader, "begin isolation level read committed; select from t");
+    assert_eq!(complete(&mut world, &client, "reindex table concurrently t"), "");
+    assert_eq!(
+        world.query(&reader, &format!("commit; {INDEXES}")),
+        "COMMIT\nt_v_key true, t_v_key_ccnew false|{}\nSELECT 1\n"
+    );
+    assert_eq!(later(&mut world, &client), "REINDEX\n");
+    for target in ["index t_v_key", "schema concurrently public", "database postgres"] {
+        assert_eq!(complete(&mut world, &client, &format!("reindex {target}")), "REINDEX\n");
+        assert_eq!(world.query(&client, INDEXES), "t_v_key true|{}\nSELECT 1\n");
+        assert_eq!(world.query(&client, "insert into child values (5)"), "INSERT 0 1\n");
+        world.query(&reader, "set role ann");
+        assert!(world.query(&reader, &format!("reindex {target}")).contains("42501"));
+    }
+}
+
+#[test]
+fn a_constraint_is_validated_beside_writers() {
+    for (constraint, state) in
+        [("check (v > 0)", "23514"), ("foreign key (v) references t", "23503")]
+    {
+        let (mut world, [client, writer, _]) = start();
+        world.query(&client, &format!("update t set v = 0 where id = 9; alter table t add constraint c {constraint} not valid"));
+        world.query(&writer, "begin; update t set v = 2 where id = 1");
+        assert!(
+            complete(&mut world, &client, "alter table t validate constraint c").contains(state)
+        );
+        world.query(&client, "update t set v = 9 where id = 9");
+        assert_eq!(
+            complete(&mut world, &client, "alter table t validate constraint c"),
+            "ALTER TABLE\n"
+        );
+        assert_eq!(
+            world.query(
+                &writer,
+                "commit; select convalidated from pg_constraint where conname = 'c'"
+            ),
+            "COMMIT\nt\nSELECT 1\n"
+        );
+    }
+}
+
+#[test]
+fn a_materialized_view_is_read_during_its_refresh() {
+    let (mut world, [client, reader, _]) = start();
+    world.query(&client, "create materialized view m as select id, pg_sleep(1)::text from t where id = 0; insert into t values (0)");
+    send_waiting(&mut world, &client, "refresh materialized view concurrently m");
+    reader.send(ClientRequest::Query("select id from m".into()));
+    assert_eq!(new_replies(&mut world, &reader), "SELECT 0\n");
+    assert_eq!(later(&mut world, &client), "REFRESH MATERIALIZED VIEW\n");
+    assert_eq!(world.query(&reader, "select id from m"), "0\nSELECT 1\n");
+}

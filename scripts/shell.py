@@ -299,7 +299,7 @@ def commands_find_the_local_node():
             refused(["does not exist"], "import", "missing.csv", "--table", "t", **here)
             refused(["needs a password", "--data"], "sql", "--url", url)
             for line in ["sql", "status", "export x.csv --table t"]:
-                refused(["correct PGPASSWORD"], *line.split(), **with_variables(PGPASSWORD="wrong"))
+                refused(["correct or unset PGPASSWORD"], *line.split(), **with_variables(PGPASSWORD="wrong"))
             (security / "postgres.password").rename(folder / "password")
             for line in ["backup full backups", "status"]:
                 refused(["PGPASSWORD", "postgres.password is missing"], *line.split(), **here)

@@ -442,7 +442,7 @@ impl fmt::Display for Fault {
                 write!(f, "an input takes {time:?} longer on {id}")
             }
             Self::Degrade(id, Degradation::Reload(low, full)) => {
-                write!(f, "{id} gets the watermarks {low} % and {full} %")
+                write!(f, "{id} is told to warn at {low} % of its disk and to stop at {full} %")
             }
             Self::Topology(change) => change.fmt(f),
             other => write!(f, "{other:?}"), // faults with several steps

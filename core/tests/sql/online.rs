@@ -170,9 +170,34 @@ fn a_constraint_is_validated_beside_writers() {
 fn a_materialized_view_is_read_during_its_refresh() {
     let (mut world, [client, reader, _]) = start();
     world.query(&client, "create materialized view m as select id, pg_sleep(1)::text from t where id = 0; insert into t values (0)");
+    world.query(&client, "set default_transaction_isolation = 'read committed'");
     send_waiting(&mut world, &client, "refresh materialized view concurrently m");
-    reader.send(ClientRequest::Query("select id from m".into()));
-    assert_eq!(new_replies(&mut world, &reader), "SELECT 0\n");
+    reader.send(ClientRequest::Query("select id from m; update t set v = 1 where id = 0".into()));
+    assert_eq!(new_replies(&mut world, &reader), "SELECT 0\nUPDATE 1\n");
     assert_eq!(later(&mut world, &client), "REFRESH MATERIALIZED VIEW\n");
     assert_eq!(world.query(&reader, "select id from m"), "0\nSELECT 1\n");
+}
+
+#[test]
+fn a_slow_build_without_a_session_does_not_delay_that_of_another_owner() {
+    let (mut world, [slow, builder, operator]) = start();
+    world.query(&operator, "create role ann; alter table t owner to ann; create table a as select 1 as v;
+        create function nap(v int) returns int immutable language plpgsql as 'begin perform pg_sleep(1000); return v; end'");
+    for (client, target) in [(slow, "on a (nap(v))"), (builder, "i on t (v)")] {
+        send_waiting(&mut world, &client, &format!("create index concurrently {target}"));
+        client.disconnect();
+        later(&mut world, &operator);
+    }
+    assert_eq!(world.query(&operator, INDEXES), "i true|{}\nSELECT 1\n");
+}
+
+#[test]
+fn a_detached_partition_gets_no_invalid_index() {
+    let (mut world, [client, ..]) = start();
+    world.query(&client, "create table p (a int) partition by list (a); create table q partition of p default; insert into p values (1), (1)");
+    assert!(
+        complete(&mut world, &client, "create unique index concurrently on p (a)")
+            .contains("23505")
+    );
+    assert_eq!(complete(&mut world, &client, "alter table p detach partition q"), "ALTER TABLE\n");
 }

@@ -208,7 +208,7 @@ fn add_password(endpoint: &mut Endpoint, data: Option<&Path>) {
         "correct the password in the URL".to_owned()
     } else if let Some(password) = variable("PGPASSWORD") {
         endpoint.config.password(password);
-        "correct PGPASSWORD".to_owned()
+        "correct or unset PGPASSWORD".to_owned()
     } else if let Some(file) = file {
         let name = file.display();
         match std::fs::read_to_string(&file) {

@@ -73,6 +73,9 @@ const TURN: &str = "WITH turned AS (UPDATE dials SET mark = (mark + 1) % 8 \
 /// Moves the first card of the queue to its end. The places of the cards stay different modulo 6.
 const NEXT_CARD: &str = "UPDATE cards SET place = place + 6, tags[1] = (tags[1] + 1) % 3 \
     WHERE place IN (SELECT place FROM cards ORDER BY place LIMIT 1 FOR UPDATE SKIP LOCKED)";
+/// Counts the letters twice in one snapshot. Newer transactions may move and read the letters meanwhile.
+const READ_LETTERS: &str = "SELECT 'letters' FROM (VALUES (0), (0.2)) v (pause) \
+    WHERE CASE pg_sleep(pause)::text WHEN '' THEN (SELECT count(*) FROM letters WHERE place > pause) <> 70 END";
 /// Reads the dials one by one, between statements that have snapshots of their own.
 const READ_DIALS: &str = "SELECT 'snapshot' FROM generate_series(0, 7) g \
     HAVING count(DISTINCT mark_before(after_a_read(g))) <> 8";
@@ -201,14 +204,19 @@ _ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket
 
     fn draw(&mut self, rng: &mut Rng) -> String {
         self.id += 1;
-        match rng.below(116) {
+        match rng.below(122) {
+            116..118 => "UPDATE letters SET place = place + 70".to_owned(),
+            118.. => READ_LETTERS.to_owned(),
             100..108 => NEXT_CARD.to_owned(),
             108..110 => format!(
                 "UPDATE cards SET body = '{{\"n\": {}}}' WHERE tags @> '{{2}}'",
                 rng.below(2)
             ),
-            110.. => audit(&EQUAL[rng.below(3) as usize]),
+            110..116 => audit(&EQUAL[rng.below(3) as usize]),
             0 => define_pay(rng.between(1, 3)),
+            1 if self.id.is_multiple_of(2) => {
+                "REFRESH MATERIALIZED VIEW CONCURRENTLY old_purses".to_owned()
+            }
             1 => "REFRESH MATERIALIZED VIEW old_purses".to_owned(),
             2..6 => TURN.to_owned(),
             6..9 => READ_DIALS.to_owned(),

@@ -73,3 +73,7 @@ CREATE TABLE cards (place int PRIMARY KEY, tags int[], body jsonb, days int4rang
 INSERT INTO cards SELECT g, ARRAY[g % 3, 9], jsonb_build_object('n', g % 2), int4range(g, g + 20) FROM generate_series(0, 5) g;
 CREATE INDEX cards_terms ON cards USING gin (tags, body);
 CREATE INDEX cards_days ON cards USING gist (days);
+
+-- All letters get new keys at once, and leave enough tombstones for a dead range.
+CREATE TABLE letters (place int PRIMARY KEY);
+INSERT INTO letters SELECT generate_series(1, 70);

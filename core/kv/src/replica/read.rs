@@ -15,13 +15,11 @@ use super::lock::Acquired;
 use super::range_cache::RowRef;
 use super::replica::Replica;
 use super::request::{
-    GetBody, KeyRead, LockMode, LockToken, ScanBody, ShardResponse,
-    SpanRead, StoredVersion, TxnRef, Wait,
+    GetBody, KeyRead, LockMode, LockToken, ScanBody, ShardResponse, SpanRead, StoredVersion,
+    TxnRef, Wait,
 };
 use super::row_cache::NewestVersion;
-use crate::mvcc::read::{
-    expect_rows, expect_versions, family_of, scan_at, versions_at,
-};
+use crate::mvcc::read::{expect_rows, expect_versions, family_of, scan_at, versions_at};
 use crate::mvcc::version::is_tombstone;
 use crate::step::event::Event;
 use crate::storage::port::{Family, ReadReply, ReadRequest, Version};

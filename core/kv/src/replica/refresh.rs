@@ -2,13 +2,9 @@
 
 use super::error::ReplicaError;
 use super::replica::Replica;
-use super::request::{
-    RefreshBody, RefreshSpan, ShardResponse,
-};
+use super::request::{RefreshBody, RefreshSpan, ShardResponse};
 use super::spill::table_of;
-use crate::mvcc::read::{
-    expect_changed, family_of,
-};
+use crate::mvcc::read::{expect_changed, family_of};
 use crate::storage::port::ReadRequest;
 use crate::storage::provisional::BatchReader;
 use shardforge_base::bug;

@@ -145,6 +145,26 @@ impl Transaction {
         from: TableUse,
         wait: LockWait,
     ) -> Result<(), TxnError> {
+        self.exclude_users(table, from, wait).await?;
+        self.advance(self.read_timestamp()).await?;
+        let tables = &mut self.state.borrow_mut().locked_tables.tables;
+        if tables.iter().all(|(own, _)| *own != table) {
+            tables.push((table, false));
+        }
+        Ok(())
+    }
+
+    /// As [`Self::lock_table`], for a transaction that does not read the table afterwards. Its timestamp stays.
+    ///
+    /// # Errors
+    ///
+    /// [`TxnError`] if the wait is over first.
+    pub async fn exclude_users(
+        &self,
+        table: TableId,
+        from: TableUse,
+        wait: LockWait,
+    ) -> Result<(), TxnError> {
         let clock = self.source.router.clock();
         let until = match wait {
             LockWait::Timeout(patience) => clock.now().mono + patience,
@@ -153,13 +173,7 @@ impl Transaction {
         };
         self.queue_for(table_lock_key(table), LockMode::Exclusive, wait).await?;
         self.await_users(table, from, until).await?;
-        self.await_prepared(table, wait).await?;
-        self.advance(self.read_timestamp()).await?;
-        let tables = &mut self.state.borrow_mut().locked_tables.tables;
-        if tables.iter().all(|(own, _)| *own != table) {
-            tables.push((table, false));
-        }
-        Ok(())
+        self.await_prepared(table, wait).await
     }
 
     /// Locks an OID until the transaction ends. From the weakest to the strongest, the modes name, read, change and drop its object.

@@ -63,6 +63,16 @@ pub(super) async fn refresh(
         let message = format!("\"{name}\" is not a materialized view");
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     };
+    if concurrently && !own.is_populated {
+        return Err(SqlError::unsupported(
+            "CONCURRENTLY for a materialized view that is not populated",
+        ));
+    } else if concurrently && !with_data {
+        return Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            "CONCURRENTLY cannot be used together with WITH NO DATA",
+        ));
+    }
     own.is_populated = with_data;
     lock::fence(context, &locked).await?;
     (new.id, new.version) = (TableId(context.new_number().await?), new.version + 1);
@@ -72,8 +82,7 @@ pub(super) async fn refresh(
         fill(&Rc::new(new), context).await?;
     }
     if concurrently {
-        context.open.txn.lock_table(locked.value.id, TableUse::Read, context.facts.wait).await?;
-        context.open.renew_catalog(&context.services).await?;
+        context.open.txn.exclude_users(locked.value.id, TableUse::Read, context.facts.wait).await?;
     }
     Ok(())
 }

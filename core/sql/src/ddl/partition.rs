@@ -333,7 +333,7 @@ async fn create_detached(
         if index.constraint {
             let columns = index.columns.iter().map(|key| key.column).collect();
             draft.key(None, columns, index.primary, index.options.clone())?;
-        } else {
+        } else if index.options.build.is_none() {
             draft.indexes.push(index.clone());
         }
     }

@@ -1,5 +1,7 @@
 //! Runs the builds of indexes after their statement has committed, and continues those whose session is gone.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,6 +25,8 @@ use shardforge_planner::catalog::snapshot::Catalog;
 /// How often a step is repeated after a conflict, and the pause before each attempt.
 const ATTEMPTS_MAX: u32 = 500;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause between two batches on a busy node.
+const YIELD_MAX: Duration = Duration::from_millis(100);
 /// How long a session that was cancelled tries to record the end of its builds.
 const CANCEL_PATIENCE: Duration = Duration::from_secs(5);
 /// The interval at which a node looks for builds without a session.
@@ -58,12 +62,19 @@ impl Session {
     async fn run_index_job(&mut self, mut job: IndexJob) -> Result<(), SqlError> {
         loop {
             self.activity.progress.set((job.index, job.rows));
+            let (began, begun) =
+                (self.services.clock.now().mono + job.pause, self.services.source.begun());
             let Some(next) =
                 self.job_step(job.pause, async |context| job.clone().step(context).await).await?
             else {
                 return Ok(());
             };
+            let is_shared = job.rows < next.rows && begun + 1 < self.services.source.begun();
             job = next;
+            // The other transactions of the node get most of its time.
+            if is_shared {
+                job.pause = (self.services.clock.now().mono.since(began) * 3 / 2).min(YIELD_MAX);
+            }
         }
     }
 
@@ -120,8 +131,17 @@ impl ReplySink for NoClient {
     }
 }
 
-/// Returns the database, the qualified name and the state of each index whose build has not ended.
-fn unfinished(catalog: &Catalog) -> Vec<(String, String, IndexBuild)> {
+/// An index whose build has not ended.
+#[derive(PartialEq)]
+struct Unfinished {
+    database: String,
+    /// The qualified and quoted name.
+    name: String,
+    owner: u32,
+    state: IndexBuild,
+}
+
+fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
     let mut all = Vec::new();
     for database in catalog.databases() {
         for table in catalog
@@ -131,11 +151,13 @@ fn unfinished(catalog: &Catalog) -> Vec<(String, String, IndexBuild)> {
             all.extend(table.indexes.iter().filter_map(|index| {
                 let build =
                     index.options.build.filter(|build| build.phase != BuildPhase::Failed)?;
-                Some((
-                    database.name.clone(),
-                    format!("{}.{}", quote_ident(&table.schema), quote_ident(&index.name)),
-                    build,
-                ))
+                let name = format!("{}.{}", quote_ident(&table.schema), quote_ident(&index.name));
+                Some(Unfinished {
+                    database: database.name.clone(),
+                    name,
+                    owner: table.owner,
+                    state: build,
+                })
             }));
         }
     }
@@ -146,35 +168,46 @@ impl Instance {
     /// Continues builds without a session while this node leads the system shard. It never ends.
     pub async fn resume_index_jobs(self: Rc<Self>) {
         let (services, mut checked) = (&self.services, None);
+        // Each owner has one task, so its slow expression delays only its own builds.
+        let busy = Rc::new(RefCell::new(BTreeSet::new()));
         loop {
             services.clock.sleep(CHECK_EVERY).await;
             let catalog = services.catalog.newest().filter(|own| {
                 checked != Some(own.version()) && !services.source.is_oracle_remote()
             });
-            let Some((builds, version)) = catalog.map(|own| (unfinished(&own), own.version()))
+            let Some((mut builds, version)) = catalog.map(|own| (unfinished(&own), own.version()))
             else {
                 continue;
             };
             checked = builds.is_empty().then_some(version);
-            for build in builds {
-                // Ignore a failure. The next check finds the build again.
-                let _ = self.resume(build).await;
+            while let Some(owner) = builds.first().map(|build| build.owner) {
+                let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
+                if !busy.borrow_mut().insert(owner) {
+                    continue;
+                }
+                let (instance, busy) = (Rc::clone(&self), Rc::clone(&busy));
+                services.clock.spawn_detached(async move {
+                    for build in own {
+                        // Ignore a failure. The next check finds the build again.
+                        let _ = instance.resume(build).await;
+                    }
+                    busy.borrow_mut().remove(&owner);
+                });
             }
         }
     }
 
-    async fn resume(self: &Rc<Self>, build: (String, String, IndexBuild)) -> Result<(), SqlError> {
+    async fn resume(self: &Rc<Self>, build: Unfinished) -> Result<(), SqlError> {
         let services = &self.services;
-        let has_session =
-            services.all_sessions().await.iter().any(|own| {
-                (own.process, own.connected) == build.2.session && own.state == "active"
-            });
+        let has_session = services.all_sessions().await.iter().any(|own| {
+            (own.process, own.connected) == build.state.session && own.state == "active"
+        });
         if has_session
             || !unfinished(&*services.catalog.refresh(&services.source).await?).contains(&build)
         {
             return Ok(());
         }
-        let (mut caller, (database, name, _)) = (self.identify_node()?, build);
+        let (mut caller, Unfinished { database, name, .. }) = (self.identify_node()?, build);
         caller.is_node = false; // so that operators see the session, and can cancel it
         let user = caller.principal.name.clone();
         let settings = [

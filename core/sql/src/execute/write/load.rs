@@ -10,9 +10,8 @@ use crate::execute::bulk::BulkEntry;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
 use shardforge_base::key::Key;
-use shardforge_base::routing::Route;
 use shardforge_kv::replica::request::LockMode;
-use shardforge_kv::txn::types::{BulkRow, GetRequest};
+use shardforge_kv::txn::types::BulkRow;
 
 /// Size of an appended batch, in bytes.
 const APPEND_BYTES: usize = 1 << 20;
@@ -111,7 +110,7 @@ impl TableWriter<'_> {
     /// Checks for duplicates among the stored rows. Keys above all earlier ones need no check.
     async fn check_bulk(&self, batches: &[(IndexId, Vec<BulkEntry>)]) -> Result<(), SqlError> {
         let table = self.access.descriptor.id;
-        let mut doubtful: BTreeMap<IndexId, Vec<Key>> = BTreeMap::new();
+        let mut doubtful: BTreeMap<IndexId, Vec<(Key, u16)>> = BTreeMap::new();
         {
             let mut keys = self.context.open.bulk_keys().borrow_mut();
             for (index, batch) in batches.iter().filter(|(index, _)| self.access.is_unique(*index))
@@ -122,22 +121,25 @@ impl TableWriter<'_> {
                 if keys.are_larger(table, *index, (first, last)) {
                     continue;
                 }
-                for (key, ..) in batch {
+                for (key, hash, _) in batch {
                     if !keys.is_larger(table, *index, key) {
-                        doubtful.entry(*index).or_default().push(key.clone());
+                        doubtful.entry(*index).or_default().push((key.clone(), *hash));
                     }
                 }
             }
         }
         for (index, keys) in doubtful {
-            let request = GetRequest {
-                index_ref: self.access.index_ref(index),
-                route: Route::All,
-                keys,
-                lock: LockMode::None,
-                wait: self.context.facts.wait,
-            };
-            let found = self.context.open.txn.get(request).await?;
+            let found = self
+                .context
+                .open
+                .txn
+                .get_routed(
+                    self.access.index_ref(index),
+                    &keys,
+                    LockMode::None,
+                    self.context.facts.wait,
+                )
+                .await?;
             if let Some(found) = found.into_iter().flatten().next() {
                 let indexes = &self.access.descriptor.indexes;
                 let at = indexes.iter().position(|candidate| candidate.id == index);

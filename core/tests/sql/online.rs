@@ -184,9 +184,10 @@ fn a_slow_build_without_a_session_does_not_delay_that_of_another_owner() {
     world.query(&operator, "create role ann; alter table t owner to ann; create table a as select 1 as v;
         create function nap(v int) returns int immutable language plpgsql as 'begin perform pg_sleep(1000); return v; end'");
     for (client, target) in [(slow, "on a (nap(v))"), (builder, "i on t (v)")] {
+        world.query(&operator, "begin; update t set v = 0 where id = 1");
         send_waiting(&mut world, &client, &format!("create index concurrently {target}"));
         client.disconnect();
-        later(&mut world, &operator);
+        complete(&mut world, &operator, "commit");
     }
     assert_eq!(world.query(&operator, INDEXES), "i true|{}\nSELECT 1\n");
 }

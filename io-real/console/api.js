@@ -1,5 +1,7 @@
 // Calls the public API of the node that has served the page. docs/API.md describes each request.
 
+import { parameterCount } from "./sql.js";
+
 const STORED = "shardforge.session";
 const TIMEOUT_MS = 15_000;
 
@@ -92,7 +94,9 @@ export async function select(sql, parameters = [], database = session()?.databas
 
 /** Returns the lines of a plan. The statement does not run. `role` is the one whose privileges and policies apply. */
 export async function explain(sql, database, role) {
-  const { rows } = await read(PLAN_MARK + sql, [], database, role ? { role } : {});
+  // The generic plan does not depend on the values of the parameters.
+  const settings = { plan_cache_mode: "force_generic_plan", ...(role && { role }) };
+  const { rows } = await read(PLAN_MARK + sql, Array(parameterCount(sql)).fill(null), database, settings);
   return rows.map(([line]) => line);
 }
 

@@ -42,6 +42,11 @@ function* tokens(text) {
   }
 }
 
+/** Returns the highest `n` of the parameters `$n` in a statement, or 0. */
+export function parameterCount(sql) {
+  return [...tokens(sql)].reduce((most, { text }) => (/^\$\d{1,5}$/.test(text) ? Math.max(most, Number(text.slice(1))) : most), 0);
+}
+
 /** Returns `{sql, start, words}` for each statement. `words` has its tokens in lower case, without comments. */
 export function statements(text) {
   const all = [];

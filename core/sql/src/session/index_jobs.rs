@@ -6,16 +6,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::instance::{Entrance, Instance};
-use super::ports::ReplySink;
+use super::replies::NoClient;
 use super::session::Session;
 use super::transaction::Block;
 use crate::context::execution::ExecContext;
 use crate::context::modes::Modes;
 use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
-use crate::protocol::ClientReply;
 use crate::protocol::ClientRequest;
-use futures_util::future::LocalBoxFuture;
 use shardforge_base::error::SqlError;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::IsolationLevel;
@@ -114,20 +112,6 @@ impl Session {
                 return result;
             }
         }
-    }
-}
-
-/// The connection of a session without a client.
-struct NoClient;
-
-impl ReplySink for NoClient {
-    fn send(&self, _: Vec<ClientReply>) {}
-    fn close(&self) {}
-    fn unsent_bytes(&self) -> usize {
-        0
-    }
-    fn drained(&self) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async {})
     }
 }
 

@@ -210,7 +210,7 @@ impl Replies {
 }
 
 /// Drops all replies.
-struct NoClient;
+pub(super) struct NoClient;
 
 impl ReplySink for NoClient {
     fn send(&self, _: Vec<ClientReply>) {}

@@ -5,9 +5,9 @@
 //! cached plan, so they cost one pass over the bytes, without tokens and without an allocation once the
 //! buffers are large enough.
 //!
-//! * With parameters of the literals' types, the statement means the same as the text. Literals whose
-//!   replacement could change the meaning are refused: numbers in ORDER BY and GROUP BY (which are column
-//!   numbers), casts, escapes, comments, several statements.
+//! * With parameters of the literals' types, the statement means the same as the text. A column number of ORDER BY or
+//!   GROUP BY stays in the key. Other literals there and in DISTINCT ON are refused, because equal expressions must stay
+//!   equal. So are casts, COLLATE, escapes, comments and several statements.
 //! * Where the grammar requires a literal (`date '…'`), the result does not parse or bind. The caller then
 //!   uses the original text, so that a possible error has the right position.
 //! * Statements with the same key have literals of the same kinds.
@@ -90,7 +90,16 @@ pub fn normalize(text: &str, out: &mut NormalizedText) -> bool {
     if BYTES_MAX < text.len() || !(is_row_statement(text) || is_block_word(text)) {
         return false;
     }
-    let scan = Scanner { text, bytes: text.as_bytes(), at: 0, copied: 0, ordinals: false, out };
+    let scan = Scanner {
+        text,
+        bytes: text.as_bytes(),
+        at: 0,
+        copied: 0,
+        depth: 0,
+        ordinals: None,
+        word: &[],
+        out,
+    };
     scan.run()
 }
 
@@ -114,8 +123,12 @@ struct Scanner<'a> {
     at: usize,
     /// Everything before this byte has been copied to the key.
     copied: usize,
-    /// Whether this is in ORDER BY or GROUP BY, where a number refers to a column.
-    ordinals: bool,
+    /// The number of open parentheses.
+    depth: u16,
+    /// The depth of the outermost ORDER BY, GROUP BY or DISTINCT ON whose parentheses are still open.
+    ordinals: Option<u16>,
+    /// The last word.
+    word: &'a [u8],
     out: &'a mut NormalizedText,
 }
 
@@ -139,8 +152,14 @@ impl Scanner<'_> {
                 b'-' if self.peek(1) == b'-' => false,
                 b'/' if self.peek(1) == b'*' => false,
                 b':' if self.peek(1) == b':' => false,
+                b'(' => {
+                    self.depth += 1;
+                    self.at += 1;
+                    true
+                }
                 b')' => {
-                    self.ordinals = false;
+                    self.depth = self.depth.saturating_sub(1);
+                    self.ordinals.take_if(|depth| self.depth < *depth);
                     self.at += 1;
                     true
                 }
@@ -182,15 +201,17 @@ impl Scanner<'_> {
             return false;
         }
         let word = &self.bytes[start..self.at];
-        match word.len() {
-            2 if word.eq_ignore_ascii_case(b"by") => self.ordinals = true,
-            5 if word.eq_ignore_ascii_case(b"limit") => self.ordinals = false,
-            6 if word.eq_ignore_ascii_case(b"offset") || word.eq_ignore_ascii_case(b"having") => {
-                self.ordinals = false;
-            }
-            _ => {}
+        if word.eq_ignore_ascii_case(b"by") {
+            self.ordinals.get_or_insert(self.depth);
+        } else if word.eq_ignore_ascii_case(b"on") && self.word.eq_ignore_ascii_case(b"distinct") {
+            self.ordinals.get_or_insert(self.depth + 1);
+        } else if word.eq_ignore_ascii_case(b"having")
+            && !self.bytes[..start].trim_ascii_end().ends_with(b".")
+        {
+            self.ordinals.take_if(|depth| self.depth == *depth);
         }
-        true
+        self.word = word;
+        !word.eq_ignore_ascii_case(b"collate")
     }
 
     fn number(&mut self) -> bool {
@@ -223,8 +244,7 @@ impl Scanner<'_> {
             }
         }
         // Letters after a number are an error. The parser reports its position.
-        if self.ordinals || matches!(self.peek(0), b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'.' | 0x80..)
-        {
+        if matches!(self.peek(0), b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'.' | 0x80..) {
             return false;
         }
         // The type of these two numbers depends on the sign before them.
@@ -254,7 +274,7 @@ impl Scanner<'_> {
             doubled = true;
             self.at += 1;
         }
-        if self.ordinals || matches!(self.peek(0), b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80..) {
+        if matches!(self.peek(0), b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80..) {
             return false;
         }
         let inner = (open + 1, self.at - 1);
@@ -271,6 +291,21 @@ impl Scanner<'_> {
         integer: i64,
         doubled: bool,
     ) -> bool {
+        if let Some(depth) = self.ordinals {
+            let (before, after) =
+                (self.bytes[..start].trim_ascii_end(), self.bytes[end..].trim_ascii_start());
+            let follows = |word: &str| {
+                before.ends_with(self.word) && self.word.eq_ignore_ascii_case(word.as_bytes())
+            };
+            if !follows("limit") && !follows("offset") {
+                let is_whole = after
+                    .first()
+                    .is_none_or(|next| next.is_ascii_alphabetic() || b",);".contains(next));
+                return depth == self.depth
+                    && is_whole
+                    && (follows("by") || before.ends_with(b","));
+            }
+        }
         let number = self.out.literals.len() + 1;
         if LITERALS_MAX < number {
             return false;
@@ -350,9 +385,6 @@ mod tests {
     #[test]
     fn ambiguous_literals_are_refused() {
         for text in [
-            "select a from t order by 1",
-            "select a, count(*) from t group by 1, 2",
-            "select a from t order by a, 2 desc",
             "select '1'::int",
             "select E'a\\n'",
             "select U&'d'",
@@ -362,6 +394,9 @@ mod tests {
             "select $1",
             "select $$a$$",
             "select 1a",
+            "select distinct on (1) a from t",
+            "select f(1) order by f(1)",
+            "select c = 'a ' collate x from t",
             "select -2147483648",
             "select -9223372036854775808",
             "select 'open",
@@ -369,6 +404,22 @@ mod tests {
             "set x = 1",
         ] {
             assert_eq!(run(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn column_numbers_stay_in_the_key() {
+        for text in [
+            "select a from t order by 1",
+            "select a, count(*) from t group by 1, 2",
+            "select a from t order by a, 2 desc",
+            "select a, b from t order by abs(a), 2",
+            "select distinct on (abs(a), 2) a, b from t",
+            "select a, b from t group by rollup (a), 2",
+            "select a from t order by (select b from u limit all), 1",
+            "select a from t order by t.limit, 1",
+        ] {
+            assert_eq!(run(text), Some((format!("{text}\0"), Vec::new())));
         }
     }
 

@@ -22,7 +22,7 @@ fn server() -> (World, Client) {
 
 #[test]
 fn a_panic_in_a_statement_rolls_it_back_and_ends_only_its_session() {
-    let long = format!("select 1 /* {} */", "x".repeat(20_000));
+    let long = format!("select /* {} */ 1", "x".repeat(20_000));
     for (site, sql) in [
         (PanicSite::Parser, "select 1 + 2"),
         (PanicSite::Binder, "select 1 + 2"),

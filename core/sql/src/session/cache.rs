@@ -43,6 +43,15 @@ pub(super) struct Hit {
     parameters: Rc<[Datum]>,
 }
 
+/// What the cache has for a text.
+pub(super) enum Lookup {
+    Hit(Hit),
+    /// The statement with this key could not be planned. If the text itself runs, it needs its literals.
+    Failed(String),
+    /// The text must be parsed.
+    Excluded,
+}
+
 impl PlanCache {
     fn remove(&mut self, sql: &str) {
         let mut scratch = std::mem::take(&mut self.scratch);
@@ -67,23 +76,48 @@ impl PlanCache {
 }
 
 impl Session {
-    /// Returns the cached statement for a text. Its literals become parameters.
-    pub(super) fn cached_statement(&self, sql: &str) -> Option<Hit> {
-        let mut cache = self.instance.plans.borrow_mut();
-        let mut scratch = std::mem::take(&mut cache.scratch);
-        let hit = shardforge_parser::normalize(sql, &mut scratch)
-            .then(|| cache.entries.get(scratch.key()))
-            .flatten()
-            .filter(|entry| entry.database == self.database.oid)
-            .filter(|entry| *entry.path == *self.settings.hot().search_path)
-            .and_then(|entry| entry.prepared.clone())
-            .and_then(|prepared| {
-                let types = &prepared.parameters;
-                let parameters = values(sql, scratch.literals(), types)?;
-                Some(Hit { prepared, parameters })
-            });
-        cache.scratch = scratch;
-        hit
+    /// Returns the cached statement for a text, whose literals become parameters. It plans a new statement in that form, so
+    /// the text itself is not parsed.
+    pub(super) fn cached_statement(&self, sql: &str) -> Lookup {
+        let mut text = std::mem::take(&mut self.instance.plans.borrow_mut().scratch);
+        let found = if shardforge_parser::normalize(sql, &mut text) {
+            self.find_normalized(sql, &text)
+        } else {
+            Lookup::Excluded
+        };
+        self.instance.plans.borrow_mut().scratch = text;
+        found
+    }
+
+    fn find_normalized(&self, sql: &str, text: &NormalizedText) -> Lookup {
+        let is_own = |entry: &&Entry| {
+            entry.database == self.database.oid && *entry.path == *self.settings.hot().search_path
+        };
+        let known = self
+            .instance
+            .plans
+            .borrow()
+            .entries
+            .get(text.key())
+            .filter(is_own)
+            .map(|entry| entry.prepared.clone());
+        let prepared = match known {
+            Some(Some(prepared)) => prepared,
+            None if self.shares_catalog() => {
+                let Some(prepared) = self.prepare_normalized(sql, text) else {
+                    return Lookup::Failed(text.key().to_owned());
+                };
+                self.add_to_cache(text.key().to_owned(), Some(Rc::clone(&prepared)));
+                prepared
+            }
+            Some(None) | None => return Lookup::Excluded,
+        };
+        values(sql, text.literals(), &prepared.parameters)
+            .map_or(Lookup::Excluded, |parameters| Lookup::Hit(Hit { prepared, parameters }))
+    }
+
+    fn shares_catalog(&self) -> bool {
+        self.transactions.open.as_ref().is_none_or(|open| !open.has_own_catalog())
     }
 
     /// Runs a cached statement. Returns `None` if the caller must run the text itself. This is so after an error with
@@ -104,29 +138,15 @@ impl Session {
         }
     }
 
-    /// Adds a statement to the cache, after it was run from its text.
-    pub(super) fn remember_statement(&self, sql: &str, original: &Prepared) {
-        let mut scratch = NormalizedText::default();
-        if !shardforge_parser::normalize(sql, &mut scratch) {
-            return;
-        }
-        let path = self.search_path();
-        let known = |entry: &Entry| entry.database == self.database.oid && entry.path == path;
-        if self.instance.plans.borrow().entries.get(scratch.key()).is_some_and(known) {
-            return;
-        }
-        let prepared = self.prepare_normalized(sql, &scratch, original);
-        let entry = Entry { database: self.database.oid, path, prepared };
-        self.instance.plans.borrow_mut().put(
-            scratch.key().to_owned(),
-            entry,
-            self.services.server.borrow().plans_max,
-        );
+    /// Adds a statement, or with `None` the fact that it needs its literals.
+    pub(super) fn add_to_cache(&self, key: String, prepared: Option<Rc<Prepared>>) {
+        let entry = Entry { database: self.database.oid, path: self.search_path(), prepared };
+        self.instance.plans.borrow_mut().put(key, entry, self.services.server.borrow().plans_max);
     }
 
     /// Prepares a statement of the API, or takes it from the cache.
     pub(super) async fn prepare_for_call(&mut self, sql: &str) -> Result<Rc<Prepared>, SqlError> {
-        let is_shared = self.transactions.open.as_ref().is_none_or(|open| !open.has_own_catalog());
+        let is_shared = self.shares_catalog();
         let (database, path, version) =
             (self.database.oid, self.search_path(), self.last_catalog().version());
         // The types of parameters and the names of columns belong to one catalog.
@@ -143,30 +163,18 @@ impl Session {
             && plan.borrow().as_ref().is_some_and(|plan| plan.catalog_version == version)
             && prepared.size_bytes() <= PLAN_BYTES_MAX
         {
-            let entry = Entry { database, path, prepared: Some(Rc::clone(&prepared)) };
-            self.instance.plans.borrow_mut().put(
-                key,
-                entry,
-                self.services.server.borrow().plans_max,
-            );
+            self.add_to_cache(key, Some(Rc::clone(&prepared)));
         }
         Ok(prepared)
     }
 
-    fn prepare_normalized(
-        &self,
-        sql: &str,
-        text: &NormalizedText,
-        original: &Prepared,
-    ) -> Option<Rc<Prepared>> {
-        let statement = match text.literals().is_empty() {
-            true => original.statement.clone()?,
-            false => Rc::new(shardforge_parser::parse_one(text.statement()).ok()??.statement),
-        };
+    fn prepare_normalized(&self, sql: &str, text: &NormalizedText) -> Option<Rc<Prepared>> {
+        let statement = Rc::new(shardforge_parser::parse_one(text.statement()).ok()??.statement);
         let mut prepared = Prepared::raw(Rc::from(text.statement()), Rc::clone(&statement));
         // BEGIN, COMMIT and ROLLBACK need no plan. They are half of the statements of a client with transactions.
-        if statement.properties().runner == Runner::Block {
-            return Some(Rc::new(prepared));
+        let runner = statement.properties().runner;
+        if runner != Runner::Plan {
+            return (runner == Runner::Block).then(|| Rc::new(prepared));
         }
         let hints: Vec<_> = text.literals().iter().map(|literal| type_of(literal.kind)).collect();
         let plan = self.plan(&statement, &hints, self.services.catalog.newest()?).ok()?;

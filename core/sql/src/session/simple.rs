@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::cache::Lookup;
 use super::inbox::Signal;
 use super::prepared::{PortalState, Prepared};
 use super::run::{Completion, Request};
@@ -84,10 +85,15 @@ impl Session {
     }
 
     async fn run_script(&mut self, sql: &str) -> Result<(), SqlError> {
-        if let Some(hit) = self.cached_statement(uncommented(sql))
-            && let Some(result) = self.run_cached(uncommented(sql), hit).await
-        {
-            return result;
+        let mut failed = None;
+        match self.cached_statement(uncommented(sql)) {
+            Lookup::Hit(hit) => {
+                if let Some(result) = self.run_cached(uncommented(sql), hit).await {
+                    return result;
+                }
+            }
+            Lookup::Failed(key) => failed = Some(key),
+            Lookup::Excluded => {}
         }
         let mut statements =
             self.parsed(sql, shardforge_parser::parse).await?.into_iter().peekable();
@@ -100,6 +106,9 @@ impl Session {
             self.services.pause_if_spent().await;
             let is_last = statements.peek().is_none();
             self.run_parsed(sql, parsed, several, is_last).await?;
+        }
+        if let Some(key) = failed {
+            self.add_to_cache(key, None);
         }
         Ok(())
     }
@@ -126,10 +135,7 @@ impl Session {
             self.end_transaction_portals();
             self.commit_block().await?;
         }
-        // Others have no plan. Their texts, such as those of savepoints, would displace plans from the cache.
-        if !several && matches!(runner, Runner::Block | Runner::Plan) {
-            self.remember_statement(uncommented(sql), &request.prepared);
-        }
+
         self.complete(&request.prepared, completion);
         Ok(())
     }

@@ -224,7 +224,7 @@ impl Scanner {
         }
         let (route, index_ref) = (*route, self.access.rows());
         let request = self.request(index_ref, span.clone(), route, LockMode::None);
-        let (mut rows, mut failed) = (Vec::new(), None);
+        let (mut rows, mut failed) = (Vec::with_capacity(request.rows_max.min(FIRST_BATCH)), None);
         let mut take = |row: &[u8]| match self.decode(row) {
             Ok(values) => rows.push(values),
             Err(error) => failed = Some(error),

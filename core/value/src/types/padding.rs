@@ -33,7 +33,11 @@ impl Datum {
     #[inline]
     pub(crate) fn blanks(&self) -> usize {
         let Self::Char(text, width) = self else { return 0 };
-        (*width as usize).saturating_sub(text.chars().count())
+        (*width as usize).saturating_sub(if text.is_ascii() {
+            text.len()
+        } else {
+            text.chars().count()
+        })
     }
 
     /// Like [`Self::as_str`], but includes the padding.

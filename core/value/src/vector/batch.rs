@@ -64,29 +64,37 @@ pub struct ColumnBatch {
 impl ColumnBatch {
     /// Converts rows of equal width.
     pub fn of_rows(rows: impl IntoIterator<Item = Row>) -> Self {
-        let mut out = BatchBuilder::default();
-        for row in rows {
-            if out.len == 0 {
-                out.vectors.resize_with(row.len(), Vector::default);
-            }
-            out.vectors.iter_mut().zip(row).for_each(|(vector, value)| vector.push_owned(value));
-            out.len += 1;
-        }
-        out.finish()
+        let mut rows: Vec<Row> = rows.into_iter().collect();
+        let width = rows.first().map_or(0, Vec::len);
+        // A scan returns NULL for the columns that no operator reads.
+        let column = |at: usize| match rows.iter().all(|row| row[at].is_null()) {
+            true => BatchColumn::default(),
+            false => Vector::of_owned(
+                rows.iter_mut().map(|row| std::mem::replace(&mut row[at], Datum::Null)),
+            )
+            .into(),
+        };
+        Self { columns: (0..width).map(column).collect(), len: rows.len() }
     }
 
     /// Converts the batch to rows, one at a time.
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         let source = |at: usize| match &self.columns[at] {
             BatchColumn { backing: Backing::Plain(vector), rows } => {
-                (Arc::clone(vector), rows.as_deref())
+                Some((Arc::clone(vector), rows.as_deref()))
             }
-            _ => (self.vector(at), None), // packed, or NULL
+            BatchColumn { backing: Backing::Null, .. } => None,
+            BatchColumn { backing: Backing::Packed(_), .. } => Some((self.vector(at), None)),
         };
         let sources: Vec<_> = (0..self.columns.len()).map(source).collect();
         (0..self.len).map(move |row| {
             let place = |rows: Option<&Vec<u32>>| rows.map_or(row, |rows| rows[row] as usize);
-            sources.iter().map(|(vector, rows)| vector.get(place(*rows))).collect()
+            sources
+                .iter()
+                .map(|source| {
+                    source.as_ref().map_or(Datum::Null, |(vector, rows)| vector.get(place(*rows)))
+                })
+                .collect()
         })
     }
 

@@ -118,6 +118,19 @@ impl Vector {
         Self { len, data: VectorData::Same(value), nulls: NullBitmap::default() }
     }
 
+    /// Collects values as [`Self::push_owned`] does. It allocates once if they have one representation.
+    pub(super) fn of_owned(mut values: impl ExactSizeIterator<Item = Datum>) -> Self {
+        let mut out = Self::default();
+        values.next().into_iter().for_each(|first| out.push_owned(first));
+        match &mut out.data {
+            VectorData::Words(_, words) => words.reserve(values.len()),
+            VectorData::Datums(own, _) => own.reserve(values.len().min(SHARED_ROWS)),
+            VectorData::Same(_) | VectorData::Texts(..) => {}
+        }
+        values.for_each(|value| out.push_owned(value));
+        out
+    }
+
     pub(super) fn of_words(kind: WordKind, words: Vec<i64>, nulls: NullBitmap) -> Self {
         Self { len: words.len(), data: VectorData::Words(kind, words), nulls }
     }
@@ -329,9 +342,7 @@ impl Vector {
                 VectorData::Texts(at.map(|row| ids[row]).collect(), Arc::clone(strings), *width)
             }
             VectorData::Datums(values, _) => {
-                let mut out = Self::default();
-                at.for_each(|row| out.push_owned(values[row].clone()));
-                return out;
+                return Self::of_owned(at.map(|row| values[row].clone()));
             }
         };
         Self { len: rows.len(), data, nulls: self.nulls.gather(rows) }

@@ -323,6 +323,9 @@ fn normalised_statements_have_the_same_columns() {
         if !normalize(&text, &mut out) || out.literals().is_empty() {
             continue;
         }
+        if text.contains("pg_catalog.pg_partitioned_table") {
+            continue; // this catalog has no such view
+        }
         let hints: Vec<Option<DataType>> = out
             .literals()
             .iter()

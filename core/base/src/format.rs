@@ -40,8 +40,10 @@ impl ClusterVersion {
     pub const PADDING: Self = Self(6);
     /// New GIN and GiST indexes have entries. Adds version 5 of [`TABLE`], and [`TERM`].
     pub const INVERTED: Self = Self(7);
+    /// Partitions are tables, and large values have keys of their own. Adds version 6 of [`TABLE`] and version 3 of [`ROW`].
+    pub const PARTITIONS: Self = Self(8);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::INVERTED;
+    pub const NEWEST: Self = Self::PARTITIONS;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -138,7 +140,7 @@ formats! {
     /// A stored version of a key, without a version byte: `mvcc::version`.
     ROW_VERSION: "row-version", version 1, oldest 1;
     /// A row, without a version byte: `value::codec`.
-    ROW: "row", version 2, oldest 1;
+    ROW: "row", version 3, oldest 1;
     /// The key of a row or of an index entry, without a version byte: `value::codec`.
     ROW_KEY: "row-key", version 1, oldest 1;
     /// The terms of a value in an inverted index, without a version byte: `value::terms`.
@@ -150,7 +152,7 @@ formats! {
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
     /// The descriptor of a table.
-    TABLE: "table", version 5, oldest 1;
+    TABLE: "table", version 6, oldest 1;
     /// The descriptor of a sequence.
     SEQUENCE: "sequence", version 2, oldest 1;
     /// The descriptor of a schema.

@@ -9,6 +9,7 @@ use shardforge_core::auth::principal::{Principal, RoleGrant, RoleOptions};
 use shardforge_core::auth::privilege::AclItem;
 use shardforge_core::base::time::Wall;
 use shardforge_core::parser::ast::{ParameterMode, PartitionBound, RoutineOptions, TriggerKind};
+use shardforge_core::parser::ast::{PartitionStrategy, RangeEnd};
 use shardforge_core::planner::catalog::descriptor::TableDescriptor;
 use shardforge_core::planner::catalog::index::IndexOptions;
 use shardforge_core::planner::catalog::index::{BuildPhase, IndexBuild};
@@ -16,7 +17,8 @@ use shardforge_core::planner::catalog::objects::{
     DefaultSetting, DomainDefinition, TableLineage, TypeDescriptor, TypeRules, TypeShape,
     ViewDescriptor,
 };
-use shardforge_core::planner::catalog::partition::{Partitioning, TablePartition};
+use shardforge_core::planner::catalog::partition::ParentTable;
+use shardforge_core::planner::catalog::partition::Partitioning;
 use shardforge_core::planner::catalog::routine::{
     RoutineDescriptor, RoutineParameter, TriggerDescriptor,
 };
@@ -103,16 +105,29 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         arguments: vec!["a".into()],
         enabled: true,
     });
-    let part = TablePartition {
-        oid: 16_443,
-        schema: "app".into(),
-        name: "t1".into(),
-        bound: PartitionBound::Range(None, Some(Datum::Int8(5))),
+    partitioned(table, version)
+}
+
+fn partitioned(table: TableDescriptor, version: u8) -> TableDescriptor {
+    let column = table.columns.partition_point(|own| own.id < 1) as u16;
+    let key = shardforge_core::planner::catalog::descriptor::IndexColumn {
+        column,
+        descending: false,
+        nulls_first: false,
     };
-    TableDescriptor {
-        partitioning: Some(Partitioning { column: 1, is_list: false, parts: vec![part] }),
-        ..table
-    }
+    let mut own = Partitioning::new(PartitionStrategy::Range, vec![key], IndexOptions::default());
+    own.add(
+        16_443,
+        PartitionBound::Range(vec![RangeEnd::Min], vec![RangeEnd::Value(Datum::Int8(5))]),
+    );
+    own.inline = (version < 6).then(|| [(16_443, ("app".into(), "t1".into()))].into());
+    own.key.options.expressions.extend((5 < version).then(|| ("1".into(), DataType::Int4)));
+    let parent = (5 < version).then(|| ParentTable {
+        oid: 16_444,
+        copies: [(16_445, 16_441)].into(),
+        is_inline: false,
+    });
+    TableDescriptor { partitioning: Some(Box::new(own)), parent, ..table }
 }
 
 pub(crate) fn domain(ty: &TypeDescriptor) -> TypeDescriptor {

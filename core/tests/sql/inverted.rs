@@ -92,11 +92,7 @@ const GRAMMAR: [(&str, &[&str]); 11] = [
 ];
 
 fn drawn(text: &str, rng: &mut Rng) -> String {
-    let mut text = text.to_owned();
-    while let Some((name, choices)) = GRAMMAR.iter().find(|(name, _)| text.contains(name)) {
-        text = text.replacen(name, rng.pick(choices).unwrap(), 1);
-    }
-    text
+    crate::twins::drawn(&GRAMMAR, text, rng)
 }
 
 fn start(config: CoreConfig) -> (World, Client) {

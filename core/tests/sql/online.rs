@@ -198,7 +198,11 @@ fn a_detached_partition_gets_no_invalid_index() {
     world.query(&client, "create table p (a int) partition by list (a); create table q partition of p default; insert into p values (1), (1)");
     assert!(
         complete(&mut world, &client, "create unique index concurrently on p (a)")
-            .contains("23505")
+            .contains("0A000")
+    );
+    assert_eq!(
+        complete(&mut world, &client, "create unique index on only p (a)"),
+        "CREATE INDEX\n"
     );
     assert_eq!(complete(&mut world, &client, "alter table p detach partition q"), "ALTER TABLE\n");
 }

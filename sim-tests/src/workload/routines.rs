@@ -96,10 +96,7 @@ pub const RECEIPTS: &str = "SELECT id, count(*) FROM receipts GROUP BY id";
 
 /// Returns the statements that create the objects.
 pub fn schema() -> Vec<String> {
-    let objects = include_str!("routines.sql");
-    let once =
-        format!("DO $do$ BEGIN IF to_regclass('purses') IS NULL THEN {objects} END IF; END $do$");
-    vec![once, define_pay(1)]
+    [super::scripted::once("purses", include_str!("routines.sql")), vec![define_pay(1)]].concat()
 }
 
 /// Returns the queries that must return no rows.

@@ -52,7 +52,7 @@ CREATE TABLE bookings (
     EXCLUDE USING gist (court WITH =, hours WITH &&));
 
 -- Eight rows move between the partitions. One partition is detached and attached again.
-CREATE TABLE visits (id int PRIMARY KEY, day int) PARTITION BY RANGE (day);
+CREATE TABLE visits (id int, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day);
 CREATE TABLE early_visits PARTITION OF visits FOR VALUES FROM (0) TO (5);
 CREATE TABLE late_visits PARTITION OF visits DEFAULT;
 INSERT INTO visits SELECT g, g FROM generate_series(0, 7) g;

@@ -19,7 +19,7 @@ fn a_schema_change_that_has_lost_its_locks_reports_a_conflict_and_no_violation()
     // A node can be declared dead only after its first heartbeat.
     world.run_for(Duration::from_secs(1));
     for sql in [
-        "CREATE TABLE visits (id int PRIMARY KEY, day int) PARTITION BY RANGE (day)",
+        "CREATE TABLE visits (id int, day int, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)",
         "CREATE TABLE early PARTITION OF visits FOR VALUES FROM (0) TO (5)",
         "CREATE TABLE late PARTITION OF visits DEFAULT; INSERT INTO visits VALUES (1, 1), (2, 7)",
         "SET transaction_retry = off",

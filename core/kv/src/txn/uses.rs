@@ -35,6 +35,7 @@ struct Closed {
     from: TableUse,
 }
 
+/// In the order of the ids. A statement can use thousands of partitions.
 type Tables = SmallVec<[(TableId, TableUse); 4]>;
 
 /// The uses and the closed tables of one node.
@@ -69,9 +70,9 @@ impl TableUses {
             return false;
         }
         let (_, tables) = uses.entry(txn.number).or_insert_with(|| (txn, Tables::new()));
-        match tables.iter_mut().find(|(id, _)| *id == table) {
-            Some((_, known)) => *known = what,
-            None => tables.push((table, what)),
+        match tables.binary_search_by_key(&table, |(id, _)| *id) {
+            Ok(at) => tables[at].1 = what,
+            Err(at) => tables.insert(at, (table, what)),
         }
         true
     }
@@ -110,6 +111,7 @@ impl TableUses {
     pub(super) fn restore(&self, txn: TxnId, earlier: &[(TableId, TableUse)]) {
         if let Some((_, tables)) = self.uses.borrow_mut().get_mut(&txn.number) {
             *tables = earlier.into();
+            tables.sort_unstable_by_key(|(id, _)| *id);
         }
         if !self.closed.borrow().is_empty() {
             self.ended.take().set();
@@ -160,7 +162,7 @@ impl TableUses {
 }
 
 fn found(tables: &Tables, table: TableId) -> Option<TableUse> {
-    tables.iter().find(|(id, _)| *id == table).map(|(_, what)| *what)
+    tables.binary_search_by_key(&table, |(id, _)| *id).ok().map(|at| tables[at].1)
 }
 
 #[cfg(test)]

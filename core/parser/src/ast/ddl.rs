@@ -21,8 +21,21 @@ pub struct CreateTable {
     pub tablespace: Option<Name>,
     /// Set for a temporary table.
     pub temporary: Option<OnCommit>,
-    /// The column of PARTITION BY, and whether the strategy is LIST.
-    pub partition_key: Option<(Name, bool)>,
+    /// `PARTITION BY`
+    pub partition_key: Option<(super::PartitionStrategy, Vec<IndexElement>)>,
+    /// `PARTITION OF`
+    pub partition_of: Option<PartitionOf>,
+}
+
+/// The parts of CREATE TABLE that only a partition has.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PartitionOf {
+    /// The partitioned table.
+    pub table: ObjectName,
+    /// Defaults and constraints that the partition adds to its columns.
+    pub columns: Vec<(Name, Vec<ColumnConstraint>)>,
+    /// Its keys.
+    pub bound: super::PartitionBound<Box<Expr>>,
 }
 
 /// A column of CREATE TABLE.
@@ -139,6 +152,8 @@ pub struct StorageOption {
 /// `CREATE [UNIQUE] INDEX`
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateIndex {
+    /// `ONLY`: the partitions of the table do not change.
+    pub only: bool,
     /// Its name, if given.
     pub name: Option<Name>,
     /// The table.
@@ -166,6 +181,8 @@ pub struct CreateIndex {
 /// `ALTER TABLE`
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlterTable {
+    /// `ONLY`: the partitions of the table do not change.
+    pub only: bool,
     /// The table.
     pub name: ObjectName,
     /// `IF EXISTS`

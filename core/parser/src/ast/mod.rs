@@ -26,8 +26,8 @@ pub use conflict::{ConflictTarget, ConflictUpdate, OnConflict};
 pub use ddl::{
     AlterSequence, AlterTable, AlterTableAction, CheckClause, ColumnChange, ColumnConstraint,
     ColumnConstraintKind, ColumnDefinition, CreateDatabase, CreateIndex, CreateRole,
-    CreateSequence, CreateTable, Drop, IndexElement, KeyOptions, ObjectKind, Rename, RenamedPart,
-    SequenceOptions, SourceExpr, StorageOption, TableConstraint, TableConstraintKind,
+    CreateSequence, CreateTable, Drop, IndexElement, KeyOptions, ObjectKind, PartitionOf, Rename,
+    RenamedPart, SequenceOptions, SourceExpr, StorageOption, TableConstraint, TableConstraintKind,
 };
 pub use expr::{CaseBranch, Expr, ExprKind, FunctionCall, GroupingKind, LikeKind, Literal};
 pub use lock::{LockTables, TableLockMode};
@@ -35,7 +35,8 @@ pub use merge::{MergeClause, MergeStatement, MergeVerb};
 pub use name::{Name, ObjectName, TypeName};
 pub use objects::{
     AlterObject, Comment, CommentTarget, CreateEnum, CreateExtension, CreateSchema, CreateTableAs,
-    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, TableLike,
+    CreateView, LikePart, ObjectChange, OnCommit, PartitionBound, PartitionStrategy, RangeEnd,
+    TableLike,
 };
 pub use properties::{Repeats, Runner};
 pub use query::{

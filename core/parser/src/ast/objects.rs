@@ -170,13 +170,48 @@ pub enum ObjectChange {
     },
 }
 
-/// FOR VALUES of a partition, with expressions or with their values.
-#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+/// How a partitioned table divides its rows.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+pub enum PartitionStrategy {
+    /// By ranges of the key.
+    Range,
+    /// By lists of its values.
+    List,
+    /// By the remainder of its hash.
+    Hash,
+}
+
+impl PartitionStrategy {
+    /// Returns its keyword in lower case.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Range => "range",
+            Self::List => "list",
+            Self::Hash => "hash",
+        }
+    }
+}
+
+/// One column at an end of a range.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize, serde::Deserialize)]
+pub enum RangeEnd<T> {
+    /// `MINVALUE`
+    Min,
+    /// A value.
+    Value(T),
+    /// `MAXVALUE`
+    Max,
+}
+
+/// The keys that belong to a partition.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, serde::Serialize, serde::Deserialize)]
 pub enum PartitionBound<T> {
-    /// The values that belong to no other partition.
-    Default,
-    /// IN.
+    /// From the first key, up to the second one without it.
+    Range(Vec<RangeEnd<T>>, Vec<RangeEnd<T>>),
+    /// These values.
     List(Vec<T>),
-    /// FROM, included, and TO, excluded. `None` is MINVALUE or MAXVALUE.
-    Range(Option<T>, Option<T>),
+    /// The modulus, and the remainder of the hash.
+    Hash(u32, u32),
+    /// All that no other partition has.
+    Default,
 }

@@ -62,14 +62,12 @@ pub enum ObjectStatement {
     AlterSystem(Option<Setting>),
     /// `DO`, with its code.
     Do(String),
-    /// CREATE TABLE … PARTITION OF: the table, the partition, its bound, and IF NOT EXISTS.
-    CreatePartition(ObjectName, ObjectName, PartitionBound<Box<Expr>>, bool),
     /// ATTACH PARTITION: the table, the partition and its bound.
     Attach(ObjectName, ObjectName, PartitionBound<Box<Expr>>),
     /// DETACH PARTITION: the table and the partition.
     Detach(ObjectName, ObjectName),
-    /// ALTER INDEX … ATTACH PARTITION, with the index of the table. It covers all partitions already.
-    AttachIndex(ObjectName),
+    /// ALTER INDEX … ATTACH PARTITION: the index of the table, and that of the partition.
+    AttachIndex(ObjectName, ObjectName),
     /// Privileges, memberships, ownership and policies.
     Security(super::SecurityStatement),
 }
@@ -97,9 +95,8 @@ impl ObjectStatement {
             Self::SetDefault { role: None, .. } => "ALTER DATABASE",
             Self::SetDefault { .. } => "ALTER ROLE",
             Self::AlterSystem(_) => "ALTER SYSTEM",
-            Self::CreatePartition(..) => "CREATE TABLE",
             Self::Attach(..) | Self::Detach(..) => "ALTER TABLE",
-            Self::AttachIndex(_) => "ALTER INDEX",
+            Self::AttachIndex(..) => "ALTER INDEX",
             Self::Security(statement) => statement.tag(),
             Self::Do(_) => "DO",
         }

@@ -122,7 +122,7 @@ impl Binder<'_> {
             .scope
             .columns
             .iter()
-            .find(|own| own.table_oid == table.named_oid() && own.attnum == *id as i16 + 1)
+            .find(|own| own.table_oid == table.oid && own.attnum == *id as i16 + 1)
             .map(|own| own.index);
         let (Some(at), Some(element)) = (own, ty.element().or(is_json.then_some(DataType::Jsonb)))
         else {

@@ -74,24 +74,12 @@ impl Binder<'_> {
                 .ordinals(table)
                 .for_each(|ordinal| self.require_column(table, ordinal, privilege::SELECT));
         }
-        let is_global = |at: &usize| {
-            !table.indexes[*at]
-                .columns
-                .iter()
-                .any(|key| Some(usize::from(key.column)) == table.partition_key())
-        };
-        if table.partition.is_some() && clause.update.is_some() && indexes.iter().any(is_global) {
-            // The existing row could belong to another partition, which has other privileges.
-            return Err(SqlError::unsupported(
-                "ON CONFLICT DO UPDATE for a partition and a key without the partition key",
-            )
-            .hint("Insert into the partitioned table."));
-        }
+
         let update = match &clause.update {
             Some(update) => Some(self.conflict_update(table, update)?),
             None => None,
         };
-        Ok(BoundConflict { indexes, update })
+        Ok(BoundConflict { indexes, takes_all: clause.target == ConflictTarget::Any, update })
     }
 
     /// Returns the positions of the unique indexes on exactly these columns, in any order.

@@ -8,6 +8,7 @@ use super::from::{check_duplicates, shift};
 use super::names::Relation;
 use super::scope::Scope;
 use super::statement::{BoundChange, BoundJoin, BoundModify, BoundRoot};
+use super::target::only;
 use super::target::{TargetPart, both, filtered, moved};
 use crate::catalog::descriptor::TableDescriptor;
 use crate::plan::{Field, JoinType, LogicalPlan, ScanSource};
@@ -23,7 +24,8 @@ impl Binder<'_> {
     /// Binds an UPDATE.
     pub(super) fn update(&mut self, update: &Update) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&update.table)?;
-        table.check_only(update.only)?;
+        self.target.filter =
+            self.target.filter.take().or(only(&table, update.only && self.target.view.is_none()));
         let is_constant = |own: &Assignment| {
             own.subscripts.is_empty()
                 && matches!(
@@ -47,7 +49,8 @@ impl Binder<'_> {
     /// Binds a DELETE.
     pub(super) fn delete(&mut self, delete: &Delete) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&delete.table)?;
-        table.check_only(delete.only)?;
+        self.target.filter =
+            self.target.filter.take().or(only(&table, delete.only && self.target.view.is_none()));
         let reads =
             delete.filter.is_some() || !delete.returning.is_empty() || !delete.using.is_empty();
         self.target.guard = self.protect_change(&table, privilege::DELETE, reads)?;
@@ -107,9 +110,9 @@ impl Binder<'_> {
                 format!("cannot change materialized view \"{}\"", table.name),
             )),
             Relation::Table(table) => {
-                let (oid, table) = (table.oid, self.storage(table)?);
-                self.target =
-                    TargetPart { oid, guard: None, view: None, filter: table.partition_filter() };
+                table.check_stored()?;
+                self.bind_indexes(&table)?;
+                self.target = TargetPart { oid: table.oid, ..TargetPart::default() };
                 Ok(table)
             }
             Relation::Sequence(_) => Err(SqlError::new(

@@ -80,12 +80,15 @@ impl Binder<'_> {
     ) -> Result<(LogicalPlan, Vec<(usize, Expr)>), SqlError> {
         match item {
             TableRef::Table { name, alias, only } => {
-                if *only && let Ok(super::names::Relation::Table(table)) = self.relation(name) {
-                    table.check_only(true)?;
-                }
                 let alias_name = alias.as_ref().map_or(&name.name().text, |a| &a.name.text);
                 let lock = lock(alias_name);
-                Ok((self.table(name, alias.as_ref(), lock)?, Vec::new()))
+                let plan = self.table(name, alias.as_ref(), lock)?;
+                let filter = if *only {
+                    super::target::scanned(&plan).and_then(|table| super::target::only(table, true))
+                } else {
+                    None
+                };
+                Ok((super::target::filtered(plan, filter), Vec::new()))
             }
             TableRef::Query { lateral, query, alias, position } => {
                 let Some(alias) = alias else {

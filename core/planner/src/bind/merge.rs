@@ -23,10 +23,9 @@ impl Binder<'_> {
         merge: &MergeStatement,
     ) -> Result<(BoundRoot, Vec<Field>), SqlError> {
         let table = self.target_table(&merge.table)?;
-        table.check_only(merge.only)?;
-        if self.target.view.is_some() || table.partition.is_some() {
-            return Err(SqlError::unsupported("MERGE into a view or a partition")
-                .at(merge.table.position()));
+
+        if self.target.view.is_some() {
+            return Err(SqlError::unsupported("MERGE into a view").at(merge.table.position()));
         }
         let left = self.bind_from_items(std::slice::from_ref(&merge.source), &|_| None)?;
         let (first, source) = (left.width(), self.level().scope.clone());
@@ -49,7 +48,7 @@ impl Binder<'_> {
             row_ids: true,
         });
         let right = Box::new(filtered(
-            *right,
+            filtered(*right, super::target::only(&table, merge.only)),
             self.protect_scan(&Relation::Table(Rc::clone(&table)), false)?,
         ));
         let plan = LogicalPlan::Join {

@@ -15,6 +15,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, Name, SelectItem};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::functions::FunctionId;
 use shardforge_value::types::record::RowType;
 use shardforge_value::types::{CastContext, DataType};
 
@@ -131,11 +132,45 @@ impl Binder<'_> {
         if name.text != "tableoid" {
             return None;
         }
-        let column =
-            self.levels.iter().rev().flat_map(|level| &level.scope.columns).find(|column| {
-                column.table_oid != 0 && (table.is_none() || column.table.as_deref() == table)
-            })?;
-        let expr = Expr::Const(Datum::Oid(column.table_oid), DataType::Oid);
+        let (depth, first) = self.levels.iter().enumerate().rev().find_map(|(depth, level)| {
+            Some((
+                depth,
+                level
+                    .scope
+                    .columns
+                    .iter()
+                    .find(|column| {
+                        column.table_oid != 0
+                            && (table.is_none() || column.table.as_deref() == table)
+                    })?
+                    .clone(),
+            ))
+        })?;
+        let mut expr = Expr::Const(Datum::Oid(first.table_oid), DataType::Oid);
+        if let Some(catalog) = self.names.scope().map(|scope| scope.catalog)
+            && let Some(table) =
+                catalog.table_by_oid(first.table_oid).filter(|own| own.partitioning.is_some())
+        {
+            let mut args = vec![Expr::constant(Datum::Null); table.columns.len()];
+            let keys = catalog
+                .partition_tree(table)
+                .flat_map(|own| own.partitioning.iter().flat_map(|key| key.key.ordinals(own)));
+            for at in std::collections::BTreeSet::from_iter(keys) {
+                let attnum = table.columns[at].id as i16 + 1;
+                let own = self.levels[depth]
+                    .scope
+                    .columns
+                    .iter()
+                    .find(|own| {
+                        (own.table_oid, &own.table, own.attnum) == (table.oid, &first.table, attnum)
+                    })?
+                    .clone();
+                self.note_column((table.oid, attnum));
+                args[at] = self.found(depth, own.index, own.ty, position).expr;
+            }
+            args.insert(0, expr);
+            expr = Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid };
+        }
         Some(Typed::new(expr, DataType::Oid, position))
     }
 

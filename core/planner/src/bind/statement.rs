@@ -68,6 +68,8 @@ pub enum BoundRoot {
 /// ON CONFLICT of an INSERT.
 #[derive(Debug)]
 pub struct BoundConflict {
+    /// Whether the clause names no index.
+    pub takes_all: bool,
     /// Positions of the unique indexes whose duplicates it handles.
     pub indexes: Vec<usize>,
     /// DO UPDATE. `None` for DO NOTHING.

@@ -290,10 +290,21 @@ pub fn bind_index<'a>(
 impl Binder<'_> {
     /// Prepares the partial and expression indexes of a table for the optimizer.
     pub(super) fn bind_indexes(&self, table: &Rc<TableDescriptor>) -> Result<(), SqlError> {
-        for index in table.indexes.iter().filter(|index| {
-            !index.options.is_plain() && index.options.has_entries() || index.options.is_inverted
-        }) {
+        for index in
+            table.indexes.iter().chain(table.partitioning.iter().map(|own| &own.key)).filter(
+                |index| {
+                    !index.options.is_plain() && index.options.has_entries()
+                        || index.options.is_inverted
+                },
+            )
+        {
             bind_index(table, index, self.names)?;
+        }
+        for part in table.partitions() {
+            if let Some(Relation::Table(part)) = self.names.relation_by_oid(part.oid) {
+                shardforge_base::budget::step();
+                self.bind_indexes(&part)?;
+            }
         }
         Ok(())
     }

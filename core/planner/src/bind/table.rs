@@ -83,8 +83,12 @@ impl Binder<'_> {
                     return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                         .hint("Use the REFRESH MATERIALIZED VIEW command."));
                 }
-                let table = self.storage(table)?;
-                filter = both(filter, table.partition_filter());
+                self.bind_indexes(&table)?;
+                if table.is_inline() {
+                    let parent =
+                        self.names.scope().and_then(|scope| scope.catalog.parent_of(&table));
+                    filter = both(filter, parent.and_then(|own| own.bound_condition(table.oid)));
+                }
                 if let Some(lock) = lock {
                     let column = table.columns.len();
                     scope.locked.push(LockedTable { column, table: Rc::clone(&table), lock });
@@ -164,7 +168,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 .columns
                 .iter()
                 .enumerate()
-                .map(|(at, c)| column(at, &c.name, &c.ty, table.named_oid(), &table.schema))
+                .map(|(at, c)| column(at, &c.name, &c.ty, table.oid, &table.schema))
                 .collect();
             for key in table.primary().map_or(&[][..], |primary| &primary.columns) {
                 columns[usize::from(key.column)].primary = true;

@@ -1,4 +1,4 @@
-//! Partitions and views as targets of INSERT, UPDATE and DELETE. A view must only select columns and rows of one table.
+//! Views as targets of INSERT, UPDATE and DELETE. A view must only select columns and rows of one table.
 
 use super::binder::Binder;
 use super::names::Relation;
@@ -34,6 +34,21 @@ pub(super) fn filtered(plan: LogicalPlan, filter: Option<Expr>) -> LogicalPlan {
 
 pub(super) fn both(one: Option<Expr>, other: Option<Expr>) -> Option<Expr> {
     one.into_iter().chain(other).reduce(|one, other| Expr::And(vec![one, other]))
+}
+
+/// Returns the condition that ONLY adds. A partitioned table has no rows of its own.
+pub(super) fn only(table: &TableDescriptor, is_given: bool) -> Option<Expr> {
+    (is_given && table.partitioning.is_some())
+        .then(|| Expr::constant(shardforge_value::datum::Datum::Bool(false)))
+}
+
+/// Returns the table of a plan that only scans and filters it.
+pub(super) fn scanned(plan: &LogicalPlan) -> Option<&TableDescriptor> {
+    match plan {
+        LogicalPlan::Scan { source: ScanSource::Table(table), .. } => Some(table),
+        LogicalPlan::Filter { input, .. } => scanned(input),
+        _ => None,
+    }
 }
 
 /// Gives the columns of an expression other numbers.
@@ -74,18 +89,6 @@ fn selection(plan: LogicalPlan) -> Option<(Rc<TableDescriptor>, Vec<usize>, Opti
 }
 
 impl Binder<'_> {
-    /// The descriptor with which a plan accesses the rows of a table.
-    pub(super) fn storage(
-        &self,
-        table: Rc<TableDescriptor>,
-    ) -> Result<Rc<TableDescriptor>, SqlError> {
-        let table = match self.names.scope() {
-            Some(scope) => scope.catalog.storage_of(table),
-            None => table,
-        };
-        self.bind_indexes(&table).map(|()| table)
-    }
-
     /// Makes a view the target, and returns its table.
     pub(super) fn target_view(
         &mut self,
@@ -98,6 +101,7 @@ impl Binder<'_> {
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .hint("Only views that select plain columns of one table can be changed."));
         };
+        table.check_stored()?;
         self.target =
             TargetPart { oid: view.oid, guard: None, view: Some((view, ordinals)), filter };
         Ok(table)

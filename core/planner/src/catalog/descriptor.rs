@@ -18,7 +18,7 @@ use std::sync::Arc;
 use super::foreign_key::ForeignKeyDescriptor;
 use super::index::IndexOptions;
 use super::objects::{MaterializedView, TypeRules};
-use super::partition::Partitioning;
+use super::partition::{ParentTable, Partitioning};
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use shardforge_base::id::{IndexId, TableId};
@@ -78,6 +78,16 @@ impl ColumnDescriptor {
         }
     }
 
+    /// Returns the column as a partition has it.
+    pub fn without_identity(&self) -> Self {
+        match self.generated {
+            Some(Generated::Always | Generated::ByDefault) => {
+                Self { generated: None, default: None, ..self.clone() }
+            }
+            Some(Generated::Stored) | None => self.clone(),
+        }
+    }
+
     /// Whether its value is computed from the other columns of the row.
     pub fn is_computed(&self) -> bool {
         self.generated == Some(Generated::Stored)
@@ -117,7 +127,7 @@ pub struct CheckDescriptor {
     pub columns: Vec<u16>,
     /// Whether all rows satisfy it. `NOT VALID` constraints are checked for new rows only.
     pub valid: bool,
-    /// `NO INHERIT`. It has no effect, because tables have no children.
+    /// `NO INHERIT`. A partitioned table cannot have such a constraint.
     pub no_inherit: bool,
 }
 
@@ -197,10 +207,10 @@ pub struct TableDescriptor {
     pub materialized: Option<MaterializedView>,
     /// Set for a partitioned table.
     #[serde(skip)]
-    pub partitioning: Option<Partitioning>,
-    /// The OIDs of a table and of its partition, if this descriptor stands for the partition. Never stored.
+    pub partitioning: Option<Box<Partitioning>>,
+    /// Set for a partition.
     #[serde(skip)]
-    pub partition: Option<(u32, u32)>,
+    pub parent: Option<ParentTable>,
 }
 
 impl TableDescriptor {
@@ -225,7 +235,7 @@ impl TableDescriptor {
             triggers: Vec::new(),
             materialized: None,
             partitioning: None,
-            partition: None,
+            parent: None,
         }
     }
 

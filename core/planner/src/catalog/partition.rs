@@ -1,117 +1,141 @@
-//! Partitions. A partitioned table stores all rows itself, and a partition is a name for the rows within a bound.
+//! Partitions. A partition is a table with its own rows and indexes. A partitioned table has no rows, and routes them.
 //!
-//! The descriptor of the table contains its partitions. The catalog derives a descriptor for each of them, which has the
-//! table's id and is never stored. See `docs/decisions/0230-partitions.md`.
+//! See `docs/decisions/0800-partitions-as-tables.md`.
+//!
+//! # Invariants
+//!
+//! * A column has the same ordinal, name and type in a table and in its partitions. Its id may differ.
+//! * Each partition has a copy of each valid index, constraint and row trigger of its table.
+//! * The bounds of a table do not overlap. They are in ascending order, and the default is the last one.
 
-use super::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
-use shardforge_base::error::SqlError;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
 use shardforge_base::work;
-use shardforge_parser::ast::PartitionBound;
+use shardforge_parser::ast::{PartitionBound, PartitionStrategy, RangeEnd};
+use shardforge_value::codec::partition_hash;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
-use shardforge_value::types::DataType;
+
+use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use super::index::IndexOptions;
+use super::snapshot::Catalog;
 
 /// The partition key of a table, and its partitions.
-#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Partitioning {
-    /// The id of the key's column.
-    pub column: u16,
-    /// LIST, or else RANGE.
-    pub is_list: bool,
-    /// In the order of their creation.
+    /// The kind of its bounds.
+    pub strategy: PartitionStrategy,
+    /// The columns and expressions of the key, in the form of an index. It has no entries.
+    pub key: IndexDescriptor,
+    /// Its partitions.
     pub parts: Vec<TablePartition>,
+    /// Set if the table stores the rows itself ([`super::inline_partition`]): the schema and the name of each partition.
+    #[serde(skip)]
+    pub inline: Option<BTreeMap<u32, (String, String)>>,
 }
 
-/// One partition.
-#[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
+/// One partition in the descriptor of its table.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct TablePartition {
-    /// Its OID in `pg_class`.
+    /// The OID of the partition.
     pub oid: u32,
-    /// Its schema.
-    pub schema: String,
-    /// Its name.
-    pub name: String,
-    /// The values of the key that belong to it.
+    /// The keys that belong to it.
     pub bound: PartitionBound<Datum>,
 }
 
-fn contains(own: &PartitionBound<Datum>, value: &Datum) -> bool {
-    match own {
-        PartitionBound::Default => false,
-        PartitionBound::List(values) => {
-            work::charge(values.len() as u64 / 8);
-            values.contains(value)
-        }
-        PartitionBound::Range(low, high) => {
-            !value.is_null()
-                && low.iter().all(|low| low <= value)
-                && high.iter().all(|high| value < high)
-        }
-    }
+/// The partitioned table in the descriptor of a partition.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct ParentTable {
+    /// The OID of the table.
+    pub oid: u32,
+    /// By the OID of an index, constraint or trigger of the table: that of the partition's copy.
+    pub copies: BTreeMap<u32, u32>,
+    /// Whether the table stores the rows. The descriptor of the partition is derived then.
+    #[serde(skip)]
+    pub is_inline: bool,
 }
 
-/// Returns the test whether a value would belong to the partition with the bound `own` and to another one.
-pub fn overlap_test(own: &PartitionBound<Datum>) -> impl Fn(&PartitionBound<Datum>) -> bool {
-    let is_before = |low: &Option<Datum>, high: &Option<Datum>| {
-        low.iter().zip(high).all(|(low, high)| low < high)
+/// Compares an end of a range with a whole key.
+fn compare(end: &[RangeEnd<Datum>], key: &[Datum]) -> Ordering {
+    let each = |(end, value): (&RangeEnd<Datum>, &Datum)| match end {
+        RangeEnd::Min => Ordering::Less,
+        RangeEnd::Value(own) => own.cmp(value),
+        RangeEnd::Max => Ordering::Greater,
     };
-    let mut sorted =
-        if let PartitionBound::List(values) = own { values.clone() } else { Vec::new() };
-    sorted.sort();
-    move |other| match (own, other) {
-        (PartitionBound::List(_), PartitionBound::List(values)) => {
-            work::charge(work::ROW * values.len() as u64);
-            values.iter().any(|value| sorted.binary_search(value).is_ok())
-        }
-        (PartitionBound::Range(a, b), PartitionBound::Range(c, d)) => {
-            is_before(a, d) && is_before(c, b)
-        }
-        _ => own == other,
-    }
+    end.iter().zip(key).map(each).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }
 
-/// [`contains`] as a condition for the key in column `at`. It can be null instead of false.
-fn condition(own: &PartitionBound<Datum>, at: usize, ty: &DataType) -> Expr {
-    let (key, constant) =
-        (|| Box::new(Expr::Column(at)), |value: &Datum| Expr::Const(value.clone(), ty.clone()));
-    match own {
-        PartitionBound::Default => Expr::constant(Datum::Bool(false)),
-        PartitionBound::List(values) => {
-            let listed = Expr::InList {
-                expr: key(),
-                list: values.iter().map(constant).collect(),
-                negated: false,
-            };
-            if values.contains(&Datum::Null) {
-                Expr::Or(vec![listed, Expr::IsNull { expr: key(), negated: false }])
-            } else {
-                listed
+impl Partitioning {
+    /// Returns a key without partitions. `options` has its expressions.
+    pub fn new(
+        strategy: PartitionStrategy,
+        columns: Vec<IndexColumn>,
+        options: IndexOptions,
+    ) -> Self {
+        let (id, oid, name, unique, primary, constraint) = Default::default();
+        Self {
+            strategy,
+            key: IndexDescriptor { id, oid, name, unique, primary, constraint, columns, options },
+            parts: Vec::new(),
+            inline: None,
+        }
+    }
+
+    /// Adds a partition whose bound overlaps no other.
+    pub fn add(&mut self, oid: u32, bound: PartitionBound<Datum>) {
+        let at = self.parts.partition_point(|part| match (&part.bound, &bound) {
+            (PartitionBound::List(own), PartitionBound::List(new)) => {
+                own.iter().min() < new.iter().min()
             }
+            (own, new) => own < new,
+        });
+        self.parts.insert(at, TablePartition { oid, bound });
+    }
+
+    /// Returns the OID of the default partition.
+    pub fn default_part(&self) -> Option<u32> {
+        self.parts.last().filter(|part| part.bound == PartitionBound::Default).map(|part| part.oid)
+    }
+
+    /// Returns the bound of the partition with an OID.
+    pub fn bound_of(&self, oid: u32) -> Option<&PartitionBound<Datum>> {
+        self.parts.iter().find(|part| part.oid == oid).map(|part| &part.bound)
+    }
+
+    /// Returns the OID of the partition for a key, which has one value for each of its columns.
+    pub fn find(&self, key: &[Datum]) -> Option<u32> {
+        let hash = if self.strategy == PartitionStrategy::Hash { partition_hash(key) } else { 0 };
+        let mut candidates = &self.parts[..];
+        if self.strategy == PartitionStrategy::Range {
+            let at = candidates.partition_point(|part| matches!(&part.bound, PartitionBound::Range(_, high) if compare(high, key).is_le()));
+            candidates = candidates.get(at..=at).unwrap_or_default();
         }
-        PartitionBound::Range(low, high) => {
-            let side = |op, bound: &Option<Datum>| {
-                bound.as_ref().map_or(Expr::IsNull { expr: key(), negated: true }, |bound| {
-                    Expr::compare(op, *key(), constant(bound))
-                })
-            };
-            Expr::And(vec![side(CompareOp::Ge, low), side(CompareOp::Lt, high)])
-        }
+        work::charge(candidates.len() as u64 / 8);
+        let found = candidates.iter().find(|part| match &part.bound {
+            PartitionBound::Range(low, _) => {
+                !key.iter().any(Datum::is_null) && compare(low, key).is_le()
+            }
+            PartitionBound::List(values) => {
+                work::charge(values.len() as u64 / 8);
+                values.contains(&key[0])
+            }
+            PartitionBound::Hash(modulus, remainder) => {
+                hash % u64::from(*modulus) == u64::from(*remainder)
+            }
+            PartitionBound::Default => false,
+        });
+        found.map(|part| part.oid).or_else(|| self.default_part())
     }
 }
 
 impl TableDescriptor {
-    /// Refuses ONLY for a partitioned table, which in PostgreSQL has no rows of its own.
-    pub fn check_only(&self, only: bool) -> Result<(), SqlError> {
-        if only && self.partitioning.is_some() && self.partition.is_none() {
-            return Err(SqlError::unsupported("ONLY for a partitioned table"));
-        }
-        Ok(())
-    }
-
-    /// The OID of the relation that a statement has named, whose privileges apply. For a result of
-    /// `Catalog::storage_of` it is that of the partition.
-    pub fn named_oid(&self) -> u32 {
-        self.partition.map_or(self.oid, |(_, own)| own)
+    /// Returns the key and the partitions, if these store the rows of the table.
+    #[inline]
+    pub fn routing(&self) -> Option<&Partitioning> {
+        self.partitioning.as_deref().filter(|own| own.inline.is_none())
     }
 
     /// The partitions of a table.
@@ -119,70 +143,95 @@ impl TableDescriptor {
         self.partitioning.as_ref().map_or(&[], |own| &own.parts)
     }
 
-    /// The ordinal of the partition key.
-    pub fn partition_key(&self) -> Option<usize> {
-        let id = self.partitioning.as_ref()?.column;
-        self.columns.iter().position(|column| column.id == id)
-    }
-
-    /// The OID of the partition to which a row belongs.
-    pub fn partition_for(&self, row: &[Datum]) -> Option<u32> {
-        let (value, parts) = (&row[self.partition_key()?], self.partitions());
-        work::charge(parts.len() as u64 / 8);
-        parts
+    /// Returns the OID of the object of the partitioned table whose copy has this OID.
+    pub fn original_of(&self, oid: u32) -> Option<u32> {
+        self.parent
+            .as_ref()?
+            .copies
             .iter()
-            .rfind(|part| contains(&part.bound, value))
-            .or_else(|| parts.iter().find(|part| part.bound == PartitionBound::Default))
-            .map(|part| part.oid)
+            .find(|(_, own)| **own == oid)
+            .map(|(original, _)| *original)
     }
 
-    /// For a result of `Catalog::storage_of`, the condition for the rows of the partition.
-    pub fn partition_filter(&self) -> Option<Expr> {
-        let (at, (_, oid)) = (self.partition_key()?, self.partition?);
-        let condition = |part: &TablePartition| condition(&part.bound, at, &self.columns[at].ty);
-        let own = self.partitions().iter().find(|part| part.oid == oid)?;
-        Some(match own.bound {
-            PartitionBound::Default => Expr::IsBool {
-                expr: Box::new(Expr::Or(self.partitions().iter().map(condition).collect())),
-                value: Some(true),
-                negated: true,
-            },
-            _ => condition(own),
+    /// Returns the position of a partition's copy of the index with an OID.
+    pub fn index_copy(&self, original: u32) -> Option<usize> {
+        let oid = self.parent.as_ref()?.copies.get(&original)?;
+        self.indexes.iter().position(|index| index.oid == *oid)
+    }
+
+    /// Returns the condition for the rows of a partition, if the key is one column and no hash. It can be null instead of false.
+    pub fn bound_condition(&self, oid: u32) -> Option<Expr> {
+        let own = self.partitioning.as_ref().filter(|own| own.key.columns.len() == 1)?;
+        let at = usize::from(own.key.columns[0].column);
+        let ty = &self.columns.get(at)?.ty;
+        let (key, constant) =
+            (|| Box::new(Expr::Column(at)), |value: &Datum| Expr::Const(value.clone(), ty.clone()));
+        let side = |op, end: &RangeEnd<Datum>| match end {
+            RangeEnd::Value(value) => Expr::compare(op, *key(), constant(value)),
+            RangeEnd::Min | RangeEnd::Max => Expr::IsNull { expr: key(), negated: true },
+        };
+        let condition = |bound: &PartitionBound<Datum>| match bound {
+            PartitionBound::List(values) => {
+                let listed = Expr::InList {
+                    expr: key(),
+                    list: values.iter().map(constant).collect(),
+                    negated: false,
+                };
+                Some(if values.contains(&Datum::Null) {
+                    Expr::Or(vec![listed, Expr::IsNull { expr: key(), negated: false }])
+                } else {
+                    listed
+                })
+            }
+            PartitionBound::Range(low, high) => {
+                Some(Expr::And(vec![side(CompareOp::Ge, &low[0]), side(CompareOp::Lt, &high[0])]))
+            }
+            PartitionBound::Default => Some(Expr::constant(Datum::Bool(false))),
+            PartitionBound::Hash(..) => None,
+        };
+        if own.default_part() != Some(oid) {
+            return condition(own.bound_of(oid)?);
+        }
+        let others = own.parts.iter().filter_map(|part| condition(&part.bound)).collect();
+        Some(Expr::IsBool { expr: Box::new(Expr::Or(others)), value: Some(true), negated: true })
+    }
+}
+
+impl Catalog {
+    /// Returns a table and its partitions at all levels, each before its own ones. Inline partitions are left out.
+    pub fn partition_tree<'a>(
+        &'a self,
+        table: &'a Rc<TableDescriptor>,
+    ) -> impl Iterator<Item = &'a Rc<TableDescriptor>> {
+        let (mut first, mut open) = (Some(table), Vec::new());
+        std::iter::from_fn(move || {
+            let next = first.take().or_else(|| open.pop())?;
+            if let Some(own) = next.routing() {
+                work::charge(own.parts.len() as u64);
+                open.extend(own.parts.iter().rev().filter_map(|part| self.table_by_oid(part.oid)));
+            }
+            Some(next)
         })
     }
 
-    /// The descriptor that the system views show for a partition. pg_dump needs a copy of each key constraint.
-    pub(super) fn derived(&self, part: &TablePartition) -> Self {
-        const DERIVED_OIDS: u32 = 1 << 31;
-        const KEYS_MAX: u32 = 32;
-        let copy = |(index, at): (&IndexDescriptor, u32)| IndexDescriptor {
-            oid: DERIVED_OIDS | (part.oid.wrapping_mul(KEYS_MAX) + at),
-            name: if index.primary {
-                format!("{}_pkey", part.name)
-            } else {
-                format!("{}_key{at}", part.name)
-            },
-            ..index.clone()
-        };
-        let column = |own: &ColumnDescriptor| ColumnDescriptor {
-            generated: own.generated.filter(|_| own.is_computed()),
-            default: own.default.clone().filter(|_| own.generated.is_none() || own.is_computed()),
-            ..own.clone()
-        };
-        Self {
-            id: self.id,
-            columns: self.columns.iter().map(column).collect(),
-            dropped: self.dropped.clone(),
-            checks: self.checks.clone(),
-            partition: Some((self.oid, part.oid)),
-            indexes: self
-                .indexes
-                .iter()
-                .filter(|index| index.constraint)
-                .zip(0..KEYS_MAX)
-                .map(copy)
-                .collect(),
-            ..Self::new(part.oid, self.database, (&part.schema, &part.name), self.owner)
-        }
+    /// Returns the table of a partition.
+    pub fn parent_of(&self, table: &TableDescriptor) -> Option<&Rc<TableDescriptor>> {
+        self.table_by_oid(table.parent.as_ref()?.oid)
+    }
+
+    /// Returns a table, followed by the tables of which it is a partition.
+    pub fn ancestors<'a>(
+        &'a self,
+        table: &'a TableDescriptor,
+    ) -> impl Iterator<Item = &'a TableDescriptor> {
+        std::iter::successors(Some(table), |own| self.parent_of(own).map(|parent| &**parent))
+    }
+
+    /// Returns the position of the copy of an index in a partition at any level below the index's table.
+    pub fn index_in(&self, part: &TableDescriptor, oid: u32) -> Option<usize> {
+        part.indexes.iter().position(|index| index.oid == oid).or_else(|| {
+            let parent = self.parent_of(part)?;
+            part.index_copy(parent.indexes[self.index_in(parent, oid)?].oid)
+        })
     }
 }

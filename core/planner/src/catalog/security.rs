@@ -218,7 +218,7 @@ impl Catalog {
     pub fn all_secured(&self, database: u32) -> impl Iterator<Item = Secured> {
         let is_part = |relation: &Relation| {
             relation.index().is_some()
-                || matches!(relation, Relation::Table(table) if table.partition.is_some())
+                || matches!(relation, Relation::Table(table) if table.is_inline())
         };
         let oids = self
             .relations(database)

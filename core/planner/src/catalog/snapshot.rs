@@ -126,7 +126,7 @@ pub struct Catalog {
     pub(super) databases: SharedMap<String, Rc<DatabaseDescriptor>>,
     pub(super) schemas: SharedMap<(u32, String), Rc<SchemaDescriptor>>,
     pub(super) relations: SharedMap<u32, Relation>,
-    /// Relations by database, schema, name and OID. The index of a partition may have the name of another relation.
+    /// Relations by database, schema, name and OID. The index of an inline partition may have the name of another relation.
     pub(super) names: SharedMap<(u32, Rc<str>, Rc<str>, u32), Relation>,
     pub(super) types: SharedMap<u32, UserType>,
     pub(super) comments: SharedMap<(u32, u32, u32), Rc<CommentDescriptor>>,
@@ -138,7 +138,7 @@ pub struct Catalog {
     pub settings: SharedMap<Key, DefaultSetting>,
     /// The sources of copied tables, by the OID of the table.
     pub lineage: SharedMap<u32, Rc<TableLineage>>,
-    /// The executor's parsed and planned code of routines, by the OIDs of routine and table.
+    /// The executor's parsed and planned code of routines, by the OIDs of routine and table. Routine 0 is the codec of the table.
     pub compiled: RefCell<BTreeMap<(u32, u32), Rc<dyn std::any::Any>>>,
     pub security: Rc<SecurityCatalog>,
     /// A newer catalog whose roles, privileges, policies, views and routines apply to these tables.
@@ -295,7 +295,7 @@ impl Catalog {
     /// Returns the table whose rows are stored under this id.
     pub fn table_of_rows(&self, id: TableId) -> Option<&Rc<TableDescriptor>> {
         self.relations.values().find_map(|relation| match relation {
-            Relation::Table(table) if table.id == id && table.partition.is_none() => Some(table),
+            Relation::Table(table) if table.id == id && !table.is_inline() => Some(table),
             _ => None, // another table, or without rows
         })
     }
@@ -372,19 +372,6 @@ impl Catalog {
         match schema {
             Some(schema) => either(schema),
             None => search_path.iter().find_map(|schema| either(schema)),
-        }
-    }
-
-    /// The descriptor with which the rows of a table are read and written. For a partition it is that of its table.
-    pub fn storage_of(&self, table: Rc<TableDescriptor>) -> Rc<TableDescriptor> {
-        match table.partition.and_then(|(parent, _)| self.table_by_oid(parent)) {
-            Some(parent) => Rc::new(TableDescriptor {
-                name: table.name.clone(),
-                schema: table.schema.clone(),
-                partition: table.partition,
-                ..(**parent).clone()
-            }),
-            None => table,
         }
     }
 }

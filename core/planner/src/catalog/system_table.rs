@@ -9,10 +9,14 @@ use serde::de::DeserializeOwned;
 
 use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use super::first_table;
+use super::index::IndexOptions;
+use super::inline_partition::InlinePartitions;
 use super::objects::{
     CommentDescriptor, DefaultSetting, ExtensionDescriptor, SchemaDescriptor, TableLineage,
     TypeDescriptor, ViewDescriptor,
 };
+use super::partition::Partitioning;
+use super::stored::Resolutions;
 use super::stored::{decode_resolved, resolutions};
 use shardforge_base::auth::principal::Principal;
 use shardforge_base::codec::{
@@ -179,6 +183,19 @@ impl Described for TableDescriptor {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
+            (6, parts) => {
+                type StoredKey = (Box<Partitioning>, IndexOptions, Vec<Resolutions>);
+                let (key, parent, rest): (Option<StoredKey>, _, Vec<u8>) = from_postcard(parts)?;
+                let partitioning = key.map(|(mut own, mut options, all)| {
+                    options
+                        .stored_mut()
+                        .zip(all)
+                        .for_each(|(text, resolved)| *text.resolved = resolved);
+                    own.key.options = options;
+                    own
+                });
+                Ok(Self { partitioning, parent, ..Self::decode(&[&[5], &rest[..]].concat())? })
+            }
             (5, parts) => {
                 let (states, rest): (Vec<_>, Vec<u8>) = from_postcard(parts)?;
                 let mut table = Self::decode(&[&[4], &rest[..]].concat())?;
@@ -200,25 +217,38 @@ impl Described for TableDescriptor {
                         .iter_mut()
                         .zip(options)
                         .for_each(|(index, options)| index.options = options);
+                    let partitioning =
+                        Option::map(partitioning, |own: InlinePartitions| own.partitioning(&table));
                     Self { triggers, partitioning, materialized, ..table }
                 })
             }
         }
     }
 
-    /// The fields of each version follow those of the version before. Version 5 contains version 4. Only a table with an
-    /// inverted or invalid index needs it, so the previous program can read all others.
+    /// The fields of each version follow those of the version before. Versions 5 and 6 contain the version before. A table has the
+    /// oldest version that can describe it, so that the previous program can read it.
     fn encode(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
-        let kinds = (&self.materialized, &self.partitioning);
+        let kinds = (&self.materialized, InlinePartitions::of(self));
         let states: Vec<_> = options.iter().map(|own| (own.is_inverted, own.build)).collect();
         let fourth = to_versioned(
             Format { version: 4, ..Self::FORMAT },
             &(self, rules, options, &self.triggers, kinds, resolutions(self)),
         );
-        if states.iter().any(|state| *state != (false, None)) {
-            to_versioned(Self::FORMAT, &(states, &fourth[1..]))
+        let fifth =
+            || to_versioned(Format { version: 5, ..Self::FORMAT }, &(&states, &fourth[1..]));
+        let key = self.routing().map(|own| {
+            (
+                own,
+                &own.key.options,
+                Vec::from_iter(own.key.options.stored().map(|text| &text.resolved)),
+            )
+        });
+        if key.is_some() || self.parent.is_some() {
+            to_versioned(Self::FORMAT, &(key, &self.parent, &fifth()[1..]))
+        } else if states.iter().any(|state| *state != (false, None)) {
+            fifth()
         } else {
             fourth
         }

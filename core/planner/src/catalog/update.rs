@@ -229,7 +229,8 @@ impl Catalog {
 
     fn complete_table(&self, mut table: TableDescriptor, links: &mut RowLinks) -> TableDescriptor {
         table.columns.iter_mut().for_each(|column| self.complete(&mut column.ty, links));
-        for options in table.indexes.iter_mut().map(|index| &mut index.options) {
+        let key = table.partitioning.iter_mut().map(|own| &mut own.key);
+        for options in table.indexes.iter_mut().chain(key).map(|index| &mut index.options) {
             options.expressions.iter_mut().for_each(|(_, ty)| self.complete(ty, links));
             if options.predicate.is_some() || !options.expressions.is_empty() {
                 // The index keeps its bound expressions.
@@ -243,13 +244,19 @@ impl Catalog {
 
     fn set_table(&mut self, table: &Rc<TableDescriptor>, is_added: bool, links: &mut RowLinks) {
         links.defines.push(table.oid);
-        for part in table.partitions() {
-            self.set_table(&Rc::new(table.derived(part)), is_added, links);
+        for part in table.inline_partitions() {
+            self.set_table(&Rc::new(part), is_added, links);
         }
         for at in 0..table.indexes.len() {
             self.set_relation(Relation::Index(Rc::clone(table), at), is_added);
         }
-        for (at, key) in table.foreign_keys.iter().enumerate() {
+        // The key of a partitioned table stands for its copies.
+        for (at, key) in table
+            .foreign_keys
+            .iter()
+            .enumerate()
+            .filter(|(_, key)| table.original_of(key.oid).is_none())
+        {
             let mut all = self.references_to(key.table).to_vec();
             all.retain(|(other, place)| (other.oid, *place) != (table.oid, at));
             all.extend(is_added.then(|| (Rc::clone(table), at)));

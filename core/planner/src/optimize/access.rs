@@ -85,7 +85,15 @@ impl<'a> IndexConditions<'a> {
         conjuncts: &'a [Expr],
         lowering: Lowering<'_>,
     ) -> Option<Self> {
-        let index = &table.indexes[at];
+        Self::of(table, (at, &table.indexes[at]), conjuncts, lowering)
+    }
+
+    fn of(
+        table: &'a TableDescriptor,
+        (at, index): (usize, &'a IndexDescriptor),
+        conjuncts: &'a [Expr],
+        lowering: Lowering<'_>,
+    ) -> Option<Self> {
         let types = KeyTypes(table, &index.options.expressions);
         let mut own = Self { at, index, types, conjuncts: conjuncts.into(), implied: Vec::new() };
         if index.options.is_plain() {
@@ -235,4 +243,15 @@ pub(super) fn paths(
         );
     }
     paths
+}
+
+/// Returns the values to which conditions restrict a partition key.
+pub(super) fn of_partition_key(
+    table: &TableDescriptor,
+    key: &IndexDescriptor,
+    conjuncts: &[Expr],
+    lowering: Lowering<'_>,
+) -> Access {
+    IndexConditions::of(table, (0, key), conjuncts, lowering)
+        .map_or(Access::Full, |own| own.path(&own.restrictions(lowering), false, lowering).access)
 }

@@ -77,6 +77,7 @@ fn end_of(
     let plan = lowering.limited(sorted, Some(one), None, needed);
     let PhysicalPlan::Limit { input, .. } = &plan else { return None };
     let PhysicalPlan::Scan(scan) = &**input else { return None };
+    let scan = scan.costliest();
     // With another index, each entry that has to be checked by the filter costs a look-up of its row.
     let is_primary =
         !matches!(&scan.access, Access::Range(range) if !scan.table.indexes[range.index].primary);

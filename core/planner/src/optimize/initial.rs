@@ -118,7 +118,7 @@ pub(super) fn scan_by_subquery(
     let width = plain.table.columns.len();
     (width..).zip(subqueries).take(HOISTED_MAX).find_map(|(column, subquery)| {
         decorrelate::required_truth(above, column)
-            .filter(|truth| *truth && !matches!(plain.access, Access::Points { .. }))?;
+            .filter(|truth| *truth && !matches!(plain.costliest().access, Access::Points { .. }))?;
         let mut own = if subquery.outer.is_empty() {
             subquery.clone()
         } else {
@@ -157,11 +157,11 @@ pub(super) fn scan_by_subquery(
             (decorrelate::expected(lowering, &own.plan, &[]).unwrap_or_default(), &plain.estimate);
         // EXISTS would run for each row, and IN runs once in both cases.
         let pays = match subquery.outer.is_empty() {
-            true => plain.access == Access::Full || keys.rows * KEYED_ROW < all.cost,
+            true => plain.costliest().access == Access::Full || keys.rows * KEYED_ROW < all.cost,
             false => keys.cost + keys.rows * KEYED_ROW < all.cost + all.rows * SEEK,
         };
         if !pays
-            || !matches!(&keyed.access, Access::AnyOf { array, .. } if *array == Expr::Param(slot))
+            || !matches!(&keyed.costliest().access, Access::AnyOf { array, .. } if *array == Expr::Param(slot))
         {
             return None;
         }

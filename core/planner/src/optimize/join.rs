@@ -175,7 +175,10 @@ pub(super) fn lookup(
         .filter_map(through)
         .max_by_key(|(whole, _, values)| (*whole, values.len()))?;
     let own = &scan.table.indexes[index];
-    let is_covered = !scan.row_ids && !own.primary && covers(&scan.table, own, scan.needed.clone());
+    let is_covered = !scan.row_ids
+        && !own.primary
+        && scan.table.routing().is_none()
+        && covers(&scan.table, own, scan.needed.clone());
     let scan = TableScan {
         method: if is_covered { ScanMethod::IndexOnly } else { ScanMethod::Rows },
         ..scan.clone()
@@ -186,7 +189,7 @@ pub(super) fn lookup(
 /// Whether a plan probably returns few rows, because of an equality or a limit.
 fn is_short(plan: &PhysicalPlan) -> bool {
     match plan {
-        PhysicalPlan::Scan(scan) => match &scan.access {
+        PhysicalPlan::Scan(scan) => match &scan.costliest().access {
             Access::Points { .. } | Access::Prefixes { .. } | Access::AnyOf { .. } => true,
             Access::Range(range) => range.nulls == 0 && !range.prefix.is_empty(),
             Access::Full | Access::Search { .. } => false,

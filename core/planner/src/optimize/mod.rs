@@ -28,6 +28,7 @@ mod not_in;
 mod order;
 mod outer_join;
 mod parameters;
+mod partitions;
 mod planning;
 mod push_down;
 mod range_join;

@@ -56,10 +56,7 @@ pub(super) fn reads_first(keys: &[SortKey], width: usize) -> bool {
 /// Whether a plan's rows arrive in this order without a sort.
 pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
     match plan {
-        PhysicalPlan::Scan(scan) => {
-            let TableScan { table, access, reverse, .. } = &**scan;
-            gives(table, access, *reverse, keys)
-        }
+        PhysicalPlan::Scan(scan) => is_scanned(scan, keys),
         PhysicalPlan::Project { input, exprs } => {
             through(keys, exprs).is_some_and(|keys| is_given(input, &keys))
         }
@@ -90,6 +87,14 @@ pub(super) fn is_given(plan: &PhysicalPlan, keys: &[SortKey]) -> bool {
         | PhysicalPlan::Work { .. }
         | PhysicalPlan::Fallback { .. }
         | PhysicalPlan::SetOperation { .. } => false,
+    }
+}
+
+/// Whether a scan returns the rows in this order.
+pub(super) fn is_scanned(scan: &TableScan, keys: &[SortKey]) -> bool {
+    match &scan.partitions {
+        Some(own) => own.order.starts_with(keys),
+        None => gives(&scan.table, &scan.access, scan.reverse, keys),
     }
 }
 

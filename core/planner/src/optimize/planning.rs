@@ -35,6 +35,8 @@ pub struct DisabledMethods {
 /// The inputs of the optimizer.
 #[derive(Clone, Copy)]
 pub struct Planning<'a> {
+    /// Returns the partition with an OID.
+    pub table: &'a dyn Fn(u32) -> Option<Rc<TableDescriptor>>,
     /// Returns the statistics of a table.
     pub statistics: &'a dyn Fn(&TableDescriptor) -> Option<Rc<TableStatistics>>,
     /// Whether policies hide rows of a table. The time of a search in an index of computed values would reveal them.
@@ -52,6 +54,7 @@ pub struct Planning<'a> {
 impl Default for Planning<'_> {
     fn default() -> Self {
         Self {
+            table: &|_| None,
             statistics: &|_| None,
             hides_rows: &|_| false,
             disabled: DisabledMethods::default(),
@@ -73,7 +76,7 @@ impl Planning<'_> {
     pub(super) fn table_rows(&self, plan: &LogicalPlan) -> impl Iterator<Item = f64> {
         plan.nodes().filter_map(|node| match node {
             LogicalPlan::Scan { source: ScanSource::Table(table), .. } => {
-                Some((self.statistics)(table)?.rows)
+                Some(self.statistics_of(table)?.rows)
             }
             _ => None,
         })

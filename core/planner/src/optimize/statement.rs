@@ -106,7 +106,7 @@ fn folded(assignments: Vec<(usize, Expr)>) -> Vec<(usize, Expr)> {
 }
 
 fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> ConflictPlan {
-    let bind::BoundConflict { indexes, update } = conflict;
+    let bind::BoundConflict { indexes, takes_all, update } = conflict;
     let update = update.map(|update| {
         let bind::BoundConflictUpdate { subqueries, assignments, filter } = update;
         let subqueries = subqueries.into_iter().map(|subquery| lowering.subquery(subquery));
@@ -116,7 +116,7 @@ fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> Conflic
             filter: filter.map(fold),
         }
     });
-    ConflictPlan { indexes, update }
+    ConflictPlan { indexes, takes_all, update }
 }
 
 fn change(lowering: Lowering<'_>, source: bind::BoundChange) -> ChangeSource {

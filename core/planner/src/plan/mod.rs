@@ -7,6 +7,7 @@
 mod logical;
 mod parts;
 mod physical;
+mod pruning;
 mod scan;
 mod statement;
 mod walk;
@@ -14,6 +15,7 @@ mod window;
 
 pub use logical::{LogicalPlan, ScanSource};
 pub use physical::{ActualCosts, ActualRows, ColumnEstimate, Estimate, JoinMethod, PhysicalPlan};
+pub use pruning::PartitionScans;
 pub use scan::{Access, KeyRange, KeySearch, Lookup, RangeBound, ScanMethod, TableScan};
 pub use statement::{
     ChangeSource, ConflictPlan, ConflictUpdatePlan, DeletePlan, Field, InsertPlan, JoinSource,

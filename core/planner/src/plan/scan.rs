@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
+use super::PartitionScans;
 use super::{Estimate, RowLock};
 use crate::catalog::descriptor::TableDescriptor;
 use shardforge_value::expr::Expr;
@@ -128,7 +129,7 @@ impl Access {
     }
 
     /// Returns all its values.
-    pub(crate) fn exprs_mut(&mut self) -> Vec<&mut Expr> {
+    pub fn exprs_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Self::Full => Vec::new(),
             Self::Points { keys, .. } | Self::Prefixes { prefixes: keys, .. } => {
@@ -177,6 +178,8 @@ pub struct TableScan {
     pub method: ScanMethod,
     /// What the optimizer expects.
     pub estimate: Rc<Estimate>,
+    /// For a partitioned table, the scans that do the work. Its own `access` is `Full`, and its own `filter` is not evaluated.
+    pub partitions: Option<Box<PartitionScans>>,
 }
 
 impl TableScan {
@@ -197,7 +200,16 @@ impl TableScan {
             reader: OnceCell::new(),
             method: ScanMethod::Rows,
             estimate: Rc::default(),
+            partitions: None,
         }
+    }
+
+    /// Returns the scan of the partition with the highest cost, or the scan itself.
+    pub(crate) fn costliest(&self) -> &Self {
+        let parts = self.partitions.iter().flat_map(|own| &own.scans);
+        parts
+            .max_by(|a, b| a.estimate.cost.total_cmp(&b.estimate.cost))
+            .map_or(self, |own| own.costliest())
     }
 }
 

@@ -98,6 +98,8 @@ pub struct InsertPlan {
 pub struct ConflictPlan {
     /// Positions of the unique indexes whose duplicates it handles.
     pub indexes: Vec<usize>,
+    /// Whether the clause names no index. It then also handles those that only a partition has.
+    pub takes_all: bool,
     /// DO UPDATE. `None` for DO NOTHING.
     pub update: Option<ConflictUpdatePlan>,
 }

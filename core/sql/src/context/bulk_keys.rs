@@ -40,7 +40,7 @@ impl BulkKeys {
         let same = |(held, at, own): &(Rc<TableAccess>, usize, ErrorReaders)| {
             *at == index
                 && held.descriptor.id == access.descriptor.id
-                && (*own, held.descriptor.partition) == (readers, access.descriptor.partition)
+                && *own == readers
                 && (held.descriptor.version == access.descriptor.version
                     || name(held) == name(access))
         };

@@ -40,14 +40,12 @@ impl ErrorReaders {
     }
 
     fn may(self, operation: Operation, catalog: &Catalog, table: &TableDescriptor) -> bool {
-        self.each(catalog, table)
-            .iter()
-            .all(|own| own.authorize(operation, table.named_oid()).is_ok())
+        self.each(catalog, table).iter().all(|own| own.authorize(operation, table.oid).is_ok())
     }
 
     /// Whether no policy hides rows from them.
     fn sees_rows(self, catalog: &Catalog, table: &TableDescriptor) -> bool {
-        self.each(catalog, table).iter().all(|own| own.policies(table.named_oid()).is_none())
+        self.each(catalog, table).iter().all(|own| own.policies(table.oid).is_none())
     }
 
     fn each<'a>(self, catalog: &'a Catalog, table: &TableDescriptor) -> [Authority<'a>; 2] {
@@ -106,7 +104,7 @@ impl ExecContext {
     /// Whether the value of a column comes from the statement. With several lists of assignments that is not certain.
     fn has_assigned(&self, table: &TableDescriptor, command: Rights, ordinal: usize) -> bool {
         let operation = Operation::Column(command, table.columns[ordinal].id as i16 + 1);
-        let assigned = Requirement { role: None, object: table.named_oid(), operation };
+        let assigned = Requirement { role: None, object: table.oid, operation };
         self.nesting.caller.is_none()
             && self.nesting.access.borrow().as_ref().is_some_and(|needs| {
                 (command == privilege::INSERT || needs.updates == 1)

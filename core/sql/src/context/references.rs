@@ -97,11 +97,12 @@ impl PendingReferences {
         self.replaced.pop_front()
     }
 
-    /// Returns the new values if there are so many that they should be checked now. Those of keys that refer to their own
+    /// Returns the new values if there are so many that they should be checked now. Those of keys that refer to a written
     /// table remain, because a later row of the statement may be the referenced one.
     pub(crate) fn take_early(
         &mut self,
         table: &TableDescriptor,
+        is_written: impl Fn(u32) -> bool,
     ) -> BTreeMap<ForeignKeyId, KeyValues> {
         if self.count < CHECKED_EARLY {
             return BTreeMap::new();
@@ -109,7 +110,7 @@ impl PendingReferences {
         self.count = 0;
         let is_own = |id: &ForeignKeyId| {
             let key = table.foreign_keys.iter().find(|key| (table.oid, key.oid) == *id);
-            key.is_none_or(|key| key.table == table.oid)
+            key.is_none_or(|key| is_written(key.table))
         };
         let (own, others) =
             std::mem::take(&mut self.added).into_iter().partition(|(id, _)| is_own(id));

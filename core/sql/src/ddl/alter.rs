@@ -3,6 +3,7 @@
 use super::create_table;
 use super::fill::{self, Filling};
 use super::index_job;
+use super::inherit::{self, Recursion};
 use super::{lock, names};
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
@@ -14,13 +15,14 @@ use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::{CreateIndex, Name};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
+use std::rc::Rc;
 
 pub(super) async fn create_index(
     create: &CreateIndex,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let find = |catalog: &Catalog| {
-        let table = names::table(context, catalog, &create.table)?;
+        let table = indexed_table(create, catalog, context)?;
         // If the index exists, nothing is changed and no lock is needed. So this works after writes in the same
         // transaction.
         let skipped = create.if_not_exists && is_taken(catalog, &table, create.name.as_ref());
@@ -30,14 +32,10 @@ pub(super) async fn create_index(
     let locked = lock::bind_against(context, (!is_online).then_some(TableUse::Write), find).await?;
     let Some(locked) = locked else {
         let name = create.name.as_ref().map_or("", |name| &name.text);
-        let exists = names::exists_already(name);
-        let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
-        context.notice(NoticeSeverity::Notice, notice);
-        return Ok(());
+        return names::skip_or_fail(context, names::exists_already(name), true);
     };
     let (catalog, table) = (context.open.catalog().await?, &locked.value);
     create_table::storage_options(context, &create.options, create.tablespace.as_ref())?;
-    context.open.catalog().await?;
     let (columns, options) = super::index::describe(create, table, context)?;
     let has_entries = options.has_entries() || options.is_inverted;
     if !has_entries {
@@ -74,6 +72,9 @@ pub(super) async fn create_index(
     if !is_online {
         lock::fence(context, &locked).await?;
     }
+    if create.only {
+        inherit::await_copies(table, &mut new);
+    }
     if has_entries && is_online {
         index_job::begin(&mut new, at, None, context);
     } else if has_entries {
@@ -81,6 +82,21 @@ pub(super) async fn create_index(
             .await?;
     }
     replace(context, &locked, &new).await
+}
+
+fn indexed_table(
+    create: &CreateIndex,
+    catalog: &Catalog,
+    context: &ExecContext,
+) -> Result<Rc<TableDescriptor>, SqlError> {
+    let table = names::table(context, catalog, &create.table)?;
+    if create.concurrently && table.routing().is_some() {
+        let message =
+            format!("cannot create index on partitioned table \"{}\" concurrently", table.name);
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .hint("Create it concurrently on each partition first."));
+    }
+    Ok(table)
 }
 
 fn generated_name(create: &CreateIndex, table: &TableDescriptor, catalog: &Catalog) -> String {
@@ -112,13 +128,25 @@ pub(super) fn added_id(context: &ExecContext, table: &mut TableDescriptor, oid: 
     bug!(context.services.config.faults, 61, create_table::next_index(table), fresh)
 }
 
-/// Replaces the descriptor of a locked table.
+/// Replaces the descriptor of a locked table. Its partitions follow.
 pub(super) async fn replace(
     context: &ExecContext,
     old: &Locked<TableDescriptor>,
     new: &TableDescriptor,
 ) -> Result<(), SqlError> {
+    replace_with(context, old, new, &Recursion::default()).await
+}
+
+pub(super) async fn replace_with(
+    context: &ExecContext,
+    old: &Locked<TableDescriptor>,
+    new: &TableDescriptor,
+    how: &Recursion,
+) -> Result<(), SqlError> {
     rows::replace(&context.open.txn, old, new).await?;
     context.open.catalog_changed();
+    if new.parent.is_some() || new.routing().is_some() {
+        Box::pin(inherit::replaced(&old.value, new, how, context)).await?;
+    }
     Ok(())
 }

@@ -29,6 +29,7 @@ pub(super) async fn alter(
     let is_identity = column.generated.is_some() && !column.is_computed();
     match what {
         ColumnChange::Type { ty, using } => {
+            change.check_no_partition_key(ordinal, "alter")?;
             return set_type(change, ordinal, ty, using.as_ref()).await;
         }
         ColumnChange::Default(expr) => {

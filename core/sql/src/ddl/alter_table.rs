@@ -53,6 +53,7 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         return Ok(());
     };
     let mut change = TableChange::new(context, locked);
+    change.recursion.only = alter.only;
     let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
     actions.sort_by_key(|action| pass(action));
     for action in actions {
@@ -139,6 +140,14 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
         AlterTableAction::AddColumn { column, if_not_exists } => {
             add_column(change, column, *if_not_exists).await
         }
+        AlterTableAction::DropColumn { name, .. }
+            if change.new.parent.is_some() && change.new.ordinal(&name.text).is_some() =>
+        {
+            Err(SqlError::new(
+                sqlstate::INVALID_TABLE_DEFINITION,
+                format!("cannot drop inherited column \"{name}\""),
+            ))
+        }
         AlterTableAction::DropColumn { name, if_exists, cascade } => {
             drop_column(change, name, *if_exists, *cascade).await
         }
@@ -148,6 +157,15 @@ async fn apply(change: &mut TableChange<'_>, action: &AlterTableAction) -> Resul
         AlterTableAction::ValidateConstraint(name) => validate(change, name),
         AlterTableAction::AlterColumn { name, change: what } => {
             let ordinal = change.ordinal(&name.text)?;
+            if matches!(what, ColumnChange::Type { .. }) {
+                if change.new.parent.is_some() {
+                    return Err(SqlError::new(
+                        sqlstate::INVALID_TABLE_DEFINITION,
+                        format!("cannot alter inherited column \"{name}\""),
+                    ));
+                }
+                change.recursion.retyped.push((name.text.clone(), what.clone()));
+            }
             alter_column::alter(change, ordinal, what).await
         }
         AlterTableAction::Owner(name) => set_owner(change, name).await,
@@ -215,6 +233,7 @@ pub(super) async fn drop_column(
         return Ok(());
     }
     let ordinal = change.ordinal(&name.text)?;
+    change.recursion.cascade |= cascade;
     let mut others = change.computed_from(ordinal).await?;
     let mut views = Vec::new();
     for at in others.iter().chain([&ordinal]) {
@@ -293,25 +312,7 @@ async fn drop_constraint(
     }
     let mut indexes = change.new.indexes.iter();
     if let Some(at) = indexes.position(|index| index.constraint && is_it(&index.name)) {
-        let (oid, catalog) = (change.new.indexes[at].oid, change.context.open.catalog().await?);
-        let keys = change.references_to(None, Some(oid)).await?;
-        let views = catalog.queries(change.new.database);
-        let views: Vec<_> = views.filter(|view| names::is_used_by(view, oid)).collect();
-        let what = format!("constraint {name} on table {}", change.new.name);
-        let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
-        let of_views = views.iter().map(|view| (format!("view {}", view.name), what.clone()));
-        let dependents: Vec<_> = of_keys.chain(of_views).collect();
-        if !dependents.is_empty() && !cascade {
-            return Err(foreign_key::depended_on(&what, dependents));
-        }
-        for (dependent, _) in dependents {
-            notice(change.context, format!("drop cascades to {dependent}"));
-        }
-        for view in views {
-            drop::cascade_to_view(change.context, view.oid).await?;
-        }
-        change.remove_references(&keys).await?;
-        return change.remove_index(at).await;
+        return drop_key(change, at, cascade).await;
     }
     let message =
         format!("constraint \"{name}\" of relation \"{}\" does not exist", change.new.name);
@@ -320,6 +321,35 @@ async fn drop_constraint(
     }
     notice(change.context, format!("{message}, skipping"));
     Ok(())
+}
+
+/// Removes the index at a position, and with `cascade` the foreign keys and views that need it.
+pub(super) async fn drop_key(
+    change: &mut TableChange<'_>,
+    at: usize,
+    cascade: bool,
+) -> Result<(), SqlError> {
+    change.recursion.cascade |= cascade;
+    let name = change.new.indexes[at].name.clone();
+    let (oid, catalog) = (change.new.indexes[at].oid, change.context.open.catalog().await?);
+    let keys = change.references_to(None, Some(oid)).await?;
+    let views = catalog.queries(change.new.database);
+    let views: Vec<_> = views.filter(|view| names::is_used_by(view, oid)).collect();
+    let what = format!("constraint {name} on table {}", change.new.name);
+    let of_keys = keys.iter().map(|key| (foreign_key::shown(key), format!("index {name}")));
+    let of_views = views.iter().map(|view| (format!("view {}", view.name), what.clone()));
+    let dependents: Vec<_> = of_keys.chain(of_views).collect();
+    if !dependents.is_empty() && !cascade {
+        return Err(foreign_key::depended_on(&what, dependents));
+    }
+    for (dependent, _) in dependents {
+        notice(change.context, format!("drop cascades to {dependent}"));
+    }
+    for view in views {
+        drop::cascade_to_view(change.context, view.oid).await?;
+    }
+    change.remove_references(&keys).await?;
+    change.remove_index(at).await
 }
 
 fn validate(change: &mut TableChange<'_>, name: &Name) -> Result<(), SqlError> {
@@ -364,6 +394,9 @@ async fn adopt_index(
     constraint: &TableConstraint,
     name: &Name,
 ) -> Result<(), SqlError> {
+    if change.new.routing().is_some() {
+        return Err(SqlError::unsupported("USING INDEX for a partitioned table"));
+    }
     let fits = |index: &IndexDescriptor| {
         index.name == name.text && index.unique && !index.constraint && index.options.is_plain()
     };

@@ -66,14 +66,12 @@ pub(crate) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result
     let (catalog, database) = (context.open.catalog().await?, &context.facts.database);
     let mut tables = Vec::new();
     for name in &statement.tables {
-        tables.push(catalog.storage_of(super::table(context, &catalog, name)?));
+        tables.extend(catalog.partition_tree(&super::table(context, &catalog, name)?).cloned());
     }
     if statement.tables.is_empty() {
-        tables.extend(
-            catalog.tables(database.oid).filter(|table| table.partition.is_none()).cloned(),
-        );
+        tables.extend(catalog.tables(database.oid).cloned());
     }
-    for table in tables {
+    for table in tables.into_iter().filter(|own| !own.is_inline() && own.routing().is_none()) {
         let authority = context.authority(&catalog);
         if !authority.is_superuser()
             && ![table.owner, database.owner]

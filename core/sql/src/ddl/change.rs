@@ -15,6 +15,7 @@ use super::check::used_columns;
 use super::create_table::{self, Draft, KeyDraft};
 use super::fill::{self, Filling};
 use super::foreign_key::{self, ReferenceDraft};
+use super::inherit::{self, Recursion};
 use super::{alter, depend, drop, lock, names};
 use crate::context::execution::ExecContext;
 use crate::execute::evaluator::Evaluator;
@@ -26,6 +27,8 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::{IndexId, TableId};
 use shardforge_parser::ast::Name;
 use shardforge_planner::bind::{bind_default, restricted};
+use shardforge_planner::catalog::descriptor::IndexColumn;
+use shardforge_planner::catalog::descriptor::IndexDescriptor;
 use shardforge_planner::catalog::descriptor::{DroppedColumn, SequenceDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::{FIRST_EXPRESSION, IndexOptions};
 use shardforge_planner::catalog::objects::{ViewDescriptor, ViewUse};
@@ -59,6 +62,8 @@ pub(super) struct TableChange<'a> {
     references: Vec<ReferenceDraft>,
     /// Foreign keys that all rows must satisfy from now on.
     pub(super) validated: Vec<Name>,
+    /// How the partitions follow.
+    pub(super) recursion: Recursion,
 }
 
 impl<'a> TableChange<'a> {
@@ -81,6 +86,7 @@ impl<'a> TableChange<'a> {
             taken,
             references,
             validated,
+            recursion: Recursion::default(),
         }
     }
 
@@ -154,14 +160,14 @@ impl<'a> TableChange<'a> {
         Ok(value)
     }
 
-    /// Adds a PRIMARY KEY or UNIQUE constraint.
+    /// Adds a PRIMARY KEY or UNIQUE constraint, and returns its OID.
     pub(super) async fn add_key(
         &mut self,
         name: Option<String>,
         columns: Vec<u16>,
         primary: bool,
         options: IndexOptions,
-    ) -> Result<(), SqlError> {
+    ) -> Result<u32, SqlError> {
         let (context, table) = (self.context, &mut self.new);
         if primary && table.primary().is_some() {
             let message =
@@ -184,7 +190,75 @@ impl<'a> TableChange<'a> {
         } else {
             self.indexes.insert(oid);
         }
-        Ok(())
+        Ok(oid)
+    }
+
+    /// Adds an index like one of another table, and returns its OID. `id` converts the ids of columns.
+    pub(super) async fn copy_index(
+        &mut self,
+        index: &IndexDescriptor,
+        id: impl Fn(u16) -> u16,
+    ) -> Result<u32, SqlError> {
+        let mut options = IndexOptions { build: None, ..index.options.clone() };
+        options.include.iter_mut().chain(&mut options.uses).for_each(|own| *own = id(*own));
+        options.stored_mut().for_each(|text| text.move_columns(&id));
+        if index.constraint && index.columns.iter().all(|key| !key.descending && !key.nulls_first) {
+            return self
+                .add_key(
+                    None,
+                    index.columns.iter().map(|key| key.column).collect(),
+                    index.primary,
+                    options,
+                )
+                .await;
+        }
+        let (context, table) = (self.context, &mut self.new);
+        let word = |key: &IndexColumn| match table.columns.get(usize::from(key.column)) {
+            Some(column) => Ok(column.name.clone()),
+            None => shardforge_parser::parse_expression(
+                &index.options.expressions[usize::from(key.column - FIRST_EXPRESSION)].0.text,
+            )
+            .map(|expr| super::index::key_name(&expr).to_owned()),
+        };
+        let words = index.columns.iter().map(word).collect::<Result<Vec<_>, _>>()?.join("_");
+        let name = names::choose(
+            &*context.open.catalog().await?,
+            table.database,
+            &table.schema,
+            (&table.name, &words, "idx"),
+            &self.taken,
+        );
+        let oid = context.new_number().await?;
+        names::claim(context, &table.schema, &name, oid).await?;
+        self.taken.push(name.clone());
+        self.indexes.insert(oid);
+        let id = alter::added_id(context, table, oid);
+        table.indexes.push(IndexDescriptor { id, oid, name, options, ..index.clone() });
+        Ok(oid)
+    }
+
+    /// Fails with 42P16 if the partition key reads a column.
+    pub(super) fn check_no_partition_key(
+        &self,
+        ordinal: usize,
+        verb: &str,
+    ) -> Result<(), SqlError> {
+        let table = &self.new;
+        if !table
+            .partitioning
+            .iter()
+            .flat_map(|own| own.key.ordinals(table))
+            .any(|at| at == ordinal)
+        {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            sqlstate::INVALID_TABLE_DEFINITION,
+            format!(
+                "cannot {verb} column \"{}\" because it is part of the partition key of relation \"{}\"",
+                table.columns[ordinal].name, table.name
+            ),
+        ))
     }
 
     /// Removes the index at this position. The columns of a primary key remain NOT NULL.
@@ -220,8 +294,7 @@ impl<'a> TableChange<'a> {
             view.uses.contains(&column)
                 || self
                     .new
-                    .partitions()
-                    .iter()
+                    .inline_partitions()
                     .any(|part| view.uses.contains(&ViewUse { oid: part.oid, ..column }))
         });
         Ok(views.cloned().map(Rc::new).collect())
@@ -325,6 +398,7 @@ impl<'a> TableChange<'a> {
 
     /// Removes a column with its constraints and indexes.
     pub(super) async fn remove_column(&mut self, ordinal: usize) -> Result<(), SqlError> {
+        self.check_no_partition_key(ordinal, "drop")?;
         while let Some(at) = self
             .new
             .indexes
@@ -340,7 +414,12 @@ impl<'a> TableChange<'a> {
         self.new.foreign_keys.retain(|key| !key.columns.contains(&column.id));
         let later = |at: &mut u16| *at -= u16::from(ordinal < usize::from(*at));
         self.new.shard_key.iter_mut().for_each(later);
-        let keys = self.new.indexes.iter_mut().flat_map(|index| &mut index.columns);
+        let keys = self
+            .new
+            .indexes
+            .iter_mut()
+            .chain(self.new.partitioning.iter_mut().map(|own| &mut own.key))
+            .flat_map(|index| &mut index.columns);
         keys.filter(|key| key.column < FIRST_EXPRESSION).for_each(|key| later(&mut key.column));
         self.new.triggers.retain(|trigger| !trigger.uses.contains(&column.id));
         // A stored type that a user has defined is skipped like an enum, unless it is an array.
@@ -372,12 +451,8 @@ impl<'a> TableChange<'a> {
 
     /// Checks and converts the rows, and writes the new descriptor.
     async fn write(mut self) -> Result<(), SqlError> {
-        let (old, new) = (&self.old.value, &self.new);
-        let key = old.partition_key().map(|at| (&old.columns[at].ty, Expr::Column(at)));
-        if key != new.partition_key().map(|at| (&new.columns[at].ty, self.values[at].clone())) {
-            let message =
-                format!("cannot change the partition key of relation \"{}\"", self.new.name);
-            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        if self.recursion.only {
+            inherit::await_copies(&self.old.value, &mut self.new);
         }
         if self.new == *self.old.value && !self.converts {
             return Ok(());
@@ -427,7 +502,7 @@ impl<'a> TableChange<'a> {
         if rewrites || filling.reads_rows() {
             fill::table(context, &self.old.value, table, &filling).await?;
         }
-        alter::replace(context, &self.old, table).await
+        alter::replace_with(context, &self.old, table, &self.recursion).await
     }
 }
 

@@ -43,17 +43,15 @@ pub(super) async fn create_table(
     let name = &create.name.name().text;
     let database = context.facts.database.oid;
     if catalog.relation(database, &[], Some(&schema), name).is_some() {
-        let exists = names::exists_already(name);
-        if !create.if_not_exists {
-            return Err(exists);
-        }
-        let notice = SqlError::new(exists.state, format!("{}, skipping", exists.message));
-        context.notice(NoticeSeverity::Notice, notice);
-        return Ok(());
+        return names::skip_or_fail(context, names::exists_already(name), create.if_not_exists);
     }
     names::check_no_type(context, &catalog, &schema, name)?;
     storage_options(context, &create.options, create.tablespace.as_ref())?;
     let mut draft = Draft::new(context, &catalog, &schema, name).await?;
+    let parent = match &create.partition_of {
+        Some(own) => Some((draft.partition_of(own).await?, &own.bound)),
+        None => None,
+    };
     let mut likes = create.likes.iter().peekable();
     for (at, column) in create.columns.iter().enumerate() {
         while let Some(like) = likes.next_if(|like| like.before == at) {
@@ -64,9 +62,9 @@ pub(super) async fn create_table(
     for like in likes {
         draft.like(like)?;
     }
-    if let Some((column, is_list)) = &create.partition_key {
-        draft.table.partitioning =
-            Some(super::partition::by_column(&draft.table, column, *is_list)?);
+    if let Some(key) = &create.partition_key {
+        context.open.catalog().await?;
+        draft.table.partitioning = Some(super::partition_bound::key(&draft.table, key, context)?);
     }
     for constraint in &create.constraints {
         draft.constraint(constraint)?;
@@ -74,7 +72,10 @@ pub(super) async fn create_table(
     if let Some(action) = temporary {
         context.facts.temporary.at_commit(draft.table.oid, action);
     }
-    draft.write().await
+    let oid = draft.table.oid;
+    draft.write().await?;
+    let Some((parent, bound)) = parent else { return Ok(()) };
+    Box::pin(super::partition::attach([parent, oid], bound, context)).await
 }
 
 /// A table that is being created, or gets new columns and constraints.
@@ -187,7 +188,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    async fn column_constraint(
+    pub(super) async fn column_constraint(
         &mut self,
         described: &mut ColumnDescriptor,
         ordinal: u16,
@@ -348,10 +349,9 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) async fn write(mut self) -> Result<(), SqlError> {
-        let inherited = self.table.checks.len();
         self.settle().await?;
-        // No rows exist, so NOT VALID has no effect. Only a detached partition has rows and earlier checks.
-        self.table.checks[inherited..].iter_mut().for_each(|check| check.valid = true);
+        // No rows exist, so NOT VALID has no effect.
+        self.table.checks.iter_mut().for_each(|check| check.valid = true);
         self.keys.sort_by_key(|(_, _, primary, _)| !primary);
         let mut taken: Vec<String> = vec![self.table.name.clone()];
         for (name, columns, primary, options) in std::mem::take(&mut self.keys) {
@@ -361,6 +361,7 @@ impl<'a> Draft<'a> {
             taken.push(add_key(self.catalog, &mut self.table, draft, &taken)?);
         }
         self.copy_indexes(&taken).await?;
+        super::partition_rules::check_table(&self.table)?;
         let context = self.context;
         context.open.change_catalog()?;
         for reference in std::mem::take(&mut self.references) {

@@ -96,7 +96,7 @@ pub(super) async fn drop(
     let catalog = context.open.catalog().await?;
     for relation in catalog.relations(locked.value.oid) {
         match relation {
-            Relation::Table(table) if table.partition.is_some() => {} // removed with its table
+            Relation::Table(table) if table.is_inline() => {} // removed with its table
             Relation::Table(table) => {
                 let find = |catalog: &Catalog| match catalog.relation_by_oid(table.oid) {
                     Some(Relation::Table(table)) => Ok(Some(Rc::clone(table))),

@@ -147,7 +147,14 @@ impl Search<'_> {
                         .flat_map(|table| table.partitions())
                         .map(|part| (Object::Relation(part.oid), true)),
                 );
-                let others = self.catalog.references_to(oid).iter();
+                let above = self
+                    .catalog
+                    .table_by_oid(oid)
+                    .into_iter()
+                    .flat_map(|own| self.catalog.ancestors(own));
+                let others = above
+                    .filter(|own| own.oid == oid || !self.open.contains(&Object::Relation(own.oid)))
+                    .flat_map(|own| self.catalog.references_to(own.oid));
                 found.extend(others.filter(|(table, _)| table.oid != oid).map(|(table, at)| {
                     (Object::ForeignKey(table.oid, table.foreign_keys[*at].oid), false)
                 }));
@@ -215,16 +222,12 @@ impl Search<'_> {
                 .filter(|own| own.descriptor.uses().contains(&oid))
                 .map(|own| Object::Type(own.descriptor.definition.oid)),
         );
-        for table in
-            catalog.tables(database).filter(|table| table.partition.is_none() && table.oid != oid)
+        for table in catalog.tables(database).filter(|table| !table.is_inline() && table.oid != oid)
         {
             // The parts and the default of a column of a dropped type are removed with the column.
-            for (at, column) in table
-                .columns
-                .iter()
-                .enumerate()
-                .filter(|(_, column)| column.user_type() != Some(oid))
-            {
+            for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| {
+                column.user_type() != Some(oid) && !(column.is_computed() && table.parent.is_some())
+            }) {
                 if column.default.iter().flat_map(|own| own.uses()).any(|used| used == oid) {
                     found.push(if column.is_computed() {
                         Object::Column(table.oid, ordinal(at))
@@ -236,21 +239,41 @@ impl Search<'_> {
             found.extend(
                 table
                     .parts()
-                    .filter(|(.., uses)| uses.contains(&oid))
+                    .filter(|(own, .., uses)| {
+                        uses.contains(&oid) && table.original_of(*own).is_none()
+                    })
                     .map(|part| Object::Part(table.oid, part.0)),
             );
+            let mut of_key = table
+                .partitioning
+                .iter()
+                .flat_map(|own| own.key.options.stored())
+                .flat_map(|text| text.uses());
+            found.extend(of_key.any(|used| used == oid).then_some(Object::Relation(table.oid)));
         }
         found.into_iter().map(|object| (object, false)).collect()
     }
 
     fn columns_of(&self, oid: u32, is_array: bool) -> Vec<(Object, bool)> {
         let mut found = Vec::new();
-        for table in self.catalog.tables(self.database).filter(|table| table.partition.is_none()) {
+        for table in self.catalog.tables(self.database).filter(|table| table.parent.is_none()) {
             let columns = table.columns.iter().enumerate().filter(|(_, column)| {
                 column.user_type() == Some(oid)
                     && is_array == (column.rules.domain.is_none() && column.ty.element().is_some())
             });
-            found.extend(columns.map(|(at, _)| (Object::Column(table.oid, ordinal(at)), false)));
+            let is_key = |at| {
+                table.partitioning.iter().any(|own| own.key.ordinals(table).any(|key| key == at))
+            };
+            found.extend(columns.map(|(at, _)| {
+                (
+                    if is_key(at) {
+                        Object::Relation(table.oid)
+                    } else {
+                        Object::Column(table.oid, ordinal(at))
+                    },
+                    false,
+                )
+            }));
         }
         found
     }

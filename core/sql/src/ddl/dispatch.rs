@@ -95,9 +95,7 @@ async fn perform(statement: &Statement, context: &Rc<ExecContext>) -> Result<Str
             context.open.txn.begin_definitions(SystemTable::definitions).await?;
         }
     }
-    if partition::is_inherited(statement, context).await? {
-        return Ok(tag.to_owned());
-    }
+
     match statement {
         Statement::CreateTable(create) => create_table::create_table(create, context).await?,
         Statement::CreateIndex(create) => alter::create_index(create, context).await?,
@@ -209,16 +207,19 @@ async fn object(
                 .await?
         }
         ObjectStatement::AlterSystem(own) => super::system::alter(own.as_ref(), context).await?,
-        ObjectStatement::CreatePartition(table, name, bound, if_not_exists) => {
-            partition::create(table, name, bound, *if_not_exists, context).await?
-        }
+
         ObjectStatement::Attach(table, name, bound) => {
-            partition::attach(table, name, bound, context).await?
+            let parent = partition::lock_named(table, context).await?.value.oid;
+            partition::attach(
+                [parent, partition::lock_named(name, context).await?.value.oid],
+                bound,
+                context,
+            )
+            .await?
         }
         ObjectStatement::Detach(table, name) => partition::detach(table, name, context).await?,
-        ObjectStatement::AttachIndex(name) => {
-            names::find(context, &*context.open.catalog().await?, name)?
-                .ok_or_else(|| names::undefined(name))?;
+        ObjectStatement::AttachIndex(name, copy) => {
+            partition::attach_index([name, copy], context).await?
         }
         ObjectStatement::Security(statement) => security(statement, context).await?,
         ObjectStatement::Do(code) => context.services.routines.run_block(code, context).await?,

@@ -271,8 +271,8 @@ fn wrong_kind(kind: ObjectKind, relation: &Relation) -> SqlError {
 
 /// A locked object that is removed.
 enum Held {
-    /// The OIDs of a table and of its partition.
-    Partition((u32, u32)),
+    /// The OID of a partition, and that of its table unless this is removed too.
+    Partition(u32, Option<u32>),
     Table(Locked<TableDescriptor>),
     View(Locked<ViewDescriptor>),
     Sequence(Locked<SequenceDescriptor>),
@@ -330,18 +330,18 @@ async fn lock_targets(
                 lock::bind(context, find).await?.map(Held::Type)
             }
             Object::Relation(oid) => match catalog.relation_by_oid(oid) {
-                Some(Relation::Table(table)) if table.partition.is_some() => {
-                    match table.partition.filter(|(parent, _)| !is_target(*parent)) {
-                        Some(oids) => {
-                            lock::table(context, oids.0).await?.map(|_| Held::Partition(oids))
-                        }
-                        None => continue,
+                Some(Relation::Table(table)) if table.parent.is_some() => {
+                    let parent =
+                        table.parent.as_ref().map(|own| own.oid).filter(|own| !is_target(*own));
+                    if table.is_inline() && parent.is_none() {
+                        continue;
                     }
+                    lock_partition(table, parent, context).await?
                 }
-                Some(Relation::Table(_)) => {
-                    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
-                    lock::bind(context, find).await?.map(Held::Table)
-                }
+                Some(Relation::Table(_)) => lock::table(context, oid)
+                    .await?
+                    .filter(|now| now.value.parent.is_none())
+                    .map(Held::Table),
                 Some(Relation::View(_)) => {
                     let find = |catalog: &Catalog| Ok(catalog.view_by_oid(oid).cloned());
                     lock::bind(context, find).await?.map(Held::View)
@@ -359,12 +359,28 @@ async fn lock_targets(
     Ok(Some(held))
 }
 
+/// Locks a partition after its table, as all users of both do. `kept` is that table, unless it is removed too.
+async fn lock_partition(
+    part: &TableDescriptor,
+    kept: Option<u32>,
+    context: &ExecContext,
+) -> Result<Option<Held>, SqlError> {
+    if let Some(parent) = &part.parent {
+        lock::table(context, parent.oid).await?;
+    }
+    let now = lock::table(context, part.oid).await?.filter(|now| now.value.parent == part.parent);
+    Ok(now.map(|_| Held::Partition(part.oid, kept)))
+}
+
 async fn remove(context: &ExecContext, held: &Held) -> Result<(), SqlError> {
     let txn = &context.open.txn;
     match held {
-        Held::Partition(oids) => {
-            super::partition::empty(*oids, context).await?;
-            super::partition::remove(*oids, context).await
+        Held::Partition(oid, parent) => {
+            context.open.catalog_changed();
+            if let Some(parent) = parent {
+                super::partition::remove(*parent, *oid, context).await?;
+            }
+            remove_table(context, &super::partition::lock_again(*oid, context).await?).await
         }
         Held::Table(table) => remove_table(context, table).await,
         Held::Sequence(sequence) => remove_locked_sequence(context, sequence).await,
@@ -387,7 +403,7 @@ pub(super) async fn remove_table(
     lock::fence(context, locked).await?;
     rows::delete(&context.open.txn, locked).await?;
     names::release(context, table.database, &table.schema, &table.name).await?;
-    for part in table.partitions() {
+    for part in table.inline_partitions() {
         names::release(context, table.database, &part.schema, &part.name).await?;
     }
     for index in &table.indexes {

@@ -68,27 +68,10 @@ pub(super) async fn add(
     let name = chosen_name(&catalog, table, name.as_ref(), columns)?;
     let key = describe(table, parent, (oid, name), columns, clause)?;
     permit::authorize_reference(context, &*context.open.catalog().await?, table.oid, &key)?;
-    if let Some(locked) = locked.filter(|locked| !context.open.is_new(locked.value.id)) {
-        raise_version(context, &locked).await?;
+    if locked.is_some() {
+        raise_versions(key.table, table.oid, context).await?;
     }
     table.foreign_keys.push(key);
-    Ok(())
-}
-
-/// Gives a new table a copy of a foreign key. The rows that it gets must satisfy the original.
-pub(super) async fn copy(
-    context: &ExecContext,
-    table: &mut TableDescriptor,
-    key: &ForeignKeyDescriptor,
-) -> Result<(), SqlError> {
-    let find = |catalog: &Catalog| Ok(catalog.table_by_oid(key.table).cloned());
-    let locked = lock::bind_against(context, TableUse::Write, find).await?;
-    if let Some(locked) = locked.filter(|locked| !context.open.is_new(locked.value.id)) {
-        raise_version(context, &locked).await?;
-    }
-    table
-        .foreign_keys
-        .push(ForeignKeyDescriptor { oid: context.new_number().await?, ..key.clone() });
     Ok(())
 }
 
@@ -105,14 +88,34 @@ fn check_persistence(table: &TableDescriptor, parent: &TableDescriptor) -> Resul
     Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
 }
 
-/// Makes the shards of a table refuse writers with plans of earlier statements.
-async fn raise_version(
+/// Makes the shards of a table and of its partitions refuse writers with plans of earlier statements. The caller changes
+/// the one with the OID `except`.
+pub(super) async fn raise_versions(
+    oid: u32,
+    except: u32,
     context: &ExecContext,
-    locked: &Locked<TableDescriptor>,
 ) -> Result<(), SqlError> {
-    lock::fence(context, locked).await?;
-    let new = TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() };
-    alter::replace(context, locked, &new).await
+    let mut open = vec![oid];
+    while let Some(oid) = open.pop() {
+        let Some(locked) = lock::bind_against(context, TableUse::Write, |catalog: &Catalog| {
+            Ok(catalog.table_by_oid(oid).cloned())
+        })
+        .await?
+        else {
+            continue;
+        };
+        open.extend(locked.value.routing().iter().flat_map(|own| &own.parts).map(|part| part.oid));
+        if oid != except && !context.open.is_new(locked.value.id) {
+            lock::fence(context, &locked).await?;
+            alter::replace(
+                context,
+                &locked,
+                &TableDescriptor { version: locked.value.version + 1, ..(*locked.value).clone() },
+            )
+            .await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the name of a new foreign key.
@@ -214,7 +217,7 @@ fn referenced<'a>(
         index.columns.iter().map(|key| &parent.columns[usize::from(key.column)])
     };
     if names.is_empty() {
-        let Some(primary) = parent.primary() else {
+        let Some(primary) = parent.primary().filter(|own| own.options.build.is_none()) else {
             let message =
                 format!("there is no primary key for referenced table \"{}\"", parent.name);
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));
@@ -280,7 +283,7 @@ pub(super) async fn validate(
         Some(Relation::Table(parent)) if parent.oid != table.oid => Rc::clone(parent),
         _ => Rc::clone(table), // refers to itself
     };
-    let link = ForeignLink::new(table, key, &parent)?;
+    let link = ForeignLink::new(&catalog, table, key, &parent)?;
     let access = TableAccess::new(Rc::clone(table));
     let mut rows = Rows::new(&access);
     while let Some(batch) = rows.next(context).await? {

@@ -79,9 +79,7 @@ fn is_written(context: &ExecContext, key: Key) -> bool {
 fn descriptor(catalog: &Catalog, oid: u32) -> Option<(&'static str, Key)> {
     if let Some(relation) = catalog.relation_by_oid(oid) {
         let key = match relation {
-            Relation::Table(table) | Relation::Index(table, _) => {
-                catalog.storage_of(Rc::clone(table)).key()
-            }
+            Relation::Table(table) | Relation::Index(table, _) => table.key(),
             Relation::Sequence(sequence) => sequence.key(),
             Relation::View(view) => view.key(),
         };

@@ -5,6 +5,7 @@ use crate::context::execution::ExecContext;
 use crate::pg_catalog::ACCESS_METHODS;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::format::ClusterVersion;
+use shardforge_parser::ast::IndexElement;
 use shardforge_parser::ast::{CreateIndex, Expr, ExprKind, KeyOptions, SourceExpr};
 use shardforge_planner::bind::StoredKind;
 use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
@@ -20,7 +21,7 @@ pub(super) fn describe(
     table: &Rc<TableDescriptor>,
     context: &ExecContext,
 ) -> Result<(Vec<IndexColumn>, IndexOptions), SqlError> {
-    let (mut columns, mut options) = (Vec::new(), key_options(table, &create.key)?);
+    let mut options = key_options(table, &create.key)?;
     options.method =
         create.method.as_ref().map(|name| name.text.clone()).filter(|name| name != "btree");
     if let Some(method) = &options.method {
@@ -33,12 +34,31 @@ pub(super) fn describe(
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
     }
-    check_count(create.columns.len())?;
+    let columns = describe_keys(&create.columns, (table, create.unique), &mut options, context)?;
+    if let Some(source) = &create.predicate {
+        let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
+        check_expression(source, (&bound, true), table)?;
+        options.uses.extend(stored.columns());
+        options.predicate = Some(stored);
+    }
+    options.is_inverted = has_terms(table, &columns, &options, context);
+    Ok((columns, options))
+}
 
-    for key in &create.columns {
+/// Returns the keys of an index or of a partitioned table, and adds their expressions to `options`.
+pub(super) fn describe_keys(
+    keys: &[IndexElement],
+    (table, is_unique): (&Rc<TableDescriptor>, bool),
+    options: &mut IndexOptions,
+    context: &ExecContext,
+) -> Result<Vec<IndexColumn>, SqlError> {
+    let mut columns = Vec::new();
+    check_count(keys.len())?;
+
+    for key in keys {
         let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
         // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
-        if options.has_entries() && (create.unique || ty != DataType::Jsonb) || ty.is_transient() {
+        if options.has_entries() && (is_unique || ty != DataType::Jsonb) || ty.is_transient() {
             check_type(&ty)?;
         }
 
@@ -62,14 +82,7 @@ pub(super) fn describe(
             nulls_first: key.nulls_first,
         });
     }
-    if let Some(source) = &create.predicate {
-        let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
-        check_expression(source, (&bound, true), table)?;
-        options.uses.extend(stored.columns());
-        options.predicate = Some(stored);
-    }
-    options.is_inverted = has_terms(table, &columns, &options, context);
-    Ok((columns, options))
+    Ok(columns)
 }
 
 /// Whether an index is inverted if it is built now.

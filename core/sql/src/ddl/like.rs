@@ -6,6 +6,7 @@ use super::domain::default_of;
 use super::names;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
+use shardforge_parser::ast::ColumnConstraintKind;
 use shardforge_parser::ast::{LikePart, SequenceOptions, TableLike};
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
@@ -175,5 +176,45 @@ impl Draft<'_> {
             table.indexes.push(IndexDescriptor { id, oid, name, ..index });
         }
         Ok(())
+    }
+}
+
+impl Draft<'_> {
+    /// Locks a partitioned table, and takes its columns and CHECK constraints. Returns its OID.
+    pub(super) async fn partition_of(
+        &mut self,
+        clause: &shardforge_parser::ast::PartitionOf,
+    ) -> Result<u32, SqlError> {
+        let parent = super::partition::lock_named(&clause.table, self.context).await?.value;
+        let id = |id: u16| parent.columns.partition_point(|own| own.id < id) as u16;
+        self.table.columns = parent
+            .columns
+            .iter()
+            .map(|own| ColumnDescriptor { id: id(own.id), missing: None, ..own.without_identity() })
+            .collect();
+        self.table
+            .columns
+            .iter_mut()
+            .flat_map(|own| &mut own.default)
+            .for_each(|text| text.move_columns(id));
+        self.copied_checks.clone_from(&parent.checks);
+        for check in &mut self.copied_checks {
+            check.expr.move_columns(id);
+            check.columns.iter_mut().for_each(|own| *own = id(*own));
+        }
+        for (name, constraints) in &clause.columns {
+            let at = super::create_table::key_columns(&self.table, std::slice::from_ref(name))?[0];
+            let mut column = self.table.columns[usize::from(at)].clone();
+            for constraint in constraints {
+                if matches!(constraint.kind, ColumnConstraintKind::Default(_))
+                    && !column.is_computed()
+                {
+                    column.default = None;
+                }
+                self.column_constraint(&mut column, at, constraint).await?;
+            }
+            self.table.columns[usize::from(at)] = column;
+        }
+        Ok(parent.oid)
     }
 }

@@ -47,20 +47,11 @@ pub(super) trait Lockable: Described {
     fn table(&self) -> Option<&TableDescriptor> {
         None
     }
-
-    /// False for a partition, whose descriptor is derived from that of its table.
-    fn is_stored(&self) -> bool {
-        true
-    }
 }
 
 impl Lockable for TableDescriptor {
     fn table(&self) -> Option<&TableDescriptor> {
         Some(self)
-    }
-
-    fn is_stored(&self) -> bool {
-        self.partition.is_none()
     }
 }
 
@@ -93,15 +84,16 @@ pub(super) async fn bind_against<D: Lockable>(
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
         let Some(found) = find(&*open.catalog().await?)? else { return Ok(None) };
-        if !found.is_stored() {
-            return Err(SqlError::unsupported("this change of a partition")
-                .hint("Change the partitioned table."));
-        }
-        if found.table().is_some_and(|table| context.nesting.tables.borrow().contains(&table.id)) {
+        found.table().map_or(Ok(()), TableDescriptor::check_stored)?;
+        let catalog = open.catalog().await?;
+        if found.table().is_some_and(|table| {
+            catalog.ancestors(table).any(|own| context.nesting.tables.borrow().contains(&own.id))
+        }) {
             let message =
                 "cannot change a table that is being used by active queries in this session";
             return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
         }
+        drop(catalog);
         open.change_catalog()?;
         if let Some((table, from)) = found.table().filter(|table| !open.is_new(table.id)).zip(from)
         {
@@ -169,11 +161,16 @@ async fn used(
         context.tick(1).await;
         let catalog = open.catalog().await?;
         let Some(table) = find(&catalog)? else { return Ok(None) };
-        // A closed timestamp precedes the schema change, and the wait would need a majority.
-        if open.txn.use_table(table.id, what) || open.txn.is_stale() {
-            return Ok(Some(catalog.storage_of(table)));
+        if what == TableUse::Write {
+            table.check_stored()?;
         }
-        open.txn.await_table(table.id, wait).await?;
+        let closed = catalog
+            .partition_tree(&table)
+            .map(|own| own.id)
+            .find(|id| !open.txn.use_table(*id, what));
+        // A closed timestamp precedes the schema change, and the wait would need a majority.
+        let Some(closed) = closed.filter(|_| !open.txn.is_stale()) else { return Ok(Some(table)) };
+        open.txn.await_table(closed, wait).await?;
         open.renew_catalog(&context.services).await?;
     }
     Err(TxnError::Serialization("other transactions changed the table too often").into())

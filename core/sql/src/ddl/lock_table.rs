@@ -62,15 +62,22 @@ async fn lock_one(
         TableLockMode::AccessExclusive => TableUse::Read,
     };
     let open = &context.open;
+    let ids = async || {
+        let catalog = open.catalog().await?;
+        let table = names::table(context, &catalog, name)?;
+        table
+            .check_stored()
+            .map(|()| Vec::from_iter(catalog.partition_tree(&table).map(|own| own.id)))
+    };
     for _ in 0..BINDS_MAX {
         context.tick(LOOKUP_ROWS).await;
-        let table = names::table(context, &*open.catalog().await?, name)?;
-        if !open.is_new(table.id) {
-            open.txn.lock_table(table.id, against, wait).await?;
+        let locked = ids().await?;
+        for id in locked.iter().filter(|id| !open.is_new(**id)) {
+            open.txn.lock_table(*id, against, wait).await?;
             open.renew_catalog(&context.services).await?;
         }
         // The table may have been dropped and created again during the wait.
-        if names::table(context, &*open.catalog().await?, name)?.id == table.id {
+        if ids().await? == locked {
             return Ok(());
         }
     }

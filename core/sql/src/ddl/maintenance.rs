@@ -179,9 +179,18 @@ async fn check_table(oid: u32, context: &ExecContext) -> Result<Vec<String>, Sql
     };
     let object = format!("table {}.{}", quote_ident(&table.schema), quote_ident(&table.name));
     context.audit("check", AuditRecord { action: "read", object, ..AuditRecord::default() });
-    let (table, context) =
-        (catalog.storage_of(Rc::clone(table)), &context.as_owner(&catalog, table.owner));
-    compare_indexes(&table, |index| index.options.build.is_none(), context).await
+    let mut problems = Vec::new();
+    for own in catalog.partition_tree(table) {
+        problems.extend(
+            compare_indexes(
+                own,
+                |index| index.options.build.is_none(),
+                &context.as_owner(&catalog, own.owner),
+            )
+            .await?,
+        );
+    }
+    Ok(problems)
 }
 
 /// Returns a message for each chosen index whose entries differ from those of the table's rows.

@@ -258,9 +258,6 @@ pub(super) async fn set_schema(context: &ExecContext, oid: u32, to: &str) -> Res
     let txn = &context.open.txn;
     let relation = context.open.catalog().await?.relation_by_oid(oid).cloned();
     match relation {
-        Some(Relation::Table(part)) if part.partition.is_some() => {
-            return super::partition::set_schema(&part, to, context).await;
-        }
         Some(Relation::Table(_)) => {
             let find = |catalog: &Catalog| Ok(catalog.table_by_oid(oid).cloned());
             let Some(locked) = lock::bind(context, find).await? else { return Ok(()) };

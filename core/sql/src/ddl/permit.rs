@@ -15,7 +15,7 @@ use shardforge_base::error::SqlError;
 use shardforge_parser::ast::{
     AlterTableAction, CommentTarget, CreateRole, Drop, GrantTarget, MemberChange, Name,
     ObjectChange, ObjectKind, ObjectName, ObjectStatement, RenamedPart, RoutineName,
-    SecurityStatement, SequenceOptions, Statement, TableLockMode,
+    SecurityStatement, SequenceOptions, Statement,
 };
 use shardforge_planner::catalog::authorize::{Authority, Operation, Reach};
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
@@ -40,6 +40,9 @@ pub(super) fn authorize(
 impl Permit<'_> {
     fn statement(&self, statement: &Statement) -> Permitted {
         match statement {
+            Statement::CreateTable(create) if create.partition_of.is_some() => {
+                create.partition_of.iter().try_for_each(|own| self.own(&own.table))
+            }
             Statement::CreateTable(create) => create.likes.iter().try_for_each(|like| {
                 self.relation(&like.source, Operation::Whole(privilege::SELECT))
             }),
@@ -76,17 +79,14 @@ impl Permit<'_> {
                     self.own_object(*kind, name)
                 }
             }),
-            Statement::Truncate { tables, .. } => {
-                tables.iter().try_for_each(|(name, _)| self.close(name, privilege::TRUNCATE))
-            }
+            Statement::Truncate { tables, .. } => tables.iter().try_for_each(|(name, _)| {
+                self.relation(name, Operation::Whole(privilege::TRUNCATE))
+            }),
             Statement::Lock(lock) => {
                 let rights = super::lock_table::rights(lock.mode);
-                lock.tables.iter().try_for_each(|name| match lock.mode {
-                    TableLockMode::AccessShare
-                    | TableLockMode::RowShare
-                    | TableLockMode::RowExclusive => self.relation(name, Operation::Whole(rights)),
-                    _ => self.close(name, rights), // excludes other transactions
-                })
+                lock.tables
+                    .iter()
+                    .try_for_each(|name| self.relation(name, Operation::Whole(rights)))
             }
             Statement::Comment(_) | Statement::Vacuum(_) | Statement::Analyze(_) => Ok(()),
             Statement::Object(own) => self.object(own),
@@ -159,10 +159,8 @@ impl Permit<'_> {
             }
             ObjectStatement::DropTrigger(_, table, _)
             | ObjectStatement::Refresh { name: table, .. }
-            | ObjectStatement::CreatePartition(table, ..)
-            | ObjectStatement::Detach(table, _)
-            | ObjectStatement::AttachIndex(table) => self.own(table),
-            ObjectStatement::Attach(table, part, _) => {
+            | ObjectStatement::Detach(table, _) => self.own(table),
+            ObjectStatement::Attach(table, part, _) | ObjectStatement::AttachIndex(table, part) => {
                 self.own(table).and_then(|()| self.own(part))
             }
             ObjectStatement::SetDefault { role: Some(role), .. } if self.is_current(role) => Ok(()),
@@ -326,15 +324,6 @@ impl Permit<'_> {
 
     fn relation(&self, name: &ObjectName, operation: Operation) -> Permitted {
         self.need(self.find(ObjectKind::Table, name), operation)
-    }
-
-    /// Authorizes a statement that closes a table to others. For a partition, that closes its whole table.
-    fn close(&self, name: &ObjectName, rights: Rights) -> Permitted {
-        self.relation(name, Operation::Whole(rights))?;
-        let table = names::table(self.context, self.catalog, name).ok();
-        table.and_then(|table| table.partition).map_or(Ok(()), |(whole, _)| {
-            self.context.authorize(self.catalog, Operation::Whole(rights), whole)
-        })
     }
 
     fn own(&self, name: &ObjectName) -> Permitted {

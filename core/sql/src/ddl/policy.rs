@@ -60,7 +60,7 @@ pub(super) async fn change(
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
     }
     // The lock waits for transactions that have used the table with its old policies.
-    lock::table(context, table.partition.map_or(table.oid, |(parent, _)| parent)).await?;
+    lock::table(context, table.oid).await?;
     for change in changes {
         let given = match change {
             PolicyChange::Define(name, policy) => {

@@ -1,4 +1,6 @@
 //! REINDEX: gives indexes new entries. A primary key has none, because the rows are stored under it.
+//!
+//! REINDEX TABLE also upgrades a table with inline partitions.
 
 use super::{alter, fill, index, index_job, lock, names};
 use crate::context::execution::ExecContext;
@@ -10,6 +12,7 @@ use shardforge_parser::ast::{ObjectKind, ObjectName};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::Relation;
+use std::collections::BTreeMap;
 
 pub(super) async fn reindex(
     kind: ObjectKind,
@@ -20,9 +23,7 @@ pub(super) async fn reindex(
     let (catalog, database, last) =
         (context.open.catalog().await?, &context.facts.database, &name.name().text);
     let all = || {
-        catalog
-            .tables(database.oid)
-            .filter(|own| own.partition.is_none() && !is_temporary(&own.schema))
+        catalog.tables(database.oid).filter(|own| !own.is_inline() && !is_temporary(&own.schema))
     };
     let (tables, only): (Vec<u32>, _) = match kind {
         ObjectKind::Index => {
@@ -48,8 +49,21 @@ pub(super) async fn reindex(
         ObjectKind::Database => return Err(SqlError::unsupported("REINDEX of another database")),
         _ => (vec![names::table(context, &catalog, name)?.oid], None),
     };
-    for table in tables {
-        rebuild(table, only, concurrently && index_job::is_possible(context), context).await?;
+    let named = tables.iter().filter_map(|oid| catalog.table_by_oid(*oid));
+    for table in BTreeMap::from_iter(
+        named.flat_map(|own| catalog.partition_tree(own)).map(|own| (own.oid, own)),
+    )
+    .into_values()
+    .filter(|own| own.routing().is_none())
+    {
+        if table.partitioning.is_some() && kind == ObjectKind::Table && !concurrently {
+            super::partition::lock_named(name, context).await?;
+            continue;
+        }
+        let copy =
+            only.and_then(|oid| catalog.index_in(table, oid)).map(|at| table.indexes[at].oid);
+        rebuild(table.oid, copy.or(only), concurrently && index_job::is_possible(context), context)
+            .await?;
     }
     Ok(())
 }

@@ -55,18 +55,26 @@ pub(super) async fn create(create: &CreateTrigger, context: &ExecContext) -> Res
         arguments,
         enabled: true,
     };
-    match change.new.triggers.binary_search_by(|old| old.name.cmp(&new.name)) {
-        Err(at) => change.new.triggers.insert(at, new),
-        Ok(at) if create.or_replace => change.new.triggers[at] = new,
+    add(&mut change.new, new, create.or_replace)?;
+    change.finish().await
+}
+
+pub(super) fn add(
+    table: &mut TableDescriptor,
+    new: TriggerDescriptor,
+    may_replace: bool,
+) -> Result<(), SqlError> {
+    match table.triggers.binary_search_by(|old| old.name.cmp(&new.name)) {
+        Err(at) => table.triggers.insert(at, new),
+        Ok(at) if may_replace => table.triggers[at] = new,
         Ok(_) => {
-            let message = format!(
-                "trigger \"{}\" for relation \"{}\" already exists",
-                new.name, change.new.name
-            );
-            return Err(SqlError::new(sqlstate::DUPLICATE_OBJECT, message));
+            return Err(SqlError::new(
+                sqlstate::DUPLICATE_OBJECT,
+                format!("trigger \"{}\" for relation \"{}\" already exists", new.name, table.name),
+            ));
         }
     }
-    change.finish().await
+    Ok(())
 }
 
 /// Returns the position of a trigger among those of its table.

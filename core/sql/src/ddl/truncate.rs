@@ -24,21 +24,19 @@ pub(super) async fn truncate(
 ) -> Result<(), SqlError> {
     let mut all: Vec<u32> = Vec::with_capacity(tables.len());
     for (name, only) in tables {
-        if let Some(oids) = names::table(context, &*context.open.catalog().await?, name)?.partition
-        {
-            super::partition::empty(oids, context).await?;
-            continue;
-        }
         let find = |catalog: &Catalog| names::table(context, catalog, name).map(Some);
         let Some(locked) = lock::bind(context, find).await? else { continue };
-        locked.value.check_only(*only)?;
+        if *only && locked.value.partitioning.is_some() {
+            return Err(SqlError::new(
+                sqlstate::WRONG_OBJECT_TYPE,
+                "cannot truncate only a partitioned table",
+            ));
+        }
         if locked.value.materialized.is_some() {
             let message = format!("\"{name}\" is not a table");
             return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
         }
-        if !all.contains(&locked.value.oid) {
-            all.push(locked.value.oid);
-        }
+        add_tree(&mut all, &locked.value, &*context.open.catalog().await?);
     }
     add_referring(&mut all, cascade, context).await?;
     fire(&all, TriggerKind::BEFORE, context).await?;
@@ -55,6 +53,15 @@ pub(super) async fn truncate(
         context.open.catalog_changed();
     }
     fire(&all, 0, context).await
+}
+
+/// Adds a table and its partitions, each once.
+fn add_tree(all: &mut Vec<u32>, table: &Rc<TableDescriptor>, catalog: &Catalog) {
+    for own in catalog.partition_tree(table) {
+        if !all.contains(&own.oid) {
+            all.push(own.oid);
+        }
+    }
 }
 
 /// Removes all rows of a table, without triggers. Returns the old descriptor, or `None` if the table was dropped.
@@ -96,7 +103,12 @@ async fn add_referring(
     let mut at = 0;
     while let Some(oid) = all.get(at).copied() {
         at += 1;
-        for (other, key) in catalog.references_to(oid) {
+        for (other, key) in catalog
+            .table_by_oid(oid)
+            .into_iter()
+            .flat_map(|own| catalog.ancestors(own))
+            .flat_map(|own| catalog.references_to(own.oid))
+        {
             if all.contains(&other.oid) {
                 continue;
             }
@@ -114,7 +126,7 @@ async fn add_referring(
             context.authorize(&catalog, Operation::Whole(privilege::TRUNCATE), other.oid)?;
             let message = format!("truncate cascades to table \"{}\"", other.name);
             context.notice(NoticeSeverity::Notice, SqlError::new(sqlstate::SUCCESS, message));
-            all.push(other.oid);
+            add_tree(all, other, &catalog);
         }
     }
     Ok(())

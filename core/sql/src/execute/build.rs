@@ -29,6 +29,7 @@ use super::source::{ScanOp, ValuesOp, ViewOp};
 use super::subquery::ApplyOp;
 use super::window::WindowOp;
 use shardforge_base::error::SqlError;
+use shardforge_planner::plan::TableScan;
 use shardforge_planner::plan::{JoinMethod, JoinType, PhysicalPlan, ScanMethod, SetCall, SortKey};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
@@ -37,7 +38,7 @@ use shardforge_value::expr::Expr;
 pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
     match plan {
         PhysicalPlan::Values { rows, .. } => Box::new(ValuesOp { rows: rows.clone().into() }),
-        PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => block_scan(scan),
+        PhysicalPlan::Scan(scan) if scan.method == ScanMethod::Blocks => blocks(scan),
         PhysicalPlan::Counted { input, actual } => counted(build(input), actual.clone()),
         PhysicalPlan::Scan(scan) => Box::new(ScanOp { scan: Rc::clone(scan), scanner: None }),
         PhysicalPlan::ViewScan { schema, name, filter, .. } => Box::new(ViewOp {
@@ -101,6 +102,19 @@ pub(crate) fn build(plan: &PhysicalPlan) -> BoxOperator {
         }
         PhysicalPlan::SetOperation { .. } => set_operations(plan.clone()),
     }
+}
+
+/// Reads a table in column blocks. Each partition of a table has its own method.
+fn blocks(scan: &Rc<TableScan>) -> BoxOperator {
+    let (table, Some(planned)) = (Rc::clone(&scan.table), scan.partitions.clone()) else {
+        return block_scan(scan);
+    };
+    Box::new(Pipeline::default().then(async move |_, run: &PlanState| {
+        let scans = super::scan::partitions::selected(&table, &planned, run).await?;
+        Ok(Pipeline::concatenated(
+            scans.into_iter().map(|part| Pipeline::of(build(&PhysicalPlan::Scan(part)))),
+        ))
+    }))
 }
 
 /// Runs a chain of set operations in a loop, so that its length takes no stack.

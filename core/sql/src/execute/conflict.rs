@@ -16,8 +16,10 @@ use std::rc::Rc;
 
 use super::build::build;
 use super::dml::{Changed, key_columns};
+use super::partition::changed_in_use;
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often};
 use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
+use super::stored_row::decoded;
 use super::subquery::Subqueries;
 use super::write::TableWriter;
 use crate::store::table_access::TableAccess;
@@ -62,7 +64,11 @@ type Wanted = BTreeMap<usize, BTreeMap<Key, u16>>;
 /// A running INSERT … ON CONFLICT.
 struct Upsert<'a> {
     plan: &'a ConflictPlan,
+    /// The table that the statement names.
+    named: Rc<TableAccess>,
+    /// The table or partition of the current batch, and the positions of its indexes whose duplicates are handled.
     access: Rc<TableAccess>,
+    indexes: Vec<usize>,
     run: &'a PlanState,
     writer: TableWriter<'a>,
     subqueries: Subqueries,
@@ -74,14 +80,25 @@ struct Upsert<'a> {
 
 impl<'a> Upsert<'a> {
     fn new(plan: &'a ConflictPlan, access: Rc<TableAccess>, run: &'a PlanState) -> Self {
-        let writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
-        let writer = writer.with_locked_keys(&plan.indexes);
+        let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
+        writer.set_locked_keys(&plan.indexes);
         let update = plan.update.as_ref();
-        let changes_key =
-            update.is_some_and(|update| !key_columns(&access, &update.assignments).is_empty());
+        let changes_key = update.is_some_and(|update| {
+            !key_columns(&access, &update.assignments, &run.context).is_empty()
+        });
         let lock = if changes_key { LockMode::Exclusive } else { LockMode::NoKeyExclusive };
         let subqueries = update.map(|own| Subqueries::new(&own.subqueries)).unwrap_or_default();
-        Self { plan, access, run, writer, subqueries, lock, own: BTreeMap::new() }
+        Self {
+            plan,
+            named: Rc::clone(&access),
+            indexes: plan.indexes.clone(),
+            access,
+            run,
+            writer,
+            subqueries,
+            lock,
+            own: BTreeMap::new(),
+        }
     }
 
     async fn add(
@@ -96,6 +113,12 @@ impl<'a> Upsert<'a> {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for mut row in rows.by_ref().take(count) {
                 if self.writer.complete(&mut row).await? {
+                    if !Rc::ptr_eq(self.writer.current(), &self.access) {
+                        let part = Rc::clone(self.writer.current());
+                        Box::pin(self.add_batch(std::mem::take(&mut batch), returning, changed))
+                            .await?;
+                        self.enter(part)?;
+                    }
                     bytes += row_bytes(&row);
                     batch.push(row);
                 }
@@ -105,6 +128,29 @@ impl<'a> Upsert<'a> {
             }
             self.add_batch(batch, returning, changed).await?;
         }
+        Ok(())
+    }
+
+    /// Turns to another partition.
+    fn enter(&mut self, part: Rc<TableAccess>) -> Result<(), SqlError> {
+        let (catalog, table) = (self.run.context.catalog()?, &part.descriptor);
+        let copy = |at: &usize| catalog.index_in(table, self.named.descriptor.indexes[*at].oid);
+        self.indexes = match self.plan.takes_all {
+            true => (0..table.indexes.len())
+                .filter(|at| {
+                    table.indexes[*at].unique && table.indexes[*at].options.build.is_none()
+                })
+                .collect(),
+            false => self
+                .plan
+                .indexes
+                .iter()
+                .map(copy)
+                .collect::<Option<_>>()
+                .ok_or_else(changed_in_use)?,
+        };
+        self.writer.set_locked_keys(&self.indexes);
+        self.access = part;
         Ok(())
     }
 
@@ -121,8 +167,8 @@ impl<'a> Upsert<'a> {
         }
         let mut wanted = Wanted::new();
         for row in &rows {
-            self.writer.check(row).await?;
-            for at in &self.plan.indexes {
+            self.writer.check(privilege::INSERT, row).await?;
+            for at in &self.indexes {
                 if let Some((key, hash)) = self.key(*at, row).await?
                     && !self.own.contains_key(&key)
                 {
@@ -145,7 +191,7 @@ impl<'a> Upsert<'a> {
         row: Row,
         existing: &BTreeMap<Key, Option<Existing>>,
     ) -> Result<Option<Row>, SqlError> {
-        for at in &self.plan.indexes {
+        for at in &self.indexes {
             let Some((key, _)) = self.key(*at, &row).await? else { continue };
             let found = match (self.own.get(&key), existing.get(&key)) {
                 (Some(false), _) | (None, None) => continue,
@@ -184,7 +230,9 @@ impl<'a> Upsert<'a> {
             Box::pin(self.access.lock(&context.open.txn, vec![row.key.clone()], how, command))
                 .await?;
         let Some(Some(then)) = then.first() else { return Ok(false) };
-        Ok(then.has_version(row.version) && self.access.decode(&then.row)? == row.values)
+        Ok(then.has_version(row.version)
+            && Box::pin(decoded(&self.access, then.clone(), command, context)).await?.values
+                == row.values)
     }
 
     async fn update(
@@ -194,7 +242,7 @@ impl<'a> Upsert<'a> {
         excluded: &Row,
     ) -> Result<Option<Row>, SqlError> {
         super::constraints::check_policies(
-            &self.access,
+            &self.named,
             &self.run.context,
             (privilege::UPDATE, false),
             &old.values,
@@ -214,6 +262,15 @@ impl<'a> Upsert<'a> {
         {
             return Ok(None);
         }
+        if self.writer.current().descriptor.oid != self.access.descriptor.oid {
+            return Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "invalid ON UPDATE specification",
+            )
+            .detail(
+                "The result tuple would appear in a different partition than the original tuple.",
+            ));
+        }
         self.writer.update(old, &new).await?;
         self.note(&old.values, false).await?;
         self.note(&new, true).await?;
@@ -222,7 +279,7 @@ impl<'a> Upsert<'a> {
 
     /// Records that the statement has written the keys of a row, and whether they have a row now.
     async fn note(&mut self, row: &Row, is_live: bool) -> Result<(), SqlError> {
-        for at in &self.plan.indexes {
+        for at in &self.indexes {
             if let Some((key, _)) = self.key(*at, row).await? {
                 let bytes = key.0.len() + KEY_BYTES;
                 if self.own.insert(key, is_live).is_none() {
@@ -314,8 +371,9 @@ impl<'a> Upsert<'a> {
         for ((key, (at, _)), found) in taken.into_iter().zip(newest) {
             let row = match found {
                 Some(found) if self.is_visible(found.version) => {
-                    let values = self.access.decode(&found.row)?;
-                    let row = OldRow { key: found.key, version: found.version, values };
+                    let row =
+                        decoded(&self.access, found, CommandNumber::NEWEST, &self.run.context)
+                            .await?;
                     let has_key =
                         self.key(at, &row.values).await?.is_some_and(|(now, _)| now == key);
                     has_key.then_some(row)

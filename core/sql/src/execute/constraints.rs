@@ -3,7 +3,6 @@
 use super::evaluator::Evaluator;
 use super::planned::PlanFacts;
 use super::run::RowMemory;
-use crate::context::detail::shortened;
 use crate::context::execution::ExecContext;
 use crate::store::table_access::{IndexEntry, RowRules, TableAccess};
 use shardforge_base::auth::privilege::Rights;
@@ -11,7 +10,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::Key;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::bind::{StoredKind, bind_index, bind_stored, restricted};
-use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
+use shardforge_planner::catalog::descriptor::{IndexColumn, IndexDescriptor};
 use shardforge_planner::catalog::index::FIRST_EXPRESSION;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
@@ -121,9 +120,7 @@ pub(super) async fn check(
         return Err(with_row(SqlError::new(sqlstate::NOT_NULL_VIOLATION, message))
             .column(&table.name, &column.name));
     }
-    if let Some(at) = table.partition_key() {
-        check_partition(table, context, (at, command), row)?;
-    }
+
     if table.checks.is_empty() {
         return Ok(());
     }
@@ -214,32 +211,6 @@ pub(crate) async fn terms(
         all.extend(kind.into_iter().flat_map(|kind| kind.terms(value)).map(|term| (at, term)));
     }
     Ok(all.into_iter().collect())
-}
-
-/// Checks that a row belongs to a partition, and to the one that the statement names. `at` is the ordinal of the key.
-fn check_partition(
-    table: &TableDescriptor,
-    context: &ExecContext,
-    (at, command): (usize, Rights),
-    row: &[Datum],
-) -> Result<(), SqlError> {
-    let (key, name) = (&table.columns[at], &table.name);
-    let (message, detail) = match (table.partition, table.partition_for(row)) {
-        (None, Some(_)) => return Ok(()),
-        (Some((_, named)), Some(found)) if named == found => return Ok(()),
-        (Some(_), _) => (
-            format!("new row for relation \"{name}\" violates partition constraint"),
-            context.failing_row(table, command, row),
-        ),
-        (None, None) => (
-            format!("no partition of relation \"{name}\" found for row"),
-            context.may_show(table, &[at]).then(|| {
-                let value = shortened(&row[at], &key.ty);
-                format!("Partition key of the failing row contains ({}) = ({value}).", key.name)
-            }),
-        ),
-    };
-    Err(SqlError::new(sqlstate::CHECK_VIOLATION, message).with(|fields| fields.detail = detail))
 }
 
 /// Fails with 42501 if the policies of the running plan do not permit a new or an old row.

@@ -78,13 +78,12 @@ impl Coverage<'_> {
         query: &PhysicalPlan,
         target: Option<&Rc<TableDescriptor>>,
     ) -> Result<(), SqlError> {
-        let target = target.map(|table| table.named_oid());
+        let target = target.map(|table| table.oid);
         let mut open = vec![query];
         while let Some(node) = open.pop() {
             open.extend(node.inputs());
             match node {
-                PhysicalPlan::Scan(scan)
-                    if scan.row_ids && Some(scan.table.named_oid()) == target => {}
+                PhysicalPlan::Scan(scan) if scan.row_ids && Some(scan.table.oid) == target => {}
                 PhysicalPlan::Scan(scan) => self.scan(scan, target.is_some())?,
                 PhysicalPlan::Lock { tables, .. } => {
                     tables.iter().try_for_each(|locked| self.lock(&locked.table))?;
@@ -107,14 +106,19 @@ impl Coverage<'_> {
         if scan.lock.is_some() {
             self.lock(table)?;
         }
-        // Policies, locks and the bound of a partition read columns that the statement does not receive.
-        if is_carried || self.needs.has_policies || scan.row_ids || scan.lock.is_some() {
+        // Policies, locks and the bound of an inline partition read columns that the statement does not receive.
+        if is_carried
+            || table.is_inline()
+            || self.needs.has_policies
+            || scan.row_ids
+            || scan.lock.is_some()
+        {
             return Ok(());
         }
-        let (object, key) = (table.named_oid(), table.partition.and(table.partition_key()));
+        let object = table.oid;
         for (ordinal, is_read) in scan.needed.iter().enumerate().take(table.columns.len()) {
             let operation = column(table, privilege::SELECT, ordinal);
-            if !is_read || Some(ordinal) == key || self.has(object, operation) {
+            if !is_read || self.has(object, operation) {
                 continue;
             }
             for &role in &self.roles {
@@ -138,7 +142,7 @@ impl Coverage<'_> {
         operation: Operation,
         command: Rights,
     ) -> Result<(), SqlError> {
-        let oid = table.named_oid();
+        let oid = table.oid;
         match self.has(oid, operation) || self.has(oid, Operation::Whole(command)) {
             true => Ok(()),
             false => Err(refused(&table.name)),

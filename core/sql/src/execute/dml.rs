@@ -10,13 +10,16 @@ use super::build::build;
 use super::find::{RowFinder, WideRow};
 use super::operator::collect;
 use super::run::{BATCH_BYTES_MAX, PlanState, row_bytes};
+use super::stored_row::lock_rows;
 use super::write::TableWriter;
 use super::{conflict, trigger};
+use crate::context::execution::ExecContext;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::SqlError;
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::plan::{
     ChangeSource, DeletePlan, InsertPlan, PhysicalPlan, PlanRoot, UpdatePlan,
 };
@@ -55,12 +58,7 @@ pub(super) fn access_of(
     table: &Rc<shardforge_planner::catalog::descriptor::TableDescriptor>,
 ) -> Rc<TableAccess> {
     match known {
-        Some(access)
-            if access.descriptor.id == table.id
-                && access.descriptor.partition == table.partition =>
-        {
-            Rc::clone(access)
-        }
+        Some(access) if access.descriptor.id == table.id => Rc::clone(access),
         _ => Rc::new(TableAccess::new(Rc::clone(table))),
     }
 }
@@ -128,7 +126,7 @@ async fn update_rows(
     run: &PlanState,
 ) -> Result<(), SqlError> {
     let mut writer = TableWriter::for_changes(&run.context, Rc::clone(access));
-    let keys: Vec<usize> = key_columns(access, &plan.assignments);
+    let keys: Vec<usize> = key_columns(access, &plan.assignments, &run.context);
     let mut rows = rows.into_iter().peekable();
     while rows.peek().is_some() {
         let count =
@@ -154,7 +152,7 @@ async fn update_rows(
         }
         if !with_new_keys.is_empty() {
             let how = (LockMode::Exclusive, run.context.facts.wait);
-            access.lock(&run.context.open.txn, with_new_keys, how, run.command).await?;
+            lock_rows(access, with_new_keys, (how, run.command), &run.context).await?;
         }
         for (old, new, mut wide) in batch {
             writer.update(&old, &new).await?;
@@ -169,12 +167,29 @@ async fn update_rows(
     writer.finish().await
 }
 
-/// Returns the assigned and computed columns that belong to a unique index. A change of their values needs a stronger
+/// Returns the assigned and computed columns that belong to a unique index or a partition key. A change of their values needs a stronger
 /// lock.
-pub(super) fn key_columns(access: &TableAccess, assignments: &[(usize, Expr)]) -> Vec<usize> {
-    let unique = access.descriptor.indexes.iter().filter(|index| index.unique || index.primary);
-    let columns: Vec<usize> = unique.flat_map(|index| index.ordinals(&access.descriptor)).collect();
-    if !access.descriptor.triggers.is_empty() {
+pub(super) fn key_columns(
+    access: &TableAccess,
+    assignments: &[(usize, Expr)],
+    context: &ExecContext,
+) -> Vec<usize> {
+    let mut columns = Vec::new();
+    let mut add = |table: &Rc<TableDescriptor>| {
+        let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
+        unique
+            .chain(table.routing().map(|own| &own.key))
+            .for_each(|index| columns.extend(index.ordinals(table)));
+    };
+    match access.descriptor.routing().and_then(|_| context.catalog().ok()) {
+        Some(catalog) => {
+            catalog.partition_tree(&access.descriptor).for_each(add);
+            columns.sort_unstable();
+            columns.dedup();
+        }
+        None => add(&access.descriptor),
+    }
+    if trigger::has_any(&access.descriptor, context) {
         return columns; // a trigger can change any column
     }
     let computed = access.descriptor.columns.iter().enumerate();
@@ -214,7 +229,7 @@ pub(super) async fn change(
     known: Option<&Rc<TableAccess>>,
     run: &PlanState,
 ) -> Result<(&'static str, Changed), SqlError> {
-    let table = root.target().filter(|table| !table.triggers.is_empty());
+    let table = root.target().filter(|table| trigger::has_any(table, &run.context));
     if let Some(table) = table {
         trigger::fire_statement(table, TriggerKind::BEFORE, &root.events(), &run.context).await?;
     }

@@ -18,13 +18,15 @@ use super::point;
 use super::row_id::{LOOKS_MAX, OldRow, changed_too_often, named_row};
 use super::run::{PlanState, ReadCheckpoint, row_bytes};
 use super::scan::Scanner;
+use super::stored_row::decoded;
+use super::stored_row::lock_rows;
 use super::subquery::Subqueries;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::{Found, Isolation};
+use shardforge_kv::txn::types::Isolation;
 use shardforge_planner::plan::{Access, ChangeSource, JoinSource, ModifySource};
 use shardforge_value::datum::Row;
 use shardforge_value::expr::Expr;
@@ -280,7 +282,7 @@ async fn locked(
     source: &ModifySource,
     subqueries: &mut Subqueries,
     rows: Vec<WideRow>,
-    access: &TableAccess,
+    access: &Rc<TableAccess>,
     lock: LockMode,
     run: &PlanState,
 ) -> Result<Option<Vec<WideRow>>, SqlError> {
@@ -291,15 +293,15 @@ async fn locked(
         let batch: Vec<WideRow> = rows.by_ref().take(limit::SCAN_ROWS_MAX).collect();
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
         let how = (lock, run.context.facts.wait);
-        let newest = access.lock(&open.txn, keys, how, run.command).await?;
+        let newest = lock_rows(access, keys, (how, run.command), &run.context).await?;
         for ((old, wide), found) in batch.into_iter().zip(newest) {
             match found {
                 Some(found) if found.has_version(old.version) => out.push((old, wide)),
                 _ if !is_read_committed(run) || open.txn.has_moved(&old.key) => return Ok(None),
-                Some(Found { key, version, row }) => {
-                    let values = access.decode(&row)?;
-                    if run.passes(source.condition.as_ref(), &values).await? {
-                        changed.push(OldRow { key, version, values });
+                Some(found) => {
+                    let row = Box::pin(decoded(access, found, run.command, &run.context)).await?;
+                    if run.passes(source.condition.as_ref(), &row.values).await? {
+                        changed.push(row);
                     }
                 }
                 None => {}
@@ -313,7 +315,7 @@ async fn locked(
 /// Finds rows with a join and locks them. If one of them has changed, the join runs again.
 async fn joined(
     source: &JoinSource,
-    access: &TableAccess,
+    access: &Rc<TableAccess>,
     lock: LockMode,
     run: &PlanState,
 ) -> Result<Vec<WideRow>, SqlError> {
@@ -349,14 +351,14 @@ fn distinct(source: &JoinSource, rows: Vec<Row>) -> Result<Vec<WideRow>, SqlErro
 /// Locks rows. Returns `false` if one of them has changed since it was read.
 pub(super) async fn are_locked(
     rows: &[WideRow],
-    access: &TableAccess,
+    access: &Rc<TableAccess>,
     lock: LockMode,
     run: &PlanState,
 ) -> Result<bool, SqlError> {
     for batch in rows.chunks(limit::SCAN_ROWS_MAX) {
         let keys = batch.iter().map(|(row, _)| row.key.clone()).collect();
         let how = (lock, run.context.facts.wait);
-        let newest = access.lock(&run.context.open.txn, keys, how, run.command).await?;
+        let newest = lock_rows(access, keys, (how, run.command), &run.context).await?;
         let mut pairs = batch.iter().zip(newest);
         if !pairs.all(|((old, _), found)| found.is_some_and(|found| found.has_version(old.version)))
         {

@@ -15,6 +15,7 @@ use super::limit::limits;
 use super::operator::{BoxOperator, Operator};
 use super::row_id::{lock_mode, named_row};
 use super::run::{Pending, PlanState, bytes_of};
+use super::stored_row::lock_rows;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
@@ -32,7 +33,7 @@ const RUNS_MAX: usize = 32;
 struct Table {
     /// The column with the row ids.
     column: usize,
-    access: TableAccess,
+    access: Rc<TableAccess>,
     lock: RowLock,
 }
 
@@ -57,7 +58,7 @@ impl LockOp {
     ) -> Self {
         let tables = tables.iter().map(|table| Table {
             column: table.column,
-            access: TableAccess::new(Rc::clone(&table.table)),
+            access: Rc::new(TableAccess::new(Rc::clone(&table.table))),
             lock: table.lock,
         });
         Self { input: input.clone(), tables: tables.collect(), limit, offset, is_done: false }
@@ -150,7 +151,9 @@ impl Table {
                 && txn.may_have_written_since(run.command, &key)
             {
                 let read = async |command| {
-                    let found = self.access.lock(txn, vec![key.clone()], how, command).await?;
+                    let found =
+                        lock_rows(&self.access, vec![key.clone()], (how, command), &run.context)
+                            .await?;
                     Ok::<_, SqlError>(found.into_iter().flatten().next().map(|found| found.row))
                 };
                 if Box::pin(read(run.command)).await?
@@ -176,7 +179,7 @@ impl Table {
             return Ok(Ok(()));
         }
         let how = lock_mode(self.lock, run)?;
-        let newest = self.access.lock(&run.context.open.txn, keys, how, run.command).await?;
+        let newest = lock_rows(&self.access, keys, (how, run.command), &run.context).await?;
         let is_same = newest
             .into_iter()
             .zip(versions)

@@ -1,13 +1,15 @@
 //! Planned statements: binds and optimizes a statement.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::coverage;
 use super::evaluator::Evaluator;
 use super::point::RowQuery;
 use super::run::PlanState;
+use super::table_uses::add_written;
+use super::table_uses::is_brief;
 use crate::context::authority::PlanAccess;
 use crate::context::execution::ExecContext;
 use crate::context::services::Services;
@@ -22,7 +24,7 @@ use shardforge_base::error::SqlError;
 use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::NamePrecedence;
-use shardforge_parser::ast::{self, Statement, TriggerKind};
+use shardforge_parser::ast::{self, Statement};
 use shardforge_planner::bind::{self, Names};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Requirement};
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, TableDescriptor};
@@ -32,9 +34,7 @@ use shardforge_planner::catalog::snapshot::{Catalog, PG_CATALOG, Relation};
 use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_planner::optimize;
 use shardforge_planner::optimize::{DisabledMethods, Planning};
-use shardforge_planner::plan::{
-    Access, ChangeSource, Field, PhysicalPlan, Plan, PlanRoot, RowCheck,
-};
+use shardforge_planner::plan::{Field, PhysicalPlan, Plan, PlanRoot, RowCheck};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::{Expr, cast, eval};
 use shardforge_value::types::DataType;
@@ -160,6 +160,7 @@ impl PlanFacts {
         optimize::optimize(
             bound,
             &Planning {
+                table: &|oid| self.catalog.table_by_oid(oid).cloned(),
                 statistics,
                 hides_rows,
                 disabled: self.disabled,
@@ -452,68 +453,6 @@ impl Names for Recorder<'_> {
         let mut needs = self.needs.borrow_mut();
         needs.has_policies = true;
         needs.checks.extend(check);
-    }
-}
-
-/// Whether a schema change can be detected without recording table uses. This is so if the statement reads at one
-/// timestamp, or writes to one table and reads at most a few rows before. If a schema change comes first, the shards
-/// refuse the commit, and the statement is run again.
-fn is_brief(statement: &Statement, root: &PlanRoot, tables: usize) -> bool {
-    let by_keys = |source: &ChangeSource| {
-        matches!(source, ChangeSource::Scan(source)
-            if matches!(source.scan.access, Access::Points { .. }))
-    };
-    let locks = matches!(statement, Statement::Query(query) if !query.locking.is_empty());
-    match root {
-        _ if root.target().is_some_and(|table| !table.triggers.is_empty()) => false,
-        PlanRoot::Merge(_) => false,
-        PlanRoot::Query(_) => !locks || tables <= 1,
-        PlanRoot::Insert(insert) => {
-            tables <= 1 && matches!(insert.source, PhysicalPlan::Values { .. })
-        }
-        PlanRoot::Update(update) => tables <= 1 && by_keys(&update.source),
-        PlanRoot::Delete(delete) => tables <= 1 && by_keys(&delete.source),
-    }
-}
-
-/// Adds the table that a statement writes, and those that its foreign keys read or write.
-fn add_written(root: &PlanRoot, catalog: &Catalog, tables: &mut BTreeMap<TableId, TableUse>) {
-    let Some(first) = root.target() else { return };
-    let events = root.events();
-    let assigned = events
-        .iter()
-        .filter(|(event, _)| *event == TriggerKind::UPDATE)
-        .flat_map(|(_, values)| *values);
-    // A trigger can change any key.
-    let removes =
-        !first.triggers.is_empty() || events.iter().any(|(event, _)| *event == TriggerKind::DELETE);
-    let mut visited = BTreeSet::new();
-    let is_assigned = |id: &u16| {
-        let columns = assigned.clone().filter_map(|(at, _)| first.columns.get(*at));
-        columns.clone().any(|column| column.id == *id)
-    };
-    let mut written = vec![Rc::clone(first)];
-    while let Some(table) = written.pop() {
-        tables.insert(table.id, TableUse::Write);
-        if !visited.insert(table.id) {
-            continue;
-        }
-        for key in &table.foreign_keys {
-            if let Some(Relation::Table(parent)) = catalog.relation_by_oid(key.table) {
-                tables.entry(parent.id).or_insert(TableUse::Read);
-            }
-        }
-        for (child, at) in catalog.references_to(table.oid) {
-            let key = &child.foreign_keys[*at];
-            if table.oid == first.oid && !removes && !key.referenced.iter().any(is_assigned) {
-                continue; // its keys stay the same
-            }
-            if key.changes_rows() {
-                written.push(Rc::clone(child));
-            } else {
-                tables.entry(child.id).or_insert(TableUse::Read);
-            }
-        }
     }
 }
 

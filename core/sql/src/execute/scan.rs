@@ -8,6 +8,7 @@ use super::row_id::{OldRow, lock_mode, row_id};
 use super::run::{BATCH_BYTES_MAX, PlanState, bytes_of, row_bytes};
 use super::scan_steps::{KeySteps, SkippedRange, Step, steps_of};
 use crate::store::table_access::{TableAccess, lock_failure};
+use partitions::PartitionScanners;
 use shardforge_base::border::PanicSite;
 use shardforge_base::error::SqlError;
 use shardforge_base::id::IndexId;
@@ -23,6 +24,8 @@ use shardforge_planner::optimize::read_cost;
 use shardforge_planner::plan::{ScanMethod, TableScan};
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
+
+pub(super) mod partitions;
 
 /// Size of the first batch of a scan that may end early.
 const FIRST_BATCH: usize = 128;
@@ -49,6 +52,8 @@ pub(crate) struct Scanner {
     /// Number of requested rows that did not exist or did not satisfy the filter.
     missed: usize,
     steps: VecDeque<Step>,
+    /// For a partitioned table, the scans that do the work.
+    partitions: Option<Box<PartitionScanners>>,
     /// The position of the index whose entries contain all needed values.
     covering: Option<usize>,
     /// Rows that were read and not decoded yet.
@@ -76,6 +81,11 @@ impl Scanner {
         scanner.counters.add(1, 0);
         scanner.left = Some(skip.saturating_add(give)).filter(|left| *left < usize::MAX);
         scanner.dropped = if scan.drops_offset { skip } else { 0 };
+        if access.descriptor.routing().is_some() {
+            scanner.partitions =
+                Some(Box::pin(PartitionScanners::new(scan, &access.descriptor, run)).await?);
+            return Ok(scanner);
+        }
         scanner.steps = steps_of(&scan.access, access, run).await?;
         Ok(scanner)
     }
@@ -121,12 +131,16 @@ impl Scanner {
             has_arrays: access.has_arrays(&scan.needed),
             decoded: Cell::new(0),
             steps: VecDeque::new(),
+            partitions: None,
         })
     }
 
     /// Decodes all columns, for rows that will be written again.
     pub(crate) fn whole_rows(mut self) -> Self {
         (self.needed, self.has_arrays) = (None, self.access.has_arrays(&[]));
+        if let Some(parts) = &mut self.partitions {
+            parts.all = parts.all.drain(..).map(|(own, rows)| (own.whole_rows(), rows)).collect();
+        }
         self
     }
 
@@ -147,6 +161,15 @@ impl Scanner {
     ) -> Result<Self, SqlError> {
         let mut scanner = Self::idle(scan, access, Some(index), run)?;
         scanner.counters.add(wanted.len(), 0);
+        if let Some(own) = access.descriptor.routing() {
+            scanner.partitions = Some(PartitionScanners::lookup(
+                scan,
+                (own, &access.descriptor.indexes[index]),
+                wanted,
+                run,
+            )?);
+            return Ok(scanner);
+        }
         let mut steps = KeySteps::new(access, index);
         wanted.iter().for_each(|values| steps.push(values));
         scanner.steps = steps.steps;
@@ -166,6 +189,9 @@ impl Scanner {
     pub(crate) async fn next(&mut self, run: &PlanState) -> Result<Option<Vec<OldRow>>, SqlError> {
         if self.left == Some(0) {
             return Ok(None);
+        }
+        if self.partitions.is_some() {
+            return Box::pin(self.next_of_partitions(run)).await;
         }
         let mut batch = std::mem::take(&mut self.undecoded);
         if batch.len() == 0 {

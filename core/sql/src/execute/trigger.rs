@@ -14,9 +14,19 @@ use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 
+/// Whether a table or one of its partitions has triggers.
+#[inline]
+pub(crate) fn has_any(table: &Rc<TableDescriptor>, context: &ExecContext) -> bool {
+    !table.triggers.is_empty()
+        || table.routing().is_some()
+            && context.catalog().is_ok_and(|catalog| {
+                catalog.partition_tree(table).any(|own| !own.triggers.is_empty())
+            })
+}
+
 /// Prepares a statement for the triggers of a table.
-pub(crate) fn prepare(table: &TableDescriptor, context: &ExecContext) {
-    if !table.triggers.is_empty() {
+pub(crate) fn prepare(table: &Rc<TableDescriptor>, context: &ExecContext) {
+    if has_any(table, context) {
         context.allow_nested_writes();
         context.nesting.tables.borrow_mut().push(table.id);
     }
@@ -30,9 +40,7 @@ pub(crate) async fn fire_statement(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     prepare(table, context);
-    if table.partition.is_some() {
-        return Ok(()); // a partition has only the row triggers of its table
-    }
+
     let mut order =
         [TriggerKind::INSERT, TriggerKind::UPDATE, TriggerKind::DELETE, TriggerKind::TRUNCATE];
     if timing == 0 {

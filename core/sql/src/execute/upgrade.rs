@@ -108,7 +108,7 @@ async fn round(txn: &Transaction, all: Earlier<'_>) -> Result<bool, TxnError> {
         })
         .await?;
     }
-    for old in catalog.tables(database).filter(|table| table.partition.is_none()) {
+    for old in catalog.tables(database).filter(|table| !table.is_inline()) {
         is_changed |= rewrite(txn, &**old, |new| all.table(new, old)).await?;
     }
     for old in catalog.views(database) {

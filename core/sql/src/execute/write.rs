@@ -6,6 +6,7 @@
 pub(crate) mod encode;
 mod entries;
 mod load;
+mod routing;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -13,15 +14,19 @@ use bytes::Bytes;
 
 use super::bulk::BulkBatch;
 use super::foreign_key::check_early;
+use super::partition;
 use super::row_id::OldRow;
 use super::run::row_bytes;
 use super::{constraints, trigger};
 use crate::context::execution::ExecContext;
 use crate::context::references::ReplacedRow;
 use crate::store::table_access::TableAccess;
+use routing::Routing;
 use shardforge_base::auth::privilege;
+use shardforge_base::auth::privilege::Rights;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
+use shardforge_base::id::TableId;
 use shardforge_base::key::Key;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
@@ -31,6 +36,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::counters::RowEvent;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
 
@@ -42,7 +48,10 @@ const FLUSH_WRITES: usize = 1_024;
 /// Writes the rows of one table for one statement.
 pub(crate) struct TableWriter<'a> {
     context: &'a ExecContext,
+    /// The table, or the partition of the current row.
     access: Rc<TableAccess>,
+    /// Set if the statement names a partitioned table.
+    routing: Option<Box<Routing>>,
     is_bulk: bool,
     /// Whether the table has foreign keys.
     refers: bool,
@@ -56,7 +65,7 @@ pub(crate) struct TableWriter<'a> {
     bulk: BTreeMap<IndexId, BulkBatch>,
     bytes: usize,
     /// For a writer of many new rows: how many batches in a row the shards have refused to append, by index.
-    refusals: Option<BTreeMap<IndexId, u32>>,
+    refusals: Option<BTreeMap<(TableId, IndexId), u32>>,
 }
 
 impl<'a> TableWriter<'a> {
@@ -65,19 +74,16 @@ impl<'a> TableWriter<'a> {
         if context.nesting.allows_writes.get() {
             context.open.end_bulk_load(access.descriptor.id);
         }
-        let is_bulk = context.open.is_bulk(access.descriptor.id);
-        let mut keys = context.open.bulk_keys().borrow_mut();
-        let indexes = access.descriptor.indexes.len();
-        // Without a primary key, rows have unique generated keys. Their tag is never used.
-        let tags =
-            (0..indexes.max(1)).map(|at| keys.tag(&access, at, context.error_readers())).collect();
-        drop(keys);
+        let routing = access.descriptor.routing().map(|_| Routing::new(&access, context));
+        let is_bulk = routing.is_none() && context.open.is_bulk(access.descriptor.id);
+        let tags = tags_of(&access, context);
         let (unsent, bulk) = Default::default();
         let (refers, locked) =
             (!access.descriptor.foreign_keys.is_empty() && !context.is_replica(), Vec::new());
         Self {
             context,
             access,
+            routing,
             is_bulk,
             refers,
             locked,
@@ -109,11 +115,12 @@ impl<'a> TableWriter<'a> {
 
     /// Creates a writer for the entries of a new index that is not in a committed descriptor yet.
     pub(crate) fn for_new_index(context: &'a ExecContext, access: Rc<TableAccess>) -> Self {
-        let (locked, tags, unsent, bulk) = Default::default();
+        let (routing, locked, tags, unsent, bulk) = Default::default();
         let (is_bulk, refers) = (true, false);
         Self {
             context,
             access,
+            routing,
             is_bulk,
             refers,
             locked,
@@ -127,20 +134,23 @@ impl<'a> TableWriter<'a> {
     }
 
     /// Use this if the keys of new rows in these unique indexes are locked and have no row.
-    pub(crate) fn with_locked_keys(mut self, indexes: &[usize]) -> Self {
+    pub(crate) fn set_locked_keys(&mut self, indexes: &[usize]) {
         self.locked = indexes.to_vec();
-        self
     }
 
     /// Whether routines may read the rows so far while the next one is computed or checked.
     pub(crate) fn goes_row_by_row(&self) -> bool {
         self.context.nesting.goes_row_by_row.get()
+            || self.routing.as_ref().is_some_and(|own| own.runs_routines)
             || !self.access.descriptor.triggers.is_empty()
             || constraints::checks_read_tables(&self.access, self.context)
     }
 
     /// Fires the BEFORE triggers of a new row and computes its columns. Returns false if the row must be skipped.
-    pub(crate) async fn complete(&self, row: &mut [Datum]) -> Result<bool, SqlError> {
+    pub(crate) async fn complete(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
+        if self.routing.is_some() {
+            return Box::pin(self.complete_routed(row)).await;
+        }
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
         }
@@ -154,6 +164,7 @@ impl<'a> TableWriter<'a> {
         row: &mut [Datum],
         assigned: impl Iterator<Item = usize>,
     ) -> Result<bool, SqlError> {
+        self.enter_holder(old)?;
         if !self.access.descriptor.triggers.is_empty() {
             self.assigned = constraints::updated_columns(&self.access, self.context, assigned)?;
             // A BEFORE trigger does not see the computed columns of the new row.
@@ -164,29 +175,11 @@ impl<'a> TableWriter<'a> {
             || !self
                 .fire(TriggerKind::BEFORE | TriggerKind::UPDATE, Some(&old.values), Some(row))
                 .await?
-            || self.fires_as_move(old, row) && !Box::pin(self.begin_move(old, row)).await?
+            || self.routing.is_some() && !Box::pin(self.begin_move(old, row)).await?
         {
             return Ok(false);
         }
         constraints::compute(&self.access, self.context, row).await.map(|()| true)
-    }
-
-    /// Whether the table has triggers, and a change takes the row to another partition. Triggers see that as a deletion and an insertion.
-    fn fires_as_move(&self, old: &OldRow, new: &[Datum]) -> bool {
-        let table = &self.access.descriptor;
-        !table.triggers.is_empty() && table.partition_for(&old.values) != table.partition_for(new)
-    }
-
-    /// Fires the BEFORE triggers of a move. Returns false if they have kept the row where it is, or have only let it leave.
-    async fn begin_move(&mut self, old: &OldRow, row: &mut [Datum]) -> Result<bool, SqlError> {
-        if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
-            return Ok(false);
-        }
-        let arrives = self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await?;
-        if !arrives {
-            self.remove(old).await?;
-        }
-        Ok(arrives)
     }
 
     async fn fire(
@@ -254,16 +247,27 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// Checks the constraints that a new row must satisfy by itself.
-    pub(crate) async fn check(&self, row: &[Datum]) -> Result<(), SqlError> {
-        constraints::check_policies(&self.access, self.context, (privilege::INSERT, true), row)
-            .await?;
-        constraints::check(&self.access, self.context, privilege::INSERT, row).await
+    /// Checks the constraints that a row of INSERT or UPDATE must satisfy by itself.
+    pub(crate) async fn check(&mut self, command: Rights, row: &[Datum]) -> Result<(), SqlError> {
+        if self.routing.is_some() {
+            Box::pin(self.enter_destination(row)).await?;
+        }
+        let named = self.routing.as_ref().map_or(&self.access, |own| &own.table);
+        constraints::check_policies(named, self.context, (command, true), row).await?;
+        constraints::check(&self.access, self.context, command, row).await?;
+        if named.descriptor.parent.is_some() || self.access.descriptor.partitioning.is_some() {
+            Box::pin(partition::check_bound(&self.access, (command, row), self.context)).await?;
+        }
+        Ok(())
     }
 
     /// Inserts a row.
     pub(crate) async fn insert(&mut self, row: &[Datum]) -> Result<(), SqlError> {
-        self.check(row).await?;
+        self.check(privilege::INSERT, row).await?;
+        self.insert_checked(row).await
+    }
+
+    async fn insert_checked(&mut self, row: &[Datum]) -> Result<(), SqlError> {
         if self.refers {
             self.context.references.borrow_mut().add(&self.access.descriptor, row, None);
         }
@@ -316,11 +320,19 @@ impl<'a> TableWriter<'a> {
 
     /// Replaces a row.
     pub(crate) async fn update(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
-        constraints::check_policies(&self.access, self.context, (privilege::UPDATE, true), new)
-            .await?;
-        constraints::check(&self.access, self.context, privilege::UPDATE, new).await?;
+        self.check(privilege::UPDATE, new).await?;
+        if self.routing.is_some() && !partition::stores(&self.access.descriptor, &old.key) {
+            return Box::pin(self.move_row(old, new)).await;
+        }
         self.check_unchanged(old, "updated").await?;
-        self.note_replaced(old, Some(new))?;
+        self.note_replaced(old, Some((&self.access.descriptor, new)))?;
+        if self.refers {
+            self.context.references.borrow_mut().add(
+                &self.access.descriptor,
+                new,
+                Some(&old.values),
+            );
+        }
         let context = self.context;
         let hidden = self.access.descriptor.hidden_rowid;
         let (key, hash) = if hidden {
@@ -341,16 +353,14 @@ impl<'a> TableWriter<'a> {
         }
         self.move_entries(old, new, &key).await?;
         self.flush_if_full().await?;
-        if self.fires_as_move(old, new) {
-            self.fire(TriggerKind::DELETE, Some(&old.values), None).await?;
-            return self.fire_after(TriggerKind::INSERT, None, new).await;
-        }
+
         self.fire_after(TriggerKind::UPDATE, Some(&old.values), new).await
     }
 
     /// Deletes a row.
     /// Returns false if the row was skipped.
     pub(crate) async fn delete(&mut self, old: &OldRow) -> Result<bool, SqlError> {
+        self.enter_holder(old)?;
         if !self.is_first_change(old)
             || !self
                 .fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None)
@@ -358,41 +368,55 @@ impl<'a> TableWriter<'a> {
         {
             return Ok(false);
         }
-        self.remove(old).await
+        self.remove(old, None).await
     }
 
-    /// Deletes a row whose BEFORE triggers have fired.
-    async fn remove(&mut self, old: &OldRow) -> Result<bool, SqlError> {
+    /// Deletes a row whose BEFORE triggers have fired. `moved` is its new form in another partition.
+    async fn remove(
+        &mut self,
+        old: &OldRow,
+        moved: Option<(&TableDescriptor, &[Datum])>,
+    ) -> Result<bool, SqlError> {
         self.check_unchanged(old, "deleted").await?;
-        self.note_replaced(old, None)?;
+        self.note_replaced(old, moved)?;
         let hash = self.access.hash_of(&old.values, &old.key)?;
         let (index_ref, tag) = (self.access.rows(), self.tags[0]);
-        self.push(index_ref, hash, old.key.clone(), WriteKind::Delete, old.version, tag);
+        let kind = if moved.is_some() { WriteKind::Move } else { WriteKind::Delete };
+        self.push(index_ref, hash, old.key.clone(), kind, old.version, tag);
         self.remove_entries(old).await?;
         self.flush_if_full().await?;
         self.fire(TriggerKind::DELETE, Some(&old.values), None).await
     }
 
-    /// Records a changed row for the foreign keys of its table and for those that refer to it.
-    fn note_replaced(&self, old: &OldRow, new: Option<&[Datum]>) -> Result<(), SqlError> {
-        let table = &self.access.descriptor;
-        let event = if new.is_some() { RowEvent::Updated } else { RowEvent::Deleted };
-        self.context.open.count_rows(table.oid, event, 1);
-        if let Some(new) = new.filter(|_| self.refers) {
-            self.context.references.borrow_mut().add(table, new, Some(&old.values));
-        }
-        let changes_key = |new: &[Datum]| {
-            let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
-            let mut keys = unique.flat_map(|index| index.ordinals(table));
-            keys.any(|at| !is_identical(&old.values[at], &new[at]))
+    /// Records a changed row for the foreign keys that refer to its table or to one above it. `new` has the table that stores it.
+    fn note_replaced(
+        &self,
+        old: &OldRow,
+        new: Option<(&TableDescriptor, &[Datum])>,
+    ) -> Result<(), SqlError> {
+        let (own, catalog) = (&self.access.descriptor, self.context.catalog()?);
+        let event = if new.is_some_and(|(table, _)| table.oid == own.oid) {
+            RowEvent::Updated
+        } else {
+            RowEvent::Deleted
         };
-        if !self.context.catalog()?.references_to(table.oid).is_empty()
-            && new.is_none_or(changes_key)
-            && !self.context.is_replica()
-        {
-            self.context.charge(2 * row_bytes(&old.values))?;
-            let row = ReplacedRow { old: old.values.clone(), new: new.map(<[Datum]>::to_vec) };
-            self.context.references.borrow_mut().replace(table.oid, row);
+        self.context.open.count_rows(own.oid, event, 1);
+        for table in catalog.ancestors(own).filter(|table| {
+            !catalog.references_to(table.oid).is_empty() && !self.context.is_replica()
+        }) {
+            let new = new
+                .filter(|(part, _)| catalog.ancestors(part).any(|above| above.oid == table.oid))
+                .map(|(_, row)| row);
+            let changes_key = |new: &[Datum]| {
+                let unique = table.indexes.iter().filter(|index| index.unique || index.primary);
+                let mut keys = unique.flat_map(|index| index.ordinals(table));
+                keys.any(|at| !is_identical(&old.values[at], &new[at]))
+            };
+            if new.is_none_or(changes_key) {
+                self.context.charge(2 * row_bytes(&old.values))?;
+                let row = ReplacedRow { old: old.values.clone(), new: new.map(<[Datum]>::to_vec) };
+                self.context.references.borrow_mut().replace(table.oid, row);
+            }
         }
         Ok(())
     }
@@ -470,4 +494,13 @@ impl Drop for TableWriter<'_> {
             self.context.discard_writes();
         }
     }
+}
+
+/// Returns the tags by which a duplicate key is traced to its index.
+fn tags_of(access: &Rc<TableAccess>, context: &ExecContext) -> Vec<u32> {
+    let mut keys = context.open.bulk_keys().borrow_mut();
+    // Without a primary key, rows have unique generated keys. Their tag is never used.
+    (0..access.descriptor.indexes.len().max(1))
+        .map(|at| keys.tag(access, at, context.error_readers()))
+        .collect()
 }

@@ -135,9 +135,7 @@ pub(super) async fn locks(source: &Source<'_>) -> Vec<Row> {
 /// Returns the running builds of the current database. Only the node of a build has the number of its rows.
 pub(super) fn index_builds(source: &Source<'_>) -> Vec<Row> {
     let (context, mut rows) = (source.context, Vec::new());
-    for table in
-        source.catalog.present().tables(source.database).filter(|own| own.partition.is_none())
-    {
+    for table in source.catalog.present().tables(source.database).filter(|own| !own.is_inline()) {
         for (index, build) in
             table.indexes.iter().filter_map(|own| Some((own.oid, own.options.build?)))
         {

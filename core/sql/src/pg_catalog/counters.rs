@@ -31,9 +31,7 @@ pub(super) fn tables(source: &Source<'_>) -> Vec<Row> {
     let known = &source.context.services.statistics;
     let line = |table: &Rc<TableDescriptor>| {
         let mut line = named(source, table);
-        if table.partition.is_some() {
-            return line.done();
-        }
+
         if !table.indexes.is_empty() {
             let all = || table.indexes.iter().map(|index| known.scans(index.oid));
             let (scans, rows) = (all().map(|it| it.scans.get()), all().map(|it| it.rows.get()));
@@ -63,9 +61,7 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
     let line = |(table, index): (&Rc<TableDescriptor>, &IndexDescriptor)| {
         let line = named(source, table).oid("indexrelid", index.oid);
         let line = line.text("indexrelname", &index.name);
-        if table.partition.is_some() {
-            return line.done();
-        }
+
         let own = source.context.services.statistics.scans(index.oid);
         let (scans, rows) = (own.scans.get(), own.rows.get());
         counted(line, [("idx_scan", scans), ("idx_tup_read", rows), ("idx_tup_fetch", rows)]).done()

@@ -29,6 +29,7 @@ pub(super) fn index(
     pretty: bool,
 ) -> String {
     let schema = if qualified { format!("{}.", identifier(&table.schema)) } else { String::new() };
+    let only = if table.routing().is_some() { "ONLY " } else { "" };
     let (unique, options) = (if index.is_key() { "UNIQUE " } else { "" }, &index.options);
     let element = |(at, own): (usize, &IndexColumn)| {
         let class = options
@@ -55,7 +56,7 @@ pub(super) fn index(
         options.method.as_deref().unwrap_or("btree"),
     );
     format!(
-        "CREATE {unique}INDEX {name} ON {schema}{on} USING {method} ({keys}){}{}{predicate}",
+        "CREATE {unique}INDEX {name} ON {only}{schema}{on} USING {method} ({keys}){}{}{predicate}",
         included(table, options),
         nulls(options)
     )

@@ -5,7 +5,7 @@ use super::rows::Source;
 use shardforge_planner::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use shardforge_planner::catalog::lookup::extension_of;
 use shardforge_planner::catalog::objects::ViewDescriptor;
-use shardforge_planner::catalog::snapshot::{Catalog, Relation};
+use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
 use shardforge_value::types::type_table::TYPES;
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
     }
     for table in catalog.tables(database) {
         of_table(table, &mut add);
-        of_partition(table, catalog, &mut add);
+        of_partition(table, &mut add);
     }
     for extension in catalog.extensions(database) {
         for ty in TYPES.iter().filter(|ty| extension_of(ty.oid) == Some(&extension.name)) {
@@ -106,15 +106,9 @@ pub(super) fn rules(source: &Source<'_>) -> Vec<Row> {
 }
 
 /// Reports that a partition gets its keys from its table, so that pg_dump writes those of the table first.
-fn of_partition(
-    table: &TableDescriptor,
-    catalog: &Catalog,
-    add: &mut impl FnMut((u32, u32), BTreeSet<u32>),
-) {
-    let whole = table.partition.and_then(|(whole, _)| catalog.table_by_oid(whole));
-    let keys = whole.iter().flat_map(|whole| &whole.indexes).filter(|index| index.constraint);
-    for (own, key) in table.indexes.iter().zip(keys) {
-        add((CONSTRAINT, own.oid), [key.oid].into());
+fn of_partition(table: &TableDescriptor, add: &mut impl FnMut((u32, u32), BTreeSet<u32>)) {
+    for own in table.indexes.iter().filter(|index| index.constraint) {
+        add((CONSTRAINT, own.oid), table.original_of(own.oid).into_iter().collect());
     }
 }
 

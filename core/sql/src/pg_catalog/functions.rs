@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use super::partitions::{ancestors, partition_key_text, root};
+use super::partitions::{ancestors, constraint_text, partition_key_text, partition_of, root, tree};
 use super::privileges::Inquired::*;
 use super::{
     comments, counters, definition, names, paths, privileges, properties, references, routines,
@@ -15,6 +15,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_planner::bind::deparse::identifier;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::ViewDescriptor;
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::snapshot::{PG_CATALOG, Relation};
 use shardforge_value::codec::text::OidNames;
 use shardforge_value::datum::Datum;
@@ -90,7 +91,9 @@ implementations! {
     pg_get_function_identity_arguments(2232) => routines::arguments_text(_, false);
     pg_get_function_arg_default(3808) => routines::argument_default(_, _);
     pg_get_partkeydef(3352) => of_table(_, partition_key_text);
-    pg_get_partition_constraintdef(3408) => properties::partition_constraint(_);
+    pg_get_partition_constraintdef(3408) => of_table(_, constraint_text);
+    pg_partition_tree(3423) => of_table(_, tree);
+    tableoid(9226) => partition_of(_, _, _);
     pg_partition_root(3424) => of_table(_, root);
     pg_partition_ancestors(3425) => of_table(_, ancestors);
 
@@ -336,7 +339,11 @@ impl shardforge_value::expr::Catalog for ExecContext {
 fn of_table(
     context: &ExecContext,
     oid: u32,
-    value: fn(&TableDescriptor) -> Option<Datum>,
+    value: fn(&ExecContext, &Catalog, &Rc<TableDescriptor>) -> Option<Datum>,
 ) -> Outcome {
-    Ok(context.catalog()?.table_by_oid(oid).and_then(|table| value(table)).unwrap_or(Datum::Null))
+    let catalog = context.catalog()?;
+    Ok(catalog
+        .table_by_oid(oid)
+        .and_then(|table| value(context, &catalog, table))
+        .unwrap_or(Datum::Null))
 }

@@ -1,30 +1,32 @@
 //! Partitions in the system views.
 
+use super::line::Line;
 use super::names::type_name;
 use super::rows::Source;
 use crate::context::execution::ExecContext;
+use shardforge_base::error::SqlError;
 use shardforge_parser::ast::PartitionBound;
-use shardforge_planner::bind::deparse::identifier;
+use shardforge_parser::ast::RangeEnd;
+use shardforge_planner::bind::bind_index;
+use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::index::FIRST_EXPRESSION;
+use shardforge_planner::catalog::partition::Partitioning;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_value::datum::{Datum, Row};
+use shardforge_value::expr::EvalContext;
+use shardforge_value::expr::eval;
 use shardforge_value::types::DataType;
+use std::rc::Rc;
 
-/// `pg_inherits`: each partition with its table, and each of its keys with that of the table.
+/// `pg_inherits`: each partition with its table, and each of its indexes with that of the table.
 pub(super) fn inherits(source: &Source<'_>) -> Vec<Row> {
     let mut pairs = Vec::new();
-    for table in source.catalog.tables(source.database) {
-        for part in
-            table.partitions().iter().filter_map(|part| source.catalog.table_by_oid(part.oid))
-        {
-            pairs.push((part.oid, table.oid));
-            pairs.extend(
-                part.indexes
-                    .iter()
-                    .zip(table.indexes.iter().filter(|index| index.constraint))
-                    .map(|(own, parent)| (own.oid, parent.oid)),
-            );
-        }
+    for part in source.catalog.tables(source.database) {
+        pairs.extend(part.parent.as_ref().map(|parent| (part.oid, parent.oid)));
+        pairs.extend(
+            part.indexes.iter().filter_map(|own| Some((own.oid, part.original_of(own.oid)?))),
+        );
     }
     pairs
         .into_iter()
@@ -45,11 +47,26 @@ pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
                 source
                     .line()
                     .oid("partrelid", table.oid)
-                    .text("partstrat", if own.is_list { "l" } else { "r" })
-                    .int2("partnatts", 1)
+                    .text("partstrat", &own.strategy.word()[..1])
+                    .int2("partnatts", own.key.columns.len())
+                    .oid("partdefid", own.default_part().unwrap_or(0))
                     .set(
                         "partattrs",
-                        Datum::array(DataType::Int2, vec![Datum::Int2(own.column as i16 + 1)]),
+                        Datum::array(
+                            DataType::Int2,
+                            own.key
+                                .columns
+                                .iter()
+                                .map(|key| {
+                                    Datum::Int2(
+                                        table
+                                            .columns
+                                            .get(usize::from(key.column))
+                                            .map_or(0, |column| column.id as i16 + 1),
+                                    )
+                                })
+                                .collect(),
+                        ),
                     )
                     .done(),
             )
@@ -58,35 +75,65 @@ pub(super) fn partitioned(source: &Source<'_>) -> Vec<Row> {
 }
 
 /// `pg_get_partkeydef`.
-pub(super) fn partition_key_text(table: &TableDescriptor) -> Option<Datum> {
-    let strategy = if table.partitioning.as_ref()?.is_list { "LIST" } else { "RANGE" };
+pub(super) fn partition_key_text(
+    context: &ExecContext,
+    _: &Catalog,
+    table: &Rc<TableDescriptor>,
+) -> Option<Datum> {
+    let own = table.partitioning.as_ref()?;
     Some(Datum::text(&format!(
-        "{strategy} ({})",
-        identifier(&table.columns[table.partition_key()?].name)
+        "{} ({})",
+        own.strategy.word().to_uppercase(),
+        key_texts(context, table, own).join(", ")
     )))
+}
+
+fn key_texts(
+    context: &ExecContext,
+    table: &Rc<TableDescriptor>,
+    own: &Partitioning,
+) -> Vec<String> {
+    own.key
+        .columns
+        .iter()
+        .map(|key| super::definition::key(context, table, &own.key, key, false))
+        .collect()
 }
 
 /// `pg_class.relpartbound`.
 pub(super) fn bound_text(catalog: &Catalog, part: &TableDescriptor) -> Option<Datum> {
-    let table = catalog.table_by_oid(part.partition?.0)?;
-    let ty = &table.columns[table.partition_key()?].ty;
-    let shown = |value: &Datum| literal(value, ty);
-    Some(Datum::text(&match &table.partitions().iter().find(|own| own.oid == part.oid)?.bound {
+    let table = catalog.parent_of(part)?;
+    let own = table.partitioning.as_ref()?;
+    let shown = |at: usize, value: &Datum| {
+        literal(value, own.key.key_type(table, own.key.columns[at].column))
+    };
+    let end = |end: &[RangeEnd<Datum>]| {
+        Vec::from_iter(end.iter().enumerate().map(|(at, end)| match end {
+            RangeEnd::Min => "MINVALUE".to_owned(),
+            RangeEnd::Value(value) => shown(at, value),
+            RangeEnd::Max => "MAXVALUE".to_owned(),
+        }))
+        .join(", ")
+    };
+    Some(Datum::text(&match own.bound_of(part.oid)? {
         PartitionBound::Default => "DEFAULT".to_owned(),
-        PartitionBound::List(values) => {
-            format!("FOR VALUES IN ({})", values.iter().map(shown).collect::<Vec<_>>().join(", "))
-        }
-        PartitionBound::Range(low, high) => format!(
-            "FOR VALUES FROM ({}) TO ({})",
-            low.as_ref().map_or("MINVALUE".to_owned(), shown),
-            high.as_ref().map_or("MAXVALUE".to_owned(), shown)
+        PartitionBound::List(values) => format!(
+            "FOR VALUES IN ({})",
+            Vec::from_iter(values.iter().map(|value| shown(0, value))).join(", ")
         ),
+        PartitionBound::Range(low, high) => {
+            format!("FOR VALUES FROM ({}) TO ({})", end(low), end(high))
+        }
+        PartitionBound::Hash(modulus, remainder) => {
+            format!("FOR VALUES WITH (modulus {modulus}, remainder {remainder})")
+        }
     }))
 }
 
 fn literal(value: &Datum, ty: &DataType) -> String {
     match value {
         Datum::Null => "NULL".to_owned(),
+        Datum::Bool(own) => own.to_string(),
         // The label may have been renamed.
         Datum::Enum(own)
             if let DataType::Enum(ty) = ty
@@ -103,80 +150,216 @@ fn literal(value: &Datum, ty: &DataType) -> String {
 pub(super) fn constraint_text(
     context: &ExecContext,
     catalog: &Catalog,
-    part: &TableDescriptor,
+    part: &Rc<TableDescriptor>,
 ) -> Option<Datum> {
-    let table = catalog.table_by_oid(part.partition?.0)?;
-    let column = &table.columns[table.partition_key()?];
-    let (key, ty) = (identifier(&column.name), type_name(context, catalog, &column.ty));
-    let shown = |value: &Datum| match literal(value, &column.ty) {
-        text if text.starts_with('\'') => format!("{text}::{ty}"),
-        text => text,
-    };
-    let joined = |parts: Vec<String>, word: &str| match parts.as_slice() {
+    let mut all = Vec::new();
+    for part in catalog.ancestors(part) {
+        if let Some(table) = catalog.parent_of(part)
+            && let Some(own) = &table.partitioning
+        {
+            let shown = &|at: usize, value: &Datum| {
+                let ty = own.key.key_type(table, own.key.columns[at].column);
+                match literal(value, ty) {
+                    text if text.starts_with('\'') => {
+                        format!("{text}::{}", type_name(context, catalog, ty))
+                    }
+                    text => text,
+                }
+            };
+            all.splice(
+                ..0,
+                BoundText { keys: key_texts(context, table, own), shown }
+                    .conditions((table.oid, own), own.bound_of(part.oid)?),
+            );
+        }
+    }
+    (!all.is_empty()).then(|| Datum::text(&joined(all, " AND ")))
+}
+
+fn joined(parts: Vec<String>, word: &str) -> String {
+    match parts.as_slice() {
+        [] => "true".to_owned(),
         [one] => one.clone(),
         _ => format!("({})", parts.join(word)),
-    };
-    let is_set = || vec![format!("({key} IS NOT NULL)")];
-    let within = |low: &Option<Datum>, high: &Option<Datum>| -> Vec<String> {
-        let ends = [(">=", low), ("<", high)].into_iter();
-        ends.filter_map(|(op, end)| Some(format!("({key} {op} {})", shown(end.as_ref()?))))
-            .collect()
-    };
-    let among = |values: &[&Datum]| {
-        let texts: Vec<_> =
-            values.iter().filter(|value| !value.is_null()).map(|value| shown(value)).collect();
+    }
+}
+
+/// Writes bounds as conditions. `shown` writes a value of the key at a position.
+struct BoundText<'a> {
+    keys: Vec<String>,
+    shown: &'a dyn Fn(usize, &Datum) -> String,
+}
+
+impl BoundText<'_> {
+    fn conditions(
+        &self,
+        (oid, own): (u32, &Partitioning),
+        bound: &PartitionBound<Datum>,
+    ) -> Vec<String> {
+        let are_set = || self.keys.iter().map(|key| format!("({key} IS NOT NULL)"));
+        match bound {
+            PartitionBound::List(values) => vec![self.among(values)],
+            PartitionBound::Range(low, high) => are_set().chain(self.within(low, high)).collect(),
+            PartitionBound::Hash(modulus, remainder) => vec![format!(
+                "satisfies_hash_partition('{oid}'::oid, {modulus}, {remainder}, {})",
+                self.keys.join(", ")
+            )],
+            PartitionBound::Default if own.parts.len() == 1 => Vec::new(),
+            PartitionBound::Default => {
+                let (mut values, mut ranges) = (Vec::new(), Vec::new());
+                for other in &own.parts {
+                    match &other.bound {
+                        PartitionBound::List(own) => values.extend_from_slice(own),
+                        PartitionBound::Range(low, high) => {
+                            ranges.push(joined(self.within(low, high), " AND "))
+                        }
+                        PartitionBound::Hash(..) | PartitionBound::Default => {}
+                    }
+                }
+                values.sort();
+                vec![format!(
+                    "(NOT {})",
+                    if ranges.is_empty() {
+                        self.among(&values)
+                    } else {
+                        joined(are_set().chain([joined(ranges, " OR ")]).collect(), " AND ")
+                    }
+                )]
+            }
+        }
+    }
+
+    fn among(&self, values: &[Datum]) -> String {
+        let (key, texts) = (
+            &self.keys[0],
+            Vec::from_iter(
+                values.iter().filter(|value| !value.is_null()).map(|value| (self.shown)(0, value)),
+            ),
+        );
         let test = match texts.as_slice() {
             [] => None,
             [one] => Some(format!("({key} = {one})")),
             _ => Some(format!("({key} = ANY (ARRAY[{}]))", texts.join(", "))),
         };
-        let (first, word) = if texts.len() < values.len() {
-            (vec![format!("({key} IS NULL)")], " OR ")
-        } else {
-            (is_set(), " AND ")
+        let (first, word) =
+            if texts.len() < values.len() { ("IS NULL", " OR ") } else { ("IS NOT NULL", " AND ") };
+        joined([format!("({key} {first})")].into_iter().chain(test).collect(), word)
+    }
+
+    fn within(&self, low: &[RangeEnd<Datum>], high: &[RangeEnd<Datum>]) -> Vec<String> {
+        let test = |end: &[RangeEnd<Datum>], at: usize, op: &str| {
+            if let RangeEnd::Value(value) = &end[at] {
+                Some(format!("({} {op} {})", self.keys[at], (self.shown)(at, value)))
+            } else {
+                None
+            }
         };
-        joined(first.into_iter().chain(test).collect(), word)
-    };
-    let text = match &table.partitions().iter().find(|own| own.oid == part.oid)?.bound {
-        PartitionBound::List(values) => among(&values.iter().collect::<Vec<_>>()),
-        PartitionBound::Range(low, high) => joined([is_set(), within(low, high)].concat(), " AND "),
-        PartitionBound::Default => {
-            let (mut values, mut ranges) = (Vec::new(), Vec::new());
-            for other in table.partitions() {
-                match &other.bound {
-                    PartitionBound::List(own) => values.extend(own),
-                    PartitionBound::Range(None, None) => ranges.push("true".to_owned()),
-                    PartitionBound::Range(low, high) => {
-                        ranges.push(joined(within(low, high), " AND "))
-                    }
-                    PartitionBound::Default => {}
-                }
-            }
-            values.sort();
-            match (values.is_empty(), ranges.is_empty()) {
-                (true, true) => return None,
-                (true, false) => format!(
-                    "(NOT {})",
-                    joined([is_set(), vec![joined(ranges, " OR ")]].concat(), " AND ")
-                ),
-                (false, _) => format!("(NOT {})", among(&values)),
-            }
+        let equal = low.iter().zip(high).take_while(|(low, high)| low == high).count();
+        let mut all = Vec::from_iter((0..equal).filter_map(|at| test(low, at, "=")));
+        for (end, [op, or_equal], open) in
+            [(low, [">", ">="], RangeEnd::Min), (high, ["<", "<="], RangeEnd::Max)]
+        {
+            let case = |at: usize| {
+                let last = test(
+                    end,
+                    at,
+                    if *end.get(at + 1).unwrap_or(&RangeEnd::Min) == open { or_equal } else { op },
+                )?;
+                Some(joined(
+                    (equal..at).filter_map(|at| test(end, at, "=")).chain([last]).collect(),
+                    " AND ",
+                ))
+            };
+            let cases = Vec::from_iter((equal..end.len()).map_while(case));
+            all.extend((!cases.is_empty()).then(|| joined(cases, " OR ")));
         }
-    };
-    Some(Datum::text(&text))
+        all
+    }
+}
+
+fn is_in_tree(table: &TableDescriptor) -> bool {
+    table.parent.is_some() || table.partitioning.is_some()
 }
 
 /// `pg_partition_root`. Returns `None` for a table that neither is nor has partitions.
-pub(super) fn root(table: &TableDescriptor) -> Option<Datum> {
-    let own = table.partitioning.as_ref().map(|_| table.oid);
-    table.partition.map(|(parent, _)| parent).or(own).map(Datum::Oid)
+pub(super) fn root(
+    _: &ExecContext,
+    catalog: &Catalog,
+    table: &Rc<TableDescriptor>,
+) -> Option<Datum> {
+    catalog.ancestors(table).last().filter(|_| is_in_tree(table)).map(|own| Datum::Oid(own.oid))
 }
 
 /// `pg_partition_ancestors`, as an array.
-pub(super) fn ancestors(table: &TableDescriptor) -> Option<Datum> {
-    let oids = match table.partition {
-        Some((parent, own)) => vec![own, parent],
-        None => vec![table.partitioning.as_ref().and(Some(table.oid))?],
+pub(super) fn ancestors(
+    _: &ExecContext,
+    catalog: &Catalog,
+    table: &Rc<TableDescriptor>,
+) -> Option<Datum> {
+    is_in_tree(table).then(|| {
+        Datum::array(
+            DataType::Regclass,
+            catalog.ancestors(table).map(|own| Datum::Oid(own.oid)).collect(),
+        )
+    })
+}
+
+/// Returns the rows of `pg_partition_tree` as four values each.
+pub(super) fn tree(
+    _: &ExecContext,
+    catalog: &Catalog,
+    table: &Rc<TableDescriptor>,
+) -> Option<Datum> {
+    let level = |own: &TableDescriptor| {
+        catalog.ancestors(own).take_while(|above| above.oid != table.oid).count() as i32
     };
-    Some(Datum::array(DataType::Regclass, oids.into_iter().map(Datum::Oid).collect()))
+    let mut all = Vec::from_iter(catalog.partition_tree(table));
+    all.sort_by_key(|own| (level(own), own.oid));
+    let row = |own: &Rc<TableDescriptor>| {
+        [
+            Datum::Oid(own.oid),
+            own.parent.as_ref().map_or(Datum::Null, |own| Datum::Oid(own.oid)),
+            Datum::Bool(own.partitioning.is_none()),
+            Datum::Int4(level(own)),
+        ]
+    };
+    is_in_tree(table)
+        .then(|| Datum::array(DataType::Unknown, all.into_iter().flat_map(row).collect()))
+}
+
+/// `tableoid` in a partitioned table. `row` has the values of the columns in partition keys.
+pub(super) fn partition_of(
+    context: &ExecContext,
+    mut oid: u32,
+    evaluation: &EvalContext<'_>,
+    row: &[Datum],
+) -> Result<Datum, SqlError> {
+    let catalog = context.catalog()?;
+    while let Some(table) = catalog.table_by_oid(oid)
+        && let Some(own) = &table.partitioning
+    {
+        let bound = bind_index(table, &own.key, &super::scope(context, &catalog))?;
+        let value = |key: &IndexColumn| match key.column.checked_sub(FIRST_EXPRESSION) {
+            Some(at) => eval(&bound.expressions[usize::from(at)], row, evaluation),
+            None => Ok(row.get(usize::from(key.column)).cloned().unwrap_or_default()),
+        };
+        let Some(part) =
+            own.find(&own.key.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?)
+        else {
+            return Ok(Datum::Null);
+        };
+        oid = part;
+    }
+    Ok(Datum::Oid(oid))
+}
+
+impl Line {
+    /// Sets the columns of `pg_constraint` that show whether a constraint is a partition's copy.
+    pub(super) fn inherited(self, table: &TableDescriptor, oid: u32) -> Self {
+        let original = table.original_of(oid);
+        let is_check = table.checks.iter().any(|check| check.oid == oid);
+        self.bool("conislocal", original.is_none())
+            .int4("coninhcount", original.is_some().into())
+            .oid("conparentid", original.filter(|_| !is_check).unwrap_or(0))
+    }
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::functions::Outcome;
 use super::rows::fixed_rows;
-use super::{fixed, names, partitions, system, views};
+use super::{fixed, names, system, views};
 use crate::context::execution::ExecContext;
 use crate::context::temporary::is_temporary;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -20,12 +20,6 @@ const ALL_CHANGES: i32 = 28;
 
 pub(super) fn function_is_visible(context: &ExecContext, oid: u32) -> Outcome {
     Ok(routine_is_visible(context, &*context.catalog()?, oid).map_or(Datum::Null, Datum::Bool))
-}
-
-pub(super) fn partition_constraint(context: &ExecContext, oid: u32) -> Outcome {
-    let catalog = context.catalog()?;
-    let Some(table) = catalog.table_by_oid(oid) else { return Ok(Datum::Null) };
-    Ok(partitions::constraint_text(context, &catalog, table).unwrap_or(Datum::Null))
 }
 
 pub(super) fn relation_is_updatable(context: &ExecContext, oid: u32) -> Outcome {
@@ -65,7 +59,7 @@ pub(super) fn is_publishable(context: &ExecContext, oid: u32) -> Outcome {
 /// Whether a relation has a file in PostgreSQL.
 fn has_storage(catalog: &Catalog, oid: u32) -> bool {
     match catalog.relation_by_oid(oid) {
-        Some(Relation::Table(table)) => table.partitioning.is_none() || table.partition.is_some(),
+        Some(Relation::Table(table)) => table.partitioning.is_none(),
         Some(Relation::View(_)) => false,
         Some(Relation::Index(..) | Relation::Sequence(_)) => true,
         None => views::by_oid(oid).is_some_and(system::is_table),

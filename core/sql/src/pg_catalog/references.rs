@@ -64,7 +64,7 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .text("confupdtype", code(key.on_update))
             .text("confdeltype", code(key.on_delete))
             .text("confmatchtype", if key.match_full { "f" } else { "s" })
-            .bool("conislocal", true)
+            .inherited(table, key.oid)
             .bool("connoinherit", true)
             .set("conkey", numbers(&key.columns))
             .set("confkey", numbers(&key.referenced));

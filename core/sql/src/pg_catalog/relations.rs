@@ -41,7 +41,8 @@ pub(super) fn classes(source: &Source<'_>) -> Vec<Row> {
         match relation {
             Relation::Table(table) => table_class(source, line, table),
             Relation::Index(table, at) => line
-                .text("relkind", "i")
+                .text("relkind", if table.routing().is_some() { "I" } else { "i" })
+                .bool("relispartition", table.original_of(relation.oid()).is_some())
                 .text("relreplident", "n")
                 .oid("relowner", table.owner)
                 .oid(
@@ -147,6 +148,8 @@ pub(super) fn attributes(source: &Source<'_>) -> Vec<Row> {
                         attribute(source, &described)
                             .oid("atttypid", ty)
                             .int4("atttypmod", modifier)
+                            .bool("attislocal", table.parent.is_none())
+                            .int4("attinhcount", table.parent.is_some().into())
                             .done(),
                     );
                 }
@@ -326,7 +329,7 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .bool("convalidated", true)
             .oid("conrelid", table.oid)
             .oid("conindid", index.oid)
-            .bool("conislocal", true)
+            .inherited(table, index.oid)
             .bool("connoinherit", true)
             .set("conkey", vector(DataType::Int2, keys))
             .done()
@@ -346,7 +349,7 @@ fn checks(source: &Source<'_>) -> impl Iterator<Item = Row> {
                 .text("contype", "c")
                 .bool("convalidated", check.valid)
                 .oid("conrelid", table.oid)
-                .bool("conislocal", true)
+                .inherited(table, check.oid)
                 .bool("connoinherit", check.no_inherit)
                 .set("conkey", vector(DataType::Int2, check.columns.iter().map(|id| attnum(*id))))
                 .set(
@@ -538,7 +541,7 @@ fn table_class(source: &Source<'_>, line: Line, table: &TableDescriptor) -> Line
             "r"
         },
     )
-    .bool("relispartition", table.partition.is_some())
+    .bool("relispartition", table.parent.is_some())
     .bool("relhassubclass", !table.partitions().is_empty())
     .set("relpartbound", bound_text(&source.catalog, table).unwrap_or(Datum::Null))
     .bool("relispopulated", table.materialized.as_ref().is_none_or(|view| view.is_populated))

@@ -165,6 +165,7 @@ pub(super) fn triggers(source: &Source<'_>) -> Vec<Row> {
             .line()
             .oid("oid", own.oid)
             .oid("tgrelid", table.oid)
+            .oid("tgparentid", table.original_of(own.oid).unwrap_or(0))
             .text("tgname", &own.name)
             .oid("tgfoid", own.function)
             .int2("tgtype", own.kind.0.into())

@@ -81,7 +81,7 @@ impl Session {
             context.facts.wait,
         )
         .await?;
-        let (catalog, oid) = (context.catalog()?, table.named_oid());
+        let (catalog, oid) = (context.catalog()?, table.oid);
         for at in read::columns(&table, columns)? {
             context.authorize(
                 &catalog,

@@ -15,6 +15,7 @@ use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
 use crate::protocol::ClientRequest;
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::identifier::quote_ident;
 use shardforge_parser::ast::IsolationLevel;
 use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
@@ -130,7 +131,7 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
     for database in catalog.databases() {
         for table in catalog
             .tables(database.oid)
-            .filter(|own| own.partition.is_none() && !is_temporary(&own.schema))
+            .filter(|own| !own.is_inline() && !is_temporary(&own.schema))
         {
             all.extend(table.indexes.iter().filter_map(|index| {
                 let build =
@@ -151,19 +152,23 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
 impl Instance {
     /// Continues builds without a session while this node leads the system shard. It never ends.
     pub async fn resume_index_jobs(self: Rc<Self>) {
-        let (services, mut checked) = (&self.services, None);
+        let (services, mut checked, mut tried) = (&self.services, None, BTreeSet::new());
         // Each owner has one task, so its slow expression delays only its own builds.
         let busy = Rc::new(RefCell::new(BTreeSet::new()));
         loop {
             services.clock.sleep(CHECK_EVERY).await;
-            let catalog = services.catalog.newest().filter(|own| {
-                checked != Some(own.version()) && !services.source.is_oracle_remote()
-            });
-            let Some((mut builds, version)) = catalog.map(|own| (unfinished(&own), own.version()))
-            else {
+            let upgrades =
+                ClusterVersion::PARTITIONS <= services.config.node_services.cluster_version();
+            let Some(catalog) = services.catalog.newest().filter(|own| {
+                checked != Some((own.version(), upgrades)) && !services.source.is_oracle_remote()
+            }) else {
                 continue;
             };
-            checked = builds.is_empty().then_some(version);
+            if upgrades {
+                self.upgrade_partitions(&catalog, &mut tried).await;
+            }
+            let mut builds = unfinished(&catalog);
+            checked = builds.is_empty().then_some((catalog.version(), upgrades));
             while let Some(owner) = builds.first().map(|build| build.owner) {
                 let own: Vec<_> = builds.extract_if(.., |build| build.owner == owner).collect();
                 if !busy.borrow_mut().insert(owner) {
@@ -191,7 +196,37 @@ impl Instance {
         {
             return Ok(());
         }
-        let (mut caller, Unfinished { database, name, .. }) = (self.identify_node()?, build);
+        self.run_maintenance(build.database, format!("REINDEX INDEX CONCURRENTLY {}", build.name))
+            .await
+    }
+
+    /// Upgrades the tables with inline partitions. A table whose upgrade fails is not tried again before a restart.
+    async fn upgrade_partitions(self: &Rc<Self>, catalog: &Catalog, tried: &mut BTreeSet<u32>) {
+        for database in catalog.databases() {
+            for table in catalog.tables(database.oid).filter(|own| {
+                own.partitioning.is_some() && own.routing().is_none() && tried.insert(own.oid)
+            }) {
+                // Ignore a failure. The same statement shows its reason to the owner.
+                let _ = self
+                    .run_maintenance(
+                        database.name.clone(),
+                        format!(
+                            "REINDEX TABLE {}.{}",
+                            quote_ident(&table.schema),
+                            quote_ident(&table.name)
+                        ),
+                    )
+                    .await;
+            }
+        }
+    }
+
+    async fn run_maintenance(
+        self: &Rc<Self>,
+        database: String,
+        sql: String,
+    ) -> Result<(), SqlError> {
+        let mut caller = self.identify_node()?;
         caller.is_node = false; // so that operators see the session, and can cancel it
         let user = caller.principal.name.clone();
         let settings = [
@@ -207,7 +242,7 @@ impl Instance {
             database,
             parameters: settings.map(|(name, value)| (name.into(), value.into())).into(),
         });
-        handle.request(ClientRequest::Query(format!("REINDEX INDEX CONCURRENTLY {name}")));
+        handle.request(ClientRequest::Query(sql));
         handle.request(ClientRequest::Terminate);
         Box::pin(task).await;
         Ok(())

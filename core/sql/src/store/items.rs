@@ -271,7 +271,11 @@ fn table_items(table: &TableDescriptor, names: &ItemNames<'_>, with_parts: bool)
         items.insert(("trigger", own.oid, 0), item);
     }
     for own in table.partitions() {
-        let name = qualified(&[&own.schema, &own.name]);
+        let name = names
+            .find(|catalog| {
+                catalog.table_by_oid(own.oid).map(|own| qualified(&[&own.schema, &own.name]))
+            })
+            .unwrap_or_default();
         let object = format!("partition {name} of {of}");
         let item = Item { name, ..Item::new(object, ("attach", "detach"), None) };
         items.insert(("partition", own.oid, 0), item);

@@ -3,9 +3,12 @@
 pub mod binary;
 mod field;
 mod key;
+mod partition_hash;
 pub mod style;
 pub mod text;
 mod value;
+
+pub use partition_hash::partition_hash;
 
 #[cfg(test)]
 mod tests;

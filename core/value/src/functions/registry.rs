@@ -29,6 +29,8 @@ impl FunctionId {
     pub const CHECK_DOMAIN: Self = Self(9204);
     /// Returns the last value of a sequence and whether it was used, as a record.
     pub const SEQUENCE_STATE: Self = Self(9205);
+    /// Returns the OID of the partition for a row. The arguments are the OID of the table and its columns.
+    pub const PARTITION_OF: Self = Self(9226);
     /// `current_setting(text)`.
     pub const CURRENT_SETTING: Self = Self(2077);
     /// `json_populate_record`.

@@ -141,5 +141,6 @@ declarations! {
 
     #[sql(3035 pg_listening_channels() -> TEXT, Stable)]
     #[sql(3425 pg_partition_ancestors(REGCLASS) -> REGCLASS {relid: REGCLASS}, Stable)]
+    #[sql(3423 pg_partition_tree(REGCLASS) -> RECORD {relid: REGCLASS, parentrelid: REGCLASS, isleaf: BOOL, level: INT4}, Stable)]
     => Implementation::SessionSet;
 }

@@ -14,7 +14,7 @@ use shardforge_base::error::SqlError;
 /// Parses the rest of `ALTER TABLE`.
 pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<Statement, SqlError> {
     let if_exists = cursor.if_exists();
-    cursor.eat("only");
+    let only = cursor.eat("only");
     let name = cursor.object_name()?;
     cursor.eat_token(&Token::Mul);
     if cursor.eat("rename") {
@@ -43,7 +43,7 @@ pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<State
         return Ok(Statement::Object(Box::new(detach)));
     }
     let actions = cursor.list(action)?;
-    Ok(Statement::AlterTable(Box::new(AlterTable { name, if_exists, actions, kind })))
+    Ok(Statement::AlterTable(Box::new(AlterTable { only, name, if_exists, actions, kind })))
 }
 
 /// Parses the rest of `ALTER INDEX`.
@@ -53,7 +53,7 @@ pub(super) fn alter_index(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat_all(&["attach", "partition"]) {
         return cursor
             .object_name()
-            .map(|_| Statement::Object(Box::new(ObjectStatement::AttachIndex(name))));
+            .map(|own| Statement::Object(Box::new(ObjectStatement::AttachIndex(name, own))));
     }
     if !cursor.eat("rename") {
         return Err(unknown(cursor, "ALTER INDEX"));

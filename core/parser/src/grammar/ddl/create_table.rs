@@ -2,12 +2,12 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::partition::{partition_bound, partition_key};
+use super::partition::{partition_key, partition_of};
 use super::reference::references;
 use super::{like, sequence, table_as};
 use crate::ast::{
     CheckClause, ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateTable, KeyOptions,
-    Name, ObjectName, ObjectStatement, OnCommit, Statement, TableConstraint, TableConstraintKind,
+    Name, ObjectName, OnCommit, Statement, TableConstraint, TableConstraintKind,
 };
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -29,24 +29,16 @@ pub(crate) fn temporary(cursor: &mut Cursor) -> bool {
 pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.object_name()?;
-    if !temporary && cursor.eat_all(&["partition", "of"]) {
-        return Ok(Statement::Object(Box::new(ObjectStatement::CreatePartition(
-            cursor.object_name()?,
-            name,
-            partition_bound(cursor)?,
-            if_not_exists,
-        ))));
-    }
+    let is_partition = cursor.eat_all(&["partition", "of"]);
     let temporary = temporary.then_some(OnCommit::PreserveRows);
     // Names without types are the columns of a query.
     let second = cursor.peek_at(2);
     let has_query = !cursor.peek_is_open()
         || matches!(cursor.peek_at(1), Some(Token::Word(_)))
             && matches!(second, Some(Token::Comma | Token::RParen));
-    if has_query {
+    if has_query && !is_partition {
         return table_as(cursor, (name, if_not_exists), temporary);
     }
-    cursor.expect_token(&Token::LParen)?;
     let mut table = CreateTable {
         name,
         if_not_exists,
@@ -56,16 +48,15 @@ pub(super) fn create_table(cursor: &mut Cursor, temporary: bool) -> Result<State
         options: Vec::new(),
         tablespace: None,
         partition_key: None,
+        partition_of: None,
         temporary,
     };
-    if !cursor.eat_token(&Token::RParen) {
-        loop {
-            element(cursor, &mut table)?;
-            if !cursor.eat_token(&Token::Comma) {
-                break;
-            }
-        }
-        cursor.expect_token(&Token::RParen)?;
+    if is_partition {
+        table.partition_of = Some(partition_of(cursor, &mut table.constraints)?);
+    } else if cursor.peek_at(1) == Some(&Token::RParen) {
+        cursor.skip(2);
+    } else {
+        cursor.parens(|cursor| element(cursor, &mut table))?;
     }
     while !cursor.at_end() {
         table_suffix(cursor, &mut table)?;
@@ -124,7 +115,7 @@ fn table_suffix(cursor: &mut Cursor, table: &mut CreateTable) -> Result<(), SqlE
         table.options = cursor.storage_options()?;
     } else if cursor.eat("tablespace") {
         table.tablespace = Some(cursor.name()?);
-    } else if table.temporary.is_none() && cursor.eat_all(&["partition", "by"]) {
+    } else if cursor.eat_all(&["partition", "by"]) {
         table.partition_key = Some(partition_key(cursor)?);
     } else if cursor.eat_all(&["without", "oids"]) {
         // Has no effect, because tables have no OIDs.
@@ -274,6 +265,10 @@ pub(super) fn column(cursor: &mut Cursor) -> Result<ColumnDefinition, SqlError> 
 /// Parses the type and the constraints of a column or domain.
 pub(super) fn column_named(cursor: &mut Cursor, name: Name) -> Result<ColumnDefinition, SqlError> {
     let ty = cursor.type_name()?;
+    Ok(ColumnDefinition { name, ty, constraints: column_constraints(cursor)? })
+}
+
+pub(super) fn column_constraints(cursor: &mut Cursor) -> Result<Vec<ColumnConstraint>, SqlError> {
     let mut constraints = Vec::new();
     loop {
         cursor.collation()?;
@@ -285,7 +280,7 @@ pub(super) fn column_named(cursor: &mut Cursor, name: Name) -> Result<ColumnDefi
             None => break,
         }
     }
-    Ok(ColumnDefinition { name, ty, constraints })
+    Ok(constraints)
 }
 
 fn column_constraint(cursor: &mut Cursor) -> Result<Option<ColumnConstraintKind>, SqlError> {

@@ -13,11 +13,12 @@ pub(super) fn create_index(cursor: &mut Cursor, unique: bool) -> Result<Statemen
     let if_not_exists = cursor.if_not_exists();
     let name = if cursor.at_word("on") { None } else { Some(cursor.name()?) };
     cursor.expect("on")?;
-    cursor.eat("only");
+    let only = cursor.eat("only");
     let table = cursor.object_name()?;
     let method = cursor.eat("using").then(|| cursor.name()).transpose()?;
     let columns = cursor.parens(element)?;
     let mut index = CreateIndex {
+        only,
         name,
         table,
         if_not_exists,
@@ -111,6 +112,7 @@ pub(super) fn exclude(cursor: &mut Cursor) -> Result<CreateIndex, SqlError> {
     };
     let (name, if_not_exists, unique, concurrently, options, tablespace) = Default::default();
     Ok(CreateIndex {
+        only: false,
         name,
         table: ObjectName { parts: Vec::new() },
         if_not_exists,

@@ -1,55 +1,93 @@
 //! Parses partition keys and bounds.
 
-use crate::ast::{Expr, ExprKind, Name, PartitionBound};
+use super::create_table::{at_table_constraint, column_constraints, table_constraint};
+use crate::ast::{Expr, ExprKind, PartitionBound};
+use crate::ast::{
+    IndexElement, Literal, PartitionOf, PartitionStrategy, RangeEnd, TableConstraint,
+};
 use crate::cursor::Cursor;
 use shardforge_base::error::{SqlError, sqlstate};
-use sqlparser::tokenizer::Token;
 
 /// Parses what follows PARTITION BY.
-pub(super) fn partition_key(cursor: &mut Cursor) -> Result<(Name, bool), SqlError> {
-    if cursor.at_word("hash") {
-        return Err(cursor
-            .unsupported("PARTITION BY HASH")
-            .hint("Omit it: every table is distributed by a hash."));
-    }
-    let is_list = cursor.eat("list");
-    if !is_list && !cursor.eat("range") {
-        let message = format!("unrecognized partitioning strategy \"{}\"", cursor.name()?);
+pub(super) fn partition_key(
+    cursor: &mut Cursor,
+) -> Result<(PartitionStrategy, Vec<IndexElement>), SqlError> {
+    let (name, all) = (
+        cursor.name()?,
+        [PartitionStrategy::Range, PartitionStrategy::List, PartitionStrategy::Hash],
+    );
+    let Some(strategy) = all.into_iter().find(|own| own.word() == name.text) else {
+        let message = format!("unrecognized partitioning strategy \"{name}\"");
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, message));
-    }
-    let key = |cursor: &mut Cursor| match cursor.expr()? {
-        _ if cursor.at_name() => Err(cursor.unsupported("an operator class in a partition key")),
+    };
+    let key = |cursor: &mut Cursor| match super::index::element(cursor)? {
+        key if key.class.is_some() => {
+            Err(cursor.unsupported("an operator class in a partition key"))
+        }
+        key if key.descending || key.nulls_first => Err(cursor.unexpected()),
         key => Ok(key),
     };
-    match cursor.parens(key)?.as_slice() {
-        [Expr { kind: ExprKind::Column(names), .. }] if names.len() == 1 => {
-            Ok((names[0].clone(), is_list))
-        }
-        _ => Err(cursor.unsupported("a partition key other than one column")),
-    }
+    Ok((strategy, cursor.parens(key)?))
 }
 
-/// Parses DEFAULT or FOR VALUES at the end of a statement.
+/// Parses what follows PARTITION OF, up to the end of the bound.
+pub(super) fn partition_of(
+    cursor: &mut Cursor,
+    constraints: &mut Vec<TableConstraint>,
+) -> Result<PartitionOf, SqlError> {
+    let (table, mut columns) = (cursor.object_name()?, Vec::new());
+    if cursor.peek_is_open() {
+        cursor.parens(|cursor| {
+            if at_table_constraint(cursor) {
+                return table_constraint(cursor).map(|own| constraints.push(own));
+            }
+            let name = cursor.name()?;
+            cursor.eat_all(&["with", "options"]);
+            column_constraints(cursor).map(|own| columns.push((name, own)))
+        })?;
+    }
+    Ok(PartitionOf { table, columns, bound: partition_bound(cursor)? })
+}
+
+/// Parses DEFAULT or FOR VALUES.
 pub(super) fn partition_bound(cursor: &mut Cursor) -> Result<PartitionBound<Box<Expr>>, SqlError> {
     let value = |cursor: &mut Cursor| cursor.expr().map(Box::new);
-    let side = |cursor: &mut Cursor, word, unbounded| {
-        cursor.expect(word)?;
-        cursor.expect_token(&Token::LParen)?;
-        let bound = (!cursor.eat(unbounded)).then(|| value(cursor)).transpose()?;
-        if cursor.peek() == Some(&Token::Comma) {
-            return Err(cursor.unsupported("a partition key other than one column"));
+    let end = |cursor: &mut Cursor| {
+        if cursor.eat("minvalue") {
+            Ok(RangeEnd::Min)
+        } else if cursor.eat("maxvalue") {
+            Ok(RangeEnd::Max)
+        } else {
+            value(cursor).map(RangeEnd::Value)
         }
-        cursor.expect_token(&Token::RParen).map(|()| bound)
     };
-    cursor.refuse(&["FOR VALUES WITH"])?;
-    let bound = if cursor.eat("default") {
-        PartitionBound::Default
-    } else if cursor.eat_all(&["for", "values", "in"]) {
-        PartitionBound::List(cursor.parens(value)?)
-    } else if cursor.eat_all(&["for", "values"]) {
-        PartitionBound::Range(side(cursor, "from", "minvalue")?, side(cursor, "to", "maxvalue")?)
-    } else {
-        return Err(cursor.unsupported("this clause of a partition"));
+    if cursor.eat("default") {
+        return Ok(PartitionBound::Default);
+    }
+    cursor.expect("for")?;
+    cursor.expect("values")?;
+    if cursor.eat("in") {
+        return cursor.parens(value).map(PartitionBound::List);
+    } else if cursor.eat("with") {
+        return hash_bound(cursor);
+    }
+    cursor.expect("from")?;
+    let low = cursor.parens(end)?;
+    cursor.expect("to")?;
+    Ok(PartitionBound::Range(low, cursor.parens(end)?))
+}
+
+fn hash_bound(cursor: &mut Cursor) -> Result<PartitionBound<Box<Expr>>, SqlError> {
+    let all = cursor.parens(|cursor| Ok((cursor.name()?, cursor.expr()?)))?;
+    let number = |word: &str| match &all.iter().find(|(name, _)| name.text == word)?.1.kind {
+        ExprKind::Literal(Literal::Number(digits)) => digits.parse().ok(),
+        _ => None,
     };
-    if cursor.at_end() { Ok(bound) } else { Err(cursor.unsupported("this clause of a partition")) }
+    match (number("modulus"), number("remainder"), all.len()) {
+        (Some(modulus), Some(remainder), 2) => Ok(PartitionBound::Hash(modulus, remainder)),
+        _ => Err(SqlError::new(
+            sqlstate::SYNTAX_ERROR,
+            "modulus and remainder for hash partition must be specified once",
+        )),
+    }
 }

@@ -9,6 +9,25 @@ use shardforge_value::expr::Expr;
 
 impl Explanation {
     pub(super) fn scan(&mut self, scan: &TableScan, depth: usize) {
+        if let Some(own) = &scan.partitions {
+            let has_node = own.scans.len() != 1;
+            if has_node {
+                self.node(
+                    depth,
+                    if own.scans.is_empty() {
+                        "Result"
+                    } else if own.merges {
+                        "Merge Append"
+                    } else {
+                        "Append"
+                    },
+                );
+            }
+            return own
+                .scans
+                .iter()
+                .for_each(|part| self.scan(part, depth + usize::from(has_node)));
+        }
         self.scan_node(scan, scan.access.index(), depth);
         self.index_condition(&conditions(&scan.table, &scan.access), depth);
         self.filter(scan.filter.as_ref(), &scan_names(scan), depth);

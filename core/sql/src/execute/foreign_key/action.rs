@@ -34,7 +34,7 @@ pub(super) async fn perform(
     let mut due: Vec<(Rc<ForeignLink>, ReferentialAction, Removed)> = Vec::new();
     for (child, at) in catalog.references_to(table) {
         let key = &child.foreign_keys[*at];
-        let link = Rc::new(ForeignLink::new(child, key, parent)?);
+        let link = Rc::new(ForeignLink::new(&catalog, child, key, parent)?);
         for action in ReferentialAction::ALL {
             let removed = removed(&link, action, &rows);
             if !removed.old.is_empty() {
@@ -91,12 +91,12 @@ async fn lock_removed(
     keys: &[Row],
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    if context.open.is_new(link.parent.descriptor.id) {
-        return Ok(());
+    for own in link.parent_keys(keys, &*context.catalog()?) {
+        if !context.open.is_new(own.index_ref.table) {
+            context.open.txn.lock_removed(own.index_ref, &own.keys, context.facts.wait).await?;
+        }
     }
-    let keys = keys.iter().map(|key| link.parent_key(key)).collect::<Result<Vec<_>, _>>()?;
-    let keys: Vec<_> = keys.into_iter().flatten().collect();
-    Ok(context.open.txn.lock_removed(link.index_ref(), &keys, context.facts.wait).await?)
+    Ok(())
 }
 
 async fn run(

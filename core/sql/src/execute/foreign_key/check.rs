@@ -3,12 +3,13 @@
 use std::rc::Rc;
 
 use super::link::ForeignLink;
+use super::link::ReferencedKeys;
 use crate::context::execution::ExecContext;
 use crate::context::references::KeyValues;
 use shardforge_base::error::SqlError;
+use shardforge_base::id::TableId;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_value::datum::{Datum, Row};
 
@@ -23,36 +24,38 @@ pub(crate) async fn find_missing<'a>(
     lock: bool,
     context: &ExecContext,
 ) -> Result<Option<&'a Row>, SqlError> {
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
     for rows in rows.chunks(KEYS_ASKED) {
         context.tick(rows.len()).await;
-        let mut keys: Vec<RoutedKey> = Vec::with_capacity(rows.len());
-        let mut asked = Vec::with_capacity(rows.len());
-        for row in rows {
-            if row.iter().any(Datum::is_null) {
-                match link.key.match_full {
-                    true => return Ok(Some(row)),
-                    false => continue,
-                }
-            }
-            match link.parent_key(row)? {
-                Some(key) => keys.push(key),
-                None => return Ok(Some(row)),
-            }
-            asked.push(row);
-        }
-        let exist = match lock {
-            true => txn.lock_referenced(link.index_ref(), &keys, wait).await?,
-            false => {
-                let found = txn.get_routed(link.index_ref(), &keys, LockMode::None, wait).await?;
-                found.into_iter().map(|found| found.is_some()).collect()
-            }
-        };
-        if let Some((row, _)) = asked.into_iter().zip(exist).find(|(_, exists)| !exists) {
+        let needs_row = |row: &Row| link.key.match_full || !row.iter().any(Datum::is_null);
+        let mut all = rows.iter().zip(exist(link, rows, lock, context).await?);
+        if let Some((row, _)) = all.find(|(row, exists)| !exists && needs_row(row)) {
             return Ok(Some(row));
         }
     }
     Ok(None)
+}
+
+/// Returns for each list of values whether the referenced row exists.
+pub(super) async fn exist(
+    link: &ForeignLink,
+    rows: &[Row],
+    lock: bool,
+    context: &ExecContext,
+) -> Result<Vec<bool>, SqlError> {
+    let (txn, wait, mut all) = (&context.open.txn, context.facts.wait, vec![false; rows.len()]);
+    for ReferencedKeys { index_ref, keys, rows } in link.parent_keys(rows, &*context.catalog()?) {
+        let exist = match lock && locks_parent(index_ref.table, context)? {
+            true => txn.lock_referenced(index_ref, &keys, wait).await?,
+            false => txn
+                .get_routed(index_ref, &keys, LockMode::None, wait)
+                .await?
+                .iter()
+                .map(Option::is_some)
+                .collect(),
+        };
+        rows.into_iter().zip(exist).for_each(|(at, exists)| all[at] = exists);
+    }
+    Ok(all)
 }
 
 /// Checks new values of a foreign key. A value for which there is no referring row any more needs no referenced one.
@@ -62,8 +65,8 @@ pub(super) async fn check_added(
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
     let mut rest = &values.rows[..];
-    let lock = locks_parent(link, context)?;
-    while let Some(missing) = find_missing(link, rest, lock, context).await? {
+
+    while let Some(missing) = find_missing(link, rest, true, context).await? {
         let has_null = missing.iter().any(Datum::is_null);
         let values = vec![(0, missing.clone())];
         if has_null || !link.rows_with(values, true, context).await?.is_empty() {
@@ -76,8 +79,7 @@ pub(super) async fn check_added(
 }
 
 /// Whether referenced keys must be locked. No other transaction can change a table that this one has created.
-fn locks_parent(link: &ForeignLink, context: &ExecContext) -> Result<bool, SqlError> {
-    let parent = link.parent.descriptor.id;
+fn locks_parent(parent: TableId, context: &ExecContext) -> Result<bool, SqlError> {
     if context.open.is_new(parent) {
         return Ok(false);
     }
@@ -93,7 +95,16 @@ pub(crate) async fn check_early(
     table: &TableDescriptor,
     context: &ExecContext,
 ) -> Result<(), SqlError> {
-    let values = context.references.borrow_mut().take_early(table);
+    let root = |oid| {
+        context
+            .catalog()
+            .ok()
+            .and_then(|catalog| Some(catalog.ancestors(catalog.table_by_oid(oid)?).last()?.oid))
+    };
+    let values = context
+        .references
+        .borrow_mut()
+        .take_early(table, |referenced| root(referenced) == root(table.oid));
     if values.is_empty() {
         return Ok(());
     }
@@ -104,8 +115,8 @@ pub(crate) async fn check_early(
             context.open.deferred().borrow_mut().added.entry(id).or_default().extend(values);
             continue;
         }
-        let lock = locks_parent(&link, context)?;
-        if let Some(missing) = find_missing(&link, &values.rows, lock, context).await? {
+
+        if let Some(missing) = find_missing(&link, &values.rows, true, context).await? {
             return Err(link.missing(missing, context));
         }
     }

@@ -6,10 +6,13 @@ use std::rc::Rc;
 use crate::context::execution::ExecContext;
 use crate::context::references::{ForeignKeyId, encoded};
 use crate::context::wire::text_of;
+use crate::execute::partition::access_in;
 use crate::execute::row_id::{LOOKS_MAX, OldRow, changed_too_often};
 use crate::execute::run::{PlanState, row_bytes};
 use crate::execute::scan::Scanner;
 use crate::execute::scan_keys::key_value;
+use crate::execute::stored_row::decoded;
+use crate::execute::stored_row::lock_rows;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::routing::IndexRef;
@@ -17,6 +20,7 @@ use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::keys::RoutedKey;
 use shardforge_kv::txn::types::{CommandNumber, Isolation};
+use shardforge_planner::catalog::descriptor::IndexColumn;
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::foreign_key::ForeignKeyDescriptor;
 use shardforge_planner::catalog::snapshot::{Catalog, Relation};
@@ -38,6 +42,14 @@ pub(crate) struct ForeignLink {
     index: usize,
 }
 
+/// Referenced keys in one table or partition.
+pub(super) struct ReferencedKeys {
+    pub(super) index_ref: IndexRef,
+    pub(super) keys: Vec<RoutedKey>,
+    /// For each key, the position of its values in the caller's list.
+    pub(super) rows: Vec<usize>,
+}
+
 fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
     ids.iter().map(|id| table.columns.iter().position(|column| column.id == *id)).collect()
 }
@@ -45,6 +57,7 @@ fn ordinals(table: &TableDescriptor, ids: &[u16]) -> Option<Vec<usize>> {
 impl ForeignLink {
     /// Joins a foreign key with its tables.
     pub(crate) fn new(
+        catalog: &Catalog,
         child: &Rc<TableDescriptor>,
         key: &ForeignKeyDescriptor,
         parent: &Rc<TableDescriptor>,
@@ -58,8 +71,8 @@ impl ForeignLink {
             key: key.clone(),
             child_columns: ordinals(child, &key.columns).ok_or_else(broken)?,
             parent_columns: ordinals(parent, &key.referenced).ok_or_else(broken)?,
-            child: Rc::new(TableAccess::new(Rc::clone(child))),
-            parent: Rc::new(TableAccess::new(Rc::clone(parent))),
+            child: access_in(catalog, child),
+            parent: access_in(catalog, parent),
             index: index.ok_or_else(broken)?,
         })
     }
@@ -71,7 +84,7 @@ impl ForeignLink {
             return Ok(None);
         };
         match catalog.relation_by_oid(key.table) {
-            Some(Relation::Table(parent)) => Self::new(child, key, parent).map(Some),
+            Some(Relation::Table(parent)) => Self::new(catalog, child, key, parent).map(Some),
             _ => Ok(None), // dropped in this transaction
         }
     }
@@ -80,30 +93,46 @@ impl ForeignLink {
         (self.child.descriptor.oid, self.key.oid)
     }
 
-    fn parent_index(&self) -> &IndexDescriptor {
-        &self.parent.descriptor.indexes[self.index]
-    }
-
-    /// Returns the place of the referenced keys.
-    pub(super) fn index_ref(&self) -> IndexRef {
-        self.parent.index_ref(self.parent_index().id)
-    }
-
-    /// Returns the referenced key for values of the foreign key. Returns `None` if the referenced columns cannot contain
-    /// them.
-    pub(super) fn parent_key(&self, values: &[Datum]) -> Result<Option<RoutedKey>, SqlError> {
-        let parent = &self.parent.descriptor;
-        let mut key = Vec::with_capacity(values.len());
-        for column in &self.parent_index().columns {
-            let ordinal = usize::from(column.column);
-            let at = self.parent_columns.iter().position(|column| *column == ordinal);
-            let value = at.and_then(|at| values.get(at));
-            match value.and_then(|value| key_value(value, &parent.columns[ordinal].ty)) {
-                Some(value) => key.push(value),
-                None => return Ok(None),
+    /// Returns the referenced keys for values of the foreign key, by table or partition. Values that no row can have are left out.
+    pub(super) fn parent_keys(&self, rows: &[Row], catalog: &Catalog) -> Vec<ReferencedKeys> {
+        let mut all: Vec<ReferencedKeys> = Vec::new();
+        for (at, (index_ref, key)) in rows
+            .iter()
+            .enumerate()
+            .filter_map(|(at, row)| Some((at, self.parent_key(row, catalog)?)))
+        {
+            match all.binary_search_by_key(&index_ref.table, |own| own.index_ref.table) {
+                Ok(place) => {
+                    all[place].keys.push(key);
+                    all[place].rows.push(at);
+                }
+                Err(place) => {
+                    all.insert(place, ReferencedKeys { index_ref, keys: vec![key], rows: vec![at] })
+                }
             }
         }
-        Ok(self.parent.unique_key(self.parent_index(), &key))
+        all
+    }
+
+    fn parent_key(&self, values: &[Datum], catalog: &Catalog) -> Option<(IndexRef, RoutedKey)> {
+        let value = |key: &IndexColumn| {
+            let ordinal = usize::from(key.column);
+            key_value(
+                &values[self.parent_columns.iter().position(|column| *column == ordinal)?],
+                &self.parent.descriptor.columns[ordinal].ty,
+            )
+        };
+        let key =
+            |index: &IndexDescriptor| index.columns.iter().map(value).collect::<Option<Row>>();
+        let (mut holder, mut at) = (Rc::clone(&self.parent), self.index);
+        // A unique key contains the partition key.
+        while let Some(own) = holder.descriptor.routing() {
+            let part = catalog.table_by_oid(own.find(&key(&own.key)?)?)?;
+            (at, holder) =
+                (part.index_copy(holder.descriptor.indexes[at].oid)?, access_in(catalog, part));
+        }
+        let index = &holder.descriptor.indexes[at];
+        Some((holder.index_ref(index.id), holder.unique_key(index, &key(index)?)?))
     }
 
     /// Returns the values of the referenced columns in a row.
@@ -167,17 +196,17 @@ impl ForeignLink {
     ) -> Result<bool, SqlError> {
         let keys = rows.iter().map(|(_, row)| row.key.clone()).collect();
         let how = (lock, context.facts.wait);
-        let newest = self.child.lock(&context.open.txn, keys, how, CommandNumber::NEWEST).await?;
+        let newest = lock_rows(&self.child, keys, (how, CommandNumber::NEWEST), context).await?;
         for ((_, old), now) in rows.iter_mut().zip(newest) {
             let Some(now) = now else { return Ok(false) };
             if now.has_version(old.version) {
                 continue;
             }
-            let values = self.child.decode(&now.row)?;
-            if self.child_values(&values) != self.child_values(&old.values) {
+            let now = decoded(&self.child, now, CommandNumber::NEWEST, context).await?;
+            if self.child_values(&now.values) != self.child_values(&old.values) {
                 return Ok(false);
             }
-            *old = OldRow { key: now.key, version: now.version, values };
+            *old = now;
         }
         Ok(true)
     }

@@ -11,7 +11,6 @@ use crate::execute::exclusion::check_new;
 use crate::execute::trigger;
 use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
-use shardforge_kv::replica::request::LockMode;
 use shardforge_planner::catalog::snapshot::Relation;
 use shardforge_value::datum::Row;
 
@@ -138,18 +137,10 @@ async fn check_removed(
     values: KeyValues,
     context: &Rc<ExecContext>,
 ) -> Result<(), SqlError> {
-    let (txn, wait) = (&context.open.txn, context.facts.wait);
-    let (mut keys, mut rows): (Vec<_>, Vec<Row>) = Default::default();
-    for row in values.rows {
-        if let Some(key) = link.parent_key(&row)? {
-            keys.push(key);
-            rows.push(row);
-        }
-    }
-    let view = txn.view_newest().await?;
-    let found = txn.get_routed(link.index_ref(), &keys, LockMode::None, wait).await?;
+    let view = context.open.txn.view_newest().await?;
+    let found = super::check::exist(link, &values.rows, false, context).await?;
     drop(view);
-    let gone = rows.into_iter().zip(found).filter(|(_, found)| found.is_none());
+    let gone = values.rows.into_iter().zip(found).filter(|(_, exists)| !exists);
     let gone: Vec<Row> = gone.map(|(row, _)| row).collect();
     link.check_unreferenced(&gone, context).await
 }

@@ -141,7 +141,8 @@ impl TableWriter<'_> {
             && BatchEncoder::supports(table)
             && table.triggers.is_empty()
             && table.checks.is_empty()
-            && table.partition_key().is_none()
+            && table.partitioning.is_none()
+            && table.parent.is_none()
             && table
                 .columns
                 .iter()

@@ -37,10 +37,14 @@ impl TableWriter<'_> {
         let mut others = context.open.unsent.writes.replace(Vec::with_capacity(capacity));
         // A routine may have failed to send an earlier part of the writes.
         self.flush_writes().await?;
-        while let Some(index) = others.first().map(|write| write.index_ref.index) {
+        while let Some(index) = others.first().map(|write| write.index_ref) {
             let mut own = others;
-            others = own.extract_if(.., |write| write.index_ref.index != index).collect();
-            let refusals = self.refusals.get_or_insert_default().entry(index).or_default();
+            others = own.extract_if(.., |write| write.index_ref != index).collect();
+            let refusals = self
+                .refusals
+                .get_or_insert_default()
+                .entry((index.table, index.index))
+                .or_default();
             if *refusals < REFUSALS_MAX {
                 own = self
                     .context

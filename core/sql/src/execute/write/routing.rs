@@ -1,0 +1,147 @@
+//! Writes the rows of a partitioned table. For each row the writer turns to the partition that stores it.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::{TableWriter, tags_of};
+use crate::context::execution::ExecContext;
+use crate::execute::evaluator::Evaluator;
+use crate::execute::row_id::OldRow;
+use crate::execute::{constraints, partition};
+use crate::store::table_access::TableAccess;
+use shardforge_base::auth::privilege;
+use shardforge_base::error::SqlError;
+use shardforge_base::error::sqlstate;
+use shardforge_parser::ast::TriggerKind;
+use shardforge_value::datum::Datum;
+
+/// The partitioned table of a writer.
+pub(super) struct Routing {
+    pub(super) table: Rc<TableAccess>,
+    /// Whether a partition has triggers, checks that call routines, or keys that are checked later.
+    pub(super) runs_routines: bool,
+    /// The tags of the partitions so far, by OID.
+    tags: BTreeMap<u32, Vec<u32>>,
+}
+
+impl Routing {
+    pub(super) fn new(table: &Rc<TableAccess>, context: &ExecContext) -> Box<Self> {
+        let runs_routines = context.catalog().is_ok_and(|catalog| {
+            catalog.partition_tree(&table.descriptor).any(|own| {
+                !own.triggers.is_empty()
+                    || own.checks.iter().any(|check| !check.expr.resolved.routines.is_empty())
+                    || own.indexes.iter().any(|index| index.options.is_checked_later())
+            })
+        });
+        Box::new(Self { table: Rc::clone(table), runs_routines, tags: BTreeMap::new() })
+    }
+}
+
+impl TableWriter<'_> {
+    fn enter(&mut self, part: Rc<TableAccess>) {
+        let Some(routing) = self.routing.as_mut().filter(|_| !Rc::ptr_eq(&part, &self.access))
+        else {
+            return;
+        };
+        self.context.open.end_bulk_load(part.descriptor.id);
+        self.tags.clone_from(
+            routing.tags.entry(part.descriptor.oid).or_insert_with(|| tags_of(&part, self.context)),
+        );
+        self.refers = !part.descriptor.foreign_keys.is_empty() && !self.context.is_replica();
+        self.access = part;
+    }
+
+    /// Turns to the partition of a stored row.
+    #[inline]
+    pub(super) fn enter_holder(&mut self, old: &OldRow) -> Result<(), SqlError> {
+        if let Some(own) =
+            self.routing.as_ref().filter(|_| !partition::stores(&self.access.descriptor, &old.key))
+        {
+            self.enter(partition::holder(&own.table, &old.key, self.context)?);
+        }
+        Ok(())
+    }
+
+    /// Turns to the partition that must store a row.
+    pub(crate) async fn enter_destination(&mut self, row: &[Datum]) -> Result<(), SqlError> {
+        if let Some(own) = &self.routing {
+            let part = partition::destination(&own.table, row, self.context).await?;
+            self.enter(part);
+        }
+        Ok(())
+    }
+
+    /// Returns the table or partition of the last row.
+    pub(crate) fn current(&self) -> &Rc<TableAccess> {
+        &self.access
+    }
+
+    /// Rounds the times of a row, because that can decide its partition.
+    async fn round_times(&self, row: &mut [Datum]) -> Result<(), SqlError> {
+        let all = constraints::rules(&self.access, self.context)?.restricted.iter();
+        for (at, expr) in
+            all.filter(|(at, _)| self.access.descriptor.columns[*at].rules.precision.is_some())
+        {
+            row[*at] = Evaluator::of(self.context).value(expr, row).await?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::complete`].
+    pub(super) async fn complete_routed(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
+        self.round_times(row).await?;
+        self.enter_destination(row).await?;
+        if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
+            return Ok(false);
+        }
+        constraints::compute(&self.access, self.context, row).await?;
+        let table = &self.access.descriptor;
+        if !table.triggers.is_empty()
+            && let Err(error) =
+                partition::check_bound(&self.access, (privilege::INSERT, row), self.context).await
+        {
+            let is_inherited = table.triggers.iter().any(|own| {
+                own.kind.has(TriggerKind::BEFORE) && table.original_of(own.oid).is_some()
+            });
+            return Err(if is_inherited && error.state == sqlstate::CHECK_VIOLATION {
+                SqlError::unsupported(
+                    "moving row to another partition during a BEFORE FOR EACH ROW trigger",
+                )
+            } else {
+                error
+            });
+        }
+        Ok(true)
+    }
+
+    /// If a change takes a row to another partition, fires the BEFORE triggers of a deletion and an insertion. Returns false if
+    /// they have kept the row where it is, or have only let it leave.
+    pub(super) async fn begin_move(
+        &mut self,
+        old: &OldRow,
+        row: &mut [Datum],
+    ) -> Result<bool, SqlError> {
+        self.round_times(row).await?;
+        if partition::is_within(&self.access.descriptor, row, self.context).await? {
+            return Ok(true);
+        }
+        if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
+            return Ok(false);
+        }
+        let arrives = self.complete_routed(row).await?;
+        if !arrives {
+            self.enter_holder(old)?;
+            self.remove(old, None).await?;
+        }
+        Ok(arrives)
+    }
+
+    /// Moves a row into the current partition.
+    pub(super) async fn move_row(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
+        let destination = Rc::clone(&self.access);
+        self.enter_holder(old)?;
+        self.remove(old, Some((&destination.descriptor, new))).await?;
+        self.enter(destination);
+        self.insert_checked(new).await
+    }
+}

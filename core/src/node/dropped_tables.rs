@@ -120,9 +120,9 @@ impl MissingPlaces {
 }
 
 fn exists(catalog: &Catalog, (_, table, index): Place) -> bool {
-    catalog.table_of_rows(table).is_some_and(|table| {
-        index == IndexId(0) || table.indexes.iter().any(|known| known.id == index)
-    })
+    catalog
+        .table_of_rows(table)
+        .is_some_and(|table| table.stored_indexes().any(|known| known == index))
 }
 
 /// Returns the tables and indexes that have rows in a store, with one short read for each.

@@ -322,17 +322,21 @@ fn rows() -> [Case; 3] {
     ]
 }
 
-/// The sample of version 2 has two further columns with padding.
+/// The sample of version 2 has two further columns with padding. That of version 3 refers to a large value.
 fn stored_row() -> Case {
     let of_version = |version: u8| -> (Vec<DataType>, Vec<Datum>) {
         let padded = [Some(4), None].map(|width| (DataType::Char(width), Datum::bpchar("é   ")));
-        columns().into_iter().chain(padded.into_iter().filter(|_| 1 < version)).unzip()
+        columns()
+            .into_iter()
+            .chain(padded.into_iter().filter(|_| 1 < version))
+            .chain((2 < version).then_some((DataType::Text, Datum::Uuid(7 << 32 | 9_000))))
+            .unzip()
     };
     let (types, row) = of_version(format::ROW.version);
     let encode = move || RowEncoder::new(types.clone(), 300).encode(0xabcd, &row).unwrap();
     let check = move |version, bytes: &[u8]| {
         let ((types, expected), mut row) = (of_version(version), Vec::new());
-        match RowDecoder::new(types, Vec::new()).decode(bytes, &mut row) {
+        match RowDecoder::new(types, Vec::new()).decode_lazily(bytes, &mut row) {
             Ok(()) if are_identical(&row, &expected) => Ok(()),
             result => Err(format!("{result:?} {row:?}")),
         }

@@ -6,6 +6,7 @@ use super::command::ReadPoint;
 use super::error::TxnError;
 use super::successors::rerouted;
 use super::transaction::{Transaction, unexpected};
+use super::types::Found;
 use super::types::{CommandNumber, LockWait, ScanRequest};
 use crate::mvcc::version::{self, VersionHeader};
 use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse, Wait};
@@ -25,6 +26,24 @@ pub struct StoredBlock {
 }
 
 impl StoredBlock {
+    /// Returns a block of rows that are in key order.
+    pub fn of_rows(rows: &[Found], end: Key) -> Self {
+        let (mut packer, header) = (
+            Packer::default(),
+            version::encode(VersionHeader { tombstone: false, schema: 0, hash: 0 }, &[]),
+        );
+        rows.iter().for_each(|found| packer.put([&found.key.0, &[]], [&header, &found.row]));
+        Self { parts: vec![packer.take()], end }
+    }
+
+    /// Whether a test may hold for one of its rows. It does not sort them.
+    pub fn may_have(&self, test: impl Fn(&[u8]) -> bool) -> bool {
+        self.parts
+            .iter()
+            .flat_map(PackedPairs::iter)
+            .any(|(_, value)| version::split(value).is_ok_and(|(_, row)| test(row)))
+    }
+
     /// Returns the live rows in key order.
     pub fn rows(&self) -> Result<Vec<&[u8]>, CodecError> {
         self.keyed_rows().map(|pair| Ok(pair?.1)).collect()
@@ -175,14 +194,7 @@ impl Transaction {
         {
             return Ok(block);
         }
-        let (mut rest, mut packer, header) = (
-            Some(span),
-            Packer::default(),
-            version::encode(
-                VersionHeader { tombstone: false, schema: index_ref.version, hash: 0 },
-                &[],
-            ),
-        );
+        let (mut rest, mut rows) = (Some(span), Vec::new());
         while let Some(span) = rest {
             let batch = self
                 .scan_as_of(
@@ -198,13 +210,10 @@ impl Transaction {
                     command,
                 )
                 .await?;
-            batch
-                .rows
-                .iter()
-                .for_each(|found| packer.put([&found.key.0, &[]], [&header, &found.row]));
+            rows.extend(batch.rows);
             rest = batch.resume;
             self.source.router.clock().pause().await;
         }
-        Ok(StoredBlock { parts: vec![packer.take()], ..block })
+        Ok(StoredBlock::of_rows(&rows, block.end))
     }
 }

@@ -88,6 +88,11 @@ impl ColumnDescriptor {
         }
     }
 
+    /// Returns the id of the index that stores its large values. They are removed like a dropped index when the column is gone.
+    pub fn large_index(&self) -> IndexId {
+        IndexId(0xffff_0000 | u32::from(self.id))
+    }
+
     /// Whether its value is computed from the other columns of the row.
     pub fn is_computed(&self) -> bool {
         self.generated == Some(Generated::Stored)
@@ -247,6 +252,16 @@ impl TableDescriptor {
     /// Returns the column with this id, or `None` if it was dropped.
     pub fn column_by_id(&self, id: u16) -> Option<&ColumnDescriptor> {
         self.columns.iter().find(|column| column.id == id)
+    }
+
+    /// Returns the ids under which it can have keys: those of its rows, indexes and large values.
+    pub fn stored_indexes(&self) -> impl Iterator<Item = IndexId> {
+        let large = self
+            .columns
+            .iter()
+            .filter(|own| own.ty.may_be_large())
+            .map(ColumnDescriptor::large_index);
+        self.indexes.iter().map(|index| index.id).chain([IndexId(0)]).chain(large)
     }
 
     /// Returns the names of its constraints.

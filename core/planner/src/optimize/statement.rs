@@ -91,13 +91,14 @@ fn lower_root(lowering: Lowering<'_>, root: BoundRoot) -> PlanRoot {
             PlanRoot::Insert(InsertPlan { table, source, conflict, returning })
         }
         BoundRoot::Update { source, assignments, returning } => {
-            let source = change(lowering, source);
+            let source = change(lowering, source, &assignments, returning.as_deref());
             let assignments = folded(assignments);
             PlanRoot::Update(UpdatePlan { source, assignments, returning })
         }
-        BoundRoot::Delete { source, returning } => {
-            PlanRoot::Delete(DeletePlan { source: change(lowering, source), returning })
-        }
+        BoundRoot::Delete { source, returning } => PlanRoot::Delete(DeletePlan {
+            source: change(lowering, source, &[], returning.as_deref()),
+            returning,
+        }),
     }
 }
 
@@ -119,13 +120,69 @@ fn on_conflict(lowering: Lowering<'_>, conflict: bind::BoundConflict) -> Conflic
     ConflictPlan { indexes, takes_all, update }
 }
 
-fn change(lowering: Lowering<'_>, source: bind::BoundChange) -> ChangeSource {
+fn change(
+    lowering: Lowering<'_>,
+    source: bind::BoundChange,
+    assignments: &[(usize, Expr)],
+    returning: Option<&[Expr]>,
+) -> ChangeSource {
     match source {
-        bind::BoundChange::Scan(source) => ChangeSource::Scan(modify(lowering, source)),
+        bind::BoundChange::Scan(mut source) => {
+            let needed =
+                read_columns(lowering, &mut source, assignments, returning.unwrap_or_default());
+            let mut source = modify(lowering, source);
+            if let Some(needed) = needed {
+                source.scan.needed = needed;
+            }
+            ChangeSource::Scan(source)
+        }
         bind::BoundChange::Join(bind::BoundJoin { table, plan, first }) => {
             ChangeSource::Join(JoinSource { table, plan: lowering.whole(plan), first })
         }
     }
+}
+
+/// Returns which columns a change reads, if it may leave the large values of the others where they are.
+fn read_columns(
+    lowering: Lowering<'_>,
+    source: &mut bind::BoundModify,
+    assignments: &[(usize, Expr)],
+    returning: &[Expr],
+) -> Option<Vec<bool>> {
+    let table = &*source.table;
+    let moves = table
+        .primary()
+        .into_iter()
+        .flat_map(|key| key.ordinals(table))
+        .any(|at| assignments.iter().any(|(own, _)| *own == at));
+    let reads_any = !table.triggers.is_empty()
+        || table.partitioning.is_some()
+        || table.parent.is_some()
+        || table.columns.iter().any(|own| own.is_computed())
+        || (lowering.planning.hides_rows)(table);
+    if moves || reads_any || !table.columns.iter().any(|own| own.ty.may_be_large()) {
+        return None;
+    }
+    let constrained = BTreeSet::from_iter(
+        table
+            .checks
+            .iter()
+            .flat_map(|own| &own.columns)
+            .chain(table.foreign_keys.iter().flat_map(|own| &own.columns)),
+    );
+    let mut needed = Vec::from_iter(table.columns.iter().map(|own| {
+        !own.ty.may_be_large() || own.rules != Default::default() || constrained.contains(&own.id)
+    }));
+    table.indexes.iter().flat_map(|index| index.ordinals(table)).for_each(|at| needed[at] = true);
+    let operands = source.subqueries.iter_mut().flat_map(|own| own.operands()).map(|own| &*own);
+    assignments
+        .iter()
+        .map(|(_, value)| value)
+        .chain(returning)
+        .chain(&source.filter)
+        .chain(operands)
+        .for_each(|expr| conjuncts::mark(expr, &mut needed));
+    Some(needed)
 }
 
 /// Selects the access to the rows that a statement changes.

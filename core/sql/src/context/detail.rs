@@ -10,6 +10,7 @@ use shardforge_base::auth::privilege::{self, Rights};
 use shardforge_planner::catalog::authorize::{Authority, Operation, Requirement};
 use shardforge_planner::catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use shardforge_planner::catalog::snapshot::Catalog;
+use shardforge_value::codec::LargeReference;
 use shardforge_value::datum::Datum;
 use shardforge_value::types::DataType;
 
@@ -115,6 +116,9 @@ impl ExecContext {
 
 /// Returns the text of a value in the detail of an error. It is truncated as in PostgreSQL.
 pub(crate) fn shortened(value: &Datum, ty: &DataType) -> String {
+    if LargeReference::in_column(value, ty).is_some() {
+        return "...".to_owned();
+    }
     if value.is_null() {
         return "null".to_owned();
     }

@@ -49,7 +49,7 @@ async fn collect(
         });
     }
     let shared = Arc::new((sampling.await?, access.decoder));
-    let mut statistics = shared.0.totals(table.oid);
+    let mut statistics = shared.0.totals(table.oid, &shared.1);
     for (ordinal, column) in table.columns.iter().cloned().enumerate() {
         let shared = Arc::clone(&shared);
         statistics.columns.extend(

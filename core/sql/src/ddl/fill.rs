@@ -186,11 +186,13 @@ pub(super) fn could_not_create(mut error: SqlError, table: &TableDescriptor) -> 
     error
 }
 
-/// Reads a table in batches.
+/// Reads a table in batches, with its large values.
 pub(crate) struct Rows<'a> {
     index: IndexId,
     access: &'a TableAccess,
     left: Option<shardforge_base::key::Span>,
+    /// Rows whose large values are not restored yet.
+    waiting: Vec<Found>,
 }
 
 impl<'a> Rows<'a> {
@@ -199,7 +201,7 @@ impl<'a> Rows<'a> {
     }
 
     pub(crate) fn of_index(access: &'a TableAccess, index: IndexId) -> Self {
-        Self { access, index, left: Some(access.span(index)) }
+        Self { access, index, waiting: Vec::new(), left: Some(access.span(index)) }
     }
 
     /// Returns the next rows, or `None` at the end.
@@ -207,9 +209,26 @@ impl<'a> Rows<'a> {
         &mut self,
         context: &ExecContext,
     ) -> Result<Option<Vec<Found>>, SqlError> {
-        let Some(span) = self.left.take() else {
-            return Ok(None);
+        if self.waiting.is_empty() {
+            let Some(span) = self.left.take() else { return Ok(None) };
+            self.waiting = self.read(span, context).await?;
+        }
+        let count = match self.index {
+            IndexId(0) => {
+                crate::execute::large::restore(
+                    self.access,
+                    &mut self.waiting,
+                    (&[], CommandNumber::NEWEST),
+                    context,
+                )
+                .await?
+            }
+            _ => self.waiting.len(),
         };
+        Ok(Some(self.waiting.drain(..count).collect()))
+    }
+
+    async fn read(&mut self, span: Span, context: &ExecContext) -> Result<Vec<Found>, SqlError> {
         let request = ScanRequest {
             index_ref: self.access.index_ref(self.index),
             route: Route::All,
@@ -222,7 +241,7 @@ impl<'a> Rows<'a> {
         let batch = context.open.txn.scan(request).await?;
         self.left = batch.resume;
         context.tick(batch.rows.len()).await;
-        Ok(Some(batch.rows))
+        Ok(batch.rows)
     }
 }
 

@@ -52,11 +52,19 @@ impl RowSample {
     }
 
     /// Returns the statistics without those of the columns.
-    pub(super) fn totals(&self, table: u32) -> TableStatistics {
+    pub(super) fn totals(&self, table: u32, decoder: &RowDecoder) -> TableStatistics {
+        let large: usize = self
+            .rows
+            .iter()
+            .flat_map(|(_, row)| decoder.references(row))
+            .flatten()
+            .map(|(_, own)| own.size_bytes())
+            .sum();
         TableStatistics {
             table,
             rows: self.all_rows as f64,
-            bytes: self.all_bytes as f64,
+            bytes: self.all_bytes as f64
+                + large as f64 * self.all_rows as f64 / self.rows.len().max(1) as f64,
             columns: Vec::new(),
         }
     }
@@ -68,10 +76,15 @@ impl RowSample {
         ordinal: usize,
         column: &ColumnDescriptor,
     ) -> Result<Option<ColumnStatistics>, CodecError> {
-        if self.rows.is_empty() {
+        // Large values are not read.
+        let is_present = |row: &&[u8]| {
+            !decoder.references(row).is_ok_and(|all| all.iter().any(|(at, _)| *at == ordinal))
+        };
+        let rows: Vec<&[u8]> =
+            self.rows.iter().map(|(_, row)| row.as_slice()).filter(is_present).collect();
+        if rows.is_empty() {
             return Ok(None);
         }
-        let rows: Vec<&[u8]> = self.rows.iter().map(|(_, row)| row.as_slice()).collect();
         let wanted: Vec<bool> = (0..decoder.width()).map(|at| at == ordinal).collect();
         let vector = decoder.decode_columns(&rows, &wanted)?.swap_remove(ordinal);
         let comparable = |value| match value {

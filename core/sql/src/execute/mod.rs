@@ -27,6 +27,7 @@ pub(crate) mod foreign_key;
 mod frame;
 mod join;
 mod key_search;
+pub(crate) mod large;
 mod limit;
 mod lock;
 mod memo;

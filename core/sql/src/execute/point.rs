@@ -232,9 +232,11 @@ async fn fetch(
     let (txn, index_ref) = (&run.context.open.txn, access.rows());
     let found = txn.get_one((index_ref, route, &key), lock, wait, run.command).await?;
     access.scans(&run.context.services.statistics, Some(0)).add(1, found.is_some().into());
-    let Some(found) = found else { return Ok(Vec::new()) };
+    let Some(mut found) = found else { return Ok(Vec::new()) };
+    super::large::restore_one(access, &mut found, (&scan.needed, run.command), &run.context)
+        .await?;
     let values = if whole || scan.needed.iter().all(|needed| *needed) {
-        access.decode(&found.row)?
+        access.decode_lazily(&found.row)?
     } else {
         access.decode_needed(&found.row, &scan.needed)?
     };

@@ -22,6 +22,7 @@ use shardforge_kv::txn::types::{Found, GetRequest, LockWait, ScanRequest};
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::optimize::read_cost;
 use shardforge_planner::plan::{ScanMethod, TableScan};
+use shardforge_value::codec::has_references;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
@@ -39,6 +40,8 @@ pub(crate) struct Scanner {
     counters: Rc<ScanCounters>,
     filter: Option<Expr>,
     needed: Option<Vec<usize>>,
+    /// Whether the other columns are decoded, too. Their large values stay references.
+    is_whole: bool,
     lock: LockMode,
     wait: LockWait,
     row_ids: bool,
@@ -112,6 +115,7 @@ impl Scanner {
             needed,
             lock,
             wait,
+            is_whole: false,
             row_ids: scan.row_ids,
             reverse: scan.reverse,
             left: None,
@@ -137,7 +141,7 @@ impl Scanner {
 
     /// Decodes all columns, for rows that will be written again.
     pub(crate) fn whole_rows(mut self) -> Self {
-        (self.needed, self.has_arrays) = (None, self.access.has_arrays(&[]));
+        (self.is_whole, self.has_arrays) = (true, self.access.has_arrays(&[]));
         if let Some(parts) = &mut self.partitions {
             parts.all = parts.all.drain(..).map(|(own, rows)| (own.whole_rows(), rows)).collect();
         }
@@ -181,6 +185,7 @@ impl Scanner {
         self.decoded.update(|count| count + 1);
         match &self.needed {
             None => self.access.decode(row),
+            Some(_) if self.is_whole => self.access.decode_lazily(row),
             Some(needed) => self.access.decode_some(row, needed),
         }
     }
@@ -204,12 +209,27 @@ impl Scanner {
         } else {
             run.context.pause_if_spent().await;
         }
+        let ahead = if self.is_one_by_one {
+            1
+        } else {
+            self.left.filter(|_| self.filter.is_none()).unwrap_or(usize::MAX)
+        }
+        .min(batch.len());
+        let is_incomplete = self.covering.is_none()
+            && batch.as_slice()[..ahead].iter().any(|found| has_references(&found.row));
+        let later = batch.len()
+            - if is_incomplete {
+                Box::pin(self.restore(&mut batch.as_mut_slice()[..ahead], run)).await?
+            } else {
+                ahead
+            };
         let mut rows = Vec::with_capacity(if self.is_one_by_one { 1 } else { batch.len() });
         let (held, mut bytes) = (&run.context.nesting.held, 0);
         // The stored rows, and their decoded copies.
         held.note_batch(|| batch.as_slice().iter().map(|found| 2 * found.row.len()).sum());
         while self.left != Some(0)
             && bytes < BATCH_BYTES_MAX
+            && later < batch.len()
             && let Some(found) = batch.next()
         {
             let values = match self.covering {
@@ -224,9 +244,6 @@ impl Scanner {
                 rows.push(OldRow { key: found.key, version: found.version, values });
                 self.left = self.left.map(|left| left - 1);
                 self.missed = self.missed.saturating_sub(1);
-                if self.is_one_by_one {
-                    break;
-                }
             }
         }
         work::charge_bytes(bytes);
@@ -234,6 +251,14 @@ impl Scanner {
             self.undecoded = batch;
         }
         Ok(Some(rows))
+    }
+
+    async fn restore(&self, rows: &mut [Found], run: &PlanState) -> Result<usize, SqlError> {
+        let needed = Vec::from_iter(
+            (0..self.access.decoder.width())
+                .map(|at| self.needed.as_ref().is_none_or(|all| all.binary_search(&at).is_ok())),
+        );
+        super::large::restore(&self.access, rows, (&needed, run.command), &run.context).await
     }
 
     /// Returns the next rows of a span without filtering them. Returns `None` if it would have to wait.
@@ -245,21 +270,22 @@ impl Scanner {
             || self.left == Some(0)
             || self.is_one_by_one
             || self.has_arrays
+            || 0 < self.undecoded.len()
         {
             return Ok(None);
         }
         let (route, index_ref) = (*route, self.access.rows());
         let request = self.request(index_ref, span.clone(), route, LockMode::None);
-        let (mut rows, mut failed) = (Vec::with_capacity(request.rows_max.min(FIRST_BATCH)), None);
+        let (mut rows, mut failed) = (Vec::with_capacity(request.rows_max.min(FIRST_BATCH)), false);
         let mut take = |row: &[u8]| match self.decode(row) {
             Ok(values) => rows.push(values),
-            Err(error) => failed = Some(error),
+            Err(_) => failed = true,
         };
         let Some(rest) = run.context.open.txn.try_scan(&request, run.command, &mut take) else {
             return Ok(None);
         };
-        if let Some(error) = failed {
-            return Err(error);
+        if failed {
+            return Ok(None); // a row may need its large values
         }
         self.counters.add(0, rows.len());
         run.read_cost.update(|cost| cost + read_cost(rows.len(), false));
@@ -456,7 +482,17 @@ impl Scanner {
                     &self.access,
                     &run.context,
                     index,
-                    (&self.access.decode(&row.row)?, &row.key),
+                    (
+                        &Box::pin(super::stored_row::decoded(
+                            &self.access,
+                            row.clone(),
+                            run.command,
+                            &run.context,
+                        ))
+                        .await?
+                        .values,
+                        &row.key,
+                    ),
                 )
                 .await?
                 .is_none_or(|now| now.key != entry.key)

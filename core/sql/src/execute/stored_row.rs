@@ -38,10 +38,12 @@ pub(super) async fn lock_rows(
 /// Decodes all values of a row that was read as of a command.
 pub(super) async fn decoded(
     access: &Rc<TableAccess>,
-    found: Found,
-    _command: CommandNumber,
+    mut found: Found,
+    command: CommandNumber,
     context: &ExecContext,
 ) -> Result<OldRow, SqlError> {
-    let values = holder(access, &found.key, context)?.decode(&found.row)?;
+    let access = holder(access, &found.key, context)?;
+    super::large::restore_one(&access, &mut found, (&[], command), context).await?;
+    let values = access.decode(&found.row)?;
     Ok(OldRow { key: found.key, version: found.version, values })
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod encode;
 mod entries;
+mod large;
 mod load;
 mod routing;
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ use shardforge_kv::txn::types::{CommandNumber, RowWrite, WriteKind};
 use shardforge_parser::ast::TriggerKind;
 use shardforge_planner::catalog::counters::RowEvent;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_value::codec::has_references;
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::is_identical;
 
@@ -234,7 +236,7 @@ impl<'a> TableWriter<'a> {
                 .await?
                 .pop()
                 .flatten();
-        if now.map(|now| self.access.decode(&now.row)).transpose()?.as_ref() != Some(&old.values) {
+        if !Box::pin(self.has_values(now, old)).await? {
             // The first lock may have been lost with its leader.
             if !txn.has_written_locked(&old.key) {
                 return Err(TxnError::Serialization("a row changed after its lock was lost").into());
@@ -302,6 +304,7 @@ impl<'a> TableWriter<'a> {
         (key, hash): (Key, u16),
         bytes: Bytes,
     ) -> Result<(), SqlError> {
+        let bytes = self.put_large(&key, hash, bytes)?;
         // The row comes first, so that a row with two duplicate keys is reported with its primary key.
         if self.is_bulk {
             self.bulk_put(0, IndexId(0), key.clone(), hash, bytes)?;
@@ -341,6 +344,12 @@ impl<'a> TableWriter<'a> {
             self.access.row_key(new, || context.services.next_rowid())?
         };
         let bytes = self.encode(hash, new)?;
+        assert!(
+            key == old.key || !has_references(&bytes),
+            "a row got a new key without its large values"
+        );
+        self.remove_large(old, new)?;
+        let bytes = self.put_large(&key, hash, bytes)?;
         if key == old.key {
             let tag = self.tags[0];
             let put = WriteKind::Put(bytes);
@@ -383,6 +392,7 @@ impl<'a> TableWriter<'a> {
         let (index_ref, tag) = (self.access.rows(), self.tags[0]);
         let kind = if moved.is_some() { WriteKind::Move } else { WriteKind::Delete };
         self.push(index_ref, hash, old.key.clone(), kind, old.version, tag);
+        self.remove_large(old, &[])?;
         self.remove_entries(old).await?;
         self.flush_if_full().await?;
         self.fire(TriggerKind::DELETE, Some(&old.values), None).await

@@ -20,6 +20,7 @@ use shardforge_base::error::SqlError;
 use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::Found;
 use shardforge_planner::plan::Field;
+use shardforge_value::codec::has_references;
 use shardforge_value::datum::Datum;
 
 /// Number of messages in a batch that is answered at once.
@@ -156,7 +157,7 @@ impl Session {
         }
         let (index_ref, route, key) = query.locate(access, parameters)?;
         let version = planned.catalog_version;
-        match (self.transactions.block, &self.transactions.open) {
+        let found = match (self.transactions.block, &self.transactions.open) {
             (Block::Idle, None) => {
                 let source = &self.services.source;
                 let is_closed = |(table, what): &(_, _)| source.has_closed(*table, *what);
@@ -172,7 +173,8 @@ impl Session {
                 open.txn.try_get(index_ref, route, &key, CommandNumber::NEWEST)
             }
             _ => None, // a transaction must begin first, or has failed
-        }
+        };
+        found.filter(|found| !found.as_ref().is_some_and(|own| has_references(&own.row)))
     }
 
     /// Requests the timestamp of a statement together with its first row, if its cached plan begins with one.

@@ -27,7 +27,7 @@ pub(crate) fn exported_places(catalog: &Catalog) -> Vec<IndexRef> {
     let mut places: Vec<_> =
         system.map(|id| IndexRef { table: TableId(id), version: 1, index: IndexId(0) }).collect();
     for table in catalog.databases().flat_map(|database| catalog.tables(database.oid)) {
-        let indexes = table.indexes.iter().map(|index| index.id).chain([IndexId(0)]);
+        let indexes = table.stored_indexes();
         places.extend(indexes.map(|index| IndexRef {
             table: table.id,
             version: table.version,

@@ -3,6 +3,7 @@
 //! ```text
 //! row          table id · 0 · primary key columns (or the generated row id)  ->  the row
 //! index entry  table id · index id · columns [· key columns of the row]      ->  key columns of the row
+//! large value  table id · index id of the column · key columns of the row    ->  the value
 //! ```
 //!
 //! The entry of a unique index contains the row's key columns only if one of its columns is NULL. So two rows with
@@ -337,6 +338,12 @@ impl TableAccess {
         key.into()
     }
 
+    /// Returns the key of a row's large value in the column with an ordinal.
+    pub(crate) fn large_key(&self, at: usize, row: &Key) -> (IndexRef, Key) {
+        let index = self.descriptor.columns[at].large_index();
+        (self.index_ref(index), [&self.prefix(index), &row.0[PREFIX_BYTES..]].concat().into())
+    }
+
     /// Encodes a row.
     pub(crate) fn encode(&self, hash: u16, row: &[Datum]) -> Result<Bytes, SqlError> {
         self.written(|out| self.encoder.encode_into(hash, row, out))
@@ -371,6 +378,16 @@ impl TableAccess {
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Vec<Datum>, SqlError> {
         let mut row = Vec::with_capacity(self.decoder.width());
         self.decoder.decode(bytes, &mut row).map_err(corrupted)?;
+        Ok(row)
+    }
+
+    /// Decodes a row that will be written again. Large values that were not restored stay references.
+    pub(crate) fn decode_lazily(&self, bytes: &[u8]) -> Result<Vec<Datum>, SqlError> {
+        if !shardforge_value::codec::has_references(bytes) {
+            return self.decode(bytes);
+        }
+        let mut row = Vec::with_capacity(self.decoder.width());
+        self.decoder.decode_lazily(bytes, &mut row).map_err(corrupted)?;
         Ok(row)
     }
 

@@ -278,7 +278,10 @@ pub fn decode_field(reader: &mut Reader<'_>, ty: &DataType) -> Result<Datum, Cod
 pub(super) fn skip_field(reader: &mut Reader<'_>, len: Option<usize>) -> Result<(), CodecError> {
     match len {
         Some(len) => reader.take(len)?,
-        None => reader.blob(limit::ROW_BYTES_MAX)?,
+        None => match reader.varint()? {
+            super::value::large::MARK => reader.take(16)?,
+            len => reader.take(usize::try_from(len).unwrap_or(usize::MAX))?,
+        },
     };
     Ok(())
 }

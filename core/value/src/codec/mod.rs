@@ -10,6 +10,8 @@ mod value;
 
 pub use partition_hash::partition_hash;
 
+pub use value::large::{LARGE_BYTES, LargeField, LargeReference, has_references};
+
 #[cfg(test)]
 mod tests;
 

@@ -16,14 +16,19 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 
 use super::field::{decode_field, decode_to_vector, encode_field, fixed_len, skip_field};
+use large::LargeReference;
+
+pub(super) mod large;
 
 /// Bits of [`ValueHeader::flags`].
 pub mod flag {
     /// The row was deleted. No row is written with this flag, because a deletion is a version without a row
     /// (`mvcc::version`).
     pub const TOMBSTONE: u8 = 0x01;
+    /// The row contains references to large values.
+    pub const LARGE: u8 = 0x02;
     /// All valid bits.
-    pub const ALL: u8 = TOMBSTONE;
+    pub const ALL: u8 = TOMBSTONE | LARGE;
 }
 
 /// Header of a stored row.
@@ -115,7 +120,7 @@ impl RowEncoder {
         let header = ValueHeader { flags: 0, hash16, schema_version: self.schema_version };
         header.encode(out);
         put_varint(out, self.stored as u64);
-        let bitmap = out.len();
+        let (bitmap, mut large_bytes) = (out.len(), 0);
         out.resize(bitmap + self.stored.div_ceil(8), 0);
         if row.len() < self.stored {
             for at in (0..self.stored).filter(|at| !self.slots.contains(at)) {
@@ -126,12 +131,17 @@ impl RowEncoder {
             if datum.is_null() {
                 out[bitmap + at / 8] |= 1 << (at % 8);
             } else if !encode_field(out, ty, datum) {
+                if let Some(own) = LargeReference::in_column(datum, ty) {
+                    own.encode(out);
+                    large_bytes += own.size_bytes();
+                    continue;
+                }
                 let message = format!("column {} of type {ty} cannot hold {datum:?}", at + 1);
                 return Err(SqlError::new(sqlstate::INTERNAL_ERROR, message));
             }
         }
-        if limit::ROW_BYTES_MAX < out.len() {
-            let message = format!("row is too big: size {}", out.len());
+        if limit::ROW_BYTES_MAX < out.len() + large_bytes {
+            let message = format!("row is too big: size {}", out.len() + large_bytes);
             return Err(SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
                 .detail(format!("The maximum is {} bytes.", limit::ROW_BYTES_MAX)));
         }

@@ -17,11 +17,14 @@ use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::{bug, format, work};
+use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::block::WriteTimes;
+use shardforge_kv::txn::types::Found;
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
 use shardforge_planner::plan::TableScan;
 use shardforge_value::codec::RowDecoder;
+use shardforge_value::codec::has_references;
 use shardforge_value::types::DataType;
 use shardforge_value::vector::batch::{BatchColumn, ColumnBatch};
 use shardforge_value::vector::packed::PackedVector;
@@ -34,6 +37,7 @@ const FIRST_BLOCK_DIVISOR: usize = 8;
 struct BlockScan {
     scan: Rc<TableScan>,
     counters: Rc<ScanCounters>,
+    access: Rc<TableAccess>,
     index_ref: IndexRef,
     decoder: Arc<RowDecoder>,
     rest: Span,
@@ -60,7 +64,7 @@ pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
 impl BlockScan {
     fn new(scan: Rc<TableScan>, run: &PlanState) -> Self {
         let (table, context) = (&scan.table, &run.context);
-        let access = TableAccess::new(Rc::clone(table));
+        let access = crate::execute::scan::reader_of(&scan);
         // Decoded values of user-defined types contain labels and names, which any change of the catalog may replace.
         let has_user_types = table.columns.iter().any(|column| {
             FIRST_USER_OID <= column.ty.element().as_ref().unwrap_or(&column.ty).oid()
@@ -79,7 +83,8 @@ impl BlockScan {
             counters,
             index_ref: access.rows(),
             rest: access.span(IndexId(0)),
-            decoder: Arc::new(access.decoder),
+            decoder: Arc::new(access.decoder.clone()),
+            access,
             times: WriteTimes::default(),
             cache,
             decoding: None,
@@ -116,16 +121,16 @@ impl BlockScan {
             && !run.context.open.txn.may_have_written(span)
     }
 
-    /// Reads the next block and starts to decode it. `next` is the first cached block of the rest.
-    async fn read(
-        &mut self,
-        next: Option<Rc<ColumnBlock>>,
+    /// Reads the rows of the next block, with the large values that the scan needs.
+    async fn stored_rows(
+        &self,
+        next: Option<&ColumnBlock>,
         run: &PlanState,
-    ) -> Result<(Pending<'static, ColumnBlock>, bool), SqlError> {
+    ) -> Result<StoredBlock, SqlError> {
         let rows = run.context.services.analytic().block_rows
             / if self.is_first { FIRST_BLOCK_DIVISOR } else { 1 };
         // A block keeps its span until it has doubled, so that its neighbours stay usable.
-        let (end, rows_max) = match &next {
+        let (end, rows_max) = match next {
             Some(old) if old.span.start == self.rest.start => (&old.span.end, 2 * rows),
             Some(later) => (&later.span.start, rows),
             None => (&self.rest.end, rows),
@@ -141,6 +146,42 @@ impl BlockScan {
                 run.command,
             )
             .await?;
+        let mut columns = self.scan.table.columns.iter().zip(&self.scan.needed);
+        if !columns.any(|(column, is_needed)| *is_needed && column.ty.may_be_large())
+            || !stored.may_have(has_references)
+        {
+            return Ok(stored);
+        }
+        let found = |(key, row): (&[u8], &[u8])| Found {
+            key: key.to_vec().into(),
+            row: row.to_vec().into(),
+            version: None,
+        };
+        let mut rows = stored
+            .keyed_rows()
+            .map(|pair| pair.map(found))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(corrupted)?;
+        let count = crate::execute::large::restore(
+            &self.access,
+            &mut rows,
+            (&self.scan.needed, run.command),
+            &run.context,
+        )
+        .await?;
+        Ok(StoredBlock::of_rows(
+            &rows[..count],
+            rows.get(count).map_or(stored.end, |later| later.key.clone()),
+        ))
+    }
+
+    /// Reads the next block and starts to decode it. `next` is the first cached block of the rest.
+    async fn read(
+        &mut self,
+        next: Option<Rc<ColumnBlock>>,
+        run: &PlanState,
+    ) -> Result<(Pending<'static, ColumnBlock>, bool), SqlError> {
+        let stored = self.stored_rows(next.as_deref(), run).await?;
         let span = Span {
             start: std::mem::replace(&mut self.rest.start, stored.end.clone()),
             end: stored.end.clone(),

@@ -18,6 +18,8 @@ use shardforge_base::work;
 use shardforge_kv::txn::types::WriteKind;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::objects::TypeRules;
+use shardforge_value::codec::LARGE_BYTES;
+use shardforge_value::codec::has_references;
 use shardforge_value::datum::Datum;
 
 /// The rows of a table and the entries of its indexes, each sorted by key. The number is the position of the index.
@@ -82,7 +84,7 @@ impl BatchEncoder {
         }
     }
 
-    /// Adds a row and its entries. If its `stored` form is given, `row` needs only the columns of keys.
+    /// Adds a row and its entries, unless it may have large values. If its `stored` form is given, `row` needs only the columns of keys.
     pub(crate) fn add_row(
         &mut self,
         row: &[Datum],
@@ -92,7 +94,8 @@ impl BatchEncoder {
         let (key, hash) = self.access.row_key(row, || rowid).ok()?;
         let bytes = stored
             .map_or_else(|| self.access.encode(hash, row), |old| self.access.restamp(hash, old))
-            .ok()?;
+            .ok()
+            .filter(|row| row.len() <= LARGE_BYTES && !has_references(row))?;
         self.rows.push(&key, hash, &bytes);
         self.add_entries(row, &key)
     }

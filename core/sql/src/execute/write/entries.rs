@@ -10,6 +10,7 @@ use shardforge_base::bug;
 use shardforge_base::error::SqlError;
 use shardforge_base::key::Key;
 use shardforge_kv::replica::request::LockMode;
+use shardforge_kv::txn::types::CommandNumber;
 use shardforge_kv::txn::types::WriteKind;
 use shardforge_kv::txn::types::{Found, LockWait};
 use shardforge_planner::catalog::descriptor::IndexDescriptor;
@@ -48,7 +49,15 @@ impl TableWriter<'_> {
         let (access, context) = (Rc::clone(&self.access), self.context);
         let (index, wanted, mut entries) =
             (&access.descriptor.indexes[at], access.key_columns(), Vec::new());
-        for found in rows {
+        let needed = Vec::from_iter((0..access.decoder.width()).map(|at| wanted.contains(&at)));
+        for mut found in rows {
+            crate::execute::large::restore_one(
+                &access,
+                &mut found,
+                (&needed, CommandNumber::NEWEST),
+                context,
+            )
+            .await?;
             let row = (&access.decode_some(&found.row, &wanted)?[..], &found.key);
             if index.options.is_inverted {
                 Box::pin(self.change_terms(at, None, Some(row))).await?;

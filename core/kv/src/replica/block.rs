@@ -21,17 +21,31 @@ impl Replica {
         Ok(term)
     }
 
-    pub(super) async fn write_times(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
+    /// Takes the steps of a read. Returns the timestamp above which this leader has the keys of all writes.
+    async fn recorded_from(&self, body: &ScanBody) -> Result<Timestamp, ReplicaError> {
         // B83: a reader of cached blocks neither waits for earlier commits nor excludes them.
         let term = bug!(self.config.faults, 83, self.enter().await?, self.protect(body).await?);
         self.confirm(term).await?;
         self.check_age(body.at)?;
         // The writes of earlier leaders and of spilled transactions are not recorded by key.
-        let floor = if self.is_spilled(&body.span.start, body.at) {
+        Ok(if self.is_spilled(&body.span.start, body.at) {
             Timestamp::MAX
         } else {
             self.leader.borrow().began
-        };
+        })
+    }
+
+    pub(super) async fn written_keys(
+        &self,
+        body: &ScanBody,
+    ) -> Result<ShardResponse, ReplicaError> {
+        let floor = self.recorded_from(body).await?;
+        let (from, keys) = self.ports.machine.dead_versions().written_keys(&body.span.start);
+        Ok(ShardResponse::WrittenKeys(from.max(floor), keys))
+    }
+
+    pub(super) async fn write_times(&self, body: &ScanBody) -> Result<ShardResponse, ReplicaError> {
+        let floor = self.recorded_from(body).await?;
         Ok(ShardResponse::WriteTimes(
             self.ports.machine.dead_versions().write_times(&body.span.start, floor),
         ))

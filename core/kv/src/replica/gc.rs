@@ -12,6 +12,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::recent_writes::RecentWrites;
 use crate::storage::port::{Collection, Family};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::timestamp::Timestamp;
@@ -88,6 +89,7 @@ pub struct DeadVersions {
     whole: RefCell<Vec<Family>>,
     /// Whether a write was not counted, because there were too many tables.
     is_incomplete: Cell<bool>,
+    recent: RefCell<RecentWrites>,
 }
 
 impl Default for DeadVersions {
@@ -97,6 +99,7 @@ impl Default for DeadVersions {
             places: RefCell::default(),
             whole: RefCell::default(),
             is_incomplete: Cell::new(false),
+            recent: RefCell::default(),
         }
     }
 }
@@ -127,6 +130,11 @@ impl DeadVersions {
         let Some(head) = key.first_chunk::<PLACE_BYTES>() else { return };
         let (place, mut places) = ((family, u64::from_be_bytes(*head)), self.places.borrow_mut());
         if let Some(known) = places.get_mut(&place) {
+            self.recent.borrow_mut().written(
+                place.1,
+                (key.len() != PLACE_BYTES).then_some(key),
+                at,
+            );
             known.written(at, count, self.dead_min.get());
             if key.len() == PLACE_BYTES {
                 known.parts.clear(); // the keys are not known
@@ -144,6 +152,7 @@ impl DeadVersions {
     pub(super) fn removed(&self, family: Family, prefix: &[u8]) {
         if let Some(head) = prefix.first_chunk::<PLACE_BYTES>() {
             self.places.borrow_mut().remove(&(family, u64::from_be_bytes(*head)));
+            self.recent.take();
         }
     }
 
@@ -199,6 +208,21 @@ impl DeadVersions {
         {
             place.parts.insert(key.to_vec(), newest);
         }
+    }
+
+    /// Returns a timestamp, and at least the keys of a key's table that were written above it.
+    pub(super) fn written_keys(&self, key: &Key) -> (Timestamp, Vec<(Key, Timestamp)>) {
+        let table = key
+            .0
+            .first_chunk()
+            .filter(|_| !self.is_incomplete.get())
+            .map(|head| u64::from_be_bytes(*head));
+        let known = table.and_then(|table| {
+            Some((table, self.places.borrow().get(&(Family::Data, table))?.newest))
+        });
+        known.map_or((Timestamp::MAX, Vec::new()), |(table, newest)| {
+            self.recent.borrow_mut().of(table, newest)
+        })
     }
 
     /// Returns the first key and the newest write of each part of a key's table. No timestamp is below `floor`.

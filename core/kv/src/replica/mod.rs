@@ -49,6 +49,7 @@ pub mod ports;
 mod proposer;
 pub mod range_cache;
 mod read;
+mod recent_writes;
 mod recover;
 mod refresh;
 #[expect(clippy::module_inception, reason = "the file has the name of its main type")]

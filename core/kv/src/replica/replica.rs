@@ -256,6 +256,7 @@ impl Replica {
             RequestBody::Scan(body) => self.scan(body).await,
             RequestBody::Stale(read) => Box::pin(self.read_stale(read)).await,
             RequestBody::Block(body) => Box::pin(self.read_block(body)).await,
+            RequestBody::WrittenKeys(body) => Box::pin(self.written_keys(body)).await,
             RequestBody::WriteTimes(body) => Box::pin(self.write_times(body)).await,
             RequestBody::Commit(body) => self.commit(body).await,
             RequestBody::Spill(body) => Box::pin(self.spill(body)).await,

@@ -208,6 +208,8 @@ pub enum RequestBody {
     Topology(Option<Box<Topology>>),
     /// A read without locks at a closed timestamp. Every replica serves it.
     Stale(StaleRead),
+    /// As `WriteTimes`, for single keys. Needs cluster version 8. Response: `WrittenKeys`.
+    WrittenKeys(ScanBody),
 }
 
 /// The reads that a follower serves.
@@ -453,6 +455,8 @@ pub enum ShardResponse {
     Keys(Option<Vec<Key>>),
     /// To `Topology`. `None` stands for the topology of `init`.
     Topology(Option<Box<Topology>>),
+    /// A timestamp, and at least the keys that were written above it, each with its newest write.
+    WrittenKeys(Timestamp, Vec<(Key, Timestamp)>),
 }
 
 impl ShardResponse {

@@ -95,6 +95,26 @@ impl WriteTimes {
     }
 }
 
+/// The keys of a table that were lately written, as a reader at one timestamp finds them.
+#[derive(Debug, Default)]
+pub struct WrittenKeys {
+    from: Timestamp,
+    keys: Vec<(Key, Timestamp)>,
+}
+
+impl WrittenKeys {
+    /// Returns the ascending keys of a span whose rows may differ from those at an earlier timestamp, if they are known.
+    pub fn since(&self, span: &Span, at: Timestamp) -> Option<Vec<Key>> {
+        let own = self.keys[self.keys.partition_point(|(key, _)| *key < span.start)..]
+            .iter()
+            .take_while(|(key, _)| *key < span.end);
+        let mut keys =
+            Vec::from_iter(own.filter(|(_, written)| at <= *written).map(|(key, _)| key.clone()));
+        keys.dedup();
+        (self.from < at).then_some(keys)
+    }
+}
+
 impl Transaction {
     async fn ask_shards(
         &self,
@@ -155,6 +175,29 @@ impl Transaction {
             }
         }
         Ok(times)
+    }
+
+    /// Returns the lately written keys of a span that [`Self::write_times`] has covered.
+    pub async fn written_keys(
+        &self,
+        index_ref: IndexRef,
+        span: &Span,
+        command: CommandNumber,
+    ) -> Result<WrittenKeys, TxnError> {
+        let mut all = WrittenKeys::default();
+        for (_, response) in rerouted(async || {
+            self.ask_shards(index_ref, span, 0, command, RequestBody::WrittenKeys).await
+        })
+        .await?
+        {
+            let ShardResponse::WrittenKeys(from, keys) = response else {
+                return Err(unexpected(&response));
+            };
+            all.from = all.from.max(from);
+            all.keys.extend(keys);
+        }
+        all.keys.sort();
+        Ok(all)
     }
 
     /// Whether the transaction has written a key of the span, or may find other rows than other readers for another reason.

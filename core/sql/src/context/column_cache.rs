@@ -1,7 +1,7 @@
 //! The column cache: decoded and compressed blocks of tables, which all sessions of a node share.
 //!
 //! A block has the rows of a span at a timestamp. Writes do not change the cache. Each scan asks the shards when the
-//! spans were written (`txn::block`), and reads those again that have changed.
+//! spans were written (`txn::block`), and reads the rows or blocks again that have changed.
 //!
 //! # Invariants
 //!
@@ -24,14 +24,37 @@ pub(crate) struct ColumnBlock {
     pub(crate) span: Span,
     pub(crate) at: Timestamp,
     pub(crate) rows: usize,
+    /// The keys of the rows. Only a block that has changed once has them.
+    pub(crate) keys: Option<Arc<BlockKeys>>,
     /// By ordinal. Only columns that a scan has needed are present.
     pub(crate) columns: Vec<Option<Arc<PackedVector>>>,
+}
+
+/// Keys in one piece of memory.
+#[derive(Debug, Default)]
+pub(crate) struct BlockKeys {
+    bytes: Vec<u8>,
+    ends: Vec<u32>,
+}
+
+impl BlockKeys {
+    pub(crate) fn push(&mut self, key: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.ends.push(self.bytes.len() as u32);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.ends.iter().scan(0, |start, end| {
+            Some(&self.bytes[std::mem::replace(start, *end as usize)..*end as usize])
+        })
+    }
 }
 
 impl ColumnBlock {
     fn size_bytes(&self) -> usize {
         size_of::<Self>()
             + 2 * self.span.start.0.len()
+            + self.keys.as_ref().map_or(0, |keys| keys.bytes.len() + 4 * keys.ends.len())
             + self
                 .columns
                 .iter()

@@ -86,6 +86,20 @@ fn dictionary(ids: &[u32], strings: &Strings, width: u32) -> Option<Packing> {
 }
 
 impl PackedVector {
+    /// Returns some of its rows and of those of `more`, whose numbers follow its own.
+    pub fn spliced(&self, more: &Vector, rows: &[u32]) -> Self {
+        let mut all = self.unpack(None);
+        all.append(more);
+        let chosen = all.gather(rows);
+        if matches!(chosen.data, VectorData::Words(..)) {
+            return Self::new(&chosen);
+        }
+        // A copy does not keep the strings of the other rows.
+        let mut copy = Vector::default();
+        copy.append(&chosen);
+        Self::new(&copy)
+    }
+
     /// Compresses a vector.
     pub fn new(vector: &Vector) -> Self {
         let packing = match &vector.data {

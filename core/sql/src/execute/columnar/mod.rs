@@ -18,3 +18,5 @@ pub(super) mod set;
 pub(super) mod sort;
 pub(super) mod sorted_group;
 pub(super) mod spill;
+
+mod delta;

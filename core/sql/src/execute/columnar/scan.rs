@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::pipeline::{BatchSource, Pipeline, StageThreads};
+use crate::context::column_cache::BlockKeys;
 use crate::context::column_cache::{ColumnBlock, TableShape};
 use crate::execute::operator::BoxOperator;
 use crate::execute::project::selection;
@@ -12,13 +13,17 @@ use crate::execute::run::{Pending, PlanState};
 use crate::store::table_access::{TableAccess, corrupted};
 use shardforge_base::codec::to_versioned;
 use shardforge_base::error::SqlError;
+use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
+use shardforge_base::key::Key;
 use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::{bug, format, work};
+use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::txn::block::StoredBlock;
 use shardforge_kv::txn::block::WriteTimes;
+use shardforge_kv::txn::block::WrittenKeys;
 use shardforge_kv::txn::types::Found;
 use shardforge_planner::catalog::counters::ScanCounters;
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
@@ -42,6 +47,8 @@ struct BlockScan {
     decoder: Arc<RowDecoder>,
     rest: Span,
     times: WriteTimes,
+    /// Set once the scan has met a block that has changed.
+    written: Option<WrittenKeys>,
     /// The table and the number of this scan, unless the transaction has changed the catalog.
     cache: Option<(TableShape, u64)>,
     /// The block that a worker decodes while the next one is read, and whether it may be cached.
@@ -86,6 +93,7 @@ impl BlockScan {
             decoder: Arc::new(access.decoder.clone()),
             access,
             times: WriteTimes::default(),
+            written: None,
             cache,
             decoding: None,
             is_first: true,
@@ -175,19 +183,90 @@ impl BlockScan {
         ))
     }
 
+    /// Whether a cached block is the next one, and other transactions have changed its rows since.
+    fn is_outdated(&self, block: &ColumnBlock, run: &PlanState) -> bool {
+        let txn = &run.context.open.txn;
+        block.span.start == self.rest.start
+            && block.at <= self.times.at
+            && !self.is_current(&block.span, block.at, run)
+            && !txn.may_have_written(&block.span)
+            && !txn.is_stale()
+            && ClusterVersion::PARTITIONS
+                <= run.context.services.config.node_services.cluster_version()
+    }
+
+    /// Starts to apply the changed rows to an outdated block. Returns `None` if it must be read again.
+    async fn update(
+        &mut self,
+        old: &ColumnBlock,
+        run: &PlanState,
+    ) -> Result<Option<Pending<'static, ColumnBlock>>, SqlError> {
+        let (txn, services) = (&run.context.open.txn, &run.context.services);
+        let written = match &self.written {
+            Some(known) => known,
+            None => self
+                .written
+                .insert(txn.written_keys(self.index_ref, &self.rest, run.command).await?),
+        };
+        let is_worth = |keys: &Vec<Key>| {
+            keys.len() <= 4 + old.rows / 8 && old.rows < 2 * services.analytic().block_rows
+        };
+        let Some(changed) = written
+            .since(&old.span, old.at)
+            .filter(is_worth)
+            .filter(|_| old.keys.is_some() && self.batch(old).is_some())
+        else {
+            return Ok(None);
+        };
+        let found = txn
+            .read_routed(
+                self.index_ref,
+                &self.access.routed(changed.clone())?,
+                (LockMode::None, run.context.facts.wait),
+                run.command,
+            )
+            .await?;
+        let rows = Vec::from_iter(found.into_iter().flatten());
+        if rows.iter().any(|found| has_references(&found.row)) {
+            return Ok(None);
+        }
+        // B121: a deleted row stays in its block.
+        let changed = bug!(
+            services.config.faults,
+            121,
+            rows.iter().map(|found| found.key.clone()).collect(),
+            changed
+        );
+        self.rest.start = old.span.end.clone();
+        let (block, decoder) =
+            (ColumnBlock { at: self.times.at, ..old.clone() }, Arc::clone(&self.decoder));
+        Ok(Some(services.compute(move || super::delta::apply(block, (&changed, &rows), &decoder))))
+    }
+
     /// Reads the next block and starts to decode it. `next` is the first cached block of the rest.
     async fn read(
         &mut self,
         next: Option<Rc<ColumnBlock>>,
         run: &PlanState,
     ) -> Result<(Pending<'static, ColumnBlock>, bool), SqlError> {
+        let outdated = next.as_deref().filter(|old| self.is_outdated(old, run));
+        if let Some(old) = outdated
+            && let Some(job) = self.update(old, run).await?
+        {
+            return Ok((job, true));
+        }
+        let is_outdated = outdated.is_some();
         let stored = self.stored_rows(next.as_deref(), run).await?;
         let span = Span {
             start: std::mem::replace(&mut self.rest.start, stored.end.clone()),
             end: stored.end.clone(),
         };
         // With the earliest timestamp, the block also serves readers that began before this one.
-        let at = self.times.unchanged_since(&span.start, &span.end).unwrap_or(self.times.at);
+        let at = self
+            .times
+            .unchanged_since(&span.start, &span.end)
+            .filter(|_| !is_outdated)
+            .unwrap_or(self.times.at);
         let decoder = Arc::clone(&self.decoder);
         let mut columns = next
             .filter(|old| old.span == span && self.is_current(&span, old.at, run))
@@ -203,7 +282,7 @@ impl BlockScan {
                         || takes_all && is_narrow(&self.scan.table.columns[at].ty))
             })
             .collect();
-        let is_shared = self.is_current(&span, at, run);
+        let is_shared = is_outdated || self.is_current(&span, at, run);
         let job = run.context.services.compute(move || {
             let rows = stored.rows().map_err(corrupted)?;
             work::charge(rows.len() as u64);
@@ -216,7 +295,17 @@ impl BlockScan {
             {
                 columns[at] = Some(Arc::new(PackedVector::new(vector)));
             }
-            Ok(ColumnBlock { span, at, rows: rows.len(), columns })
+            let mut keys = BlockKeys::default();
+            if is_outdated {
+                stored.keyed_rows().flatten().for_each(|(key, _)| keys.push(key));
+            }
+            Ok(ColumnBlock {
+                span,
+                at,
+                keys: is_outdated.then(|| Arc::new(keys)),
+                rows: rows.len(),
+                columns,
+            })
         });
         Ok((job, is_shared))
     }
@@ -242,6 +331,7 @@ impl BatchSource for BlockScan {
             let txn = &run.context.open.txn;
             if self.is_first || self.times.at != txn.timestamp_of(run.command) {
                 self.times = txn.write_times(self.index_ref, &self.rest, run.command).await?;
+                self.written = None;
             }
             let (mut batches, mut started) = (Vec::new(), None);
             while started.is_none() && !self.rest.is_empty() && batches.len() < CACHED_BLOCKS_MAX {

@@ -2,6 +2,7 @@
 
 use super::apply::apply;
 use super::collation::Collation;
+use super::inlining::InlinedCall;
 use super::resolution::NameResolver;
 use super::statement::BoundRoot;
 use super::target::TargetPart;
@@ -204,6 +205,7 @@ pub(super) struct Binder<'a> {
     subquery_count: usize,
     /// The views around the query that is being bound, and what a new view refers to.
     pub(super) views: ViewState,
+    pub(super) inlined: Option<InlinedCall>,
     /// How the names and literals of the text get their meaning.
     pub(super) resolver: NameResolver<'a>,
     /// Whether the next SELECT is one side of a set operation. Its columns without a type keep none, because
@@ -240,6 +242,7 @@ impl<'a> Binder<'a> {
             views: ViewState::default(),
             resolver: NameResolver::Session,
             is_side: false,
+            inlined: None,
             is_statement: false,
             calls_procedure: false,
             target: TargetPart::default(),

@@ -109,7 +109,11 @@ impl Binder<'_> {
 
     pub(super) fn parameter(&mut self, number: u32, position: u32) -> Result<Typed, SqlError> {
         let index = number as usize - 1;
-        if limit::PARAMETERS_MAX <= index {
+        if let Some(value) = self.inlined.as_ref().and_then(|call| call.argument(number, position))
+        {
+            return Ok(value);
+        }
+        if limit::PARAMETERS_MAX <= index || self.inlined.is_some() {
             let message = format!("there is no parameter ${number}");
             return Err(SqlError::new(sqlstate::UNDEFINED_PARAMETER, message).at(position));
         }

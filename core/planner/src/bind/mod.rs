@@ -23,6 +23,7 @@ mod expr;
 mod from;
 mod grouping;
 mod hook;
+mod inlining;
 mod insert;
 mod join_condition;
 mod local;

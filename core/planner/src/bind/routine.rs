@@ -176,8 +176,11 @@ impl Binder<'_> {
         if let Some(value) = self.stored_column(names, position) {
             return Ok(value);
         }
-        let found =
-            self.names.variable(names).filter(|_| self.is_statement && self.views.within.is_none());
+        let found = self
+            .inlined
+            .as_ref()
+            .map_or_else(|| self.names.variable(names), |call| call.variable(names))
+            .filter(|_| self.is_statement && self.views.within.is_none());
         let Some((index, parts, precedence)) = found else { return self.column(names, position) };
         let whole = self.parameter(index as u32 + 1, position)?;
         if parts < names.len() && !matches!(whole.ty, DataType::Row(_)) {

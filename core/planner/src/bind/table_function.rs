@@ -49,11 +49,12 @@ impl Binder<'_> {
                 Ok((binder.apply_subqueries(LogicalPlan::one_row(), &mut args), functions))
             })
         })?;
-        let name = match (&function.alias, function.calls.first()) {
-            (Some(alias), _) => alias.name.text.clone(),
-            (None, Some(call)) => call.name.name().text.clone(),
-            (None, None) => String::new(),
-        };
+        let name = function
+            .alias
+            .as_ref()
+            .map(|alias| &alias.name)
+            .or(function.calls.first().map(|call| call.name.name()));
+        let name = name.map(|own| own.text.clone()).unwrap_or_default();
         let is_scalar = matches!(functions.as_slice(), [one] if one.is_scalar && !matches!(one.fields[0].ty, DataType::Row(_)));
         let (mut calls, mut fields) = (Vec::new(), Vec::new());
         for function in functions {
@@ -71,6 +72,8 @@ impl Binder<'_> {
         defined.iter().for_each(|ty| populate(&mut calls[0], ty));
         let ordinality = function.ordinality;
         let width = input.width();
+        let single =
+            (calls.len() == 1 && !ordinality && defined.is_none()).then(|| calls[0].clone());
         let mut plan = LogicalPlan::Expand { input: Box::new(input), calls, ordinality };
         let mut exprs: Vec<Expr> = (width..plan.width()).map(Expr::Column).collect();
         if let Some(ty) = defined {
@@ -91,6 +94,9 @@ impl Binder<'_> {
                 *expr = restricted(expr.clone(), &field.ty, self.type_rules(ty));
             }
             plan = LogicalPlan::Project { input: Box::new(plan), exprs };
+        }
+        if let Some(call) = single {
+            plan = self.inlined(&call, &fields)?.unwrap_or(plan);
         }
         if ordinality {
             fields.push(plain("ordinality", DataType::Int8));

@@ -20,6 +20,9 @@ use shardforge_kv::txn::error::TxnError;
 /// Pause between two steps, so that flushes and snapshots do not wait.
 const PAUSE: Duration = Duration::from_millis(5);
 
+/// VACUUM writes a store anew if the removed versions are larger than this part of the others.
+const GARBAGE_SHARE: u64 = 4;
+
 /// Starts the periodic work. At most one report and one removal for each store are in progress.
 #[derive(Default)]
 pub(super) struct Collector {
@@ -82,14 +85,25 @@ fn next_task(host: &ShardHost) -> Option<Collection> {
 async fn clean(shared: Rc<Shared>, host: Rc<ShardHost>, first: Collection) {
     // RocksDB skips a deleted range in its files at once, but key by key in the same memtable.
     host.flush().await;
-    let mut next = Some(first);
+    let (mut next, mut store_bytes) = (Some(first), None);
     while let Some(task) = next {
-        if let Some(Collected { kept, .. }) = remove(&shared, &host, task.clone()).await {
+        if let Some(Collected { kept, kept_bytes, .. }) = remove(&shared, &host, task.clone()).await
+        {
             host.machine.machine.dead_versions().cleaned(&task, kept);
+            // Only VACUUM cleans all tables.
+            if task.span.start == Key::MIN {
+                *store_bytes.get_or_insert(0) += kept_bytes;
+            }
         }
         next = next_task(&host);
     }
-    host.store.condition.has_garbage.set(true);
+    let condition = &host.store.condition;
+    condition.has_garbage.set(true);
+    if store_bytes.is_some_and(|kept| kept / GARBAGE_SHARE < condition.removed_bytes.get())
+        && host.store.perform(StorageEffect::Compact).await.is_ok()
+    {
+        condition.removed_bytes.set(0);
+    }
     host.collecting.set(false);
 }
 
@@ -142,6 +156,8 @@ async fn remove(shared: &Shared, host: &ShardHost, mut task: Collection) -> Opti
         let asked = shared.outbox.ask(|token| StorageEffect::Collect { token, store, task: step });
         let Ok(StorageEvent::Collected(_, Ok(collected))) = asked.await else { return None };
         all.kept += collected.kept;
+        all.kept_bytes += collected.kept_bytes;
+        host.store.condition.removed_bytes.update(|bytes| bytes + collected.removed_bytes);
         add(&mut all.bytes, collected.bytes);
         match collected.resume {
             Some(rest) => task.span = rest,

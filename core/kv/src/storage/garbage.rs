@@ -100,6 +100,7 @@ pub fn collect(
         let hides = is_tombstone && !rule.hidden;
         let mut keep = || {
             collected.kept += 1;
+            collected.kept_bytes += (key.len() + value.len()) as u64;
             if let Some(hash) = hashes.and_then(|_| hash_of(&key, &value)) {
                 *collected.bytes.entry(hash).or_default() += (key.len() + value.len()) as u64;
             }
@@ -119,6 +120,7 @@ pub fn collect(
         } else if removed < DELETIONS_MAX {
             batch.delete(family, physical_key(&key, at));
             removed += 1;
+            collected.removed_bytes += (key.len() + value.len()) as u64;
         } else {
             let mut end = physical_key(&key, Timestamp::ZERO);
             end.push(0);

@@ -249,6 +249,10 @@ pub struct Collection {
 pub struct Collected {
     /// Approximate number of versions that remain in the part of the span that was searched.
     pub kept: u64,
+    /// The size of these versions, in bytes.
+    pub kept_bytes: u64,
+    /// The size of the removed ones, without those that were deleted as a range.
+    pub removed_bytes: u64,
     /// Their bytes by their hash, if the task has hashes.
     pub bytes: BTreeMap<u16, u64>,
     /// The rest of the span, if a limit stopped the search.

@@ -25,6 +25,8 @@ pub(in super::super) struct StoreCondition {
     pub(in super::super) has_intact_peer: Cell<bool>,
     /// Rows were removed since the last compaction.
     pub(in super::super) has_garbage: Cell<bool>,
+    /// The size of the versions that were removed since VACUUM has last compacted the store.
+    pub(in super::super) removed_bytes: Cell<u64>,
     /// Counts the snapshots and copies that have begun to replace the content.
     replacements: Cell<u64>,
     is_replacing: Cell<bool>,

@@ -63,6 +63,8 @@ mod scripts;
 mod sessions;
 #[path = "sql/strengths.rs"]
 mod strengths;
+#[path = "sql/twins.rs"]
+mod twins;
 #[path = "sql/upsert.rs"]
 mod upsert;
 #[path = "sql/vacuum.rs"]

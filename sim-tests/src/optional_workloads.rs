@@ -34,10 +34,12 @@ use crate::workload::roles::RolesClient;
 use crate::workload::routines::{self, RoutinesClient};
 use crate::workload::savepoints::{self, SavepointsClient, SchemaSavepointsClient};
 use crate::workload::schema::{self, Builder, Writer};
+use crate::workload::scripted::{Script, ScriptedClient};
 use crate::workload::stale::StaleReadClient;
 use crate::workload::two_phase::TwoPhaseRecoveryClient;
 use crate::workload::upserts::{self, UpsertsClient};
 use crate::workload::{analytics, api, orphans, roles};
+use crate::workload::{partitions, tpcc};
 
 /// An extra workload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
@@ -92,6 +94,10 @@ pub enum Extra {
     Operators,
     /// Indexes that are built and replaced while their tables are written.
     Online,
+    /// Partitions that come and go, and rows with large values.
+    Partitions,
+    /// TPC-C with its consistency conditions.
+    Tpcc,
 }
 
 /// The extra workloads and faults of a run.
@@ -206,6 +212,10 @@ impl Setting {
     ) -> Vec<Box<dyn ClientScript>> {
         (first..).zip(works).map(|(n, work)| self.client(n, work, &self.stop)).collect()
     }
+
+    fn scripted(&self, first: usize, script: Script) -> Vec<Box<dyn ClientScript>> {
+        self.numbered(first, [script; 4].map(ScriptedClient::new))
+    }
 }
 
 /// The number of clients that change the schema of the small tables, and of clients that write to them.
@@ -219,7 +229,7 @@ const NUMBERS: usize = 10;
 
 impl Extra {
     /// All extra workloads.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::Schema,
         Self::Numbers,
         Self::Heap,
@@ -245,6 +255,8 @@ impl Extra {
         Self::Api,
         Self::Operators,
         Self::Online,
+        Self::Partitions,
+        Self::Tpcc,
     ];
 
     /// Returns the name of the random stream that decides whether a seed has this workload. The first five workloads share
@@ -272,6 +284,8 @@ impl Extra {
             Self::Api => Some("api"),
             Self::Operators => Some("operators"),
             Self::Online => Some("online builds"),
+            Self::Partitions => Some("partitioned tables"),
+            Self::Tpcc => Some("tpcc"),
         }
     }
 
@@ -281,6 +295,7 @@ impl Extra {
             Self::Schema | Self::Shards => 0.5,
             Self::Topology | Self::Light | Self::Dependents | Self::Operators | Self::Online => 0.2,
             Self::Splits | Self::Stale | Self::Api => 0.3,
+            Self::Partitions | Self::Tpcc => 0.2,
             Self::Numbers | Self::Heap | Self::Backups | Self::Large | Self::Heavy => 0.25,
             Self::Savepoints | Self::Locks | Self::Roles | Self::Notify | Self::Routines => 0.25,
             Self::Upserts | Self::References | Self::Analytics | Self::Spills | Self::TwoPhase => {
@@ -318,6 +333,8 @@ impl Extra {
             Self::Upserts => upserts::schema(),
             Self::References => [references::schema(), orphans::schema()].concat(),
             Self::Routines => routines::schema(),
+            Self::Partitions => partitions::schema(),
+            Self::Tpcc => tpcc::schema(),
             Self::Api => vec![api::SCHEMA.to_owned()],
             Self::Operators => operators::schema(),
             Self::Roles => roles::schema(),
@@ -337,12 +354,9 @@ impl Extra {
                 (first + 1..first + 4).map(buyer).chain([importer]).collect()
             }
             Self::Heap => {
-                let writer = |n| setting.client(n, Writer::new(n, schema::HEAPS), stop);
-                (first..first + 2).map(writer).collect()
+                setting.numbered(first, [first, first + 1].map(|n| Writer::new(n, schema::HEAPS)))
             }
-            Self::Large => {
-                (first..first + 2).map(|n| setting.client(n, LargeClient::new(n), stop)).collect()
-            }
+            Self::Large => setting.numbered(first, (first..first + 2).map(LargeClient::new)),
             Self::Heavy => {
                 let auditor = |n| setting.client(n, HeavyReadClient::default(), stop);
                 let cruncher = setting.client(first, HeavyComputeClient::default(), stop);
@@ -395,6 +409,8 @@ impl Extra {
                     .chain(slow)
                     .collect()
             }
+            Self::Partitions => setting.scripted(first, partitions::transaction),
+            Self::Tpcc => setting.scripted(first, tpcc::transaction),
             Self::Routines => setting.numbered(first, (first..first + 5).map(RoutinesClient::new)),
         }
     }
@@ -452,6 +468,10 @@ impl Extra {
             Self::Backups => {
                 judge.hear(history.backup.as_ref().map_or(Ok(()), BackupsClient::check))
             }
+            Self::Partitions => {
+                check_audits(judge, world, history, partitions::AUDITS.map(String::from))
+            }
+            Self::Tpcc => check_audits(judge, world, history, tpcc::audits()),
             Self::Routines => check_routines(judge, world, history),
             Self::Shards | Self::TwoPhase | Self::Topology | Self::Splits | Self::Light => Ok(()),
         }

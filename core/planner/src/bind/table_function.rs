@@ -84,11 +84,7 @@ impl Binder<'_> {
         for (expr, field) in exprs.iter_mut().zip(&fields).filter(|_| populates) {
             *expr = restricted_row(expr.clone(), &field.ty, self.names);
         }
-        for field in &mut fields {
-            if let DataType::Row(row) = &field.ty {
-                field.ty = DataType::Row(Arc::new(self.with_former_names(row)));
-            }
-        }
+        fields.iter_mut().for_each(|field| self.add_former_names(field));
         if flatten(&mut exprs, &mut fields) || 0 < width || !function.types.is_empty() {
             for ((expr, field), ty) in exprs.iter_mut().zip(&fields).zip(&function.types) {
                 *expr = restricted(expr.clone(), &field.ty, self.type_rules(ty));
@@ -107,6 +103,12 @@ impl Binder<'_> {
         scope.columns.iter_mut().for_each(|column| column.is_whole = is_scalar && !ordinality);
         self.level().scope = scope;
         Ok((plan, self.own_captures(captures, true)?))
+    }
+
+    fn add_former_names(&mut self, field: &mut Field) {
+        if let DataType::Row(row) = &field.ty {
+            field.ty = DataType::Row(Arc::new(self.with_former_names(row)));
+        }
     }
 
     /// Binds one function.

@@ -218,11 +218,20 @@ pub(super) async fn detach(
     let now = context.open.catalog().await?;
     for (table, at) in now.ancestors(&parent).flat_map(|own| now.references_to(own.oid)) {
         for own in now.partition_tree(table) {
-            let name = &table.foreign_keys[*at].name;
+            let (part, name) = (&part.name, &table.foreign_keys[*at].name);
+            let message =
+                format!("removing partition \"{part}\" violates foreign key constraint \"{name}\"");
             for key in
                 own.foreign_keys.iter().filter(|key| key.table == table.foreign_keys[*at].table)
             {
-                foreign_key::validate(context, own, key).await.map_err(|error| match error.state { sqlstate::FOREIGN_KEY_VIOLATION => SqlError::new(error.state, format!("removing partition \"{}\" violates foreign key constraint \"{name}\"", part.name)), _ => error })?;
+                foreign_key::validate(context, own, key).await.map_err(|error| {
+                    match error.state {
+                        sqlstate::FOREIGN_KEY_VIOLATION => {
+                            SqlError::new(error.state, message.clone())
+                        }
+                        _ => error,
+                    }
+                })?;
             }
         }
     }

@@ -34,7 +34,13 @@ pub(super) fn check_table(table: &TableDescriptor) -> Result<(), SqlError> {
                 if index.primary { "PRIMARY KEY" } else { "UNIQUE" },
                 own.key.key_name(table, lacking.column),
             );
-            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, "unique constraint on partitioned table must include all partitioning columns").detail(format!("{kind} constraint on table \"{}\" lacks column \"{column}\" which is part of the partition key.", table.name)));
+            let message =
+                "unique constraint on partitioned table must include all partitioning columns";
+            let detail = format!(
+                "{kind} constraint on table \"{}\" lacks column \"{column}\" which is part of the partition key.",
+                table.name
+            );
+            return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message).detail(detail));
         }
     }
     if table.checks.iter().any(|check| check.no_inherit) {

@@ -347,6 +347,7 @@ fn nesting() {
 #[test]
 fn partitions() {
     run(include_str!("../slt/partitions.slt"));
+    run(include_str!("../slt/partition_tables.slt"));
 }
 
 #[test]

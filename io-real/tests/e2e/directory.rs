@@ -63,6 +63,27 @@ fn unpacked(format: u8) -> Cluster {
     cluster
 }
 
+/// `formats/9.sql` contains the definitions.
+#[test]
+fn inline_partitions_become_tables_after_the_upgrade() {
+    let server = &mut unpacked(9).nodes[0];
+    server.start().wait_ready();
+    let sizes = "SELECT tableoid::regclass, sum(length(body)) FROM events GROUP BY 1 ORDER BY 2";
+    assert_eq!(server.psql(sizes), "early|20000\nlate|70000");
+    server.operate("cluster finalize").exits(0);
+    shardforge_launcher::until(|| {
+        server.try_psql("UPDATE early SET day = 0 WHERE id = 1 RETURNING day").starts_with('0')
+    });
+    assert_eq!(server.psql(sizes), "early|20000\nlate|70000");
+    assert_eq!(server.psql("TABLE notes"), "1|0");
+    assert_eq!(server.psql("SELECT sum(day) FROM early_days"), "9");
+    assert_eq!(server.psql("SET ROLE reader; SELECT count(day) FROM late"), "5");
+    // This primary key lacks the partition key, so the table keeps its format.
+    let duplicate = server.psql_with("-q", "INSERT INTO visits VALUES (1, 'work')");
+    assert!(duplicate.stderr.contains("visits_pkey"), "{}", duplicate.stderr);
+    server.operate("check").exits(0);
+}
+
 /// `formats/6.sql` contains the definitions. Format 6 stored them as texts with names.
 #[test]
 fn the_definitions_of_format_6_are_resolved_once() {

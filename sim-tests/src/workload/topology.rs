@@ -22,8 +22,15 @@ const WAITS_MAX: usize = 2;
 /// Bytes per second. The clients of some runs write ten times as much as the first one, so that moves have no bound with it.
 const SNAPSHOT_RATES: [u64; 2] = [200 << 10, 32 << 20];
 
-/// Draws the settings of placement, and adds the operator's changes to a plan.
-pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Duration) {
+/// Draws the settings of placement, and adds the operator's changes to a plan. With `may_upgrade` the cluster may
+/// begin with an old version.
+pub fn plan(
+    seed: u64,
+    cluster: &mut Cluster,
+    plan: &mut FaultPlan,
+    length: Duration,
+    may_upgrade: bool,
+) {
     let mut rng = Rng::stream(seed, "changes of the topology");
     cluster.config.tuning.placement = Policy {
         dead_after: Duration::from_millis([2_000, 2_000, 5_000, 300_000][rng.below(4) as usize]),
@@ -38,7 +45,7 @@ pub fn plan(seed: u64, cluster: &mut Cluster, plan: &mut FaultPlan, length: Dura
         plan.events.push((at, fault));
         at < length
     };
-    if rng.chance(0.25) {
+    if rng.chance(0.25) && may_upgrade {
         cluster.config.version_max = ClusterVersion::FIXED;
         let finalize = || Fault::Topology(Change::Finalize);
         for machine in (1..=cluster.nodes).map(NodeId::machine) {

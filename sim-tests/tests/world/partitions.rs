@@ -30,7 +30,7 @@ fn a_schema_change_that_has_lost_its_locks_reports_a_conflict_and_no_violation()
     inject(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(4)));
     world.run_for(Duration::from_secs(3));
     writer.rows(&mut world, "UPDATE visits SET day = 2 WHERE id = 2");
-    let attach = "ALTER TABLE visits ATTACH PARTITION early FOR VALUES FROM (0) TO (5)";
+    let attach = "ALTER TABLE visits ATTACH PARTITION early FOR VALUES FROM (0) TO (5); COMMIT";
     let outcome = changer.ask(&mut world, attach);
     assert!(
         matches!(&outcome, Outcome::Failed { error, .. } if &error.state.0 == b"40001"),

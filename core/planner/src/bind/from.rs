@@ -218,7 +218,10 @@ impl Binder<'_> {
         if !optional {
             return self.bind_from_item(item, lock, visible);
         }
-        self.without_recursion("an outer join", |b| b.bind_from_item(item, lock, visible))
+        let bound =
+            self.without_recursion("an outer join", |b| b.bind_from_item(item, lock, visible))?;
+        self.level().scope.columns.iter_mut().for_each(|own| own.is_optional = true);
+        Ok(bound)
     }
 
     fn merge(
@@ -268,6 +271,7 @@ impl Binder<'_> {
                 primary: false,
                 merged: false,
                 is_whole: false,
+                is_optional: false,
             });
             for column in left_columns.iter_mut().filter(|c| c.index == l.index) {
                 column.merged = true;
@@ -361,6 +365,7 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             primary: false,
             merged: false,
             is_whole: false,
+            is_optional: false,
         })
         .collect();
     Scope { columns, locked: Vec::new() }

@@ -264,6 +264,7 @@ impl Binder<'_> {
                 primary: false,
                 merged: false,
                 is_whole: false,
+                is_optional: false,
             });
             let scope = Scope { columns: columns.collect(), locked: Vec::new() };
             let before = std::mem::replace(&mut self.level().scope, scope);

@@ -141,6 +141,7 @@ impl Binder<'_> {
                     .iter()
                     .find(|column| {
                         column.table_oid != 0
+                            && column.table.is_some()
                             && (table.is_none() || column.table.as_deref() == table)
                     })?
                     .clone(),
@@ -171,7 +172,33 @@ impl Binder<'_> {
             args.insert(0, expr);
             expr = Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid };
         }
+        if first.is_optional {
+            expr = Expr::Case {
+                operand: None,
+                branches: vec![(self.has_row(depth, &first), expr)],
+                otherwise: None,
+            };
+        }
         Some(Typed::new(expr, DataType::Oid, position))
+    }
+
+    /// Returns the condition that an outer join has found a row of a column's table.
+    fn has_row(&mut self, depth: usize, first: &super::scope::ScopeColumn) -> Expr {
+        let mut columns = self.levels[depth].scope.columns.clone();
+        columns.retain(|own| (own.table_oid, &own.table) == (first.table_oid, &first.table));
+        let table =
+            self.names.scope().and_then(|scope| scope.catalog.table_by_oid(first.table_oid));
+        let required = table.and_then(|own| own.columns.iter().find(|own| !own.nullable));
+        match columns
+            .iter()
+            .position(|own| required.is_some_and(|it| it.id as i16 + 1 == own.attnum))
+        {
+            Some(at) => columns = vec![columns.swap_remove(at)],
+            None => columns.iter().for_each(|own| self.note_column((own.table_oid, own.attnum))),
+        }
+        let values =
+            columns.into_iter().map(|own| Box::new(self.found(depth, own.index, own.ty, 0).expr));
+        Expr::Or(values.map(|expr| Expr::IsNull { expr, negated: true }).collect())
     }
 
     /// Returns the whole row of the table or subquery with this name.

@@ -23,6 +23,8 @@ pub(super) struct ScopeColumn {
     pub(super) merged: bool,
     /// Whether the column is the only value of a function in FROM. The name of the table then refers to it, too.
     pub(super) is_whole: bool,
+    /// Whether an outer join can return a row without a row of its table.
+    pub(super) is_optional: bool,
 }
 
 /// The columns of one level, in the order in which `*` shows them.

@@ -161,6 +161,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         primary: false,
         merged: false,
         is_whole: false,
+        is_optional: false,
     };
     let columns = match relation {
         Relation::Table(table) => {

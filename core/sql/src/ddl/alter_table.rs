@@ -53,7 +53,7 @@ pub(super) async fn alter_table(alter: &AlterTable, context: &ExecContext) -> Re
         return Ok(());
     };
     let mut change = TableChange::new(context, locked);
-    change.recursion.only = alter.only;
+    (change.recursion.only, change.recursion.is_named) = (alter.only, true);
     let mut actions: Vec<&AlterTableAction> = alter.actions.iter().collect();
     actions.sort_by_key(|action| pass(action));
     for action in actions {

@@ -13,6 +13,7 @@ use super::partition_rules::{self, is_same_index, objects, same_check};
 use super::{alter_column, alter_table, foreign_key, lock};
 use crate::context::execution::ExecContext;
 use crate::execute::planned::PlanFacts;
+use shardforge_base::auth::privilege;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
 use shardforge_base::limit;
@@ -20,6 +21,7 @@ use shardforge_kv::replica::request::TableUse;
 use shardforge_parser::ast::ColumnChange;
 use shardforge_parser::ast::Name;
 use shardforge_parser::ast::TriggerKind;
+use shardforge_planner::catalog::authorize::Operation;
 use shardforge_planner::catalog::descriptor::CheckDescriptor;
 use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
@@ -33,6 +35,8 @@ use shardforge_planner::catalog::snapshot::Catalog;
 /// What the descriptors do not show of a change.
 #[derive(Clone, Default)]
 pub(super) struct Recursion {
+    /// The statement alters the table by name, so its role must own the partitions.
+    pub(super) is_named: bool,
     /// ONLY: the partitions keep their defaults and triggers, and get no new indexes.
     pub(super) only: bool,
     /// Objects that need a dropped part of a partition are dropped, too.
@@ -82,8 +86,10 @@ pub(super) async fn replaced(
         },
         Rc::new(new.clone()),
     );
+    let needed = needed_for_partitions(old, &new, how);
     for part in &own.parts {
         let Some(locked) = lock::bind_against(context, against, |catalog: &Catalog| {
+            needed.map_or(Ok(()), |own| context.authorize(catalog, own, part.oid))?;
             Ok(catalog.table_by_oid(part.oid).cloned())
         })
         .await?
@@ -112,6 +118,31 @@ pub(super) async fn replaced(
         Box::pin(change.finish()).await?;
     }
     Ok(())
+}
+
+/// Returns the right for each partition that a change needs. Its routines would run as the partition's owner or writers.
+fn needed_for_partitions(
+    old: &TableDescriptor,
+    new: &TableDescriptor,
+    how: &Recursion,
+) -> Option<Operation> {
+    let known = BTreeSet::from_iter(objects(old).map(|own| own.0));
+    let mut keys = new
+        .indexes
+        .iter()
+        .filter(|own| !known.contains(&own.oid))
+        .flat_map(|own| own.options.stored());
+    let renames = new
+        .columns
+        .iter()
+        .any(|own| old.column_by_id(own.id).is_some_and(|was| was.name != own.name));
+    if how.is_named || renames || keys.any(|text| !text.resolved.routines.is_empty()) {
+        return Some(Operation::Own);
+    }
+    let mut triggers = new.triggers.iter().filter(|own| !known.contains(&own.oid));
+    triggers
+        .any(|own| own.kind.has(TriggerKind::ROW))
+        .then_some(Operation::Whole(privilege::TRIGGER))
 }
 
 fn copy_of(part: &TableDescriptor, oid: u32) -> Option<u32> {

@@ -28,7 +28,7 @@ pub(super) async fn online(
     };
     let find = |catalog: &Catalog| {
         Ok(names::find_table(context, catalog, table)?
-            .filter(|table| check(table).or(key(table)).is_some()))
+            .filter(|table| table.routing().is_none() && check(table).or(key(table)).is_some()))
     };
     // The snapshot would lack the rows of this transaction.
     if context.open.txn.has_writes() {

@@ -377,20 +377,17 @@ impl<'a> TableWriter<'a> {
         {
             return Ok(false);
         }
-        self.remove(old, None).await
+        self.note_replaced(old, None)?;
+        self.remove(old, WriteKind::Delete).await
     }
 
-    /// Deletes a row whose BEFORE triggers have fired. `moved` is its new form in another partition.
-    async fn remove(
-        &mut self,
-        old: &OldRow,
-        moved: Option<(&TableDescriptor, &[Datum])>,
-    ) -> Result<bool, SqlError> {
+    /// Deletes a row whose BEFORE triggers have fired.
+    async fn remove(&mut self, old: &OldRow, kind: WriteKind) -> Result<bool, SqlError> {
         self.check_unchanged(old, "deleted").await?;
-        self.note_replaced(old, moved)?;
+
         let hash = self.access.hash_of(&old.values, &old.key)?;
         let (index_ref, tag) = (self.access.rows(), self.tags[0]);
-        let kind = if moved.is_some() { WriteKind::Move } else { WriteKind::Delete };
+
         self.push(index_ref, hash, old.key.clone(), kind, old.version, tag);
         self.remove_large(old, &[])?;
         self.remove_entries(old).await?;

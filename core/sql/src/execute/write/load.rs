@@ -45,7 +45,8 @@ impl TableWriter<'_> {
                 .get_or_insert_default()
                 .entry((index.table, index.index))
                 .or_default();
-            if *refusals < REFUSALS_MAX {
+            // Each appended batch waits for the disk, and a partition may get only a few of the rows.
+            if *refusals < REFUSALS_MAX && (self.routing.is_none() || FLUSH_WRITES <= own.len()) {
                 own = self
                     .context
                     .open

@@ -12,6 +12,7 @@ use crate::store::table_access::TableAccess;
 use shardforge_base::auth::privilege;
 use shardforge_base::error::SqlError;
 use shardforge_base::error::sqlstate;
+use shardforge_kv::txn::types::WriteKind;
 use shardforge_parser::ast::TriggerKind;
 use shardforge_value::datum::Datum;
 
@@ -114,8 +115,8 @@ impl TableWriter<'_> {
         Ok(true)
     }
 
-    /// If a change takes a row to another partition, fires the BEFORE triggers of a deletion and an insertion. Returns false if
-    /// they have kept the row where it is, or have only let it leave.
+    /// If a change takes a row to another partition, deletes it and fires the BEFORE triggers of an insertion. Returns
+    /// false if triggers have kept the row where it is, or have only let it leave.
     pub(super) async fn begin_move(
         &mut self,
         old: &OldRow,
@@ -128,19 +129,20 @@ impl TableWriter<'_> {
         if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
             return Ok(false);
         }
+        self.remove(old, WriteKind::Move).await?;
         let arrives = self.complete_routed(row).await?;
         if !arrives {
             self.enter_holder(old)?;
-            self.remove(old, None).await?;
+            self.note_replaced(old, None)?;
         }
         Ok(arrives)
     }
 
-    /// Moves a row into the current partition.
+    /// Inserts a row that has left its partition into the current one.
     pub(super) async fn move_row(&mut self, old: &OldRow, new: &[Datum]) -> Result<(), SqlError> {
         let destination = Rc::clone(&self.access);
         self.enter_holder(old)?;
-        self.remove(old, Some((&destination.descriptor, new))).await?;
+        self.note_replaced(old, Some((&destination.descriptor, new)))?;
         self.enter(destination);
         self.insert_checked(new).await
     }

@@ -79,9 +79,9 @@ fn inline_partitions_become_tables_after_the_upgrade() {
     assert_eq!(server.psql("SELECT sum(day) FROM early_days"), "9");
     assert_eq!(server.psql("SET ROLE reader; SELECT count(day) FROM late"), "5");
     // This primary key lacks the partition key, so the table keeps its format.
-    let duplicate = server.psql_with("-q", "INSERT INTO visits VALUES (1, 'work')");
+    let duplicate = server.psql_with("", "INSERT INTO visits VALUES (1, 'work')");
     assert!(duplicate.stderr.contains("visits_pkey"), "{}", duplicate.stderr);
-    server.operate("check").exits(0);
+    server.run("check --data data").exits(0);
 }
 
 /// `formats/6.sql` contains the definitions. Format 6 stored them as texts with names.

@@ -82,6 +82,7 @@ impl<'a> Upsert<'a> {
     fn new(plan: &'a ConflictPlan, access: Rc<TableAccess>, run: &'a PlanState) -> Self {
         let mut writer = TableWriter::for_changes(&run.context, Rc::clone(&access));
         writer.set_locked_keys(&plan.indexes);
+        writer.refuse_moves();
         let update = plan.update.as_ref();
         let changes_key = update.is_some_and(|update| {
             !key_columns(&access, &update.assignments, &run.context).is_empty()
@@ -262,15 +263,7 @@ impl<'a> Upsert<'a> {
         {
             return Ok(None);
         }
-        if self.writer.current().descriptor.oid != self.access.descriptor.oid {
-            return Err(SqlError::new(
-                sqlstate::FEATURE_NOT_SUPPORTED,
-                "invalid ON UPDATE specification",
-            )
-            .detail(
-                "The result tuple would appear in a different partition than the original tuple.",
-            ));
-        }
+
         self.writer.update(old, &new).await?;
         self.note(&old.values, false).await?;
         self.note(&new, true).await?;

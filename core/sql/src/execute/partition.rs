@@ -129,7 +129,17 @@ pub(super) async fn check_bound(
     let table = &access.descriptor;
     if let Some(own) = &table.partitioning {
         return part_for(access, own, row, context).await.map(drop);
-    } else if is_within(table, row, context).await? {
+    }
+    check_within(table, (command, row), context).await
+}
+
+/// Fails with 23514 unless [`is_within`] holds.
+pub(super) async fn check_within(
+    table: &TableDescriptor,
+    (command, row): (Rights, &[Datum]),
+    context: &ExecContext,
+) -> Result<(), SqlError> {
+    if is_within(table, row, context).await? {
         return Ok(());
     }
     let message = format!("new row for relation \"{}\" violates partition constraint", table.name);

@@ -275,7 +275,7 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .bool("indisprimary", index.primary)
             .bool("indimmediate", index.options.deferred.is_none())
             .bool("indisvalid", index.options.build.is_none())
-            .bool("indisready", index.options.takes_entries())
+            .bool("indisready", index.options.takes_entries() || table.routing().is_some())
             .bool("indislive", true)
             .bool("indnullsnotdistinct", index.options.nulls_equal)
             .set(

@@ -21,6 +21,8 @@ pub(super) struct Routing {
     pub(super) table: Rc<TableAccess>,
     /// Whether a partition has triggers, checks that call routines, or keys that are checked later.
     pub(super) runs_routines: bool,
+    /// Whether a change may take a row to another partition.
+    allows_moves: bool,
     /// The tags of the partitions so far, by OID.
     tags: BTreeMap<u32, Vec<u32>>,
 }
@@ -34,11 +36,21 @@ impl Routing {
                     || own.indexes.iter().any(|index| index.options.is_checked_later())
             })
         });
-        Box::new(Self { table: Rc::clone(table), runs_routines, tags: BTreeMap::new() })
+        Box::new(Self {
+            table: Rc::clone(table),
+            runs_routines,
+            allows_moves: true,
+            tags: BTreeMap::new(),
+        })
     }
 }
 
 impl TableWriter<'_> {
+    /// Makes a change of a row's partition an error, for ON CONFLICT.
+    pub(crate) fn refuse_moves(&mut self) {
+        self.routing.iter_mut().for_each(|own| own.allows_moves = false);
+    }
+
     fn enter(&mut self, part: Rc<TableAccess>) {
         let Some(routing) = self.routing.as_mut().filter(|_| !Rc::ptr_eq(&part, &self.access))
         else {
@@ -91,6 +103,11 @@ impl TableWriter<'_> {
     /// As [`Self::complete`].
     pub(super) async fn complete_routed(&mut self, row: &mut [Datum]) -> Result<bool, SqlError> {
         self.round_times(row).await?;
+        if let Some(own) = self.routing.as_ref().filter(|own| own.table.descriptor.parent.is_some())
+        {
+            partition::check_within(&own.table.descriptor, (privilege::INSERT, row), self.context)
+                .await?;
+        }
         self.enter_destination(row).await?;
         if !self.fire(TriggerKind::BEFORE | TriggerKind::INSERT, None, Some(row)).await? {
             return Ok(false);
@@ -125,6 +142,15 @@ impl TableWriter<'_> {
         self.round_times(row).await?;
         if partition::is_within(&self.access.descriptor, row, self.context).await? {
             return Ok(true);
+        }
+        if self.routing.as_ref().is_some_and(|own| !own.allows_moves) {
+            return Err(SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "invalid ON UPDATE specification",
+            )
+            .detail(
+                "The result tuple would appear in a different partition than the original tuple.",
+            ));
         }
         if !self.fire(TriggerKind::BEFORE | TriggerKind::DELETE, Some(&old.values), None).await? {
             return Ok(false);

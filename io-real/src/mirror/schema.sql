@@ -43,11 +43,8 @@ SELECT 'object', CASE c.relkind WHEN 'c' THEN c.reltype ELSE c.oid END, concat(
     E'\n)', CASE c.relkind WHEN 'p' THEN ' PARTITION BY ' || pg_get_partkeydef(c.oid) END)
 FROM pg_class c LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND 0 < a.attnum AND NOT a.attisdropped
 LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-WHERE c.relkind IN ('r', 'p', 'c') AND 16384 <= c.oid AND c.relpersistence <> 't' AND NOT c.relispartition
+WHERE c.relkind IN ('r', 'p', 'c') AND 16384 <= c.oid AND c.relpersistence <> 't'
 GROUP BY c.oid, c.relkind, c.reltype;
-
-SELECT 'object', c.oid, format('CREATE TABLE %s PARTITION OF %s %s', c.oid::regclass, i.inhparent::regclass, pg_get_expr(c.relpartbound, c.oid))
-FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid WHERE c.relkind = 'r' AND c.relpersistence <> 't';
 
 SELECT 'object', c.oid, format(CASE c.relkind WHEN 'v' THEN E'CREATE VIEW %s%s AS\n%s' ELSE E'CREATE MATERIALIZED VIEW %s%s AS\n%s\nWITH NO DATA' END,
     c.oid::regclass, ' (' || string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) || ')', rtrim(pg_get_viewdef(c.oid), ';'))
@@ -56,7 +53,7 @@ WHERE c.relkind IN ('v', 'm') AND 16384 <= c.oid AND c.relpersistence <> 't' GRO
 
 SELECT 'last', d.adrelid, format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT %s', c.oid::regclass, a.attname, pg_get_expr(d.adbin, d.adrelid))
 FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum JOIN pg_class c ON c.oid = d.adrelid
-WHERE a.attgenerated <> 's' AND c.relpersistence <> 't' AND NOT c.relispartition ORDER BY c.oid, a.attnum;
+WHERE a.attgenerated <> 's' AND c.relpersistence <> 't' ORDER BY c.oid, a.attnum;
 
 SELECT 'last', c.oid, format('ALTER SEQUENCE %s OWNED BY %s.%I', c.oid::regclass, a.attrelid::regclass, a.attname)
 FROM pg_class c JOIN pg_depend d ON d.objid = c.oid AND d.classid = 1259 AND d.deptype = 'a'
@@ -65,19 +62,26 @@ WHERE c.relkind = 'S' AND c.relpersistence <> 't' ORDER BY c.oid;
 
 SELECT 'last', c.oid, pg_get_indexdef(i.indexrelid)
 FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid
-WHERE 16384 <= c.oid AND c.relpersistence <> 't' AND NOT c.relispartition
+WHERE 16384 <= c.oid AND c.relpersistence <> 't'
     AND i.indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x')) ORDER BY i.indexrelid;
 
 -- A view with GROUP BY may need a primary key, and a foreign key needs a unique index.
 SELECT CASE k.contype WHEN 'p' THEN 'object' ELSE 'last' END, c.oid,
     format('ALTER TABLE %s ADD CONSTRAINT %I %s', c.oid::regclass, k.conname, pg_get_constraintdef(k.oid))
 FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
-WHERE 16384 <= c.oid AND c.relpersistence <> 't' AND NOT c.relispartition ORDER BY k.contype = 'f', k.oid;
+WHERE 16384 <= c.oid AND c.relpersistence <> 't' ORDER BY k.contype = 'f', k.oid;
 
 SELECT 'last', t.oid, concat(pg_get_triggerdef(t.oid),
     CASE t.tgenabled WHEN 'D' THEN format(E';\nALTER TABLE %s DISABLE TRIGGER %I', c.oid::regclass, t.tgname) END)
 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
-WHERE NOT t.tgisinternal AND c.relpersistence <> 't' AND NOT c.relispartition ORDER BY t.oid;
+WHERE NOT t.tgisinternal AND c.relpersistence <> 't' AND t.tgparentid = 0 ORDER BY t.oid;
+
+-- A partition has its indexes and constraints by now, so they keep their names. It gets the triggers of its table.
+SELECT 'last', c.oid, format('ALTER TABLE %s ATTACH PARTITION %s %s', i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid))
+FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' ORDER BY c.oid;
+
+SELECT 'last', t.oid, format('ALTER TABLE ONLY %s %s TRIGGER %I', c.oid::regclass, CASE t.tgenabled WHEN 'D' THEN 'DISABLE' ELSE 'ENABLE' END, t.tgname)
+FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid WHERE NOT t.tgisinternal AND c.relpersistence <> 't' AND t.tgparentid <> 0 ORDER BY t.oid;
 
 SELECT 'last', oid, format('ALTER TABLE %s %s', oid::regclass, concat_ws(', ',
     CASE WHEN relrowsecurity THEN 'ENABLE ROW LEVEL SECURITY' END, CASE WHEN relforcerowsecurity THEN 'FORCE ROW LEVEL SECURITY' END))
@@ -92,7 +96,6 @@ SELECT 'uses', objid, refobjid FROM pg_depend
 WHERE deptype = 'n' AND classid IN (1247, 1255, 1259, 2618)
 UNION SELECT 'uses', k.contypid, u.refobjid FROM pg_depend u JOIN pg_constraint k ON k.oid = u.objid WHERE u.classid = 2606 AND 16384 <= k.contypid
 UNION SELECT 'uses', d.oid, CASE b.typelem WHEN 0 THEN b.oid ELSE b.typelem END FROM pg_type d JOIN pg_type b ON b.oid = d.typbasetype
-UNION SELECT 'uses', inhrelid, inhparent FROM pg_inherits
 UNION SELECT 'uses', a.attrelid, u.refobjid
 FROM pg_depend u JOIN pg_attrdef d ON d.oid = u.objid JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
 WHERE u.classid = 2604 AND a.attgenerated = 's'

@@ -20,6 +20,10 @@ create materialized view m as select * from v with no data; create index on m (o
 create table first_part (a int not null, b text); create table parts (a int primary key, b text) partition by range (a);
 alter table parts attach partition first_part for values from (0) to (10); create table rest partition of parts default;
 create index on parts (b);
+create table nested partition of parts for values from (10) to (20) partition by hash (a); create table leaf partition of nested for values with (modulus 1, remainder 0);
+create unique index on leaf (lower(b)); alter table leaf alter b set default 'x'; alter table parts add check (a <> 3), add foreign key (a) references early;
+create function keep_part() returns trigger language plpgsql as 'begin return new; end'; create table part_notes (a int references parts);
+create trigger kept before insert on parts for each row execute function keep_part(); alter table leaf disable trigger kept;
 create function rows_of() returns setof early language sql as 'select * from public.early';
 create function fire() returns trigger language plpgsql as $$ begin return new; end $$;
 create trigger fired before update of t on early for each row when (old.id < 3) execute function fire();

@@ -17,6 +17,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{Name, Query, Window};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
+use std::collections::BTreeSet;
 
 /// Parameters from this number on are values of outer rows. The optimizer renumbers them to follow the
 /// client's.
@@ -220,6 +221,9 @@ pub(super) struct Binder<'a> {
     pub(super) changes: Vec<(usize, BoundRoot)>,
     /// The name of the innermost place in which a recursive query may not read itself.
     pub(super) recursion_barrier: Option<&'static str>,
+    /// The names of tables whose rows get a marker column on the optional side of an outer join. Only a later clause
+    /// shows the need, so a statement that adds a name is bound again.
+    pub(super) marked: BTreeSet<String>,
 }
 
 /// The plan of a query and the columns of its result.
@@ -248,6 +252,7 @@ impl<'a> Binder<'a> {
             target: TargetPart::default(),
             changes: Vec::new(),
             recursion_barrier: None,
+            marked: BTreeSet::new(),
         }
     }
 

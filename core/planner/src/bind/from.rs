@@ -1,6 +1,7 @@
 //! Binds FROM: converts tables, subqueries, functions and joins into a plan and a scope.
 
 use super::binder::{Binder, Clause, rename};
+use super::scope::Presence;
 use super::scope::{Lookup, Scope, ScopeColumn};
 use crate::bind::binder::Typed;
 use crate::plan::{Field, JoinType, LogicalPlan, RowLock};
@@ -9,6 +10,7 @@ use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{
     Join, JoinConstraint, JoinKind, LockingClause, Name, Query, SetBody, TableRef,
 };
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::types::DataType;
 
@@ -218,10 +220,19 @@ impl Binder<'_> {
         if !optional {
             return self.bind_from_item(item, lock, visible);
         }
-        let bound =
+        let (mut plan, captures) =
             self.without_recursion("an outer join", |b| b.bind_from_item(item, lock, visible))?;
-        self.level().scope.columns.iter_mut().for_each(|own| own.is_optional = true);
-        Ok(bound)
+        let (mut scope, width) = (std::mem::take(&mut self.level().scope), plan.width());
+        for own in scope.columns.iter_mut().filter(|own| own.presence == Presence::Always) {
+            let is_marked = own.table.as_ref().is_some_and(|name| self.marked.contains(name));
+            own.presence = if is_marked { Presence::Marked(width) } else { Presence::Optional };
+        }
+        if scope.columns.iter().any(|own| own.presence == Presence::Marked(width)) {
+            let exprs = (0..width).map(Expr::Column).chain([Expr::constant(Datum::Bool(true))]);
+            plan = LogicalPlan::Project { input: Box::new(plan), exprs: exprs.collect() };
+        }
+        self.level().scope = scope;
+        Ok((plan, captures))
     }
 
     fn merge(
@@ -271,7 +282,8 @@ impl Binder<'_> {
                 primary: false,
                 merged: false,
                 is_whole: false,
-                is_optional: false,
+                is_required: false,
+                presence: Presence::Always,
             });
             for column in left_columns.iter_mut().filter(|c| c.index == l.index) {
                 column.merged = true;
@@ -343,6 +355,9 @@ fn common_names(left: &Scope, right: &Scope) -> Vec<Name> {
 pub(super) fn shift(scope: &mut Scope, by: usize) {
     for column in &mut scope.columns {
         column.index += by;
+        if let Presence::Marked(marker) = &mut column.presence {
+            *marker += by;
+        }
     }
     for table in &mut scope.locked {
         table.column += by;
@@ -365,7 +380,8 @@ pub(super) fn derived(table: &str, fields: &[Field]) -> Scope {
             primary: false,
             merged: false,
             is_whole: false,
-            is_optional: false,
+            is_required: false,
+            presence: Presence::Always,
         })
         .collect();
     Scope { columns, locked: Vec::new() }

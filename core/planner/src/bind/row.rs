@@ -10,6 +10,8 @@ use std::sync::Arc;
 use super::binder::{Binder, BoundQuery, Typed};
 use super::expr::boolean;
 use super::registry::{self, Choice};
+use super::scope::Presence;
+use super::scope::ScopeColumn;
 use crate::plan::{Field, LogicalPlan};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, Name, SelectItem};
@@ -172,33 +174,25 @@ impl Binder<'_> {
             args.insert(0, expr);
             expr = Expr::Call { function: FunctionId::PARTITION_OF, args, ty: DataType::Oid };
         }
-        if first.is_optional {
-            expr = Expr::Case {
-                operand: None,
-                branches: vec![(self.has_row(depth, &first), expr)],
-                otherwise: None,
-            };
-        }
-        Some(Typed::new(expr, DataType::Oid, position))
+        Some(Typed::new(self.if_present(depth, &first, expr), DataType::Oid, position))
     }
 
-    /// Returns the condition that an outer join has found a row of a column's table.
-    fn has_row(&mut self, depth: usize, first: &super::scope::ScopeColumn) -> Expr {
-        let mut columns = self.levels[depth].scope.columns.clone();
-        columns.retain(|own| (own.table_oid, &own.table) == (first.table_oid, &first.table));
-        let table =
-            self.names.scope().and_then(|scope| scope.catalog.table_by_oid(first.table_oid));
-        let required = table.and_then(|own| own.columns.iter().find(|own| !own.nullable));
-        match columns
-            .iter()
-            .position(|own| required.is_some_and(|it| it.id as i16 + 1 == own.attnum))
-        {
-            Some(at) => columns = vec![columns.swap_remove(at)],
-            None => columns.iter().for_each(|own| self.note_column((own.table_oid, own.attnum))),
-        }
-        let values =
-            columns.into_iter().map(|own| Box::new(self.found(depth, own.index, own.ty, 0).expr));
-        Expr::Or(values.map(|expr| Expr::IsNull { expr, negated: true }).collect())
+    /// Returns `value` if a row of FROM contains a row of a column's table, and otherwise NULL.
+    fn if_present(&mut self, depth: usize, column: &ScopeColumn, value: Expr) -> Expr {
+        let Some(name) = &column.table else { return value };
+        let scope = &self.levels[depth].scope;
+        let required = scope.of_table(column.schema.as_deref(), name).find(|own| own.is_required);
+        let (index, ty) = match (column.presence, required) {
+            (Presence::Always, _) => return value,
+            (_, Some(own)) => (own.index, own.ty.clone()),
+            (Presence::Marked(marker), None) => (marker, DataType::Bool),
+            (Presence::Optional, None) => {
+                self.marked.insert(name.clone());
+                return value;
+            }
+        };
+        let expr = Box::new(self.found(depth, index, ty, 0).expr);
+        only_if(Expr::IsNull { expr, negated: true }, value)
     }
 
     /// Returns the whole row of the table or subquery with this name.
@@ -230,10 +224,11 @@ impl Binder<'_> {
             _ => Arc::new(ty),
         };
         let items = columns
-            .into_iter()
-            .map(|column| self.found(depth, column.index, column.ty, position).expr)
+            .iter()
+            .map(|own| self.found(depth, own.index, own.ty.clone(), position).expr)
             .collect();
-        let expr = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
+        let row = Expr::Row { ty: Arc::clone(&ty), items, is_whole: true };
+        let expr = self.if_present(depth, columns.first()?, row);
         Some(Typed::new(expr, DataType::Row(ty), position))
     }
 
@@ -346,6 +341,11 @@ impl Binder<'_> {
         let letter = self.call_candidate(&substr, args, position)?;
         super::coerce::cast_to(letter, &DataType::InternalChar, CastContext::Explicit)
     }
+}
+
+/// Returns `CASE WHEN condition THEN value END`.
+pub(super) fn only_if(condition: Expr, value: Expr) -> Expr {
+    Expr::Case { operand: None, branches: vec![(condition, value)], otherwise: None }
 }
 
 /// Whether a value is written as `ROW(…)` or `(a, b)`.

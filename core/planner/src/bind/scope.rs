@@ -23,8 +23,19 @@ pub(super) struct ScopeColumn {
     pub(super) merged: bool,
     /// Whether the column is the only value of a function in FROM. The name of the table then refers to it, too.
     pub(super) is_whole: bool,
-    /// Whether an outer join can return a row without a row of its table.
-    pub(super) is_optional: bool,
+    /// Whether the column belongs to a table and is NOT NULL there.
+    pub(super) is_required: bool,
+    pub(super) presence: Presence,
+}
+
+/// Whether each row of FROM contains a row of a table.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Presence {
+    Always,
+    /// An outer join can return a row without one.
+    Optional,
+    /// The same, and the column at this position is null exactly then.
+    Marked(usize),
 }
 
 /// The columns of one level, in the order in which `*` shows them.

@@ -180,11 +180,15 @@ impl Binder<'_> {
                 places.push((
                     at,
                     match (set.call.width, set.ty) {
-                        (width @ 2.., DataType::Row(ty)) => Expr::Row {
-                            ty,
-                            items: (next..next + width).map(Expr::Column).collect(),
-                            is_whole: true,
-                        },
+                        (width @ 2.., DataType::Row(ty)) => {
+                            // A function with fewer rows than its neighbours has NULL in all columns.
+                            let columns = (next..next + width).map(Expr::Column);
+                            let has_value = columns
+                                .clone()
+                                .map(|own| Expr::IsNull { expr: Box::new(own), negated: true });
+                            let row = Expr::Row { ty, items: columns.collect(), is_whole: true };
+                            super::row::only_if(Expr::Or(has_value.collect()), row)
+                        }
                         _ => Expr::Column(next),
                     },
                 ));

@@ -130,7 +130,13 @@ pub fn bind(
 ) -> Result<BoundStatement, SqlError> {
     let mut binder = Binder::new(names, hints);
     binder.is_statement = true;
-    let ((root, fields), _) = binder.nested(|binder| binder.statement(statement))?;
+    let mut bound = binder.nested(|binder| binder.statement(statement))?;
+    if !binder.marked.is_empty() {
+        let marked = std::mem::replace(&mut binder, Binder::new(names, hints)).marked;
+        (binder.marked, binder.is_statement) = (marked, true);
+        bound = binder.nested(|binder| binder.statement(statement))?;
+    }
+    let ((root, fields), _) = bound;
     // A parameter whose type was not determined is text, like a literal without a type.
     let parameters = binder.parameters.into_iter().map(|ty| ty.unwrap_or(DataType::Text)).collect();
     let (slot_types, ctes) = (binder.slot_types, binder.ctes);

@@ -14,6 +14,7 @@ use shardforge_parser::ast::{Name, ObjectName, TableAlias};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
+use super::scope::Presence;
 use shardforge_value::types::DataType;
 
 impl Binder<'_> {
@@ -161,7 +162,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         primary: false,
         merged: false,
         is_whole: false,
-        is_optional: false,
+        is_required: false, presence: Presence::Always,
     };
     let columns = match relation {
         Relation::Table(table) => {
@@ -175,7 +176,7 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 columns[usize::from(key.column)].primary = true;
             }
             for (column, described) in columns.iter_mut().zip(&table.columns) {
-                column.attnum = i16::try_from(described.id + 1).unwrap_or(0);
+                column.attnum = i16::try_from(described.id + 1).unwrap_or(0); column.is_required = !described.nullable;
             }
             columns
         }

@@ -298,7 +298,15 @@ impl Binder<'_> {
     /// Binds the operand of `(operand).field`. A new view does not depend on the other columns of a table's whole row.
     pub(super) fn operand_of_field(&mut self, operand: &ast::Expr) -> Result<Typed, SqlError> {
         let earlier = self.views.mentions.as_mut().map(|mentions| take(&mut mentions.columns));
-        let value = self.expr(operand);
+        let mut value = self.expr(operand);
+        // The columns of a missing row are null anyway.
+        if let (Ok(value), ast::ExprKind::Column(names)) = (&mut value, &operand.kind)
+            && self.levels.iter().any(|level| level.scope.has_table(None, &names[0].text))
+            && let Expr::Case { branches, .. } = &value.expr
+            && let [(_, row @ Expr::Row { is_whole: true, .. })] = branches.as_slice()
+        {
+            value.expr = row.clone();
+        }
         if let (Some(mentions), Some(earlier)) = (&mut self.views.mentions, earlier) {
             let mut own = std::mem::replace(&mut mentions.columns, earlier);
             if let Ok(Typed { expr: Expr::Row { ty, is_whole: true, .. }, .. }) = &value {

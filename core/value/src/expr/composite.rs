@@ -44,7 +44,7 @@ impl<'a> Evaluation<'a> {
                     .slice(bound(low, 1)?.listed(), bound(high, i64::MAX)?.listed())
                     .map_or(Datum::Null, |part| Datum::Array(part.into()))
             }
-            Expr::Row { ty, items, is_whole } => {
+            Expr::Row { ty, items, .. } => {
                 self.step(items.len());
                 let (mut values, mut bytes) = (Vec::with_capacity(items.len()), 0);
                 for item in items {
@@ -54,9 +54,7 @@ impl<'a> Evaluation<'a> {
                     values.push(value);
                 }
                 check_array(fields_bytes(&values))?;
-                if *is_whole && values.iter().all(Datum::is_null) {
-                    return Ok(Cow::Owned(Datum::Null));
-                }
+
                 Datum::Record(Arc::new(Record { ty: Arc::clone(ty), values }))
             }
             Expr::Field { record, at } => match &*self.value(record, depth)? {

@@ -271,8 +271,7 @@ pub enum Expr {
         ty: Arc<RowType>,
         /// The values of the fields.
         items: Vec<Expr>,
-        /// Whether it is the row of a table. It is null if all fields are null, because an outer join may lack the
-        /// row.
+        /// Whether it is the row of a table. Its comparisons are those of a composite value.
         is_whole: bool,
     },
     /// A field of a composite value.

@@ -536,3 +536,22 @@ fn literals_share_a_plan_without_changing_answers() {
     let gone = world.query(&client, "select a, b from t where a = 1");
     assert!(gone.starts_with("ERROR 42P01: relation \"t\" does not exist @"), "{gone}");
 }
+
+#[test]
+fn a_statement_that_is_parsed_after_a_schema_change_has_the_new_types() {
+    let mut world = World::new();
+    let client = world.client();
+    for sql in ["create table t (a char(3))", "table t", "alter table t alter a type text"] {
+        world.query(&client, sql);
+    }
+    for request in [
+        parse("", "insert into t values ($1)"),
+        bind("", &["a "], &[]),
+        execute(0),
+        ClientRequest::Sync,
+    ] {
+        client.send(request);
+    }
+    assert_eq!(crate::harness::new_replies(&mut world, &client), "INSERT 0 1\n");
+    assert_eq!(world.query(&client, "select length(a) from t"), "2\nSELECT 1\n");
+}

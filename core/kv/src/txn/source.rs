@@ -213,4 +213,9 @@ impl TxnSource {
             }
         }
     }
+
+    /// Returns the newest catalog version of the cluster, or `None` if that needs a request.
+    pub fn leased_catalog_version(&self) -> Option<u64> {
+        self.oracle.leased_catalog_version()
+    }
 }

@@ -53,12 +53,13 @@ pub(super) enum Lookup {
 }
 
 impl PlanCache {
+    /// Removes a statement, so that its next run plans it again.
     fn remove(&mut self, sql: &str) {
         let mut scratch = std::mem::take(&mut self.scratch);
         if shardforge_parser::normalize(sql, &mut scratch)
-            && let Some(entry) = self.entries.get_mut(scratch.key())
+            && self.entries.remove(scratch.key()).is_some()
         {
-            entry.prepared = None;
+            self.order.retain(|key| key != scratch.key());
         }
         self.scratch = scratch;
     }
@@ -121,7 +122,7 @@ impl Session {
     }
 
     /// Runs a cached statement. Returns `None` if the caller must run the text itself. This is so after an error with
-    /// a position, because the position would refer to the text without literals, and if the result has other columns.
+    /// a position, because the position would refer to the text without literals, and if the types of literals or results have changed.
     pub(super) async fn run_cached(&mut self, sql: &str, hit: Hit) -> Option<Result<(), SqlError>> {
         let Hit { prepared, parameters } = hit;
         let request = Request { prepared, parameters, formats: None, autocommit: true };
@@ -146,6 +147,7 @@ impl Session {
 
     /// Prepares a statement of the API, or takes it from the cache.
     pub(super) async fn prepare_for_call(&mut self, sql: &str) -> Result<Rc<Prepared>, SqlError> {
+        self.services.catalog.follow(&self.services.source).await;
         let is_shared = self.shares_catalog();
         let (database, path, version) =
             (self.database.oid, self.search_path(), self.last_catalog().version());
@@ -181,7 +183,7 @@ impl Session {
         if plan.parameters.len() != hints.len() || PLAN_BYTES_MAX < plan.bytes {
             return None;
         }
-        prepared.parameters = plan.parameters.clone();
+        (prepared.parameters, prepared.literals) = (plan.parameters.clone(), Some(hints));
         prepared.fields = plan.fields.clone();
         values(sql, text.literals(), &prepared.parameters)?;
         prepared.keep_plan(plan);

@@ -43,6 +43,7 @@ impl Prepared {
             statement: Some(statement),
             work,
             parameters,
+            literals: None,
             rules: Vec::new(),
             fields,
             line: None,
@@ -115,6 +116,7 @@ impl Session {
                 statement: None,
                 work,
                 parameters,
+                literals: None,
                 rules: Vec::new(),
                 fields,
                 line,
@@ -195,6 +197,7 @@ impl Session {
         hints: &[Option<DataType>],
     ) -> Result<Rc<Planned>, SqlError> {
         let services = &self.services;
+        services.catalog.follow(&services.source).await;
         let held = match services.catalog.newest() {
             Some(catalog) => catalog,
             None => services.catalog.refresh(&services.source).await?,
@@ -284,12 +287,13 @@ impl Session {
                 return Ok(Rc::clone(plan));
             }
         }
-        let hints: Vec<_> = prepared.parameters.iter().cloned().map(Some).collect();
-        let plan = self.plan(statement, &hints, open.catalog().await?)?;
-        if let (Some(known), Some(new)) = (&prepared.fields, &plan.fields)
-            && !(planned::same_types(known, new)
-                && known.iter().zip(&**new).all(|(old, new)| old.name == new.name))
-        {
+        let declared = || prepared.parameters.iter().cloned().map(Some).collect();
+        let plan = self.plan(
+            statement,
+            &prepared.literals.clone().unwrap_or_else(declared),
+            open.catalog().await?,
+        )?;
+        if !prepared.fits(&plan) {
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, RESULT_CHANGED));
         }
         if !open.has_own_catalog() {

@@ -10,6 +10,7 @@ use crate::context::telemetry::StatementCounters;
 use crate::context::wire::Formats;
 use crate::execute::cursor::Cursor;
 use crate::execute::planned::Planned;
+use crate::execute::planned::same_types;
 use crate::protocol::FieldDescription;
 use shardforge_parser::ast::Statement;
 use shardforge_planner::catalog::objects::TypeRules;
@@ -39,6 +40,8 @@ pub(super) struct Prepared {
     pub(super) work: Work,
     /// The types of its parameters.
     pub(super) parameters: Vec<DataType>,
+    /// Set if its parameters stand for literals: the type of each, unless that depends on the catalog.
+    pub(super) literals: Option<Vec<Option<DataType>>>,
     /// The domains and precisions of the parameters that PREPARE has declared.
     pub(super) rules: Vec<TypeRules>,
     /// The columns of its result, if it has one.
@@ -52,6 +55,15 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    /// Whether a new plan has the same result columns, and gives the literals the same types.
+    pub(super) fn fits(&self, plan: &Planned) -> bool {
+        (self.literals.is_none() || self.parameters == plan.parameters)
+            && self.fields.as_ref().zip(plan.fields.as_ref()).is_none_or(|(known, new)| {
+                same_types(known, new)
+                    && known.iter().zip(&**new).all(|(old, new)| old.name == new.name)
+            })
+    }
+
     /// Returns the columns as described to the client.
     pub(super) fn described(&self, formats: &Formats) -> Option<Rc<[FieldDescription]>> {
         let fields = self.fields.as_ref()?;

@@ -71,6 +71,17 @@ impl CatalogCache {
         Ok(catalog)
     }
 
+    /// Loads the schema changes that were acknowledged, if the cluster answers. It needs no request while the node has a lease
+    /// for the cached version.
+    pub async fn follow(&self, source: &Rc<TxnSource>) {
+        if source.leased_catalog_version().is_none_or(|newest| self.version.get() < newest)
+            && !source.lacks_majority()
+        {
+            // Ignore a failure. A stale read can do with the cached snapshot, and any other statement fails later.
+            let _ = Box::pin(self.refresh(source)).await;
+        }
+    }
+
     /// Drops the cached snapshot. An older one does not take its place.
     pub fn clear(&self) {
         self.newest.take();

@@ -59,6 +59,8 @@ impl Binder<'_> {
         }
         if sets.len() == 1 {
             sets.clear();
+        } else if let Some(call) = &mut self.inlined {
+            call.has_sets = true;
         }
         Ok(GroupKeys { keys: keys.into_iter().map(|(key, _)| key).collect(), sets })
     }

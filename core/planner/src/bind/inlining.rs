@@ -33,6 +33,8 @@ const ARGUMENT_NODES_MAX: usize = 64;
 pub(super) struct InlinedCall {
     routine: Rc<RoutineDescriptor>,
     args: Vec<Expr>,
+    /// Whether the query has grouping sets. They would take an argument and an equal constant for the same key.
+    pub(super) has_sets: bool,
 }
 
 impl InlinedCall {
@@ -71,7 +73,6 @@ fn is_simple(routine: &RoutineDescriptor) -> bool {
         && !(options.is_plpgsql || options.strict || options.security_definer)
         && options.search_path.is_none()
         && options.body.len() <= BODY_BYTES_MAX
-        && routine.domain.is_none()
         && routine.parameters.iter().all(|own| own.domain.is_none() && !own.ty.is_transient())
 }
 
@@ -113,7 +114,9 @@ impl Binder<'_> {
         let Some(routine) = self
             .names
             .scope()
-            .and_then(|scope| scope.catalog.routine(*oid))
+            .and_then(|scope| {
+                scope.catalog.routine(*oid).filter(|own| scope.catalog.result_domain(own).is_none())
+            })
             .filter(|own| is_simple(own) && are_constant(args))
         else {
             return Ok(None);
@@ -125,9 +128,11 @@ impl Binder<'_> {
         };
         let (levels, ctes, changes) =
             (take(&mut self.levels), take(&mut self.visible_ctes), self.changes.len());
-        self.inlined = Some(InlinedCall { routine: Rc::clone(routine), args: args.to_vec() });
+        self.inlined =
+            Some(InlinedCall { routine: Rc::clone(routine), args: args.to_vec(), has_sets: false });
         let bound = self.nested(|binder| binder.query(&query, None));
-        (self.levels, self.visible_ctes, self.inlined) = (levels, ctes, None);
+        (self.levels, self.visible_ctes) = (levels, ctes);
+        let has_sets = self.inlined.take().is_some_and(|call| call.has_sets);
         let (bound, _) = bound.map_err(SqlError::without_position)?;
         if changes < self.changes.len() {
             return Err(SqlError::unsupported("a change of rows in a non-volatile function"));
@@ -141,6 +146,7 @@ impl Binder<'_> {
             own.ty == wanted.ty || own.ty.without_modifier() == wanted.ty
         };
         Ok((query.locking.is_empty()
+            && !has_sets
             && bound.fields.len() == fields.len()
             && bound.fields.iter().zip(fields).all(fits))
         .then_some(bound.plan))

@@ -11,6 +11,7 @@ use crate::plan::{LogicalPlan, SubqueryKind};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_parser::ast::{self, ExprKind, LikeKind, Query};
 
+use shardforge_value::datum::Datum;
 use shardforge_value::expr::{CompareOp, Expr};
 use shardforge_value::functions::{self, FunctionId};
 use shardforge_value::types::dimensions::stacked_type;
@@ -74,10 +75,7 @@ impl Binder<'_> {
                 Ok(boolean(Expr::IsBool { expr, value: *value, negated: *negated }, position))
             }
             ExprKind::IsDistinct { left, right, negated } => {
-                let (left, right) = (self.expr(left)?, self.expr(right)?);
-                let (left, right) = self.comparable("=", left, right, position)?;
-                let (left, right) = (Box::new(left.expr), Box::new(right.expr));
-                Ok(boolean(Expr::IsDistinct { left, right, negated: *negated }, position))
+                self.is_distinct([left, right], *negated, position)
             }
             ExprKind::InList { operand, list, negated } => {
                 self.in_list(operand, list, *negated, position)
@@ -114,6 +112,25 @@ impl Binder<'_> {
             }
             _ => Err(SqlError::unsupported("this predicate").at(position)), // the caller passes only predicates
         }
+    }
+
+    fn is_distinct(
+        &mut self,
+        [left, right]: [&ast::Expr; 2],
+        negated: bool,
+        position: u32,
+    ) -> Result<Typed, SqlError> {
+        let (left, right) = (self.expr(left)?, self.expr(right)?);
+        // A literal NULL needs no operator of the type.
+        let is_null = |own: &Typed| matches!(own.expr, Expr::Const(Datum::Null, DataType::Unknown));
+        let (left, right) = match (is_null(&left) || is_null(&right))
+            && comparison_type(&left.ty, &right.ty).is_none()
+        {
+            true => (left, right),
+            false => self.comparable("=", left, right, position)?,
+        };
+        let (left, right) = (Box::new(left.expr), Box::new(right.expr));
+        Ok(boolean(Expr::IsDistinct { left, right, negated }, position))
     }
 
     fn like(

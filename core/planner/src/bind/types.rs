@@ -179,12 +179,8 @@ pub fn restricted(mut expr: Expr, ty: &DataType, rules: TypeRules) -> Expr {
 
 /// Applies the domains and precisions of a table's columns to an expression, if `ty` is the type of that table's rows.
 pub(super) fn restricted_row(expr: Expr, ty: &DataType, names: &dyn Names) -> Expr {
-    let DataType::Row(row) = ty else { return expr };
-    let table = names.scope().and_then(|scope| scope.catalog.table_by_oid(row.oid));
-    let has_rules = table.is_some_and(|table| {
-        table.columns.iter().any(|column| column.rules != TypeRules::default())
-    });
-    restricted(expr, ty, TypeRules { precision: None, domain: has_rules.then_some(row.oid) })
+    let domain = names.scope().and_then(|scope| scope.catalog.restricted_table(ty));
+    restricted(expr, ty, TypeRules { precision: None, domain })
 }
 
 /// Returns the name of a time, timestamp or interval type with a precision.

@@ -1,5 +1,6 @@
 //! Descriptors of functions, procedures and triggers.
 
+use super::snapshot::Catalog;
 use super::stored::{StoredSql, decode_resolved, resolutions};
 use super::system_table::{Described, SystemTable};
 use bytes::Bytes;
@@ -135,4 +136,21 @@ pub struct TriggerDescriptor {
     pub arguments: Vec<String>,
     /// Whether it fires.
     pub enabled: bool,
+}
+
+impl Catalog {
+    /// Returns the OID of the table with a row type, if one of its columns has a domain or a precision.
+    pub(crate) fn restricted_table(&self, ty: &DataType) -> Option<u32> {
+        let DataType::Row(row) = ty else { return None };
+        self.table_by_oid(row.oid)?
+            .columns
+            .iter()
+            .any(|own| own.rules != Default::default())
+            .then_some(row.oid)
+    }
+
+    /// Returns the OID of the domain or table whose rules apply to the result of a routine.
+    pub fn result_domain(&self, routine: &RoutineDescriptor) -> Option<u32> {
+        routine.domain.or_else(|| self.restricted_table(&routine.returns))
+    }
 }

@@ -113,7 +113,7 @@ pub(super) async fn call(
         .map(|(at, _)| at)
         .collect();
     let has_domain = |own: &RoutineParameter| own.mode.is_output() && own.domain.is_some();
-    if routine.domain.is_some() || routine.parameters.iter().any(has_domain) {
+    if catalog.result_domain(routine).is_some() || routine.parameters.iter().any(has_domain) {
         frame.restricted = Some(Rc::clone(routine));
     }
     frame.run(context).await
@@ -129,8 +129,9 @@ pub(super) async fn restrict_result(
     let rules = |domain| TypeRules { precision: None, domain };
     let (fields, ty): (Vec<_>, _) =
         (outputs.map(|own| rules(own.domain)).collect(), routine.result());
-    let restrict = async |value| match routine.domain {
-        Some(_) => restrict_value(value, &ty, rules(routine.domain), context).await,
+    let domain = context.catalog()?.result_domain(routine);
+    let restrict = async |value| match domain {
+        Some(_) => restrict_value(value, &ty, rules(domain), context).await,
         None => restrict_fields(value, &fields, context).await,
     };
     match result {

@@ -297,6 +297,8 @@ pub struct Rename {
     pub name: ObjectName,
     /// `IF EXISTS`
     pub if_exists: bool,
+    /// `ONLY`
+    pub only: bool,
     /// What gets another name.
     pub part: RenamedPart,
     /// The new name.

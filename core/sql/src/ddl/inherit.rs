@@ -45,6 +45,32 @@ pub(super) struct Recursion {
     pub(super) retyped: Vec<(String, ColumnChange)>,
 }
 
+/// Returns the error for a change that ONLY does not allow.
+fn needs_partitions(message: &str) -> SqlError {
+    SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message)
+        .hint("Do not specify the ONLY keyword.")
+}
+
+/// With ONLY, a table can get NOT NULL if its partitions have it, and cannot lose it.
+fn check_only_not_null(
+    part: &TableDescriptor,
+    at: usize,
+    is_nullable: bool,
+) -> Result<(), SqlError> {
+    if is_nullable {
+        return Err(needs_partitions(
+            "cannot remove constraint from only the partitioned table when partitions exist",
+        ));
+    } else if part.columns[at].nullable {
+        let detail = format!(
+            "Column \"{}\" of relation \"{}\" is not already NOT NULL.",
+            part.columns[at].name, part.name
+        );
+        return Err(needs_partitions("constraint must be added to child tables too").detail(detail));
+    }
+    Ok(())
+}
+
 /// Checks a descriptor that has replaced `old`, and changes the partitions of its table.
 pub(super) async fn replaced(
     old: &TableDescriptor,
@@ -68,11 +94,7 @@ pub(super) async fn replaced(
     let shape =
         |table: &TableDescriptor| (table.next_column(), table.columns.len(), table.checks.len());
     if how.only && (shape(old) != shape(new) || !how.retyped.is_empty()) {
-        return Err(SqlError::new(
-            sqlstate::INVALID_TABLE_DEFINITION,
-            "this change must apply to the partitions too",
-        )
-        .hint("Do not specify the ONLY keyword."));
+        return Err(needs_partitions("this change must apply to the partitions too"));
     }
     if new.foreign_keys.iter().any(|key| key.table == new.oid && !old.foreign_keys.contains(key)) {
         foreign_key::raise_versions(new.oid, new.oid, context).await?;
@@ -236,6 +258,9 @@ async fn follow_columns(
             (own.default, own.generated) = (wanted.default, None);
         }
         if before.nullable != wanted.nullable {
+            if how.only {
+                check_only_not_null(&change.new, at, wanted.nullable)?;
+            }
             alter_column::alter(
                 change,
                 at,

@@ -27,7 +27,8 @@ pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), S
         (Some(Relation::Index(..)), ObjectKind::Index | ObjectKind::Table) if is_whole => {
             return rename_index(what, context).await;
         }
-        (Some(Relation::Table(_)), ObjectKind::Index | ObjectKind::Table) => {
+        (Some(Relation::Table(table)), ObjectKind::Index | ObjectKind::Table) => {
+            check_only(what, table)?;
             return rename_table(what, context).await;
         }
         (Some(_), ObjectKind::Sequence) => "a sequence",
@@ -36,6 +37,20 @@ pub(super) async fn rename(what: &Rename, context: &ExecContext) -> Result<(), S
     };
     let message = format!("\"{}\" is not {kind}", what.name.name());
     Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message))
+}
+
+/// Fails with 42P16 if ONLY would leave the partitions with the old name of a column or a check.
+fn check_only(what: &Rename, table: &TableDescriptor) -> Result<(), SqlError> {
+    let (kind, name) = match &what.part {
+        _ if !what.only || table.partitions().is_empty() => return Ok(()),
+        RenamedPart::Column(name) => ("column", name),
+        RenamedPart::Constraint(name) if table.checks.iter().any(|own| own.name == name.text) => {
+            ("constraint", name)
+        }
+        RenamedPart::Constraint(_) | RenamedPart::Whole => return Ok(()),
+    };
+    let message = format!("inherited {kind} \"{name}\" must be renamed in child tables too");
+    Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message))
 }
 
 async fn rename_sequence(what: &Rename, context: &ExecContext) -> Result<(), SqlError> {

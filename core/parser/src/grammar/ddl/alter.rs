@@ -28,7 +28,7 @@ pub(super) fn alter_table(cursor: &mut Cursor, kind: ObjectKind) -> Result<State
         };
         cursor.expect("to")?;
         let (kind, to) = (ObjectKind::Table, cursor.name()?);
-        return Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }));
+        return Ok(Statement::Rename(Rename { kind, name, if_exists, only, part, to }));
     }
     if cursor.eat_all(&["attach", "partition"]) {
         return Ok(Statement::Object(Box::new(ObjectStatement::Attach(
@@ -60,7 +60,7 @@ pub(super) fn alter_index(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     cursor.expect("to")?;
     let (kind, part, to) = (ObjectKind::Index, RenamedPart::Whole, cursor.name()?);
-    Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }))
+    Ok(Statement::Rename(Rename { kind, name, if_exists, only: false, part, to }))
 }
 
 /// Parses the rest of `ALTER SEQUENCE`.
@@ -70,7 +70,7 @@ pub(super) fn alter_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError>
     if cursor.eat("rename") {
         cursor.expect("to")?;
         let (kind, part, to) = (ObjectKind::Sequence, RenamedPart::Whole, cursor.name()?);
-        return Ok(Statement::Rename(Rename { kind, name, if_exists, part, to }));
+        return Ok(Statement::Rename(Rename { kind, name, if_exists, only: false, part, to }));
     }
     if cursor.eat_all(&["owner", "to"]) {
         let (options, owner) = (Default::default(), Some(object::role(cursor)?));

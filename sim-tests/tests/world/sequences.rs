@@ -35,3 +35,18 @@ fn setval_takes_effect_on_all_nodes_at_once() {
     value(&mut world, &one, "DROP TABLE t");
     assert_eq!(value(&mut world, &two, insert), "42P01");
 }
+
+#[test]
+fn a_busy_sequence_reserves_larger_blocks_unless_it_is_short() {
+    for (ty, next) in [("bigint", "4033"), ("smallint", "2049")] {
+        let mut world = World::new(1, &Cluster::of(3), &FaultPlan::none(), Trace::default());
+        world.init();
+        let (one, two) = (Remote::of(&mut world), Remote::of(&mut world));
+        value(&mut world, &one, &format!("CREATE SEQUENCE s AS {ty}"));
+        assert_eq!(
+            value(&mut world, &one, "SELECT max(nextval('s')) FROM generate_series(1, 2000)"),
+            "2000"
+        );
+        assert_eq!(value(&mut world, &two, "SELECT nextval('s')"), next);
+    }
+}

@@ -72,7 +72,12 @@ async fn next_value(context: &ExecContext, sequence: &Rc<SequenceDescriptor>) ->
         }
         context.begin_wait().await;
         let version = context.catalog()?.version();
-        Box::pin(services.numbers.refill(&services.source, sequence, version)).await?;
+        Box::pin(
+            services
+                .numbers
+                .refill(&services.source, sequence, version, || services.clock.now().mono),
+        )
+        .await?;
     }
 }
 

@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::rc::Weak;
 
 use bytes::Bytes;
 
@@ -17,6 +18,8 @@ use super::rows;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::limit;
+use shardforge_base::time::Mono;
+use shardforge_kv::step::Mutex;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::error::from_failure;
 use shardforge_kv::txn::source::TxnSource;
@@ -29,6 +32,9 @@ use shardforge_planner::catalog::system_table::{Described, SystemTable};
 const OBJECT_BLOCK: u64 = 32;
 /// How many sequence values a node reserves at once, in addition to the sequence's own CACHE.
 const SEQUENCE_BLOCK: i64 = 64;
+/// A block that is used up within this time is followed by one of twice its size, up to a limit.
+const SHORT_LIFE: std::time::Duration = std::time::Duration::from_millis(100);
+const SEQUENCE_BLOCK_MAX: i64 = 4_096;
 /// How many numbers and values a recovery from the loss of a majority skips.
 const SKIPPED: u64 = 1_000_000;
 /// For how many sequences a node keeps a block.
@@ -40,6 +46,8 @@ const WAIT: LockWait = LockWait::Timeout(std::time::Duration::from_secs(10));
 pub struct Numbers {
     objects: RefCell<VecDeque<u32>>,
     sequences: RefCell<BTreeMap<u32, Block>>,
+    /// The sequences whose next block is being reserved. Further sessions wait for it.
+    refills: RefCell<BTreeMap<u32, Weak<Mutex<()>>>>,
 }
 
 /// Reserved values: `next`, `next + increment` and so on, `left` in number.
@@ -50,6 +58,8 @@ struct Block {
     left: i64,
     /// [`SequenceDescriptor::sets`] when the block was reserved.
     sets: u32,
+    /// Its first size, and the time at which it was reserved.
+    reserved: (i64, Mono),
 }
 
 impl Block {
@@ -96,8 +106,28 @@ impl Numbers {
         source: &Rc<TxnSource>,
         sequence: &SequenceDescriptor,
         catalog_version: u64,
+        now: impl Fn() -> Mono,
     ) -> Result<(), SqlError> {
-        let block = retried(IfUnknown::Repeat, || take_values(source, sequence, catalog_version));
+        let turns = self.turns(sequence.oid);
+        let _turn = turns.lock().await;
+        let count = match self
+            .sequences
+            .borrow()
+            .get(&sequence.oid)
+            .filter(|last| sequence.sets <= last.sets)
+        {
+            Some(last) if 0 < last.left => return Ok(()),
+            Some(Block { reserved: (size, at), .. }) if now().since(*at) < SHORT_LIFE => {
+                size.saturating_mul(2)
+            }
+            _ => SEQUENCE_BLOCK,
+        };
+        // The gaps must not use up a short sequence.
+        let values = sequence.max.abs_diff(sequence.min) / sequence.increment.unsigned_abs();
+        let count =
+            count.min((values >> 16).cast_signed()).clamp(SEQUENCE_BLOCK, SEQUENCE_BLOCK_MAX);
+        let block =
+            retried(IfUnknown::Repeat, || take_values(source, (sequence, count), catalog_version));
         let block = block.await?;
         let Some(block) = block else {
             return Err(exhausted(sequence));
@@ -106,8 +136,17 @@ impl Numbers {
         if SEQUENCES_MAX <= sequences.len() {
             sequences.pop_first(); // its values become a gap
         }
-        sequences.insert(sequence.oid, block);
+        sequences.insert(sequence.oid, Block { reserved: (count, now()), ..block });
         Ok(())
+    }
+
+    fn turns(&self, sequence: u32) -> Rc<Mutex<()>> {
+        let mut all = self.refills.borrow_mut();
+        all.retain(|_, own| 0 < own.strong_count());
+        let own =
+            all.get(&sequence).and_then(Weak::upgrade).unwrap_or_else(|| Rc::new(Mutex::new(())));
+        all.insert(sequence, Rc::downgrade(&own));
+        own
     }
 
     /// Drops the reserved block of a sequence that was set or dropped.
@@ -219,7 +258,7 @@ impl Restarted {
     ///
     /// 2200H at the end of the sequence.
     pub fn draw(&mut self) -> Result<i64, SqlError> {
-        let Some((mut block, _)) = block_from(&self.sequence, self.next) else {
+        let Some((mut block, _)) = block_from(&self.sequence, self.next, 1) else {
             return Err(exhausted(&self.sequence));
         };
         let value = block.draw();
@@ -302,7 +341,7 @@ async fn take_objects(source: &Rc<TxnSource>) -> Result<u64, TxnError> {
 
 async fn take_values(
     source: &Rc<TxnSource>,
-    sequence: &SequenceDescriptor,
+    (sequence, count): (&SequenceDescriptor, i64),
     catalog_version: u64,
 ) -> Result<Option<Block>, TxnError> {
     let txn = source.begin(TxnOptions::default());
@@ -313,7 +352,7 @@ async fn take_values(
     let Some(first) = found.map_or(Some(Some(sequence.start)), |row| decode_next(&row.row)) else {
         return Err(TxnError::Corrupted("value of a sequence".to_owned()));
     };
-    let Some((block, after)) = block_from(sequence, first) else {
+    let Some((block, after)) = block_from(sequence, first, count) else {
         txn.rollback().await?;
         return Ok(None);
     };
@@ -333,7 +372,11 @@ async fn take_values(
 
 /// Returns the block that begins at `next`, and the value after it. Returns `None` if the sequence has
 /// reached its end.
-fn block_from(sequence: &SequenceDescriptor, next: Option<i64>) -> Option<(Block, Option<i64>)> {
+fn block_from(
+    sequence: &SequenceDescriptor,
+    next: Option<i64>,
+    count: i64,
+) -> Option<(Block, Option<i64>)> {
     let increment = sequence.increment;
     let inside = |value: &i64| (sequence.min..=sequence.max).contains(value);
     let begin = if 0 < increment { sequence.min } else { sequence.max };
@@ -347,10 +390,13 @@ fn block_from(sequence: &SequenceDescriptor, next: Option<i64>) -> Option<(Block
     } else {
         sequence.min.abs_diff(first) / increment.unsigned_abs()
     };
-    let wanted = sequence.cache.max(SEQUENCE_BLOCK).max(1);
+    let wanted = sequence.cache.max(count);
     let left = i64::try_from(room).unwrap_or(i64::MAX).saturating_add(1).min(wanted);
     let after = increment.checked_mul(left).and_then(|step| first.checked_add(step));
-    Some((Block { next: first, increment, left, sets: sequence.sets }, after))
+    Some((
+        Block { next: first, increment, left, sets: sequence.sets, reserved: Default::default() },
+        after,
+    ))
 }
 
 /// The tables whose rows [`skip_numbers`] needs.

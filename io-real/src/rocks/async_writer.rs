@@ -26,13 +26,20 @@ use shardforge_core::storage::port::{
 };
 use shardforge_core::storage::versioned::split_physical;
 
+use super::ingest;
 use super::store::RocksStore;
 use super::worker::Job;
 use crate::workers::Report;
+use shardforge_core::base::key::Span;
 
 /// The stores are congested from when more bytes are waiting until half of them are applied.
 const BYTES_MAX: usize = 16 << 20;
 const FULL_BYTES_MAX: usize = 1 << 30;
+/// Loads of this size or number are written together. They do not count as waiting.
+const GATHERED_BYTES_MAX: usize = 24 << 20;
+const GATHERED_MAX: usize = 1_024;
+/// How long a load waits for its next batch.
+const LOAD_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Time between two attempts to write to a full disk.
 const SPACE_PAUSE: Duration = Duration::from_millis(100);
 /// Approximate size of an operation without its key and value.
@@ -198,16 +205,28 @@ fn run(inbox: &Receiver<Step>, progress: &Progress, jobs: &Sender<Job>) {
     while let Some(step) = received.pop_front().or_else(|| inbox.recv().ok()) {
         match step {
             Step::Apply(store, batch, bytes) => {
-                let on_full = || refuse_reads(inbox, &mut received);
-                // Report a panic as an error. Otherwise reads would wait for the thread forever.
-                let written =
-                    catch_unwind(AssertUnwindSafe(|| apply(&store, &batch, progress, on_full)));
-                if let Err(error) = written.unwrap_or_else(|_| Err(panicked())) {
-                    return fail(progress, store.id(), error);
+                let mut batches = vec![(store, batch)];
+                if batches[0].1.is_load() {
+                    gather_loads(&mut batches, inbox, &mut received, progress);
+                    let ingested = catch_unwind(AssertUnwindSafe(|| ingest::ingest(&mut batches)));
+                    if let Err((store, error)) =
+                        ingested.unwrap_or_else(|_| Err((batches[0].0.id(), panicked())))
+                    {
+                        return fail(progress, store, error);
+                    }
                 }
-                drop((store, batch));
+                let count = batches.len() as u64;
+                for (store, batch) in batches {
+                    let on_full = || refuse_reads(inbox, &mut received);
+                    // Report a panic as an error. Otherwise reads would wait for the thread forever.
+                    let written =
+                        catch_unwind(AssertUnwindSafe(|| apply(&store, &batch, progress, on_full)));
+                    if let Err(error) = written.unwrap_or_else(|_| Err(panicked())) {
+                        return fail(progress, store.id(), error);
+                    }
+                }
                 progress.note(|state| {
-                    state.applied += 1;
+                    state.applied += count;
                     state.waiting_bytes -= bytes;
                     state.is_full = false;
                 });
@@ -219,6 +238,30 @@ fn run(inbox: &Receiver<Step>, progress: &Progress, jobs: &Sender<Job>) {
             }
             // The worker ends after this thread, so sending cannot fail.
             Step::Then(job) => drop(jobs.send(job)),
+        }
+    }
+}
+
+/// Adds the loads that follow a first one, until another step comes or they are enough for table files.
+fn gather_loads(
+    batches: &mut Vec<(RocksStore, Arc<WriteBatch>)>,
+    inbox: &Receiver<Step>,
+    received: &mut VecDeque<Step>,
+    progress: &Progress,
+) {
+    let mut gathered = 0;
+    while gathered < GATHERED_BYTES_MAX
+        && batches.len() < GATHERED_MAX
+        && received.is_empty()
+        && let Ok(step) = inbox.recv_timeout(LOAD_PAUSE_MAX)
+    {
+        match step {
+            Step::Apply(store, batch, bytes) if batch.is_load() => {
+                batches.push((store, batch));
+                gathered += bytes;
+                progress.note(|state| state.waiting_bytes -= bytes);
+            }
+            other => received.push_back(other),
         }
     }
 }
@@ -248,7 +291,7 @@ fn bytes_of(batch: &WriteBatch) -> usize {
         WriteOp::Put(_, key, value) => key.len() + value.len(),
         WriteOp::Delete(_, key) => key.len(),
         WriteOp::DeleteRange(_, span) => span.start.0.len() + span.end.0.len(),
-        WriteOp::PutPacked(_, pairs) => pairs.len(),
+        WriteOp::PutPacked(_, pairs) | WriteOp::Load(_, _, pairs) => pairs.len(),
     };
     batch.ops.iter().map(|op| OP_BYTES + bytes(op)).sum()
 }
@@ -259,6 +302,7 @@ pub(super) fn touches(batch: &WriteBatch, request: &ReadRequest) -> bool {
         WriteOp::Put(family, key, _) | WriteOp::Delete(family, key) => {
             asks_for(request, *family, key)
         }
+        WriteOp::Load(family, span, _) => family_of(request) == *family && reaches(request, span),
         WriteOp::DeleteRange(family, _) | WriteOp::PutPacked(family, _) => {
             family_of(request) == *family
         }
@@ -274,6 +318,18 @@ fn family_of(request: &ReadRequest) -> Family {
         | ReadRequest::ChangedIn { family, .. } => *family,
         ReadRequest::Filtered(read) => family_of(&read.request),
         ReadRequest::Block { .. } => Family::Data,
+    }
+}
+
+/// Whether a read may return a version of a key in a span.
+fn reaches(request: &ReadRequest, keys: &Span) -> bool {
+    match request {
+        ReadRequest::Filtered(read) => reaches(&read.request, keys),
+        ReadRequest::Get { .. } | ReadRequest::Scan { .. } => true,
+        ReadRequest::VersionsAt { keys: wanted, .. } => wanted.iter().any(|key| keys.contains(key)),
+        ReadRequest::ScanVersions { span, .. }
+        | ReadRequest::Block { span, .. }
+        | ReadRequest::ChangedIn { span, .. } => span.start < keys.end && keys.start < span.end,
     }
 }
 

@@ -8,7 +8,8 @@
 //!
 //! # Invariants
 //!
-//! * A flush covers all column families (`atomic_flush`), so after a crash they contain the same moment.
+//! * A flush covers all column families (`atomic_flush`), so after a crash they contain the same moment. Only the rows
+//!   of a load can be ahead of it.
 //! * All stores share one block cache and one limit for memtables.
 //! * The caller never waits for a write, a flush or a compaction.
 //! * No write goes to RocksDB's own log.
@@ -18,6 +19,7 @@ mod async_writer;
 #[cfg(test)]
 mod conformance;
 mod encrypted;
+mod ingest;
 mod memtables;
 mod options;
 mod snapshot;

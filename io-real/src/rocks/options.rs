@@ -142,6 +142,13 @@ impl Shared {
         options
     }
 
+    /// Returns the options of a table file with versions that is written outside of its store.
+    pub(super) fn table_file(&self) -> Options {
+        let mut options = self.family(Family::Data);
+        self.environment.iter().for_each(|environment| options.set_env(environment));
+        options
+    }
+
     /// Returns the options of a column family.
     pub(super) fn family(&self, family: Family) -> Options {
         let versioned = matches!(family, Family::Data | Family::Index);

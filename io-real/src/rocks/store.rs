@@ -34,6 +34,8 @@ pub(super) struct RocksStore {
     /// Counts the verifications. One ends when the next begins.
     pub(super) verifications: Arc<AtomicU64>,
     pub(super) environment: Option<rocksdb::Env>,
+    /// The options of a table file with versions.
+    pub(super) file_options: Arc<rocksdb::Options>,
     fills_cache: bool,
 }
 
@@ -57,12 +59,14 @@ impl RocksStore {
         });
         let db = DB::open_cf_descriptors(shared.database(), path, families)
             .map_err(|e| explain_open(id, &e))?;
+        super::ingest::remove_file(path)?;
         let db = Arc::new(db);
         shared.memtables.add(id, &db);
         Ok(Self {
             id,
             path: path.into(),
             broken: Arc::default(),
+            file_options: Arc::new(shared.table_file()),
             fills_cache: true,
             verifications: Arc::default(),
             db,
@@ -80,6 +84,7 @@ impl RocksStore {
             id,
             path: path.into(),
             broken: Arc::default(),
+            file_options: Arc::new(shared.table_file()),
             fills_cache: true,
             verifications: Arc::default(),
             environment: None,
@@ -117,7 +122,7 @@ impl RocksStore {
                         out.delete_range_cf(self.family(*f)?, &span.start.0, &span.end.0);
                     }
                     WriteOp::DeleteRange(..) => {}
-                    WriteOp::PutPacked(f, pairs) => {
+                    WriteOp::PutPacked(f, pairs) | WriteOp::Load(f, _, pairs) => {
                         let family = self.family(*f)?;
                         pairs.iter().for_each(|(key, value)| out.put_cf(family, key, value));
                     }

@@ -3,6 +3,8 @@
 use super::version::{self, HEADER_BYTES_MAX, STAMP_BYTES, VersionHeader};
 use crate::storage::packed::{PackedPairs, Packer};
 use shardforge_base::codec::CodecError;
+use shardforge_base::key::Key;
+use shardforge_base::key::Span;
 use shardforge_base::limit;
 use shardforge_base::timestamp::Timestamp;
 
@@ -81,6 +83,15 @@ pub fn rows(pairs: &PackedPairs) -> impl Iterator<Item = (&[u8], &[u8])> {
     pairs.iter().map(|(store_key, value)| {
         (&store_key[..store_key.len().saturating_sub(STAMP_BYTES)], value)
     })
+}
+
+/// Returns the smallest span that contains all keys.
+pub fn span(pairs: &PackedPairs) -> Span {
+    let ends = rows(pairs)
+        .map(|(key, _)| (key, key))
+        .reduce(|all, own| (all.0.min(own.0), all.1.max(own.1)));
+    let (first, last) = ends.unwrap_or_default();
+    Span { start: first.to_vec().into(), end: Key::from(last.to_vec()).successor() }
 }
 
 #[cfg(test)]

@@ -314,7 +314,7 @@ impl Machine {
             Part::Ingest { at, index, remember, rows, .. } => {
                 self.commits.set(self.commits.get() + 1);
                 self.newest.borrow_mut().loaded(load::rows(&rows), at, remember);
-                batch.ops.push(WriteOp::PutPacked(family_of(index), rows));
+                batch.ops.push(WriteOp::Load(family_of(index), load::span(&rows).into(), rows));
             }
             Part::OracleLimit(limit) => {
                 let mut state = self.state.borrow_mut();

@@ -57,6 +57,10 @@ pub enum WriteOp {
     DeleteRange(Family, Span),
     /// Sets many keys.
     PutPacked(Family, PackedPairs),
+    /// Sets many versions of keys in a span, for a table or an index that no other transaction can see. If the batch has only
+    /// such writes and the applied position ([`WriteBatch::is_load`]), they may become durable before that position, after all
+    /// earlier batches.
+    Load(Family, Box<Span>, PackedPairs),
 }
 
 /// Writes that are applied together.
@@ -67,6 +71,11 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
+    /// Whether it consists of [`WriteOp::Load`], and of one pair of `Meta` at the end.
+    pub fn is_load(&self) -> bool {
+        matches!(&self.ops[..], [loads @ .., WriteOp::Load(..), WriteOp::Put(Family::Meta, ..)] if loads.iter().all(|op| matches!(op, WriteOp::Load(..))))
+    }
+
     /// Sets a key.
     pub fn put(&mut self, family: Family, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.ops.push(WriteOp::Put(family, key.into(), value.into()));

@@ -181,17 +181,15 @@ impl Transaction {
                 .await?;
             }
         }
-        for ((shard, index), mut packer) in packers {
-            if !packer.is_empty() {
-                let rows = packer.take();
+        let rest = packers.into_iter().filter(|(_, packer)| !packer.is_empty()).map(
+            |((shard, index), mut packer)| {
                 self.ingest_batch(
                     shard,
-                    IngestBody { txn, at, index, remember: add_to_cache, rows },
+                    IngestBody { txn, at, index, remember: add_to_cache, rows: packer.take() },
                 )
-                .await?;
-            }
-        }
-        Ok(())
+            },
+        );
+        futures_util::future::try_join_all(rest).await.map(drop)
     }
 
     async fn ingest_batch(&self, shard: ShardId, body: IngestBody) -> Result<(), TxnError> {

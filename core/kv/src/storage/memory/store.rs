@@ -37,6 +37,11 @@ pub struct Pinned {
 impl MemoryStore {
     /// Applies a batch without making it durable.
     pub fn write(&mut self, batch: &WriteBatch, faults: &Faults) {
+        if batch.is_load() {
+            let (rows, position) = batch.ops.split_at(batch.ops.len() - 1);
+            self.write_part(rows.iter());
+            return self.write_part(position.iter());
+        }
         let whole = |_: &&WriteOp| true;
         bug!(
             faults,
@@ -62,7 +67,7 @@ impl MemoryStore {
                 WriteOp::Delete(family, key) => {
                     undo.push((*family, key.clone(), map.remove(key)));
                 }
-                WriteOp::PutPacked(family, pairs) => {
+                WriteOp::PutPacked(family, pairs) | WriteOp::Load(family, _, pairs) => {
                     for (key, value) in pairs.iter() {
                         let (key, value) = (pairs.share(key), pairs.share(value));
                         undo.push((*family, key.clone(), map.insert(key, value)));
@@ -206,7 +211,8 @@ fn family_of(op: &WriteOp) -> Family {
         WriteOp::Put(family, ..)
         | WriteOp::Delete(family, _)
         | WriteOp::DeleteRange(family, _)
-        | WriteOp::PutPacked(family, _) => *family,
+        | WriteOp::PutPacked(family, _)
+        | WriteOp::Load(family, ..) => *family,
     }
 }
 

@@ -13,6 +13,7 @@ use super::conjuncts;
 use super::estimate::{HASHED_ROW, KEYED_ROW, SEEK, estimate};
 use super::lower::{Lowering, fold};
 use super::restriction::column_of;
+use super::selectivity::Selectivity;
 use super::{equivalence, initial, not_in, order};
 use crate::plan::{Aggregate, Estimate, JoinType, LogicalPlan, Subquery, SubqueryKind};
 use shardforge_value::datum::Datum;
@@ -115,6 +116,20 @@ impl Correlation<'_> {
                     && !left.is_volatile() =>
             {
                 (plan.clone(), vec![equal(left, self.1, *by_fields)])
+            }
+            (
+                SubqueryKind::Compare { left, op: CompareOp::Eq, all: false, by_fields: false },
+                LogicalPlan::Project { input, exprs },
+            ) if truth
+                && !self.0.is_empty()
+                && [left, &exprs[0]]
+                    .into_iter()
+                    .all(|own| conjuncts::is_harmless(own) && !own.is_volatile()) =>
+            {
+                let (right, on) = self.separate(input)?;
+                let member =
+                    Expr::compare(CompareOp::Eq, left.clone(), self.lifted(exprs[0].clone()));
+                (right, on.into_iter().map(|part| self.lifted(part)).chain([member]).collect())
             }
             (SubqueryKind::Exists, plan) => {
                 let (right, on) = self.separate(tested_rows(plan)?)?;
@@ -247,6 +262,13 @@ pub(super) fn expected(
     lowering.wanting(None).trial(plan, own, vec![true; width]).map(|plan| estimate(&plan))
 }
 
+/// Estimates the distinct values of a column that pass the conditions on it.
+fn distinct_values(rows: &Estimate, column: usize, conditions: &[Expr]) -> Option<f64> {
+    let known = Selectivity { columns: &rows.columns, now: 0 };
+    let own = conditions.iter().filter(|part| conjuncts::reads_only(part, column..column + 1));
+    Some((rows.columns.get(column)?.distinct? * known.of_all(own)).max(1.0))
+}
+
 /// Rewrites EXISTS with one equality to the outer row as IN. It may then be null where it was false.
 pub(super) fn as_membership(subquery: &Subquery<LogicalPlan>) -> Option<Subquery<LogicalPlan>> {
     let own = Correlation(&subquery.outer, 0);
@@ -317,7 +339,8 @@ pub(super) fn rewrite(
     // A subquery runs once for equal values of the outer row.
     let runs_of = |subquery: &Subquery<LogicalPlan>| {
         let known = outer.as_ref().filter(|_| !planning.disabled.memoize);
-        let values = |(_, value): &(usize, Expr)| known?.columns.get(column_of(value)?)?.distinct;
+        let values =
+            |(_, value): &(usize, Expr)| distinct_values(known?, column_of(value)?, conditions);
         subquery
             .outer
             .iter()

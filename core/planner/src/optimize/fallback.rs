@@ -1,4 +1,4 @@
-//! A second plan for ORDER BY with LIMIT.
+//! A second plan for LIMIT.
 //!
 //! A scan in the wanted order ends early if the rows that pass its conditions are spread evenly. Statistics do not show
 //! whether they are. So the scan may cost as much as a sort of all matching rows would, and then that sort runs instead.
@@ -70,16 +70,20 @@ impl Lowering<'_> {
         let cost_max = (estimate(&whole).cost / 2.0).max(2.0 * estimate(&early).cost);
         let left = match early {
             PhysicalPlan::Limit { .. } => early,
-            _ if self.is_sorted(&early, keys) => {
+            _ if keys.is_empty() || self.is_sorted(&early, keys) => {
                 limit::first_rows(early, Some(Expr::constant(Datum::Int8(count))), None)
             }
             _ => return early,
         };
-        let right = PhysicalPlan::TopK {
-            input: Rc::new(whole),
-            keys: keys.to_vec(),
-            limit: Expr::constant(Datum::Int8(count)),
-            offset: None,
+        let limit = Expr::constant(Datum::Int8(count));
+        let right = match keys {
+            [] => limit::first_rows(whole, Some(limit), None),
+            _ => PhysicalPlan::TopK {
+                input: Rc::new(whole),
+                keys: keys.to_vec(),
+                limit,
+                offset: None,
+            },
         };
         PhysicalPlan::Fallback {
             left: Rc::new(left),

@@ -12,32 +12,31 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::estimate::{
-    HASHED_ROW, KEYED_ROW, PASSED_ROW, SEEK, bounded_rows, estimate, join_rows, lookup_cost,
+    HASHED_ROW, PASSED_ROW, SEEK, bounded_rows, estimate, join_rows, lookup_cost,
 };
 use super::join::Side;
 use super::join_graph::{GraphRelation, JoinGraph, RelationSet};
-use super::lower::{Lowering, filtered};
+use super::lower::Lowering;
 use super::order::Wanted;
+use super::parameterized::{self, ParameterizedPath, RESTART};
 use super::range_join::JoinRange;
 use super::selectivity::Selectivity;
 use super::{conjuncts, join, order};
-use crate::plan::{
-    ColumnEstimate, Estimate, JoinMethod, JoinType, LogicalPlan, Lookup, PhysicalPlan, SortKey,
-    TableScan,
-};
-use shardforge_value::datum::Datum;
+use crate::plan::{ColumnEstimate, Estimate, JoinType, LogicalPlan, PhysicalPlan};
 use shardforge_value::expr::{CompareOp, Expr};
+
+mod build;
 
 const EXHAUSTIVE_MAX: usize = 8;
 /// Look-ups up to this cost are preferred to a faster scan, which would conflict with every writer of the table.
 const FEW_LOOKUPS: f64 = 100.0 * SEEK;
-/// Sorted inputs with so many rows are merged, because their hash table would spill more than once.
-const MERGED_ROWS: f64 = 5e7;
 /// A semi join hashes its left side only if a right row has at most so many matches.
 const LEFT_MATCHES_MAX: f64 = 16.0;
 /// A nested loop computes both ends of a range for each pair. That costs so many times what its estimate counts. The
 /// cost of reading ranges is divided instead, so that it also competes with the nested loop of the swapped sides.
 const RANGE_TEST: f64 = 10.0;
+/// A parameterized side must be cheaper by this factor, because it cannot stop if there are more left rows than expected.
+const PARAMETERIZED_GAIN: f64 = 4.0;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 enum Strategy {
@@ -45,6 +44,7 @@ enum Strategy {
     HashLeft,
     LookUp,
     Range,
+    Parameterized,
 }
 
 #[derive(Debug)]
@@ -58,6 +58,9 @@ struct JoinTree {
 /// An equality: a set of relations, another one, and the operand that reads the latter.
 type JoinKey = (RelationSet, RelationSet, Expr);
 
+/// A cache by a relation and a set of others.
+type BySources<T> = RefCell<BTreeMap<(usize, RelationSet), Option<T>>>;
+
 struct JoinPlanner<'a> {
     graph: JoinGraph<'a>,
     lowering: Lowering<'a>,
@@ -70,7 +73,8 @@ struct JoinPlanner<'a> {
     on_shares: Vec<f64>,
     keys: Vec<JoinKey>,
     /// The cost of a look-up in a relation, by the set of relations that give its keys.
-    lookups: RefCell<BTreeMap<(usize, RelationSet), Option<f64>>>,
+    lookups: BySources<f64>,
+    paths: BySources<Rc<ParameterizedPath>>,
 }
 
 /// Plans a join, unless its tables are small and the written order is good enough.
@@ -137,9 +141,20 @@ impl<'a> JoinPlanner<'a> {
             .iter()
             .zip(wanted)
             .for_each(|(column, is_wanted)| needed[*column] |= is_wanted);
-        let (sides, columns, shares, on_shares, keys, lookups) = Default::default();
+        let (sides, columns, shares, on_shares, keys, lookups, paths) = Default::default();
         let (mut own, mut leaves) = (
-            Self { graph, lowering, needed, sides, columns, shares, on_shares, keys, lookups },
+            Self {
+                graph,
+                lowering,
+                needed,
+                sides,
+                columns,
+                shares,
+                on_shares,
+                keys,
+                lookups,
+                paths,
+            },
             Vec::new(),
         );
         for at in 0..own.graph.relations.len() {
@@ -199,9 +214,9 @@ impl<'a> JoinPlanner<'a> {
         live
     }
 
-    /// Plans a relation. The conditions `more` read its own columns.
-    fn side(&self, at: usize, order: Option<Wanted<'_>>, more: Vec<Expr>) -> Side {
-        let GraphRelation { plan, columns, filters, .. } = &self.graph.relations[at];
+    /// Returns the conditions of a relation and its needed columns. The conditions `more` read its own columns.
+    fn own_part(&self, at: usize, more: Vec<Expr>) -> (Vec<Expr>, Vec<bool>) {
+        let GraphRelation { columns, filters, .. } = &self.graph.relations[at];
         let filters: Vec<Expr> = filters
             .iter()
             .map(|part| conjuncts::renamed(part.clone(), &|column| column - columns.start))
@@ -209,6 +224,12 @@ impl<'a> JoinPlanner<'a> {
             .collect();
         let mut needed = self.live_columns(1 << at)[columns.clone()].to_vec();
         filters.iter().for_each(|part| conjuncts::mark(part, &mut needed));
+        (filters, needed)
+    }
+
+    /// Plans a relation.
+    fn side(&self, at: usize, order: Option<Wanted<'_>>, more: Vec<Expr>) -> Side {
+        let (plan, (filters, needed)) = (self.graph.relations[at].plan, self.own_part(at, more));
         Side {
             table: join::table_of(plan, &filters, &needed),
             plan: self.lowering.wanting(order).lower((*plan).clone(), filters, needed),
@@ -234,11 +255,60 @@ impl<'a> JoinPlanner<'a> {
             return None;
         }
         let table = &self.sides[at].as_ref()?.table.as_ref()?.table;
-        let conditions: Vec<&Expr> = match self.dependent(right.set) {
+        JoinRange::find(&self.graph, &self.matched_by(left, right), (left.set, at), table)
+    }
+
+    /// Returns the conditions that decide whether two rows of a join match.
+    fn matched_by(&self, left: &JoinTree, right: &JoinTree) -> Vec<&Expr> {
+        match self.dependent(right.set) {
             Some(own) => own.on.iter().collect(),
             None => self.due(left.set, right.set).collect(),
+        }
+    }
+
+    /// Returns the plan of a single relation for one left row, unless a look-up does the same.
+    fn parameterized(&self, left: &JoinTree, right: &JoinTree) -> Option<Rc<ParameterizedPath>> {
+        let (at, disabled) = (right.set.ilog2() as usize, self.lowering.planning.disabled);
+        if right.parts.is_some() || disabled.nested_loop || self.lookup_cost(left.set, at).is_some()
+        {
+            return None;
+        }
+        let conditions = self.matched_by(left, right);
+        let sources = conditions.iter().fold(0, |set, own| set | self.graph.set_of(own));
+        let plan = || {
+            parameterized::path(
+                (&self.graph, self.lowering),
+                &conditions,
+                (left.set, at),
+                self.own_part(at, Vec::new()),
+            )
+            .map(Rc::new)
         };
-        JoinRange::find(&self.graph, &conditions, (left.set, at), table)
+        self.paths.borrow_mut().entry((at, sources)).or_insert_with(plan).clone()
+    }
+
+    /// Returns the cost and the strategy of planning the right side for each left row.
+    fn lateral(
+        &self,
+        left: &JoinTree,
+        right: &JoinTree,
+        has_keys: bool,
+    ) -> Option<(f64, Strategy)> {
+        if !has_keys && let Some(range) = self.range(left, right) {
+            let first = self.graph.relations[right.set.ilog2() as usize].columns.start;
+            return Some((
+                range.cost(left.rows, self.columns[first].table_rows) / RANGE_TEST,
+                Strategy::Range,
+            ));
+        }
+        let pays = |cost: f64| cost < right.cost || self.lowering.planning.disabled.full_scan;
+        let path = pays(RESTART * if has_keys { left.rows } else { 1.0 })
+            .then(|| self.parameterized(left, right))?
+            .filter(|own| pays(own.cost))?;
+        Some((
+            left.rows * path.cost * if has_keys { PARAMETERIZED_GAIN } else { RANGE_TEST.recip() },
+            Strategy::Parameterized,
+        ))
     }
 
     /// Returns the cost of finding the matches of one row of `left` in the index of a relation.
@@ -307,12 +377,10 @@ impl<'a> JoinPlanner<'a> {
                 }
             }
         }
-        if !has_keys && let Some(range) = self.range(left, right) {
-            let table_rows = self.columns[self.graph.relations[at].columns.start].table_rows;
-            let cost = range.cost(left.rows, table_rows) / RANGE_TEST;
-            if cost < best.0 || disabled.full_scan {
-                best = (cost, Strategy::Range);
-            }
+        if let Some(own) = self.lateral(left, right, has_keys)
+            && (own.0 < best.0 || disabled.full_scan)
+        {
+            best = own;
         }
         Some(Rc::new(JoinTree {
             set: left.set | right.set,
@@ -399,130 +467,5 @@ impl<'a> JoinPlanner<'a> {
 
         leaves[at] = Rc::new(JoinTree { set, rows, cost: estimate(&side.plan).cost, parts: None });
         Some((at, side, self.greedy(leaves, Some(set))?))
-    }
-
-    /// Returns the plan of a tree and its columns. Those that nothing reads any more are NULL.
-    fn build(&mut self, tree: &JoinTree) -> Option<(Side, Vec<usize>)> {
-        let at = tree.set.ilog2() as usize;
-        let (side, layout) = match &tree.parts {
-            Some((left, right, strategy)) => self.build_join(left, right, *strategy)?,
-            None => (self.sides[at].take()?, self.graph.relations[at].columns.clone().collect()),
-        };
-        if tree.rows < self.lowering.planning.large_rows {
-            return Some((side, layout));
-        }
-        let live = self.live_columns(tree.set);
-        let exprs = layout
-            .iter()
-            .enumerate()
-            .map(
-                |(at, column)| {
-                    if live[*column] { Expr::Column(at) } else { Expr::constant(Datum::Null) }
-                },
-            )
-            .collect();
-        Some((
-            Side { plan: PhysicalPlan::Project { input: Rc::new(side.plan), exprs }, ..side },
-            layout,
-        ))
-    }
-
-    fn build_join(
-        &mut self,
-        left: &JoinTree,
-        right: &JoinTree,
-        strategy: Strategy,
-    ) -> Option<(Side, Vec<usize>)> {
-        let mut lateral = Vec::new();
-        if strategy == Strategy::Range {
-            let at = right.set.ilog2() as usize;
-            let start = self.graph.relations[at].columns.start;
-            let bounds;
-            (lateral, bounds) =
-                self.range(left, right)?.parameters(start, self.lowering).into_iter().unzip();
-            self.sides[at] = Some(self.side(at, None, bounds));
-        }
-        let (mut first, mut second) = (self.build(left)?, self.build(right)?);
-        lateral.iter_mut().for_each(|(_, value)| *value = placed(value, &first.1));
-        let due: Vec<Expr> = self.due(left.set, right.set).cloned().collect();
-        let (mut kind, on, above) = match self.dependent(right.set) {
-            Some(own) => (own.kind, own.on.clone(), due),
-            None => (JoinType::Inner, due, Vec::new()),
-        };
-        if (kind, strategy) == (JoinType::Left, Strategy::HashLeft) {
-            (kind, first, second) = (JoinType::Right, second, first);
-        }
-        let (mut layout, disabled) =
-            ([first.1, second.1].concat(), self.lowering.planning.disabled);
-        let on = on.iter().map(|part| placed(part, &layout)).collect();
-        let mut plan = if disabled.hash_join && disabled.merge_join && strategy != Strategy::LookUp
-        {
-            PhysicalPlan::NestedLoop {
-                kind,
-                left: Rc::new(first.0.plan),
-                right: Rc::new(second.0.plan),
-                on: conjuncts::join(on),
-                lateral,
-                memoizes: false,
-            }
-        } else {
-            let [left, right] =
-                [first.0.plan, second.0.plan].map(|plan| Side { plan, table: None });
-            join::join(self.lowering, kind, [left, right], on, lateral, true)
-        };
-        self.set_method(&mut plan, strategy, (right, second.0.table.as_ref()));
-        layout.truncate(plan.width());
-        Some((
-            Side {
-                plan: filtered(plan, above.iter().map(|part| placed(part, &layout)).collect()),
-                table: None,
-            },
-            layout,
-        ))
-    }
-
-    /// Makes a hash join use a strategy. The table is that of its right side.
-    fn set_method(
-        &self,
-        plan: &mut PhysicalPlan,
-        strategy: Strategy,
-        (right, table): (&JoinTree, Option<&TableScan>),
-    ) {
-        let PhysicalPlan::HashJoin { kind, right_keys, lookup, method, .. } = plan else { return };
-        let disabled = self.lowering.planning.disabled;
-        match strategy {
-            Strategy::LookUp => {
-                let rows_max = (4.0 * (right.cost + right.rows * HASHED_ROW) / KEYED_ROW) as usize;
-                *lookup = join::lookup(self.lowering, table, right_keys, disabled.hash_join)
-                    .map(|own| Box::new(Lookup { rows_max: own.rows_max.max(rows_max), ..own }));
-            }
-            Strategy::HashLeft if *kind != JoinType::Right => *method = JoinMethod::HashLeft,
-            Strategy::HashRight
-                if !disabled.merge_join && (disabled.hash_join || MERGED_ROWS <= right.rows) =>
-            {
-                self.merge(plan)
-            }
-            Strategy::HashLeft | Strategy::HashRight | Strategy::Range => {}
-        }
-    }
-
-    /// Makes a hash join a merge join if its inputs are sorted. Sorts them if hash joins are turned off.
-    fn merge(&self, plan: &mut PhysicalPlan) {
-        let PhysicalPlan::HashJoin { left, right, left_keys, right_keys, method, .. } = plan else {
-            return;
-        };
-        for (input, keys) in [(left, left_keys), (right, right_keys)] {
-            let keys: Vec<_> = keys
-                .iter()
-                .map(|key| SortKey { expr: key.clone(), descending: false, nulls_first: false })
-                .collect();
-            if !self.lowering.is_sorted(input, &keys) {
-                if !self.lowering.planning.disabled.hash_join {
-                    return;
-                }
-                *input = Rc::new(PhysicalPlan::Sort { input: Rc::clone(input), keys });
-            }
-        }
-        *method = JoinMethod::Merge;
     }
 }

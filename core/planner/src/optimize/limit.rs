@@ -84,7 +84,17 @@ impl Lowering<'_> {
             (input, None) if matches!(&offset, Some(Expr::Const(count, _)) if count.as_i64() == Some(0)) => {
                 self.lower(input, Vec::new(), needed)
             }
-            (input, limit) => first_rows(unordered.lower(input, Vec::new(), needed), limit, offset),
+            (mut input, limit) => {
+                let count = count.filter(|count| {
+                    self.planning.is_large(&input) && super::fallback::applies(&mut input, *count)
+                });
+                let second = count.map(|count| (count, input.clone(), needed.clone()));
+                let mut rows = unordered.lower(input, Vec::new(), needed);
+                if let Some((count, input, needed)) = second {
+                    rows = self.with_fallback(rows, &input, (&[], count), needed);
+                }
+                first_rows(rows, limit, offset)
+            }
         }
     }
 

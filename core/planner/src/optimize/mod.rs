@@ -27,6 +27,7 @@ mod lower;
 mod not_in;
 mod order;
 mod outer_join;
+mod parameterized;
 mod parameters;
 mod partitions;
 mod planning;

@@ -30,7 +30,9 @@ pub(super) fn scan(
     wanted.iter().for_each(|key| conjuncts::mark(&key.expr, &mut needed));
     // The policies of the named table apply to the rows of its partitions.
     let hides_rows = (lowering.planning.hides_rows)(table);
-    let planning = &Planning { hides_rows: &|_| hides_rows, ..*lowering.planning };
+    // Many small partitions are a large table.
+    let large_rows = lowering.planning.large_rows / own.parts.len().clamp(1, 4) as f64;
+    let planning = &Planning { hides_rows: &|_| hides_rows, large_rows, ..*lowering.planning };
     let parts =
         own.parts.iter().filter(|part| selected.as_ref().is_none_or(|all| all.contains(&part.oid)));
     let plan = |part| {

@@ -87,18 +87,8 @@ impl<'a> JoinRange<'a> {
         lowering: Lowering<'_>,
     ) -> [((usize, Expr), Expr); 2] {
         self.ends.each_ref().map(|RangeEnd { key, op, value }| {
-            // Operands of a comparison have the same type, except that integers may have any width. The cast
-            // converts by the width of the value, whichever it names.
-            let (value, ty) = match self.ty {
-                DataType::Int2 | DataType::Int4 | DataType::Int8 => {
-                    let (expr, from, to) =
-                        (Box::new((*value).clone()), DataType::Int2, DataType::Int8);
-                    (Expr::Cast { expr, from, to, explicit: true }, DataType::Int8)
-                }
-                _ => ((*value).clone(), self.ty.clone()),
-            };
-            let (slot, key) =
-                (lowering.new_slot(ty), conjuncts::renamed((*key).clone(), &|at| at - start));
+            let (slot, value) = super::parameterized::compared_parameter(value, &self.ty, lowering);
+            let key = conjuncts::renamed((*key).clone(), &|at| at - start);
             ((slot, value), Expr::compare(*op, key, Expr::Param(slot)))
         })
     }

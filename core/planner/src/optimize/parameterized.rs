@@ -1,0 +1,114 @@
+//! Plans the right side of a join for one left row, whose values are parameters.
+//!
+//! So a few left rows reach the indexes below a join, a union or a grouping, and inverted indexes.
+//!
+//! # Source
+//!
+//! PostgreSQL 15, `optimizer/README`, "Parameterized Paths".
+
+use super::conjuncts;
+use super::estimate::{SEEK, estimate};
+use super::join_graph::{JoinGraph, RelationSet};
+use super::lower::Lowering;
+use super::restriction::column_of;
+use crate::plan::{LogicalPlan, PhysicalPlan, ScanSource};
+use shardforge_value::expr::{CompareOp, Expr};
+use shardforge_value::types::DataType;
+
+/// The cost of starting a plan again.
+pub(super) const RESTART: f64 = 2.0 * SEEK;
+
+pub(super) struct ParameterizedPath {
+    pub(super) plan: PhysicalPlan,
+    /// Each parameter with its value over the columns of the graph.
+    pub(super) lateral: Vec<(usize, Expr)>,
+    /// The cost for one left row.
+    pub(super) cost: f64,
+}
+
+/// Returns the type of a column that comes from a table without a change.
+fn stored_type(mut plan: &LogicalPlan, mut column: usize) -> Option<&DataType> {
+    loop {
+        (plan, column) = match plan {
+            LogicalPlan::Scan { source: ScanSource::Table(table), .. } => {
+                return Some(&table.columns.get(column)?.ty);
+            }
+            LogicalPlan::Project { input, exprs }
+            | LogicalPlan::Aggregate { input, keys: exprs, .. } => {
+                (&**input, column_of(exprs.get(column)?)?)
+            }
+            LogicalPlan::Join { left, right, .. } => {
+                column.checked_sub(left.width()).map_or((&**left, column), |at| (right, at))
+            }
+            LogicalPlan::Append { inputs } => (inputs.first()?, column),
+            LogicalPlan::Filter { input, .. }
+            | LogicalPlan::Distinct { input, .. }
+            | LogicalPlan::Sort { input, .. }
+            | LogicalPlan::Window { input, .. }
+            | LogicalPlan::Apply { input, .. } => (&**input, column),
+            _ => return None,
+        };
+    }
+}
+
+/// Returns a new parameter for a value that is compared with a column of some type, and the value for it.
+pub(super) fn compared_parameter(
+    value: &Expr,
+    ty: &DataType,
+    lowering: Lowering<'_>,
+) -> (usize, Expr) {
+    // Operands of a comparison have the same type, except that integers may have any width. The cast
+    // converts by the width of the value, whichever it names.
+    if !matches!(ty, DataType::Int2 | DataType::Int4 | DataType::Int8) {
+        return (lowering.new_slot(ty.without_modifier()), value.clone());
+    }
+    let (expr, from, to) = (Box::new(value.clone()), DataType::Int2, DataType::Int8);
+    (lowering.new_slot(DataType::Int8), Expr::Cast { expr, from, to, explicit: true })
+}
+
+/// Plans the relation `at` with the conditions that join it to the relations `left`. The join still checks them.
+pub(super) fn path(
+    (graph, lowering): (&JoinGraph<'_>, Lowering<'_>),
+    conditions: &[&Expr],
+    (left, at): (RelationSet, usize),
+    (mut filters, needed): (Vec<Expr>, Vec<bool>),
+) -> Option<ParameterizedPath> {
+    let (relation, mut lateral) = (&graph.relations[at], Vec::new());
+    let own =
+        |expr: &Expr| conjuncts::renamed(expr.clone(), &|column| column - relation.columns.start);
+    for condition in conditions.iter().filter(|condition| !condition.is_volatile()) {
+        let operands = condition.children();
+        let is_value = |side: &usize| {
+            graph.set_of(operands[1 - side]) == 1 << at
+                && graph.set_of(operands[*side]) & !left == 0
+        };
+        let Some(side) = (0..2).filter(|_| operands.len() == 2).find(is_value) else { continue };
+        let (key, value) = (own(operands[1 - side]), operands[side]);
+        let parameter = match condition {
+            Expr::Compare { op: CompareOp::Eq, .. } => column_of(&key)
+                .and_then(|column| stored_type(relation.plan, column))
+                .map(|ty| compared_parameter(value, ty, lowering)),
+            _ => matches!(
+                condition.operator(),
+                Some("@>" | "<@" | "&&" | "@@" | "?" | "?|" | "?&" | "%")
+            )
+            .then(|| (lowering.new_slot(DataType::Unknown), value.clone())),
+        };
+        let Some((slot, value)) = parameter else { continue };
+        let mut filter = (*condition).clone();
+        for (place, operand) in filter.children_mut().into_iter().enumerate() {
+            *operand = if place == side { Expr::Param(slot) } else { key.clone() };
+        }
+        filters.push(filter);
+        lateral.push((slot, value));
+    }
+    if lateral.is_empty() {
+        return None;
+    }
+    let plan = lowering.wanting(None).trial(relation.plan, filters, needed)?;
+    relation.plan.clone().is_repeatable().then(|| ParameterizedPath {
+        cost: RESTART + estimate(&plan).cost,
+        plan,
+        lateral,
+    })
+}

@@ -1,6 +1,7 @@
 //! Table scans: read rows by their keys, by ranges of an index, or all of them.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -27,11 +28,15 @@ use shardforge_value::datum::{Datum, Row};
 use shardforge_value::expr::Expr;
 
 pub(super) mod partitions;
+mod spans;
 
 /// Size of the first batch of a scan that may end early.
 const FIRST_BATCH: usize = 128;
 /// Size of the first batch if some of the rows will be locked.
 const FIRST_BATCH_TO_LOCK: usize = 8;
+
+/// A batch of this size shows whether a filter removes most rows.
+const SELECTIVE_ROWS_MIN: usize = 64;
 
 /// A running scan.
 #[derive(Clone, Debug)]
@@ -61,6 +66,10 @@ pub(crate) struct Scanner {
     covering: Option<usize>,
     /// Rows that were read and not decoded yet.
     undecoded: std::vec::IntoIter<Found>,
+    /// The columns of the filter, once it has removed so many rows that the others are decoded only after it.
+    filter_columns: Option<Vec<usize>>,
+    /// The most spans that the next request reads together.
+    spans_max: usize,
     /// Whether each row must be used before the filter gets the next one.
     is_one_by_one: bool,
     /// Whether it decodes arrays. They can take hundreds of times their stored size.
@@ -130,6 +139,8 @@ impl Scanner {
             growth: if scan.first_rows.is_some() { 2 } else { 4 },
             covering: index.filter(|_| scan.method == ScanMethod::IndexOnly),
             undecoded: Default::default(),
+            filter_columns: None,
+            spans_max: spans::SPANS_FIRST,
             is_one_by_one: run.context.nesting.goes_row_by_row.get()
                 && scan.filter.as_ref().is_some_and(Expr::is_volatile),
             has_arrays: access.has_arrays(&scan.needed),
@@ -209,12 +220,7 @@ impl Scanner {
         } else {
             run.context.pause_if_spent().await;
         }
-        let ahead = if self.is_one_by_one {
-            1
-        } else {
-            self.left.filter(|_| self.filter.is_none()).unwrap_or(usize::MAX)
-        }
-        .min(batch.len());
+        let ahead = self.rows_ahead().min(batch.len());
         let is_incomplete = self.covering.is_none()
             && batch.as_slice()[..ahead].iter().any(|found| has_references(&found.row));
         let later = batch.len()
@@ -232,15 +238,21 @@ impl Scanner {
             && later < batch.len()
             && let Some(found) = batch.next()
         {
-            let values = match self.covering {
-                Some(index) => self.access.decode_entry(index, &found)?,
-                None => self.decode(&found.row)?,
+            let mut values = match (self.covering, &self.filter_columns) {
+                (Some(index), _) => self.access.decode_entry(index, &found)?,
+                (None, Some(wanted)) => self.decode_filtered(&found.row, wanted)?,
+                (None, None) => self.decode(&found.row)?,
             };
             if self.has_arrays {
                 bytes += row_bytes(&values);
                 held.note_batch(|| bytes);
             }
             if run.passes(self.filter.as_ref(), &values).await? {
+                if self.filter_columns.is_some() {
+                    self.decoded.update(|count| count - 1);
+                    values = self.decode(&found.row)?;
+                    bytes += if self.has_arrays { row_bytes(&values) } else { 0 };
+                }
                 rows.push(OldRow { key: found.key, version: found.version, values });
                 self.left = self.left.map(|left| left - 1);
                 self.missed = self.missed.saturating_sub(1);
@@ -249,8 +261,29 @@ impl Scanner {
         work::charge_bytes(bytes);
         if 0 < batch.len() {
             self.undecoded = batch;
+        } else if SELECTIVE_ROWS_MIN <= ahead {
+            self.choose_decoding(rows.len() < ahead / 4);
         }
         Ok(Some(rows))
+    }
+
+    /// Returns how many stored rows may be prepared before the first one is used.
+    fn rows_ahead(&self) -> usize {
+        if self.is_one_by_one {
+            1
+        } else {
+            self.left.filter(|_| self.filter.is_none()).unwrap_or(usize::MAX)
+        }
+    }
+
+    fn choose_decoding(&mut self, is_selective: bool) {
+        let filter = self.filter.as_ref().filter(|_| is_selective && self.covering.is_none());
+        self.filter_columns = filter.map(|own| Vec::from_iter(BTreeSet::from_iter(own.columns())));
+    }
+
+    fn decode_filtered(&self, row: &[u8], wanted: &[usize]) -> Result<Row, SqlError> {
+        self.decoded.update(|count| count + 1);
+        self.access.decode_some(row, wanted)
     }
 
     async fn restore(&self, rows: &mut [Found], run: &PlanState) -> Result<usize, SqlError> {
@@ -333,6 +366,9 @@ impl Scanner {
 
     async fn step(&mut self, step: Step, run: &PlanState) -> Result<Vec<Found>, SqlError> {
         match step {
+            Step::Span(..) | Step::EntrySpan(..) if self.has_more_spans() => {
+                Box::pin(self.read_spans(step, run)).await
+            }
             Step::Rows(mut keys) => {
                 let now = self.first_keys(&mut keys);
                 if !keys.is_empty() {

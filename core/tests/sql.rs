@@ -30,6 +30,8 @@ mod lineage;
 mod locking;
 #[path = "sql/naive.rs"]
 mod naive;
+#[path = "sql/naive_storage.rs"]
+mod naive_storage;
 #[path = "sql/naive_window.rs"]
 mod naive_window;
 #[path = "sql/notify.rs"]

@@ -42,8 +42,10 @@ impl ClusterVersion {
     pub const INVERTED: Self = Self(7);
     /// Partitions are tables, and large values have keys of their own. Adds version 6 of [`TABLE`] and version 3 of [`ROW`].
     pub const PARTITIONS: Self = Self(8);
+    /// Tables have jobs, index entries with included values, and primary keys in secondary indexes. Adds version 7 of [`TABLE`].
+    pub const JOBS: Self = Self(9);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::PARTITIONS;
+    pub const NEWEST: Self = Self::JOBS;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -152,7 +154,7 @@ formats! {
     /// The descriptor of a database.
     DATABASE: "database", version 1, oldest 1;
     /// The descriptor of a table.
-    TABLE: "table", version 6, oldest 1;
+    TABLE: "table", version 7, oldest 1;
     /// The descriptor of a sequence.
     SEQUENCE: "sequence", version 2, oldest 1;
     /// The descriptor of a schema.

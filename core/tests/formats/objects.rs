@@ -11,6 +11,7 @@ use shardforge_core::base::time::Wall;
 use shardforge_core::parser::ast::{ParameterMode, PartitionBound, RoutineOptions, TriggerKind};
 use shardforge_core::parser::ast::{PartitionStrategy, RangeEnd};
 use shardforge_core::planner::catalog::descriptor::TableDescriptor;
+use shardforge_core::planner::catalog::descriptor::TableJob;
 use shardforge_core::planner::catalog::index::IndexOptions;
 use shardforge_core::planner::catalog::index::{BuildPhase, IndexBuild};
 use shardforge_core::planner::catalog::objects::{
@@ -86,6 +87,8 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         operators: vec!["=".into()],
         deferred: Some(false),
         is_inverted: 4 < version,
+        is_covering: 6 < version,
+        is_adopted_key: 6 < version,
         build: (4 < version).then_some(IndexBuild {
             phase: BuildPhase::Dropping,
             since: 3,
@@ -105,6 +108,7 @@ pub(crate) fn table(mut table: TableDescriptor, version: u8) -> TableDescriptor 
         arguments: vec!["a".into()],
         enabled: true,
     });
+    table.jobs.extend((6 < version).then_some(TableJob { object: 16_446, session: (8, Wall(10)) }));
     partitioned(table, version)
 }
 

@@ -10,7 +10,9 @@ const QUERIES_PER_SEED: usize = 50;
 const SETTINGS: [&str; 8] =
     ["", "", "", "hashjoin nestloop", "hashjoin mergejoin", "nestloop", "indexscan", "seqscan"];
 /// The random queries must reach all of these.
-const SHAPES: [&str; 16] = [
+const SHAPES: [&str; 18] = [
+    "Bitmap Index Scan",
+    "_rest",
     "Parallel Seq Scan",
     "Index Only Scan",
     "Hash Join",
@@ -264,5 +266,41 @@ fn a_slow_scan_does_not_use_the_blocks_of_a_later_state() {
     assert_eq!(
         world.query(&slow, "MOVE 198 IN c; FETCH 1 FROM c; COMMIT"),
         "MOVE 198\n1\nFETCH 1\nCOMMIT\n"
+    );
+}
+
+#[test]
+fn an_expression_of_an_index_has_statistics() {
+    let mut world = World::new();
+    let client = world.client();
+    world.query(&client, "CREATE TABLE t AS SELECT g, CASE WHEN g <= 900 THEN 'A' ELSE g::text END AS s FROM generate_series(1, 1000) g; \
+        CREATE INDEX ON t (lower(s)); CREATE INDEX ON t ((g % 7)); ANALYZE t");
+    for (query, rows) in
+        [("WHERE lower(s) = 'a'", 900), ("WHERE lower(s) = '950'", 1), ("GROUP BY g % 7", 7)]
+    {
+        let plan = world.query(&client, &format!("EXPLAIN SELECT 1 FROM t {query}"));
+        assert!(plan.lines().next().unwrap().contains(&format!(" rows={rows} ")), "{plan}");
+    }
+}
+
+#[test]
+fn a_write_to_one_shard_leaves_the_blocks_of_the_others() {
+    let mut world = World::analytic(4, 64 << 20, 1);
+    let client = world.client();
+    world.query(&client, "CREATE TABLE t (k int, id int, v int, PRIMARY KEY (k, id)); INSERT INTO t SELECT g, g, 1 FROM generate_series(1, 400) g; ANALYZE t");
+    let requests = |world: &mut World| {
+        let plan = world.query(&client, "EXPLAIN ANALYZE SELECT sum(v) FROM t");
+        plan.split("Round Trips: ").nth(1).unwrap().lines().next().unwrap().parse::<u32>().unwrap()
+    };
+    let [_, cached] = [(); 2].map(|()| requests(&mut world));
+    world.query(&client, "UPDATE t SET v = 2 WHERE k = 200");
+    // One shard is asked for its written keys and for one block.
+    assert_eq!(requests(&mut world), cached + 2);
+    assert_eq!(
+        world.query(
+            &client,
+            "INSERT INTO t SELECT k, -id, v FROM t; SELECT count(*), sum(v) FROM t"
+        ),
+        "INSERT 0 400\n800|802\nSELECT 1\n"
     );
 }

@@ -34,6 +34,7 @@ impl Twins {
         twins.ask(&format!("create table keyed ({columns}, primary key (g, id))"));
         twins.ask("create index keyed_a on keyed (a, b desc)");
         twins.ask("create index keyed_f on keyed (f desc)");
+        twins.ask("create index keyed_covering on keyed (f, a) include (n, b)");
         twins.ask("create index keyed_b on keyed (b, a)");
         twins.ask("create unique index keyed_n on keyed (n, id)");
         twins.ask("create index keyed_partly on keyed (id) where a >= 2");
@@ -308,6 +309,7 @@ fn rewrites_for_indexes_keep_the_rows() {
         "= ANY ($",
         "keyed_partly",
         "keyed_computed",
+        "Only Scan using keyed_covering",
     ] {
         assert!(plans.contains(shape), "{shape}");
     }

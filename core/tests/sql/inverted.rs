@@ -162,3 +162,40 @@ fn an_index_has_no_entries_before_the_cluster_version_allows_it() {
         world.query(&client, "explain select id from t where a @> '{1}'").starts_with("Seq Scan")
     );
 }
+
+#[test]
+fn an_exclusion_constraint_refuses_exactly_the_overlapping_ranges() {
+    let (mut world, mut rng) =
+        (World::with(CoreConfig { initial_shard_count: 4, ..CoreConfig::default() }), Rng::new(5));
+    let client = world.client();
+    world.query(
+        &client,
+        "create table b (room int, r numrange, exclude using gist (room with =, r with &&))",
+    );
+    for round in 0..600 {
+        let (room, low) = (rng.below(2), rng.below(200) as i64 - 100);
+        let ends = [low, low + *rng.pick(&[0, 1, 1, 2, 3, 40]).unwrap()]
+            .map(|end| if rng.chance(0.02) { "null".into() } else { end.to_string() });
+        let range = format!(
+            "numrange({}, '{}')",
+            ends.join(", "),
+            rng.pick(&["[)", "[]", "()", "(]"]).unwrap()
+        );
+        let [searched, scanned] = ["r", "r * r"].map(|own| {
+            world.query(
+                &client,
+                &format!("select count(*) from b where room + 0 = {room} and {own} && {range}"),
+            )
+        });
+        assert_eq!(searched, scanned, "{range}");
+        let inserted = world.query(&client, &format!("insert into b values ({room}, {range})"));
+        assert_eq!(inserted.contains("23P01"), !scanned.starts_with("0\n"), "{range}: {inserted}");
+        if round % 20 == 0 {
+            world.query(&client, &format!("delete from b where r && {range}"));
+        }
+    }
+    assert!(
+        world.query(&client, "explain select from b where r && '[1,2]'").contains("b_room_r_excl")
+    );
+    assert_eq!(world.query(&client, "select shardforge_check_table('b')"), "{}\nSELECT 1\n");
+}

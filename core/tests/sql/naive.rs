@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::naive_storage::{INDEXES, partitions};
 use shardforge_core::base::rng::Rng;
 
 /// Joins are not continued beyond so many rows.
@@ -110,8 +111,9 @@ impl Generator {
             .collect();
         let key = if has_indexes && self.rng.chance(0.8) { "PRIMARY KEY" } else { "" };
         let mut sql = format!(
-            "CREATE TABLE {name} (c0 int {key}, {});",
-            joined(columns[1..].iter().map(|(name, kind)| format!("{name} {}", kind.name())))
+            "CREATE TABLE {name} (c0 int {key}, {}) {};",
+            joined(columns[1..].iter().map(|(name, kind)| format!("{name} {}", kind.name()))),
+            partitions(&mut self.rng, &name, !key.is_empty())
         );
         if !rows.is_empty() {
             sql += &format!(
@@ -122,7 +124,7 @@ impl Generator {
                 )))
             );
         }
-        for index in ["(c1)", "(c2 DESC, c1)", "(c1, c2) WHERE c2 IS NOT NULL", "((c0 + c1))"] {
+        for index in INDEXES {
             if has_indexes && self.rng.chance(0.5) {
                 sql += &format!("CREATE INDEX ON {name} {index};");
             }
@@ -202,6 +204,9 @@ impl Generator {
     }
 
     pub fn condition(&mut self, columns: &Columns, depth: u32) -> (String, Function<bool>) {
+        if self.rng.chance(0.15) {
+            return self.searched(columns);
+        }
         let kind = self.pick(columns).1;
         let (a, left) = self.scalar(columns, kind);
         match self.rng.below(if depth == 0 { 6 } else { 10 }) {

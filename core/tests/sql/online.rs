@@ -206,3 +206,53 @@ fn a_detached_partition_gets_no_invalid_index() {
     );
     assert_eq!(complete(&mut world, &client, "alter table p detach partition q"), "ALTER TABLE\n");
 }
+
+#[test]
+fn a_validation_and_a_refresh_end_with_a_cancel_and_continue_without_their_session() {
+    for (statement, check) in [
+        (
+            "alter table t validate constraint c",
+            "select convalidated from pg_constraint where conname = 'c'",
+        ),
+        ("refresh materialized view concurrently c", "select count(*) = 301 from c"),
+    ] {
+        for is_cancelled in [true, false] {
+            let (mut world, [client, operator, _]) = start();
+            world.query(&client, "create function nap(v int) returns bool language sql as 'select true from pg_sleep(v)';
+                create materialized view c as select id from t where 0 < id or nap(1); insert into t values (0);
+                alter table t add constraint c check (0 < id or nap(1)) not valid");
+            send_waiting(&mut world, &client, statement);
+            assert_eq!(
+                world.query(
+                    &operator,
+                    "select name, tuples_done = 301 or relid = 'c'::regclass from shardforge_jobs"
+                ),
+                "c|t\nSELECT 1\n"
+            );
+            if is_cancelled {
+                world.query(&operator, "select pg_cancel_backend(pid) from shardforge_jobs");
+            } else {
+                client.disconnect();
+            }
+            later(&mut world, &client);
+            assert_eq!(
+                world.query(&operator, check).starts_with("f\n"),
+                is_cancelled,
+                "{statement}"
+            );
+            assert_eq!(world.query(&operator, "table shardforge_jobs"), "SELECT 0\n");
+        }
+    }
+}
+
+#[test]
+fn a_primary_key_from_an_index_writes_no_row() {
+    let (mut world, [client, ..]) = start();
+    world.query(&client, "create table h as table t; create unique index i on h (id)");
+    let before = world.row_versions();
+    assert_eq!(
+        world.query(&client, "alter table h add primary key using index i"),
+        "ALTER TABLE\n"
+    );
+    assert_eq!(world.row_versions(), before);
+}

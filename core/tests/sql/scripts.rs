@@ -401,3 +401,23 @@ fn moving_frames() {
 fn large_tables() {
     run(include_str!("../slt/large.slt"));
 }
+
+#[test]
+fn whole_rows() {
+    run(include_str!("../slt/whole_rows.slt"));
+}
+
+#[test]
+fn cached_literals() {
+    run(include_str!("../slt/cached_literals.slt"));
+}
+
+#[test]
+fn adopted_keys() {
+    run(include_str!("../slt/adopted_keys.slt"));
+}
+
+#[test]
+fn included_columns() {
+    run(include_str!("../slt/included_columns.slt"));
+}

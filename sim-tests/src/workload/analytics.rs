@@ -25,12 +25,13 @@ pub fn schema() -> Vec<String> {
         "CREATE TABLE IF NOT EXISTS loads (id int PRIMARY KEY, batch bigint, note text); \
          CREATE INDEX IF NOT EXISTS loads_batch ON loads (batch)"
             .to_owned(),
-        "ANALYZE facts, accounts, lists".to_owned(),
-    ]
+        // Each pair of keys has one row.
+super::scripted::once("tokens", &format!("CREATE TABLE tokens (id int PRIMARY KEY); INSERT INTO tokens SELECT 2 * generate_series(1, {ROWS});")).concat(),
+"ANALYZE facts, accounts, lists, tokens".to_owned(), ]
 }
 
 /// Returns queries that must return no rows.
-pub fn audits() -> [String; 10] {
+pub fn audits() -> [String; 11] {
     [
         format!(
             "SELECT count(*), sum(amount) FROM facts HAVING count(*) <> {ROWS} OR sum(amount) <> 0"
@@ -67,6 +68,7 @@ pub fn audits() -> [String; 10] {
              UNION ALL SELECT a.id FROM facts a LEFT JOIN facts b ON b.id BETWEEN a.id AND a.id + 0 \
              WHERE a.id = 7 AND a.amount IS DISTINCT FROM b.amount"
         ),
+        format!("SELECT count(*) FROM tokens HAVING count(*) <> {ROWS}"),
         "SELECT p FROM unnest(shardforge_check_table('loads'::regclass)) p".to_owned(),
     ]
 }
@@ -81,8 +83,9 @@ pub struct AnalyticsClient {
 
 impl Work for AnalyticsClient {
     fn begin(&mut self, rng: &mut Rng) -> bool {
-        let audit =
-            audits()[[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8][rng.below(13) as usize]].clone();
+        let audit = audits()
+            [[0, 0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9][rng.below(16) as usize]]
+            .clone();
         let [from, to] = [-1, 1].map(|amount| {
             format!(
                 "UPDATE facts SET amount = amount + {amount} WHERE id = {}",
@@ -102,7 +105,11 @@ impl Work for AnalyticsClient {
             }
             3 => vec!["SAVEPOINT s".to_owned(), load('-'), "ROLLBACK TO s".to_owned(), from, to],
             4 => vec![from, to, audit],
-            5..=10 => vec![from, to],
+            5..=8 => vec![from, to],
+            9 | 10 => vec![format!(
+                "UPDATE tokens SET id = id # 1 WHERE id IN ({0}, {0} + 1)",
+                2 * rng.between(1, ROWS)
+            )],
             _ => vec![audit],
         };
         self.statements.len() == 1 && rng.chance(0.7)

@@ -18,7 +18,7 @@ const NAMES: u64 = 6;
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
 /// Pairs of queries that must return the same rows, with a name.
-const EQUAL: [(&str, &str, &str); 15] = [
+const EQUAL: [(&str, &str, &str); 17] = [
     ("cards", "SELECT count(*) FROM (TABLE cards ORDER BY place LIMIT 6) c", "SELECT 6"),
     ("tags", "SELECT count(*) FROM cards WHERE tags @> '{9}'", "SELECT 6"),
     (
@@ -26,6 +26,12 @@ const EQUAL: [(&str, &str, &str); 15] = [
         "SELECT place FROM cards WHERE tags && '{1}' OR body @> '{\"n\": 0}' AND days @> 22",
         "SELECT place FROM cards WHERE tags[1] = 1 OR body ->> 'n' = '0' AND 22 < upper(days)",
     ),
+    (
+        "included",
+        "(SELECT id, amount FROM purses WHERE 0 <= changes ORDER BY changes LIMIT 99)",
+        "SELECT id, amount FROM ledger",
+    ),
+    ("inlined", "SELECT id FROM purses_above(10)", "SELECT id FROM ledger WHERE 10 < amount"),
     ("dials", "SELECT mark FROM dials", "SELECT generate_series(0, 7)"),
     (
         "bookings",
@@ -209,7 +215,7 @@ _ => format!("INSERT INTO bookings VALUES ({id}, {court}, '[{hour},{})', {ticket
                 "UPDATE cards SET body = '{{\"n\": {}}}' WHERE tags @> '{{2}}'",
                 rng.below(2)
             ),
-            110..116 => audit(&EQUAL[rng.below(3) as usize]),
+            110..116 => audit(&EQUAL[rng.below(5) as usize]),
             0 => define_pay(rng.between(1, 3)),
             1 if self.id.is_multiple_of(2) => {
                 "REFRESH MATERIALIZED VIEW CONCURRENTLY old_purses".to_owned()

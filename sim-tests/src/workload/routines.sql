@@ -4,7 +4,11 @@
 CREATE DOMAIN coins AS int CHECK (0 <= VALUE);
 CREATE TABLE purses (id int PRIMARY KEY, amount coins, changes int);
 CREATE INDEX purses_rich ON purses ((amount * 2)) WHERE 10 < amount;
-CREATE TABLE ledger (id int PRIMARY KEY, amount int, changes int);
+CREATE INDEX purses_changes ON purses (changes) INCLUDE (amount);
+CREATE FUNCTION purses_above(least_amount int) RETURNS TABLE (id int) STABLE LANGUAGE sql AS 'SELECT id FROM purses WHERE least_amount < amount';
+CREATE TABLE ledger (id int, amount int, changes int);
+CREATE UNIQUE INDEX ledger_key ON ledger (id);
+ALTER TABLE ledger ADD PRIMARY KEY USING INDEX ledger_key;
 CREATE TABLE receipts (id bigint);
 INSERT INTO purses SELECT g, 10, 0 FROM generate_series(0, 11) g;
 INSERT INTO ledger SELECT * FROM purses;

@@ -403,9 +403,14 @@ impl Work for OnlineBuilder {
     fn begin(&mut self, rng: &mut Rng) -> bool {
         let (table, index) = (pick(&ONLINE, rng), rng.below(INDEXES.len() as u64) as usize);
         let (name, (kind, columns)) = (index_name(table, index), INDEXES[index]);
-        self.statement = match rng.below(20) {
+        self.statement = match rng.below(24) {
+            20 => format!(
+                "ALTER TABLE small{table} DROP CONSTRAINT IF EXISTS plus, ADD CONSTRAINT plus CHECK (0 <= c) NOT VALID"
+            ),
+            21.. => format!("ALTER TABLE small{table} VALIDATE CONSTRAINT plus"),
             0..6 => format!(
-                "CREATE {kind} CONCURRENTLY IF NOT EXISTS {name} ON small{table} ({columns})"
+                "CREATE {kind} CONCURRENTLY IF NOT EXISTS {name} ON small{table} ({columns}){}",
+                if index == 0 { " INCLUDE (id, c)" } else { "" }
             ),
             6..10 => format!("REINDEX INDEX CONCURRENTLY {name}"),
             10..13 => format!("DROP INDEX IF EXISTS {name}, {}", index_name(table, ON_C)),
@@ -431,6 +436,7 @@ impl Work for OnlineBuilder {
     /// The other builder may drop the index, or fail to build it.
     fn allows(&self, error: &SqlError) -> bool {
         Builder::default().allows(error)
+            || error.state == sqlstate::UNDEFINED_OBJECT && self.statement.contains("VALIDATE")
             || error.state == sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE
                 && !error.message.contains("does not match")
     }

@@ -13,14 +13,16 @@ use crate::replica::request::{LockMode, RequestBody, ScanBody, ShardResponse, Wa
 use crate::storage::packed::{PackedPairs, Packer};
 use shardforge_base::codec::CodecError;
 use shardforge_base::id::ShardId;
-use shardforge_base::key::{Key, Span};
+use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
 
-/// The stored rows of a span, from all shards.
+/// The stored rows of a span, from the shards with some hashes.
 #[derive(Debug)]
 pub struct StoredBlock {
     parts: Vec<PackedPairs>,
+    /// The parts may contain rows with other hashes, if shards have merged.
+    hashes: HashRange,
     /// The end of the span. Parts may contain rows beyond it.
     pub end: Key,
 }
@@ -33,7 +35,7 @@ impl StoredBlock {
             version::encode(VersionHeader { tombstone: false, schema: 0, hash: 0 }, &[]),
         );
         rows.iter().for_each(|found| packer.put([&found.key.0, &[]], [&header, &found.row]));
-        Self { parts: vec![packer.take()], end }
+        Self { parts: vec![packer.take()], hashes: HashRange::ALL, end }
     }
 
     /// Whether a test may hold for one of its rows. It does not sort them.
@@ -57,6 +59,11 @@ impl StoredBlock {
             .flat_map(PackedPairs::iter)
             .filter(|(_, value)| !version::is_tombstone(value))
             .collect();
+        if self.hashes != HashRange::ALL {
+            pairs.retain(|(_, value)| {
+                !version::split(value).is_ok_and(|(header, _)| !self.hashes.contains(header.hash))
+            });
+        }
         if 1 < self.parts.len() {
             pairs.retain(|(key, _)| **key < *self.end.0);
             pairs.sort_by_key(|(key, _)| *key);
@@ -70,22 +77,27 @@ impl StoredBlock {
 pub struct WriteTimes {
     /// The timestamp of the reader.
     pub at: Timestamp,
-    shards: Vec<Vec<(Key, Timestamp)>>,
+    shards: Vec<(HashRange, Vec<(Key, Timestamp)>)>,
 }
 
 impl WriteTimes {
     /// Whether the span has the same rows at `other` as at the reader's timestamp. This is never certain for a later
     /// timestamp, because the shards may have accepted further writes since they answered.
-    pub fn is_unchanged(&self, start: &Key, end: &Key, other: Timestamp) -> bool {
-        self.unchanged_since(start, end).is_some_and(|since| (since..=self.at).contains(&other))
+    pub fn is_unchanged(&self, span: &Span, hashes: HashRange, other: Timestamp) -> bool {
+        self.unchanged_since(span, hashes).is_some_and(|since| (since..=self.at).contains(&other))
     }
 
     /// Returns the earliest timestamp at which the span certainly had the rows that the reader finds.
-    pub fn unchanged_since(&self, start: &Key, end: &Key) -> Option<Timestamp> {
-        let parts = self.shards.iter().flat_map(|parts| {
-            let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
-            parts[first..].iter().take_while(|(key, _)| key < end)
-        });
+    pub fn unchanged_since(
+        &self,
+        Span { start, end }: &Span,
+        hashes: HashRange,
+    ) -> Option<Timestamp> {
+        let parts =
+            self.shards.iter().filter(|(own, _)| own.overlaps(hashes)).flat_map(|(_, parts)| {
+                let first = parts.partition_point(|(key, _)| key <= start).saturating_sub(1);
+                parts[first..].iter().take_while(|(key, _)| key < end)
+            });
         // A transaction may commit at the timestamp at which it has read a block. So equal timestamps count as a change.
         parts
             .map(|(_, written)| *written)
@@ -116,18 +128,24 @@ impl WrittenKeys {
 }
 
 impl Transaction {
+    /// Returns the hashes of each shard of a table.
+    pub fn shard_hashes(&self, index_ref: IndexRef) -> Vec<(ShardId, HashRange)> {
+        let map = self.source.router.cache().map();
+        let shards = map.route(index_ref, Route::All).into_iter();
+        shards.map(|shard| (shard, map.hashes(shard).unwrap_or(HashRange::ALL))).collect()
+    }
+
     async fn ask_shards(
         &self,
         index_ref: IndexRef,
-        span: &Span,
+        (span, hashes): (&Span, HashRange),
         rows_max: usize,
         command: CommandNumber,
         request: fn(ScanBody) -> RequestBody,
-    ) -> Result<Vec<(ShardId, ShardResponse)>, TxnError> {
-        let (ReadPoint { at, last_batch }, shards) = (
-            self.read_point(command).await?,
-            self.source.router.cache().map().route(index_ref, Route::All),
-        );
+    ) -> Result<Vec<((ShardId, HashRange), ShardResponse)>, TxnError> {
+        let ReadPoint { at, last_batch } = self.read_point(command).await?;
+        let mut shards = self.shard_hashes(index_ref);
+        shards.retain(|(_, own)| own.overlaps(hashes));
         let body = ScanBody {
             txn: self.as_ref(),
             index_ref,
@@ -139,9 +157,9 @@ impl Transaction {
             lock: LockMode::None,
             wait: Wait::No,
         };
-        let ask = async |shard| {
+        let ask = async |(shard, own)| {
             Ok((
-                shard,
+                (shard, own),
                 self.ask_waiting(shard, LockMode::None, LockWait::No, |_| request(body.clone()))
                     .await?,
             ))
@@ -159,17 +177,21 @@ impl Transaction {
         let mut times = WriteTimes { at: self.read_point(command).await?.at, shards: Vec::new() };
         if self.is_stale {
             // Only leaders record the times.
-            return Ok(WriteTimes { shards: vec![vec![(Key::MIN, Timestamp::MAX)]], ..times });
+            return Ok(WriteTimes {
+                shards: vec![(HashRange::ALL, vec![(Key::MIN, Timestamp::MAX)])],
+                ..times
+            });
         }
-        for (shard, response) in rerouted(async || {
-            self.ask_shards(index_ref, span, 0, command, RequestBody::WriteTimes).await
+        for ((shard, hashes), response) in rerouted(async || {
+            self.ask_shards(index_ref, (span, HashRange::ALL), 0, command, RequestBody::WriteTimes)
+                .await
         })
         .await?
         {
             let ShardResponse::WriteTimes(parts) = response else {
                 return Err(unexpected(&response));
             };
-            times.shards.push(parts);
+            times.shards.push((hashes, parts));
             if !self.options.read_only {
                 self.state.borrow_mut().reads.note(shard, index_ref, span.clone(), times.at);
             }
@@ -177,16 +199,16 @@ impl Transaction {
         Ok(times)
     }
 
-    /// Returns the lately written keys of a span that [`Self::write_times`] has covered.
+    /// Returns the lately written keys of a span that [`Self::write_times`] has covered. Some may have other hashes.
     pub async fn written_keys(
         &self,
         index_ref: IndexRef,
-        span: &Span,
+        part: (&Span, HashRange),
         command: CommandNumber,
     ) -> Result<WrittenKeys, TxnError> {
         let mut all = WrittenKeys::default();
         for (_, response) in rerouted(async || {
-            self.ask_shards(index_ref, span, 0, command, RequestBody::WrittenKeys).await
+            self.ask_shards(index_ref, part, 0, command, RequestBody::WrittenKeys).await
         })
         .await?
         {
@@ -217,9 +239,21 @@ impl Transaction {
         rows_max: usize,
         command: CommandNumber,
     ) -> Result<StoredBlock, TxnError> {
-        let mut block = StoredBlock { parts: Vec::new(), end: span.end.clone() };
+        self.read_block_of(index_ref, (span, HashRange::ALL), rows_max, command, &|_| true).await
+    }
+
+    /// As [`Self::read_block`], for the rows with some hashes. `has_hash` tests the key of a row for them.
+    pub async fn read_block_of(
+        &self,
+        index_ref: IndexRef,
+        (span, hashes): (Span, HashRange),
+        rows_max: usize,
+        command: CommandNumber,
+        has_hash: &dyn Fn(&Key) -> bool,
+    ) -> Result<StoredBlock, TxnError> {
+        let mut block = StoredBlock { parts: Vec::new(), hashes, end: span.end.clone() };
         for (_, response) in rerouted(async || {
-            self.ask_shards(index_ref, &span, rows_max, command, RequestBody::Block).await
+            self.ask_shards(index_ref, (&span, hashes), rows_max, command, RequestBody::Block).await
         })
         .await?
         {
@@ -253,7 +287,7 @@ impl Transaction {
                     command,
                 )
                 .await?;
-            rows.extend(batch.rows);
+            rows.extend(batch.rows.into_iter().filter(|found| has_hash(&found.key)));
             rest = batch.resume;
             self.source.router.clock().pause().await;
         }

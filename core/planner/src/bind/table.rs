@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::binder::{Binder, rename};
 use super::from::derived;
 use super::names::Relation;
+use super::scope::Presence;
 use super::scope::{Scope, ScopeColumn};
 use super::target::{both, filtered};
 use crate::plan::{LockedTable, LogicalPlan, RowLock, ScanSource};
@@ -14,7 +15,6 @@ use shardforge_parser::ast::{Name, ObjectName, TableAlias};
 use shardforge_value::datum::Datum;
 use shardforge_value::expr::Expr;
 use shardforge_value::functions::FunctionId;
-use super::scope::Presence;
 use shardforge_value::types::DataType;
 
 impl Binder<'_> {
@@ -162,7 +162,8 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
         primary: false,
         merged: false,
         is_whole: false,
-        is_required: false, presence: Presence::Always,
+        is_required: false,
+        presence: Presence::Always,
     };
     let columns = match relation {
         Relation::Table(table) => {
@@ -172,11 +173,12 @@ pub(super) fn relation_scope(relation: &Relation, alias: &str, own_name: bool) -
                 .enumerate()
                 .map(|(at, c)| column(at, &c.name, &c.ty, table.oid, &table.schema))
                 .collect();
-            for key in table.primary().map_or(&[][..], |primary| &primary.columns) {
+            for key in table.declared_key().map_or(&[][..], |primary| &primary.columns) {
                 columns[usize::from(key.column)].primary = true;
             }
             for (column, described) in columns.iter_mut().zip(&table.columns) {
-                column.attnum = i16::try_from(described.id + 1).unwrap_or(0); column.is_required = !described.nullable;
+                column.attnum = i16::try_from(described.id + 1).unwrap_or(0);
+                column.is_required = !described.nullable;
             }
             columns
         }

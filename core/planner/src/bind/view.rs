@@ -123,7 +123,7 @@ pub fn view_query(
     uses.extend(query.uses().map(whole));
     for oid in keyed {
         if let Some(Relation::Table(table)) = names.relation_by_oid(oid) {
-            uses.extend(table.primary().map(|key| whole(key.oid)));
+            uses.extend(table.declared_key().map(|key| whole(key.oid)));
         }
     }
     uses.extend(tables.iter().map(|table| whole(table.oid)));

@@ -10,7 +10,7 @@
 //! * The id of a column never changes and is never used again. It is the position of the value in stored rows, and
 //!   `pg_attribute.attnum` is the id plus one. Columns are in the order of their ids. Every id below the largest one
 //!   belongs to a column or to a dropped column.
-//! * `indexes[0]` is the primary key (index id 0) if the table has one. Otherwise `hidden_rowid` is set.
+//! * `indexes[0]` is the primary key (index id 0) if the rows are stored under one. Otherwise `hidden_rowid` is set.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use super::partition::{ParentTable, Partitioning};
 use super::routine::TriggerDescriptor;
 use super::stored::StoredSql;
 use shardforge_base::id::{IndexId, TableId};
+use shardforge_base::time::Wall;
 use shardforge_value::types::DataType;
 use shardforge_value::types::record::RowType;
 
@@ -159,7 +160,7 @@ pub struct IndexDescriptor {
     pub name: String,
     /// Whether keys are unique (NULLs are distinct).
     pub unique: bool,
-    /// Whether it is the primary key.
+    /// Whether it is the primary key, and the rows are stored under it.
     pub primary: bool,
     /// Whether the index belongs to a constraint (PRIMARY KEY, UNIQUE).
     pub constraint: bool,
@@ -216,6 +217,18 @@ pub struct TableDescriptor {
     /// Set for a partition.
     #[serde(skip)]
     pub parent: Option<ParentTable>,
+    /// The statements that the cluster completes if their session is lost.
+    #[serde(skip)]
+    pub jobs: Vec<TableJob>,
+}
+
+/// A running VALIDATE CONSTRAINT or REFRESH MATERIALIZED VIEW CONCURRENTLY.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct TableJob {
+    /// The OID of the constraint or of the view.
+    pub object: u32,
+    /// The process number and the start of the session that does the work.
+    pub session: (u32, Wall),
 }
 
 impl TableDescriptor {
@@ -241,6 +254,7 @@ impl TableDescriptor {
             materialized: None,
             partitioning: None,
             parent: None,
+            jobs: Vec::new(),
         }
     }
 
@@ -261,7 +275,14 @@ impl TableDescriptor {
             .iter()
             .filter(|own| own.ty.may_be_large())
             .map(ColumnDescriptor::large_index);
-        self.indexes.iter().map(|index| index.id).chain([IndexId(0)]).chain(large)
+        let both =
+            self.indexes.iter().filter(|own| own.options.is_inverted && own.options.has_entries());
+        self.indexes
+            .iter()
+            .map(|index| index.id)
+            .chain([IndexId(0)])
+            .chain(large)
+            .chain(both.map(IndexDescriptor::term_id))
     }
 
     /// Returns the names of its constraints.
@@ -272,7 +293,28 @@ impl TableDescriptor {
         keys.chain(checks).chain(references).map(String::as_str)
     }
 
-    /// Returns the primary key, or `None` if the table has none.
+    /// Returns the OIDs and names of its constraints that are NOT VALID.
+    pub fn unvalidated(&self) -> impl Iterator<Item = (u32, &str)> {
+        let checks = self.checks.iter().filter(|own| !own.valid).map(|own| (own.oid, &*own.name));
+        checks.chain(
+            self.foreign_keys.iter().filter(|own| !own.valid).map(|own| (own.oid, &*own.name)),
+        )
+    }
+
+    /// Returns the jobs that still have work, each with the name of its constraint if it has one.
+    pub fn open_jobs(&self) -> impl Iterator<Item = (TableJob, Option<&str>)> {
+        self.jobs.iter().filter_map(|job| {
+            let name = self.unvalidated().find(|(oid, _)| *oid == job.object).map(|(_, name)| name);
+            (name.is_some() || job.object == self.oid).then_some((*job, name))
+        })
+    }
+
+    /// Returns the index of its PRIMARY KEY constraint.
+    pub fn declared_key(&self) -> Option<&IndexDescriptor> {
+        self.indexes.iter().find(|index| index.is_declared_key())
+    }
+
+    /// Returns the primary key, if the rows are stored under one.
     pub fn primary(&self) -> Option<&IndexDescriptor> {
         self.indexes.first().filter(|index| index.primary)
     }

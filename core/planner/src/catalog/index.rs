@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use super::descriptor::{IndexColumn, IndexDescriptor, TableDescriptor};
 use super::stored::StoredSql;
+use shardforge_base::id::IndexId;
 use shardforge_base::time::Wall;
 use shardforge_value::expr::Expr;
 use shardforge_value::terms::TermKind;
@@ -19,7 +20,7 @@ pub struct IndexOptions {
     pub expressions: Vec<(StoredSql, DataType)>,
     /// The condition of a partial index.
     pub predicate: Option<StoredSql>,
-    /// Ids of the columns of `INCLUDE`. Entries do not contain them.
+    /// Ids of the columns of `INCLUDE`.
     pub include: Vec<u16>,
     /// Ids of the columns of the expressions, the predicate and `INCLUDE`.
     pub uses: Vec<u16>,
@@ -36,6 +37,12 @@ pub struct IndexOptions {
     /// Whether a row has an entry for each term of its keys. An index from before cluster version 7 has none.
     #[serde(skip)]
     pub is_inverted: bool,
+    /// Whether the key of each entry ends with the values of [`IndexDescriptor::included`].
+    #[serde(skip)]
+    pub is_covering: bool,
+    /// Whether PRIMARY KEY USING INDEX has made this secondary index the primary key.
+    #[serde(skip)]
+    pub is_adopted_key: bool,
     /// Set while the index is invalid. Queries and constraints do not rely on it then.
     #[serde(skip)]
     pub build: Option<IndexBuild>,
@@ -152,6 +159,33 @@ impl IndexDescriptor {
         self.unique || self.constraint && self.options.operators.is_empty()
     }
 
+    /// Returns the id under which its terms are stored. An exclusion constraint has them beside its ordered entries.
+    pub fn term_id(&self) -> IndexId {
+        if self.options.has_entries() { IndexId(self.id.0 | 1 << 31) } else { self.id }
+    }
+
+    /// Whether users see the index as the primary key.
+    pub fn is_declared_key(&self) -> bool {
+        self.primary || self.options.is_adopted_key
+    }
+
+    /// Returns the ordinals of the values that the entries of a covering index contain in the form of a row: the columns of
+    /// `INCLUDE`, and keys whose own form lacks details. Only types with exactly one such form count.
+    pub fn included<'a>(&'a self, table: &'a TableDescriptor) -> impl Iterator<Item = usize> + 'a {
+        use DataType::{Bytea, Enum, Float4, Float8, Interval, Jsonb, Numeric, Time};
+        let count = if self.options.is_covering { table.columns.len() } else { 0 };
+        (0..count).filter(move |at| {
+            let column = &table.columns[*at];
+            let is_listed = self.options.include.contains(&column.id);
+            match &column.ty {
+                Bytea | Enum(_) | Float4 | Float8 | Interval | Jsonb | Numeric { .. } | Time => {
+                    is_listed || self.columns.iter().any(|key| usize::from(key.column) == *at)
+                }
+                ty => is_listed && is_exact(ty),
+            }
+        })
+    }
+
     /// Returns the columns in the key of each entry. Unless the index is unique, those of the primary key follow its own.
     pub fn entry_columns<'a>(
         &'a self,
@@ -191,4 +225,13 @@ impl IndexDescriptor {
                 .filter_map(|id| table.columns.iter().position(|column| column.id == *id)),
         )
     }
+}
+
+/// Whether a key contains the whole value. Those of other types lose details such as the scale.
+pub(crate) fn is_exact(ty: &DataType) -> bool {
+    use DataType::{Bool, Date, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
+    matches!(
+        ty,
+        Bool | Int2 | Int4 | Int8 | Text | Varchar(_) | Date | Timestamp | Timestamptz | Uuid
+    )
 }

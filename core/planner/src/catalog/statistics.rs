@@ -10,13 +10,16 @@ use std::time::Duration;
 use super::counters::{ChangeCounters, RowCounts, ScanCounters};
 use super::descriptor::ColumnDescriptor;
 use super::snapshot::Catalog;
+use super::stored::StoredSql;
 use super::system_table::{Described, SystemTable};
 use shardforge_base::format;
 use shardforge_base::format::Format;
 use shardforge_base::key::Key;
+use shardforge_base::map::stable_hash;
 use shardforge_base::time::{Mono, Wall};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_value::datum::Datum;
+use shardforge_value::types::DataType;
 
 /// A relative change from which on cached plans are made again.
 const SIGNIFICANT: f64 = 0.2;
@@ -28,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The distribution of a column's values, as in `pg_stats`. Shares are fractions of all rows.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct ColumnStatistics {
-    /// The id of the column, and the OID of the type that it had.
+    /// The id of the column, and the OID of the type that it had; or the result of [`expression_id`].
     pub column: (u16, u32),
     /// The share of NULL.
     pub null_share: f64,
@@ -53,8 +56,14 @@ pub struct TableStatistics {
     pub rows: f64,
     /// The size of the rows without compression, in bytes.
     pub bytes: f64,
-    /// The columns. Empty if the table has no rows.
+    /// The columns, followed by the expressions of indexes. Empty if the table has no rows.
     pub columns: Vec<ColumnStatistics>,
+}
+
+/// Identifies an expression of an index among the columns of statistics.
+pub fn expression_id((stored, ty): &(StoredSql, DataType)) -> (u16, u32) {
+    let seed = stored.columns().fold(ty.oid(), |all, id| all.rotate_left(11) ^ u32::from(id));
+    (u16::MAX, stable_hash(stored.text.as_bytes()) as u32 ^ seed)
 }
 
 impl TableStatistics {

@@ -183,6 +183,14 @@ impl Described for TableDescriptor {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
+            (7, parts) => {
+                let (flags, jobs, rest): (Vec<_>, _, Vec<u8>) = from_postcard(parts)?;
+                let mut table = Self { jobs, ..Self::decode(&[&[6], &rest[..]].concat())? };
+                for (index, own) in table.indexes.iter_mut().zip(flags) {
+                    (index.options.is_covering, index.options.is_adopted_key) = own;
+                }
+                Ok(table)
+            }
             (6, parts) => {
                 type StoredKey = (Box<Partitioning>, IndexOptions, Vec<Resolutions>);
                 let (key, parent, rest): (Option<StoredKey>, _, Vec<u8>) = from_postcard(parts)?;
@@ -225,13 +233,14 @@ impl Described for TableDescriptor {
         }
     }
 
-    /// The fields of each version follow those of the version before. Versions 5 and 6 contain the version before. A table has the
+    /// The fields of each version follow those of the version before. Versions 5 to 7 contain the version before. A table has the
     /// oldest version that can describe it, so that the previous program can read it.
     fn encode(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
         let kinds = (&self.materialized, InlinePartitions::of(self));
         let states: Vec<_> = options.iter().map(|own| (own.is_inverted, own.build)).collect();
+        let flags = Vec::from_iter(options.iter().map(|own| (own.is_covering, own.is_adopted_key)));
         let fourth = to_versioned(
             Format { version: 4, ..Self::FORMAT },
             &(self, rules, options, &self.triggers, kinds, resolutions(self)),
@@ -245,8 +254,16 @@ impl Described for TableDescriptor {
                 Vec::from_iter(own.key.options.stored().map(|text| &text.resolved)),
             )
         });
-        if key.is_some() || self.parent.is_some() {
-            to_versioned(Self::FORMAT, &(key, &self.parent, &fifth()[1..]))
+        let sixth = || {
+            to_versioned(
+                Format { version: 6, ..Self::FORMAT },
+                &(&key, &self.parent, &fifth()[1..]),
+            )
+        };
+        if !self.jobs.is_empty() || flags.iter().any(|own| *own != (false, false)) {
+            to_versioned(Self::FORMAT, &(flags, &self.jobs, &sixth()[1..]))
+        } else if key.is_some() || self.parent.is_some() {
+            sixth()
         } else if states.iter().any(|state| *state != (false, None)) {
             fifth()
         } else {

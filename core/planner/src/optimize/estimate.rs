@@ -8,6 +8,7 @@ use super::conjuncts;
 use super::selectivity::Selectivity;
 use crate::catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::catalog::statistics::TableStatistics;
+use crate::catalog::statistics::expression_id;
 use crate::plan::ScanMethod;
 use crate::plan::{ColumnEstimate, Estimate, JoinType, Lookup, PhysicalPlan};
 use shardforge_value::expr::{CompareOp, Expr};
@@ -60,13 +61,32 @@ pub(super) fn table_estimate(
             },
             table_rows: rows,
             origin,
+            expressions: Vec::new(),
         }
     };
-    Estimate {
-        rows,
-        cost: rows * RANGE_ROW,
-        columns: table.columns.iter().enumerate().map(column).collect(),
+    let mut columns = Vec::from_iter(table.columns.iter().enumerate().map(column));
+    for options in table.indexes.iter().map(|index| &index.options) {
+        for (bound, stored) in
+            options.bound.0.get().iter().flat_map(|own| &own.normalized.0).zip(&options.expressions)
+        {
+            if let Some(known) = statistics
+                && let Ok(at) =
+                    known.columns.binary_search_by_key(&expression_id(stored), |own| own.column)
+                && let Some(first) = bound.columns().into_iter().min()
+            {
+                let own = ColumnEstimate {
+                    distinct: Some(known.columns[at].distinct.max(1.0)),
+                    table_rows: rows,
+                    origin: Some((Rc::clone(known), at)),
+                    expressions: Vec::new(),
+                };
+                columns[first]
+                    .expressions
+                    .push(Rc::new((conjuncts::renamed(bound.clone(), &|at| at - first), own)));
+            }
+        }
     }
+    Estimate { rows, cost: rows * RANGE_ROW, columns }
 }
 
 /// Returns the rows of a join whose condition holds for `share` of all pairs.
@@ -149,7 +169,9 @@ pub(super) fn estimate(plan: &PhysicalPlan) -> Estimate {
             own.rows *= Selectivity { columns: &own.columns, now: 0 }.of_all([predicate])
         }
         PhysicalPlan::Project { exprs, .. } => own.columns = projected_columns(&own, exprs),
-        PhysicalPlan::Expand { .. } => own.rows *= 100.0,
+        PhysicalPlan::Expand { calls, .. } if calls.iter().any(|call| call.function.is_some()) => {
+            own.rows *= 100.0
+        }
         PhysicalPlan::Apply { subqueries, .. } => {
             own.cost += subqueries
                 .iter()

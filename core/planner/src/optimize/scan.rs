@@ -15,6 +15,7 @@ use super::order::{self, Wanted};
 use super::selectivity::Selectivity;
 use super::{conjuncts, key_search, parameters};
 use crate::catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use crate::catalog::index::is_exact;
 use crate::plan::{Access, Estimate, KeySearch, ScanMethod, TableScan};
 use shardforge_value::expr::Expr;
 use shardforge_value::types::DataType;
@@ -269,9 +270,11 @@ impl<'a> ScanPlanner<'a> {
         let predicate = options.and_then(|own| own.bound.0.get()?.predicate.as_ref());
         match &path.access {
             Access::Points { keys, .. } => keys.len() as f64,
-            // Expressions have no statistics. Such an index was made for its condition.
+            // An index of expressions without statistics was made for its condition.
             _ if END_SCORE <= path.score
-                && options.is_some_and(|own| !own.expressions.is_empty()) =>
+                && options.and_then(|own| own.bound.0.get()).is_some_and(|own| {
+                    own.expressions.iter().any(|key| self.known.column(key).is_none())
+                }) =>
             {
                 rows.min(CHEAP_ROWS)
             }
@@ -345,9 +348,11 @@ pub(super) fn covers(
     if !index.options.expressions.is_empty() || index.options.is_checked_later() {
         return false;
     }
+    let included = Vec::from_iter(index.included(table));
+    included.iter().for_each(|at| missing[*at] = false);
     let is_exact = |at: usize| {
         missing[at] = false;
-        is_exact(&table.columns[at].ty)
+        is_exact(&table.columns[at].ty) || included.contains(&at)
     };
     let keys = [index].into_iter().chain(table.primary()).flat_map(|index| &index.columns);
     keys.map(|key| usize::from(key.column)).all(is_exact) && !missing.contains(&true)
@@ -355,13 +360,4 @@ pub(super) fn covers(
 
 fn reads_parameter(expr: &Expr) -> bool {
     conjuncts::contains(expr, |part| matches!(part, Expr::Param(_)))
-}
-
-/// Whether a key contains the whole value. Those of other types lose details such as the scale.
-fn is_exact(ty: &DataType) -> bool {
-    use DataType::{Bool, Date, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
-    matches!(
-        ty,
-        Bool | Int2 | Int4 | Int8 | Text | Varchar(_) | Date | Timestamp | Timestamptz | Uuid
-    )
 }

@@ -71,14 +71,23 @@ fn share_below(bounds: &[Datum], value: &Datum) -> f64 {
 }
 
 impl<'a> Selectivity<'a> {
-    pub(super) fn column(self, expr: &Expr) -> Option<&'a ColumnEstimate> {
-        match expr {
+    pub(super) fn column(self, whole: &Expr) -> Option<&'a ColumnEstimate> {
+        match whole {
             Expr::Cast { expr, from, to, .. } if from.category() == to.category() => {
-                self.column(expr)
+                self.indexed(whole).or_else(|| self.column(expr))
             }
             Expr::Column(at) => self.columns.get(*at),
-            _ => None,
+            Expr::Const(..) | Expr::Param(_) => None,
+            _ => self.indexed(whole),
         }
+    }
+
+    /// Returns the estimate of an expression that an index contains.
+    fn indexed(self, expr: &Expr) -> Option<&'a ColumnEstimate> {
+        let first = expr.columns().into_iter().min()?;
+        let known = &self.columns.get(first).filter(|own| !own.expressions.is_empty())?.expressions;
+        let wanted = super::conjuncts::renamed(expr.normalized(), &|at| at - first);
+        known.iter().find(|own| own.0 == wanted).map(|own| &own.1)
     }
 
     fn statistics(self, expr: &Expr) -> Option<&'a ColumnStatistics> {
@@ -122,7 +131,9 @@ impl<'a> Selectivity<'a> {
             };
             match (
                 op,
-                self.column(left).and_then(|_| left.columns().pop()),
+                self.column(left).and_then(|own| {
+                    Some((left.columns().pop()?, own.origin.as_ref().map(|(_, at)| *at)))
+                }),
                 self.column(left).zip(self.column(right)),
             ) {
                 // Several columns of a foreign key have no more combinations than the smaller table has rows.

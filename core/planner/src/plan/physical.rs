@@ -331,6 +331,8 @@ pub struct ColumnEstimate {
     pub table_rows: f64,
     /// The statistics of that table, and the position of the column in them.
     pub origin: Option<(Rc<TableStatistics>, usize)>,
+    /// The analyzed expressions whose first column it is. They are normalized, and count the columns from this one.
+    pub expressions: Vec<Rc<(Expr, ColumnEstimate)>>,
 }
 
 /// What the optimizer expects of an operator.

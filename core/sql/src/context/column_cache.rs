@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * The blocks of a table do not overlap, and contain only committed rows.
+//! * The blocks of one [`TableShape`] do not overlap, and contain only committed rows.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use shardforge_base::id::TableId;
-use shardforge_base::key::{Key, Span};
+use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::timestamp::Timestamp;
 use shardforge_base::work;
 use shardforge_value::vector::packed::PackedVector;
@@ -63,8 +63,8 @@ impl ColumnBlock {
     }
 }
 
-/// A table, and a hash of the definitions of its columns.
-pub(crate) type TableShape = (TableId, u128);
+/// A table, a hash of the definitions of its columns, and the hashes of one shard or of all.
+pub(crate) type TableShape = (TableId, u128, HashRange);
 
 #[derive(Debug, Default)]
 struct CachedTable {
@@ -82,14 +82,20 @@ pub(crate) struct ColumnCache {
 
 impl ColumnCache {
     /// Records the columns that a scan needs, and returns its number.
-    pub(crate) fn begin_scan(&mut self, table: TableShape, needed: &[bool]) -> u64 {
+    pub(crate) fn begin_scan(
+        &mut self,
+        parts: impl Iterator<Item = TableShape>,
+        needed: &[bool],
+    ) -> u64 {
         self.scans += 1;
-        let used = &mut self.tables.entry(table).or_default().used;
-        used.resize(needed.len() + 1, 0);
-        used.iter_mut()
-            .zip(needed.iter().chain(&[true]))
-            .filter(|(_, needed)| **needed)
-            .for_each(|(used, _)| *used = self.scans);
+        for table in parts {
+            let used = &mut self.tables.entry(table).or_default().used;
+            used.resize(needed.len() + 1, 0);
+            used.iter_mut()
+                .zip(needed.iter().chain(&[true]))
+                .filter(|(_, needed)| **needed)
+                .for_each(|(used, _)| *used = self.scans);
+        }
         self.scans
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct SessionObjects {
     pub(crate) audit: Rc<SessionAudit>,
     /// The OIDs of the indexes that the session builds after the commit of its statement.
     pub(crate) index_jobs: RefCell<Vec<u32>>,
+    /// Whether the running statement is recorded in the descriptor of its table.
+    pub(crate) has_table_job: Cell<bool>,
     prepared: RefCell<Vec<Weak<PreparedLine>>>,
     cursors: RefCell<Vec<Weak<CursorLine>>>,
     /// Memory of all that the session keeps between statements, in bytes.

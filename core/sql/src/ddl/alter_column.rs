@@ -95,7 +95,7 @@ pub(super) async fn alter(
 }
 
 fn set_nullable(change: &mut TableChange<'_>, ordinal: usize) -> Result<(), SqlError> {
-    let mut keys = change.new.primary().into_iter().flat_map(|primary| &primary.columns);
+    let mut keys = change.new.declared_key().into_iter().flat_map(|primary| &primary.columns);
     if keys.any(|key| usize::from(key.column) == ordinal) {
         let name = &change.new.columns[ordinal].name;
         let message = format!("column \"{name}\" is in a primary key");

@@ -8,6 +8,7 @@ use super::{alter_column, drop, foreign_key, lock, names, sequence};
 use crate::context::execution::ExecContext;
 use crate::protocol::NoticeSeverity;
 use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::format::ClusterVersion;
 use shardforge_parser::ast::{
     AlterObject, AlterSequence, AlterTable, AlterTableAction, ColumnChange, ColumnDefinition, Name,
     ObjectChange, ObjectKind, SequenceOptions, TableConstraint, TableConstraintKind,
@@ -404,14 +405,49 @@ async fn adopt_index(
         let message = format!("\"{name}\" is not a unique index on columns of the table");
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message));
     };
+    if let Some(key) =
+        change.new.indexes[at].columns.iter().position(|key| key.descending || key.nulls_first)
+    {
+        let message = format!(
+            "index \"{name}\" column number {} does not have default sorting behavior",
+            key + 1
+        );
+        return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
+            .detail("Cannot create a primary key or unique constraint using such an index."));
+    }
     let name = &constraint.name.as_ref().unwrap_or(name).text;
     if constraint.kind == TableConstraintKind::PrimaryKey {
-        return Err(SqlError::unsupported("PRIMARY KEY USING INDEX").hint("Name the columns."));
+        adopt_primary_key(change, at)?;
     }
     super::check::check_unused(&change.new, name)?;
     change.new.indexes[at].constraint = true;
     if change.new.indexes[at].name == *name {
         return Ok(());
     }
+    let old = &change.new.indexes[at].name;
+    notice(
+        change.context,
+        format!(
+            "ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{name}\""
+        ),
+    );
     super::rename::rename_index_at(&mut change.new, at, name, change.context).await
+}
+
+/// Makes the unique index at a position the primary key. The rows keep their place, and are read only to exclude NULL.
+fn adopt_primary_key(change: &mut TableChange<'_>, at: usize) -> Result<(), SqlError> {
+    if change.context.services.config.node_services.cluster_version() < ClusterVersion::JOBS {
+        return Err(SqlError::unsupported("PRIMARY KEY USING INDEX during an upgrade")
+            .hint("Run `shardforge cluster finalize` first."));
+    } else if change.new.declared_key().is_some() {
+        return Err(super::change::second_primary_key(&change.new));
+    }
+    change.new.indexes[at].options.is_adopted_key = true;
+    for key in &change.new.indexes[at].columns {
+        let column = &mut change.new.columns[usize::from(key.column)];
+        if std::mem::take(&mut column.nullable) {
+            change.not_null.insert(column.id);
+        }
+    }
+    Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! Each node analyzes the tables that its own sessions have changed, and reads what other nodes have stored.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use super::sample::RowSample;
 use crate::context::execution::ExecContext;
 use crate::context::services::Services;
+use crate::execute::columnar::portable::is_portable;
 use crate::protocol::NoticeSeverity;
 use crate::store::rows;
 use crate::store::statistics::{load_statistics, save_statistics};
@@ -19,21 +21,29 @@ use shardforge_base::id::IndexId;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{CommandNumber, LockWait, TxnOptions};
 use shardforge_parser::ast::Vacuum;
+use shardforge_planner::bind::bind_index;
 use shardforge_planner::catalog::authorize::Reach;
 use shardforge_planner::catalog::descriptor::TableDescriptor;
+use shardforge_planner::catalog::lookup::CatalogScope;
+use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::statistics::TableStatistics;
+use shardforge_planner::catalog::statistics::expression_id;
 use shardforge_planner::catalog::system_table::SystemTable;
+use shardforge_value::expr::Expr;
+use shardforge_value::types::DataType;
 use shardforge_value::vector::batch::VECTOR_ROWS;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The stored statistics are read at every so many checks.
 const CHECKS_PER_LOAD: u64 = 5;
+/// Further expressions of a table get no statistics.
+const EXPRESSIONS_MAX: usize = 32;
 
 /// Reads all rows of a table on worker threads.
 async fn collect(
     services: &Services,
     txn: &Transaction,
-    table: &Rc<TableDescriptor>,
+    (catalog, table): (&Catalog, &Rc<TableDescriptor>),
 ) -> Result<TableStatistics, SqlError> {
     let access = TableAccess::new(Rc::clone(table));
     let (mut span, mut sampling) =
@@ -58,7 +68,42 @@ async fn collect(
                 .await?,
         );
     }
+    for (id, (expr, ty)) in indexed_expressions(catalog, table) {
+        let shared = Arc::clone(&shared);
+        statistics.columns.extend(
+            services.compute(move || Ok(shared.0.expression(&shared.1, &expr, (id, &ty)))).await?,
+        );
+    }
     Ok(statistics)
+}
+
+/// Returns the expressions that the indexes of a table have computed for all rows, if they call no routine.
+fn indexed_expressions(
+    catalog: &Catalog,
+    table: &Rc<TableDescriptor>,
+) -> BTreeMap<(u16, u32), (Expr, DataType)> {
+    let (scope, mut all) =
+        (CatalogScope { catalog, database: table.database, path: &[] }, BTreeMap::new());
+    for index in &table.indexes {
+        let options = &index.options;
+        if options.has_entries()
+            && options.predicate.is_none()
+            && options.build.is_none()
+            && let Ok(bound) = bind_index(table, index, &scope)
+        {
+            let keys = options
+                .expressions
+                .iter()
+                .zip(&bound.expressions)
+                .filter(|(_, expr)| is_portable(expr));
+            all.extend(
+                keys.take(EXPRESSIONS_MAX - all.len()).map(|(stored, expr)| {
+                    (expression_id(stored), (expr.clone(), stored.1.clone()))
+                }),
+            );
+        }
+    }
+    all
 }
 
 /// Analyzes the named tables, or all tables of the database that the role may analyze.
@@ -91,7 +136,12 @@ pub(crate) async fn analyze(statement: &Vacuum, context: &ExecContext) -> Result
             continue;
         }
         let Some(table) = super::used_oid(context, table.oid).await? else { continue };
-        let statistics = collect(&context.services, &context.open.txn, &table).await?;
+        let statistics = collect(
+            &context.services,
+            &context.open.txn,
+            (&*context.open.catalog().await?, &table),
+        )
+        .await?;
         if context.open.check_writable("ANALYZE").is_ok() {
             save_statistics(&statistics, &context.open.txn).await?;
         }
@@ -115,11 +165,12 @@ async fn begin(services: &Services, read_only: bool) -> Result<Transaction, SqlE
 
 async fn analyze_changed(services: &Services, oid: u32) -> Result<(), SqlError> {
     let txn = begin(services, false).await?;
-    let Some(table) = services.catalog.of(&txn).await?.table_by_oid(oid).cloned() else {
+    let catalog = services.catalog.of(&txn).await?;
+    let Some(table) = catalog.table_by_oid(oid).cloned() else {
         return Ok(());
     };
     let before = services.statistics.analyzed(oid);
-    let statistics = collect(services, &txn, &table).await?;
+    let statistics = collect(services, &txn, (&catalog, &table)).await?;
     // A statement may have analyzed newer rows meanwhile.
     if before == services.statistics.analyzed(oid) {
         save_statistics(&statistics, &txn).await?;
@@ -137,7 +188,7 @@ async fn synchronize(services: &Services) -> Result<(), SqlError> {
     let (catalog, at) = (services.catalog.of(&txn).await?, txn.read_timestamp());
     txn.commit().await?;
     services.adopt_overrides(&catalog);
-    services.columns.borrow_mut().retain(|(table, _)| catalog.table_of_rows(table).is_some());
+    services.columns.borrow_mut().retain(|(table, ..)| catalog.table_of_rows(table).is_some());
     for key in services.statistics.take_dropped(&catalog) {
         let txn = begin(services, false).await?;
         let stored = rows::get(&txn, SystemTable::Statistics, key.clone(), None).await?;

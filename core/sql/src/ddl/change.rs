@@ -169,10 +169,8 @@ impl<'a> TableChange<'a> {
         options: IndexOptions,
     ) -> Result<u32, SqlError> {
         let (context, table) = (self.context, &mut self.new);
-        if primary && table.primary().is_some() {
-            let message =
-                format!("multiple primary keys for table \"{}\" are not allowed", table.name);
-            return Err(SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message));
+        if primary && table.declared_key().is_some() {
+            return Err(second_primary_key(table));
         }
         let catalog = context.open.catalog().await?;
         let oid = context.new_number().await?;
@@ -207,7 +205,7 @@ impl<'a> TableChange<'a> {
                 .add_key(
                     None,
                     index.columns.iter().map(|key| key.column).collect(),
-                    index.primary,
+                    index.is_declared_key(),
                     options,
                 )
                 .await;
@@ -473,6 +471,7 @@ impl<'a> TableChange<'a> {
         lock::fence(context, &self.old).await?;
         self.new.version += 1;
         if rewrites {
+            store_under_key(&mut self.new);
             self.new.id = TableId(context.new_number().await?);
             context.open.made_table(self.new.id);
         }
@@ -506,6 +505,11 @@ impl<'a> TableChange<'a> {
     }
 }
 
+pub(super) fn second_primary_key(table: &TableDescriptor) -> SqlError {
+    let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
+    SqlError::new(sqlstate::INVALID_TABLE_DEFINITION, message)
+}
+
 /// Returns the sequences that belong to a column.
 pub(super) fn owned_sequences(
     catalog: &Catalog,
@@ -520,4 +524,17 @@ pub(super) fn owned_sequences(
         _ => None, // another relation
     };
     catalog.relations(owner.database()).filter_map(owned).collect()
+}
+
+/// Lets a table that is rewritten anyway store its rows under a primary key that is a secondary index so far.
+fn store_under_key(table: &mut TableDescriptor) {
+    let Some(at) = table.indexes.iter().position(|own| own.options.is_adopted_key) else { return };
+    // REINDEX exchanges the entries of two secondary indexes.
+    if table.indexes.iter().any(|own| own.options.build.is_some()) {
+        return;
+    }
+    let mut key = IndexDescriptor { id: IndexId(0), primary: true, ..table.indexes.remove(at) };
+    key.options.is_adopted_key = false;
+    (table.hidden_rowid, table.shard_key) = (false, vec![key.columns[0].column]);
+    table.indexes.insert(0, key);
 }

@@ -451,7 +451,7 @@ pub(super) fn add_key(
         unique: !options.is_checked_later(),
         primary,
         constraint: true,
-        options,
+        options: IndexOptions { is_adopted_key: false, ..options },
         columns: columns.iter().map(ascending).collect(),
     };
     super::index::check_keys(table, &index)?;

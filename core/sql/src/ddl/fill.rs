@@ -240,6 +240,7 @@ impl<'a> Rows<'a> {
         };
         let batch = context.open.txn.scan(request).await?;
         self.left = batch.resume;
+        context.note_progress(batch.rows.len());
         context.tick(batch.rows.len()).await;
         Ok(batch.rows)
     }

@@ -217,7 +217,7 @@ fn referenced<'a>(
         index.columns.iter().map(|key| &parent.columns[usize::from(key.column)])
     };
     if names.is_empty() {
-        let Some(primary) = parent.primary().filter(|own| own.options.build.is_none()) else {
+        let Some(primary) = parent.declared_key().filter(|own| own.options.build.is_none()) else {
             let message =
                 format!("there is no primary key for referenced table \"{}\"", parent.name);
             return Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, message));

@@ -61,7 +61,7 @@ pub(super) async fn relation(context: &ExecContext, oid: u32) -> Result<(), SqlE
     // A schema change does not wait for the uses at a node that is silent or has restarted.
     open.txn.lock_object(table.oid, LockMode::Shared, context.facts.wait).await?;
     let newest = services.catalog.refresh(&services.source).await?;
-    let key = |table: &Rc<TableDescriptor>| table.primary().map(|key| key.oid);
+    let key = |table: &Rc<TableDescriptor>| table.declared_key().map(|key| key.oid);
     let is_same = |now: &Rc<TableDescriptor>| {
         (&now.schema, &now.columns, key(now)) == (&table.schema, &table.columns, key(&table))
     };

@@ -42,6 +42,7 @@ pub(super) fn describe(
         options.predicate = Some(stored);
     }
     options.is_inverted = has_terms(table, &columns, &options, context);
+    options.is_covering = is_covering(create.unique, &options, context);
     Ok((columns, options))
 }
 
@@ -85,6 +86,15 @@ pub(super) fn describe_keys(
     Ok(columns)
 }
 
+/// Whether the entries of an index get its included values if it is built now. Those of a unique index do not: they are
+/// locks, too, and each update of such a value would conflict with the checks of foreign keys and upserts.
+pub(super) fn is_covering(is_unique: bool, options: &IndexOptions, context: &ExecContext) -> bool {
+    !(is_unique || options.include.is_empty() || options.is_checked_later())
+        && options.has_entries()
+        && options.expressions.is_empty()
+        && ClusterVersion::JOBS <= context.services.config.node_services.cluster_version()
+}
+
 /// Whether an index is inverted if it is built now.
 pub(super) fn has_terms(
     table: &TableDescriptor,
@@ -96,9 +106,10 @@ pub(super) fn has_terms(
         Some(at) => &options.expressions[usize::from(at)].1,
         None => &table.columns[usize::from(key.column)].ty,
     };
-    !options.has_entries()
+    let first = if options.has_entries() { ClusterVersion::JOBS } else { ClusterVersion::INVERTED };
+    (!options.has_entries() || options.operators.iter().any(|own| own == "&&"))
         && options.method.as_deref() != Some("brin")
-        && ClusterVersion::INVERTED <= context.services.config.node_services.cluster_version()
+        && first <= context.services.config.node_services.cluster_version()
         && columns.iter().enumerate().any(|(at, key)| options.term_kind(at, ty(key)).is_some())
 }
 

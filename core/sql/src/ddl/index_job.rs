@@ -28,6 +28,7 @@ use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
 use shardforge_base::routing::Route;
 use shardforge_base::time::Mono;
+use shardforge_base::time::Wall;
 use shardforge_kv::replica::request::LockMode;
 use shardforge_kv::replica::request::TableUse;
 use shardforge_kv::txn::error::TxnError;
@@ -84,6 +85,13 @@ pub(super) fn is_possible(context: &ExecContext) -> bool {
     ClusterVersion::INVERTED <= context.services.config.node_services.cluster_version()
 }
 
+/// Returns the process number and the start of a statement's session.
+pub(super) fn session_of(context: &ExecContext) -> (u32, Wall) {
+    let (process, clients) =
+        (context.facts.info.backend_pid as u32, context.services.clients.borrow());
+    (process, clients.get(&process).map(|client| client.activity.connected).unwrap_or_default())
+}
+
 /// Lets this session build the index at a position of a new descriptor, or continue its build, after the commit.
 pub(super) fn begin(
     table: &mut TableDescriptor,
@@ -91,10 +99,7 @@ pub(super) fn begin(
     replaces: Option<u32>,
     context: &ExecContext,
 ) {
-    let (index, process) = (&mut table.indexes[at], context.facts.info.backend_pid as u32);
-    let connected =
-        context.services.clients.borrow().get(&process).map(|client| client.activity.connected);
-    let session = (process, connected.unwrap_or_default());
+    let (index, session) = (&mut table.indexes[at], session_of(context));
     let first =
         IndexBuild { phase: BuildPhase::DeleteOnly, since: table.version, replaces, session };
     index.options.build = Some(match index.options.build {
@@ -253,6 +258,7 @@ impl IndexJob {
                         old.and_then(|old| table.indexes.get_disjoint_mut([old, at]).ok())
                     {
                         std::mem::swap(&mut old.id, &mut new.id);
+                        std::mem::swap(&mut old.options.is_covering, &mut new.options.is_covering);
                         std::mem::swap(&mut old.options.is_inverted, &mut new.options.is_inverted);
                     }
                     Some(BuildPhase::Replaced)

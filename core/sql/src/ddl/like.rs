@@ -139,7 +139,7 @@ impl Draft<'_> {
                 copied.options.stored_mut().for_each(|own| own.move_columns(id));
                 if index.constraint {
                     let columns = copied.columns.iter().map(|key| key.column).collect();
-                    self.key(None, columns, index.primary, copied.options)?;
+                    self.key(None, columns, index.is_declared_key(), copied.options)?;
                 } else {
                     self.indexes.push(copied);
                 }

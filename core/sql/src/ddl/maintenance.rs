@@ -1,6 +1,7 @@
 //! The functions that interrupt sessions, reset statistics or reload settings, and those behind `shardforge backup`,
 //! `restore` and `check`. Only superusers may call any but the first.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -217,7 +218,7 @@ pub(super) async fn compare_indexes(
                     expected.add(&entry.key, &entry.row);
                 }
                 for (key, term) in constraints::terms(&access, context, index, &row).await? {
-                    let entry = access.term_entry((index.id, key), &term, &found.key)?;
+                    let entry = access.term_entry((index.term_id(), key), &term, &found.key)?;
                     expected.add(&entry.key, &entry.row);
                     context.tick(1).await;
                 }
@@ -227,9 +228,14 @@ pub(super) async fn compare_indexes(
     }
     let mut problems = Vec::new();
     for (index, expected) in indexes {
-        let (mut entries, mut stored) = (Rows::of_index(&access, index.id), Entries::default());
-        while let Some(batch) = entries.next(context).await? {
-            batch.iter().for_each(|found| stored.add(&found.key, &found.row));
+        let mut stored = Entries::default();
+        for id in BTreeSet::from_iter(
+            [index.id].into_iter().chain(index.options.is_inverted.then(|| index.term_id())),
+        ) {
+            let mut entries = Rows::of_index(&access, id);
+            while let Some(batch) = entries.next(context).await? {
+                batch.iter().for_each(|found| stored.add(&found.key, &found.row));
+            }
         }
         if stored != expected {
             problems.push(format!(

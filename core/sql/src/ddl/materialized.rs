@@ -74,6 +74,7 @@ pub(super) async fn refresh(
         ));
     }
     own.is_populated = with_data;
+    new.jobs.clear();
     lock::fence(context, &locked).await?;
     (new.id, new.version) = (TableId(context.new_number().await?), new.version + 1);
     context.open.made_table(new.id);

@@ -48,6 +48,7 @@ mod schema;
 mod sequence;
 mod system;
 mod table_as;
+pub(crate) mod table_job;
 mod temporary;
 mod trigger;
 mod truncate;

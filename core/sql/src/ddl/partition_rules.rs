@@ -235,5 +235,5 @@ pub(super) fn is_same_index(
     own.is_some()
         && own == wanted
         && both[1].1.constraint <= both[0].1.constraint
-        && both[1].1.primary <= both[0].1.primary
+        && both[1].1.is_declared_key() <= both[0].1.is_declared_key()
 }

@@ -88,6 +88,7 @@ async fn rebuild(
     for (at, own) in old.indexes.iter().enumerate() {
         let mut own = own.clone();
         own.options.is_inverted = index::has_terms(old, &own.columns, &own.options, context);
+        own.options.is_covering = index::is_covering(own.unique, &own.options, context);
         if own.primary
             || only.is_some_and(|only| only != own.oid)
             || !(own.options.has_entries() || own.options.is_inverted)
@@ -126,6 +127,7 @@ async fn rebuild(
             names::claim(context, &old.schema, &name, oid).await?;
             taken.push(name.clone());
             let (replaces, last) = (Some(own.oid), new.indexes.len());
+            own.options.is_adopted_key = false;
             new.indexes.push(IndexDescriptor { oid, name, constraint: false, ..own });
             index_job::begin(&mut new, last, replaces, context);
         }

@@ -13,13 +13,19 @@ use shardforge_planner::catalog::descriptor::ColumnDescriptor;
 use shardforge_planner::catalog::statistics::{ColumnStatistics, TableStatistics};
 use shardforge_value::codec::RowDecoder;
 use shardforge_value::datum::Datum;
+use shardforge_value::expr::EvalContext;
+use shardforge_value::expr::Expr;
+use shardforge_value::expr::eval;
 use shardforge_value::types::DataType;
+use shardforge_value::types::datetime::Zone;
 
 /// A sample above one of these sizes is halved.
 const SAMPLE_ROWS_MAX: usize = 32_000;
 const SAMPLE_BYTES_MAX: usize = 16 << 20;
 /// Common values and groups of a histogram: for one column, and for all columns together.
 const VALUES_MAX: (usize, usize) = (100, 3_000);
+/// The work units after which an expression is evaluated for no further row.
+const EXPRESSION_WORK_MAX: u64 = 500_000;
 /// Larger values are not kept.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -87,18 +93,59 @@ impl RowSample {
         }
         let wanted: Vec<bool> = (0..decoder.width()).map(|at| at == ordinal).collect();
         let vector = decoder.decode_columns(&rows, &wanted)?.swap_remove(ordinal);
+        Ok(Some(self.describe(
+            (0..rows.len()).map(|row| vector.get(row)),
+            ((column.id, column.ty.oid()), &column.ty),
+            decoder.width(),
+        )))
+    }
+
+    /// Returns the statistics of an expression, or `None` if it needs a session or fails for a row. An expensive one gets fewer rows.
+    pub(super) fn expression(
+        &self,
+        decoder: &RowDecoder,
+        expr: &Expr,
+        key: ((u16, u32), &DataType),
+    ) -> Option<ColumnStatistics> {
+        let (zone, wanted) = (Zone::default(), Vec::from_iter(BTreeSet::from_iter(expr.columns())));
+        let (mut values, mut bytes, end) = (Vec::new(), 0, work::total() + EXPRESSION_WORK_MAX);
+        // The rows of each level are spread over the whole table.
+        let mut rows = Vec::from_iter(self.rows.iter().enumerate());
+        rows.sort_by_key(|(_, (level, _))| std::cmp::Reverse(*level));
+        for (at, (_, stored)) in rows {
+            let mut row = Vec::new();
+            if SAMPLE_BYTES_MAX < bytes || end < work::total() {
+                break;
+            }
+            if decoder.decode_sparse(stored, &wanted, &mut row).is_ok() {
+                let value = eval(expr, &row, &EvalContext::new(&zone)).ok()?;
+                bytes += value.size_bytes();
+                values.push((at, value));
+            }
+        }
+        values.sort_by_key(|(at, _)| *at);
+        (!values.is_empty()).then(|| {
+            self.describe(values.into_iter().map(|(_, value)| value), key, decoder.width())
+        })
+    }
+
+    /// Returns the statistics of some rows' values, in a table with so many columns.
+    fn describe(
+        &self,
+        values: impl ExactSizeIterator<Item = Datum>,
+        (column, ty): ((u16, u32), &DataType),
+        columns: usize,
+    ) -> ColumnStatistics {
+        let rows = values.len();
         let comparable = |value| match value {
             Datum::Json(text) | Datum::Char(text, _) => Datum::Text(text),
             other => other,
         };
-        let mut values: Vec<(usize, Datum)> = (0..rows.len())
-            .map(|row| comparable(vector.get(row)))
-            .filter(|value| !value.is_null())
-            .enumerate()
-            .collect();
+        let mut values: Vec<(usize, Datum)> =
+            values.map(comparable).filter(|value| !value.is_null()).enumerate().collect();
         values.sort_by(|a, b| a.1.cmp(&b.1));
-        work::charge(4 * rows.len() as u64);
-        let (count, sampled) = (values.len() as f64, rows.len() as f64);
+        work::charge(4 * rows as u64);
+        let (count, sampled) = (values.len() as f64, rows as f64);
         let groups: Vec<_> = values.chunk_by(|a, b| a.1 == b.1).collect();
         let singles = groups.iter().filter(|group| group.len() == 1).count() as f64;
         let distinct = if values.is_empty() {
@@ -108,13 +155,13 @@ impl RowSample {
                 / (count - singles + singles * sampled / self.all_rows as f64))
                 .round()
         };
-        let (common, bounds) = distribution(&groups, column, decoder.width(), (count, sampled));
+        let (common, bounds) = distribution(&groups, ty, columns, (count, sampled));
         let squares: f64 = values
             .iter()
             .enumerate()
             .map(|(rank, (row, _))| rank.abs_diff(*row).pow(2) as f64)
             .sum();
-        let width = match column.ty.len() {
+        let width = match ty.len() {
             len @ 1.. => len.into(),
             _ => {
                 values
@@ -126,29 +173,29 @@ impl RowSample {
                     / count.max(1.0)
             }
         };
-        Ok(Some(ColumnStatistics {
-            column: (column.id, column.ty.oid()),
+        ColumnStatistics {
+            column,
             null_share: 1.0 - count / sampled,
             width,
             distinct,
             common,
             bounds,
             correlation: 1.0 - 6.0 * squares / (count * (count * count - 1.0)).max(1.0),
-        }))
+        }
     }
 }
 
 /// Returns the common values and the histogram of the others. `count` of the `sampled` rows are not NULL.
 fn distribution(
     groups: &[&[(usize, Datum)]],
-    column: &ColumnDescriptor,
+    ty: &DataType,
     width: usize,
     (count, sampled): (f64, f64),
 ) -> (Vec<(Datum, f64)>, Vec<Datum>) {
     let is_kept = |value: &Datum| {
         value.size_bytes() <= VALUE_BYTES_MAX
             && !matches!(value, Datum::Array(_) | Datum::Record(_) | Datum::Compound(_))
-            && !matches!(column.ty, DataType::Json | DataType::Jsonb)
+            && !matches!(ty, DataType::Json | DataType::Jsonb)
     };
     let (limit, mean) = (VALUES_MAX.0.min(VALUES_MAX.1 / width), count / groups.len() as f64);
     // A value is common if chance hardly explains its count.

@@ -85,6 +85,7 @@ pub(super) async fn fill(
             writer.insert(row).await?;
         }
         count += rows.len() as u64;
+        context.note_progress(rows.len());
     }
     writer.finish().await?;
     Ok(count)

@@ -55,5 +55,6 @@ pub(super) async fn online(
         foreign_key::validate(&snapshot, old, &old.foreign_keys[at]).await?;
         new.foreign_keys[at].valid = true;
     }
+    new.jobs = new.open_jobs().map(|(job, _)| job).collect();
     alter::replace(context, &locked, &new).await.map(|()| true)
 }

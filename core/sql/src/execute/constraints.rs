@@ -192,7 +192,7 @@ pub(crate) async fn entry(
         return Ok(None);
     }
     let values = Box::pin(keys(access, context, index, row)).await?;
-    values.map(|values| access.entry_of(index, values.iter(), key)).transpose()
+    values.map(|values| access.entry_of(index, values.iter(), (row, key))).transpose()
 }
 
 /// Returns the terms of a row in an index, each after the position of its key. Only an inverted index has any.

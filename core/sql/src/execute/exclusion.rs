@@ -4,6 +4,9 @@
 //! Only entries of one group can conflict. A transaction that has added an entry locks the key prefix of the group, and then
 //! reads the group at a new timestamp. So the second one of two such transactions waits for the first, and sees its entry.
 //! The lock is in the shard of the entry, and the commit fails if it was lost.
+//!
+//! If the last operator is `&&` and all others are `=`, the ranges of a group are disjoint and sorted. Only the neighbours of the
+//! new entries are read then.
 
 use super::run::row_bytes;
 use crate::context::execution::ExecContext;
@@ -20,6 +23,9 @@ use shardforge_value::codec::hash16;
 use shardforge_value::datum::{Datum, Row};
 use shardforge_value::types::compound::range::RangeValue;
 use std::collections::BTreeSet;
+
+/// If so many keys beside a new entry contain no committed one, the whole side of its group is read.
+const NEIGHBOURS_MAX: usize = 16;
 
 /// Schedules the check of a new index entry, if it needs one.
 pub(super) fn note_entry(
@@ -95,6 +101,62 @@ pub(super) async fn check_new(
     Ok(())
 }
 
+/// Whether the entries of a group are ranges in ascending order that may not overlap.
+fn is_disjoint(index: &IndexDescriptor) -> bool {
+    matches!(index.options.operators.get(group_width(index)..), Some([last]) if last == "&&")
+        && index.columns.iter().all(|key| !key.descending)
+}
+
+fn request(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    (prefix, span): (&[Datum], Span),
+    context: &ExecContext,
+) -> ScanRequest {
+    let (index_ref, route) = (access.index_ref(index.id), access.index_route(index, prefix));
+    ScanRequest {
+        index_ref,
+        route,
+        span,
+        reverse: false,
+        rows_max: limit::SCAN_ROWS_MAX,
+        lock: LockMode::None,
+        wait: context.facts.wait,
+    }
+}
+
+/// Returns the part of a group that can conflict with its new entries.
+async fn checked_span(
+    access: &TableAccess,
+    index: &IndexDescriptor,
+    prefix: &[Datum],
+    new: Option<&BTreeSet<Key>>,
+    context: &ExecContext,
+) -> Result<Span, SqlError> {
+    let group = Span::prefix(access.index_prefix(index, prefix).into());
+    let new = new.filter(|_| is_disjoint(index) && !context.open.is_new(access.descriptor.id));
+    let mut keys = new.into_iter().flat_map(|all| all.range::<Key, _>(&group.start..&group.end));
+    let Some((first, last)) = keys.clone().next().zip(keys.next_back()) else { return Ok(group) };
+    // An entry of this transaction may still await its check.
+    let neighbour = async |start: Key, end: Key, reverse| {
+        let whole = request(access, index, (prefix, Span { start, end }), context);
+        let batch = context
+            .open
+            .txn
+            .scan(ScanRequest { reverse, rows_max: NEIGHBOURS_MAX, ..whole })
+            .await?;
+        Ok::<_, SqlError>(
+            batch.rows.into_iter().find(|found| !found.is_own()).map(|found| found.key),
+        )
+    };
+    let before = neighbour(group.start.clone(), first.clone(), true).await?;
+    let after = neighbour(last.successor(), group.end.clone(), false).await?;
+    Ok(Span {
+        start: before.unwrap_or(group.start),
+        end: after.map_or(group.end, |key| key.successor()),
+    })
+}
+
 /// Checks the entries whose keys begin with `prefix`. With `new`, two other entries are not compared.
 pub(crate) async fn check_entries(
     access: &TableAccess,
@@ -104,28 +166,18 @@ pub(crate) async fn check_entries(
     context: &ExecContext,
 ) -> Result<(), SqlError> {
     let (width, mut left) =
-        (group_width(index), Some(Span::prefix(access.index_prefix(index, prefix).into())));
+        (group_width(index), Some(checked_span(access, index, prefix, new, context).await?));
     // The entries of the current group, and their memory.
     let (mut added, mut others, mut bytes): (Vec<Row>, Vec<Row>, usize) = Default::default();
     while let Some(span) = left {
-        let batch = context
-            .open
-            .txn
-            .scan(ScanRequest {
-                index_ref: access.index_ref(index.id),
-                route: access.index_route(index, prefix),
-                span,
-                reverse: false,
-                rows_max: limit::SCAN_ROWS_MAX,
-                lock: LockMode::None,
-                wait: context.facts.wait,
-            })
-            .await?;
+        let batch = context.open.txn.scan(request(access, index, (prefix, span), context)).await?;
         left = batch.resume;
         for found in batch.rows {
             context.tick(1).await;
             let Some(own) = values(access, index, &found.key)? else { continue };
+            let is_past = |earlier: &Row| is_disjoint(index) && !conflicts(index, earlier, &own);
             if added.first().or(others.first()).is_some_and(|first| first[..width] != own[..width])
+                || added.iter().chain(&others).all(is_past)
             {
                 (added, others) = Default::default();
                 context.release(std::mem::take(&mut bytes));

@@ -104,7 +104,7 @@ impl RowSearch {
         (index, key): (usize, usize),
         table: &TableAccess,
     ) -> RangeTest {
-        let id = table.descriptor.indexes[index].id;
+        let id = table.descriptor.indexes[index].term_id();
         match query {
             // This holds for all rows.
             _ if RANGES_MAX <= self.ranges.len() => RangeTest::AtLeast(0, Vec::new()),

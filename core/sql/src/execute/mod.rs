@@ -8,7 +8,7 @@
 
 mod build;
 mod bulk;
-mod columnar;
+pub(crate) mod columnar;
 mod conflict;
 pub(crate) mod constraints;
 pub mod copy;

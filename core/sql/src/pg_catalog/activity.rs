@@ -11,6 +11,7 @@ use shardforge_base::key::Key;
 use shardforge_base::time::Wall;
 use shardforge_kv::replica::request::{LockMode, TableUse};
 use shardforge_planner::catalog::authorize::Reach;
+use shardforge_planner::catalog::descriptor::TableDescriptor;
 use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::security::READ_ALL_STATS;
 use shardforge_planner::catalog::snapshot::Relation;
@@ -146,7 +147,7 @@ pub(super) fn index_builds(source: &Source<'_>) -> Vec<Row> {
                 BuildPhase::Dropping => "waiting for readers before dropping",
                 BuildPhase::Failed => continue,
             };
-            let mut line = Line::nulls(source.view)
+            let line = Line::nulls(source.view)
                 .int4("pid", build.session.0 as i32)
                 .oid("datid", source.database)
                 .text("datname", &context.facts.database.name)
@@ -161,22 +162,48 @@ pub(super) fn index_builds(source: &Source<'_>) -> Vec<Row> {
                         "CREATE INDEX CONCURRENTLY"
                     },
                 );
-            let may_count = [table.owner, READ_ALL_STATS]
-                .into_iter()
-                .any(|role| context.authority(&source.catalog).reaches(role, Reach::Privileges));
-            if let Some(client) =
-                context.services.clients.borrow().get(&build.session.0).filter(|_| may_count)
-            {
-                let ((running, done), total) = (
-                    client.activity.progress.get(),
-                    context.services.statistics.current(table.oid),
-                );
-                line = line
-                    .int8("tuples_done", if running == index { done } else { 0 })
-                    .int8("tuples_total", total.map_or(0, |known| known.rows as i64));
-            }
-            rows.push(line.done());
+            rows.push(with_progress(line, source, table, (build.session.0, index)).done());
         }
     }
     rows
+}
+
+/// Returns the running validations and refreshes of the current database.
+pub(super) fn table_jobs(source: &Source<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in source.catalog.present().tables(source.database) {
+        for (job, constraint) in table.open_jobs() {
+            let line = Line::nulls(source.view)
+                .int4("pid", job.session.0 as i32)
+                .oid("relid", table.oid)
+                .text(
+                    "command",
+                    constraint.map_or("REFRESH MATERIALIZED VIEW", |_| "VALIDATE CONSTRAINT"),
+                )
+                .text("name", constraint.unwrap_or(&table.name));
+            rows.push(with_progress(line, source, table, (job.session.0, job.object)).done());
+        }
+    }
+    rows
+}
+
+/// Adds the rows that a session of this node has done for an object, if the role may see them.
+fn with_progress(
+    line: Line,
+    source: &Source<'_>,
+    table: &TableDescriptor,
+    (process, object): (u32, u32),
+) -> Line {
+    let (services, authority) =
+        (&source.context.services, source.context.authority(&source.catalog));
+    let may_count = [table.owner, READ_ALL_STATS]
+        .into_iter()
+        .any(|role| authority.reaches(role, Reach::Privileges));
+    let progress =
+        services.clients.borrow().get(&process).map(|client| client.activity.progress.get());
+    let Some((running, done)) = progress.filter(|_| may_count) else { return line };
+    line.int8("tuples_done", if running == object { done } else { 0 }).int8(
+        "tuples_total",
+        services.statistics.current(table.oid).map_or(0, |known| known.rows as i64),
+    )
 }

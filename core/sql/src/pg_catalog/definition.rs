@@ -195,7 +195,7 @@ pub(super) fn constraint(
         );
     }
     let columns: Vec<_> = index.columns.iter().map(|key| column(table, key)).collect();
-    let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
+    let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
     format!(
         "{kind}{} ({}){}{timing}",
         nulls(&index.options),

@@ -59,7 +59,7 @@ pub(super) fn dependencies(source: &Source<'_>) -> Vec<Row> {
         let keys = used
             .clone()
             .filter(|_| groups)
-            .filter_map(|oid| Some(catalog.table_by_oid(oid)?.primary()?.oid));
+            .filter_map(|oid| Some(catalog.table_by_oid(oid)?.declared_key()?.oid));
         add((RULE, view.oid), used.chain(keys).chain([view.oid]).collect());
     }
     catalog.types(database).for_each(|own| {

@@ -247,7 +247,7 @@ fn constraints(source: &Source<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in source.catalog.tables(source.database) {
         for index in table.indexes.iter().filter(|index| index.constraint && index.is_key()) {
-            let kind = if index.primary { "PRIMARY KEY" } else { "UNIQUE" };
+            let kind = if index.is_declared_key() { "PRIMARY KEY" } else { "UNIQUE" };
             rows.push(line(table, &index.name, kind));
         }
         rows.extend(table.checks.iter().map(|check| line(table, &check.name, "CHECK")));

@@ -272,7 +272,7 @@ pub(super) fn indexes(source: &Source<'_>) -> Vec<Row> {
             .int2("indnkeyatts", index.columns.len())
             .bool("indisunique", index.is_key())
             .bool("indisexclusion", !index.options.operators.is_empty())
-            .bool("indisprimary", index.primary)
+            .bool("indisprimary", index.is_declared_key())
             .bool("indimmediate", index.options.deferred.is_none())
             .bool("indisvalid", index.options.build.is_none())
             .bool("indisready", index.options.takes_entries() || table.routing().is_some())
@@ -316,7 +316,7 @@ pub(super) fn constraints(source: &Source<'_>) -> Vec<Row> {
             .oid("connamespace", source.namespace(&table.schema))
             .text(
                 "contype",
-                if index.primary {
+                if index.is_declared_key() {
                     "p"
                 } else if index.is_key() {
                     "u"

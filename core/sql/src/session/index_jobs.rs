@@ -1,4 +1,4 @@
-//! Runs the builds of indexes after their statement has committed, and continues those whose session is gone.
+//! Runs online schema changes as jobs, and continues those whose session is gone.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -7,18 +7,22 @@ use std::time::Duration;
 
 use super::instance::{Entrance, Instance};
 use super::replies::NoClient;
+use super::run::Completion;
+use super::run::Request;
 use super::session::Session;
 use super::transaction::Block;
 use crate::context::execution::ExecContext;
 use crate::context::modes::Modes;
 use crate::context::temporary::is_temporary;
 use crate::ddl::index_job::{IndexJob, give_up};
+use crate::ddl::table_job;
 use crate::protocol::ClientRequest;
 use shardforge_base::error::SqlError;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::identifier::quote_ident;
+use shardforge_base::time::Wall;
 use shardforge_parser::ast::IsolationLevel;
-use shardforge_planner::catalog::index::{BuildPhase, IndexBuild};
+use shardforge_planner::catalog::index::BuildPhase;
 use shardforge_planner::catalog::snapshot::Catalog;
 
 /// How often a step is repeated after a conflict, and the pause before each attempt.
@@ -44,9 +48,7 @@ impl Session {
             if is_transient(&error) || self.services.source.lacks_majority() {
                 return Err(error.hint("The cluster continues the build. DROP INDEX ends it."));
             }
-            self.inbox.begin_running();
-            let now = self.services.clock.now().mono;
-            (self.statement_deadline, self.transactions.began) = (Some(now + CANCEL_PATIENCE), now);
+            self.begin_cleanup();
             for index in &indexes[done..] {
                 // Ignore a failure. The build then continues in another session.
                 let _ = self
@@ -56,6 +58,51 @@ impl Session {
             return Err(error);
         }
         Ok(())
+    }
+
+    /// Gives a statement that has failed or was cancelled a little time for further steps.
+    fn begin_cleanup(&mut self) {
+        self.inbox.begin_running();
+        let now = self.services.clock.now().mono;
+        (self.statement_deadline, self.transactions.began) = (Some(now + CANCEL_PATIENCE), now);
+    }
+
+    /// Whether a statement outside of a block has to be recorded before it runs.
+    #[inline]
+    pub(super) fn begins_table_job(&self, request: &Request) -> bool {
+        request.prepared.statement.as_deref().and_then(table_job::target).is_some()
+            && !self.objects.has_table_job.get()
+            && !self.default_modes().read_only
+            && ClusterVersion::JOBS <= self.services.config.node_services.cluster_version()
+    }
+
+    /// Records a statement and runs it. Its commit removes the record.
+    pub(super) async fn run_table_job(
+        &mut self,
+        request: &Request,
+    ) -> Result<Completion, SqlError> {
+        let statement = request.prepared.statement.as_deref().expect("a job has a statement");
+        self.check_runnable(statement)?;
+        let recorded = self
+            .job_step(Duration::ZERO, async |context| table_job::record(statement, context).await)
+            .await?;
+        self.activity.progress.set((recorded.map_or(0, |(_, job)| job.object), 0));
+        self.objects.has_table_job.set(true);
+        let result = self.run_retried(request).await;
+        self.objects.has_table_job.set(false);
+        let (Err(error), Some(job)) = (&result, recorded) else { return result };
+        self.transactions.abort(&self.services, Block::Idle).await;
+        if !self.services.source.lacks_majority() {
+            self.begin_cleanup();
+            if self
+                .job_step(Duration::ZERO, async |context| table_job::remove(job, context).await)
+                .await
+                .is_ok()
+            {
+                return result;
+            }
+        }
+        Err(error.clone().hint("The cluster runs the statement again. See shardforge_jobs."))
     }
 
     async fn run_index_job(&mut self, mut job: IndexJob) -> Result<(), SqlError> {
@@ -116,14 +163,14 @@ impl Session {
     }
 }
 
-/// An index whose build has not ended.
+/// A job that has not ended.
 #[derive(PartialEq)]
 struct Unfinished {
     database: String,
-    /// The qualified and quoted name.
-    name: String,
+    /// The statement that continues it.
+    sql: String,
     owner: u32,
-    state: IndexBuild,
+    session: (u32, Wall),
 }
 
 fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
@@ -133,16 +180,26 @@ fn unfinished(catalog: &Catalog) -> Vec<Unfinished> {
             .tables(database.oid)
             .filter(|own| !own.is_inline() && !is_temporary(&own.schema))
         {
-            all.extend(table.indexes.iter().filter_map(|index| {
+            let name = |own| format!("{}.{}", quote_ident(&table.schema), quote_ident(own));
+            let builds = table.indexes.iter().filter_map(|index| {
                 let build =
                     index.options.build.filter(|build| build.phase != BuildPhase::Failed)?;
-                let name = format!("{}.{}", quote_ident(&table.schema), quote_ident(&index.name));
-                Some(Unfinished {
-                    database: database.name.clone(),
-                    name,
-                    owner: table.owner,
-                    state: build,
-                })
+                Some((format!("REINDEX INDEX CONCURRENTLY {}", name(&index.name)), build.session))
+            });
+            let jobs = table.open_jobs().map(|(job, constraint)| {
+                let sql = match constraint.map(quote_ident) {
+                    Some(own) => {
+                        format!("ALTER TABLE {} VALIDATE CONSTRAINT {own}", name(&table.name))
+                    }
+                    None => format!("REFRESH MATERIALIZED VIEW CONCURRENTLY {}", name(&table.name)),
+                };
+                (sql, job.session)
+            });
+            all.extend(builds.chain(jobs).map(|(sql, session)| Unfinished {
+                database: database.name.clone(),
+                sql,
+                owner: table.owner,
+                session,
             }));
         }
     }
@@ -188,16 +245,17 @@ impl Instance {
 
     async fn resume(self: &Rc<Self>, build: Unfinished) -> Result<(), SqlError> {
         let services = &self.services;
-        let has_session = services.all_sessions().await.iter().any(|own| {
-            (own.process, own.connected) == build.state.session && own.state == "active"
-        });
+        let has_session = services
+            .all_sessions()
+            .await
+            .iter()
+            .any(|own| (own.process, own.connected) == build.session && own.state == "active");
         if has_session
             || !unfinished(&*services.catalog.refresh(&services.source).await?).contains(&build)
         {
             return Ok(());
         }
-        self.run_maintenance(build.database, format!("REINDEX INDEX CONCURRENTLY {}", build.name))
-            .await
+        self.run_maintenance(build.database, build.sql).await
     }
 
     /// Upgrades the tables with inline partitions. A table whose upgrade fails is not tried again before a restart.
@@ -234,7 +292,8 @@ impl Instance {
             ("lock_timeout", "0"),
             ("transaction_timeout", "0"),
             ("default_transaction_read_only", "off"),
-            ("application_name", "index build"),
+            ("default_transaction_isolation", "read committed"),
+            ("application_name", "schema change"),
         ];
         let (handle, task) = self.connect(Entrance::Call(caller), Rc::new(NoClient));
         handle.request(ClientRequest::Startup {

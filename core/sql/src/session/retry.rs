@@ -39,6 +39,9 @@ impl Session {
         // Read the state before the statement runs. A failed COMMIT has ended its block. If it were repeated, it
         // would find nothing to commit and report success.
         let alone = request.autocommit && self.transactions.block == Block::Idle;
+        if alone && self.begins_table_job(request) {
+            return Box::pin(self.run_table_job(request)).await;
+        }
         let mut failures = Failures::default();
         loop {
             let (mark, notifications) = (self.replies.mark(), self.mark_notifications());

@@ -7,6 +7,7 @@
 pub mod bootstrap;
 pub mod cache;
 pub(crate) mod difference;
+mod included;
 pub(crate) mod items;
 pub(crate) mod load;
 pub mod numbers;

@@ -1,6 +1,7 @@
 //! Reads and writes the statistics of tables.
 
 use super::rows;
+use shardforge_base::key::HashRange;
 use shardforge_base::timestamp::Timestamp;
 use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::transaction::Transaction;
@@ -25,8 +26,8 @@ pub(crate) async fn load_statistics(
     let span = table.span();
     if since == Timestamp::ZERO
         || !txn.write_times(table.index_ref(), &span, CommandNumber::NEWEST).await?.is_unchanged(
-            &span.start,
-            &span.end,
+            &span,
+            HashRange::ALL,
             since,
         )
     {

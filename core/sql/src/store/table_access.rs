@@ -3,6 +3,7 @@
 //! ```text
 //! row          table id · 0 · primary key columns (or the generated row id)  ->  the row
 //! index entry  table id · index id · columns [· key columns of the row]      ->  key columns of the row
+//!              a covering index adds to the key: the included values · their length u16
 //! large value  table id · index id of the column · key columns of the row    ->  the value
 //! ```
 //!
@@ -16,10 +17,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::included;
 use shardforge_base::codec::{CodecError, Reader};
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::id::IndexId;
-use shardforge_base::key::{Key, Span};
+use shardforge_base::key::{HashRange, Key, Span};
 use shardforge_base::limit;
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_kv::replica::request::LockMode;
@@ -206,6 +208,12 @@ impl TableAccess {
         }
     }
 
+    /// Whether the row with this key has one of some hashes. A damaged key has all.
+    pub(crate) fn has_hash(&self, key: &Key, hashes: HashRange) -> bool {
+        hashes == HashRange::ALL
+            || !matches!(self.route_of(key), Ok(Route::Hash(hash)) if !hashes.contains(hash))
+    }
+
     /// Locks rows by their keys. See [`Transaction::lock`].
     pub(crate) async fn lock(
         &self,
@@ -302,7 +310,11 @@ impl TableAccess {
         row: &[Datum],
         row_key: &Key,
     ) -> Result<IndexEntry, SqlError> {
-        self.entry_of(index, index.columns.iter().map(|key| &row[usize::from(key.column)]), row_key)
+        self.entry_of(
+            index,
+            index.columns.iter().map(|key| &row[usize::from(key.column)]),
+            (row, row_key),
+        )
     }
 
     /// Returns the entry of an index for the values of its keys.
@@ -310,7 +322,7 @@ impl TableAccess {
         &self,
         index: &IndexDescriptor,
         mut values: impl Iterator<Item = &'v Datum> + Clone,
-        row_key: &Key,
+        (row, row_key): (&[Datum], &Key),
     ) -> Result<IndexEntry, SqlError> {
         let mut key = self.prefix(index.id);
         let mut has_null = false;
@@ -321,6 +333,9 @@ impl TableAccess {
         let suffix = row_key.0.slice(PREFIX_BYTES..);
         if !index.unique || has_null {
             key.extend_from_slice(&suffix);
+        }
+        if index.options.is_covering {
+            included::append(&mut key, (&self.descriptor, index), row);
         }
         let hash = hash16(
             values
@@ -455,6 +470,10 @@ impl TableAccess {
                 .iter()
                 .zip(self.key_values(index, key).map_err(corrupted)?)
                 .for_each(|(key, value)| row[usize::from(key.column)] = value);
+        }
+        if table.indexes[index].options.is_covering {
+            included::read(&entry.key.0, (table, &table.indexes[index]), &mut row)
+                .map_err(corrupted)?;
         }
         Ok(row)
     }

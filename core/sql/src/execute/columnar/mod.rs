@@ -12,7 +12,7 @@ pub(super) mod hash_join;
 pub(super) mod job;
 pub(super) mod paged;
 pub(super) mod pipeline;
-pub(super) mod portable;
+pub(crate) mod portable;
 pub(super) mod scan;
 pub(super) mod set;
 pub(super) mod sort;

@@ -57,7 +57,7 @@ fn dependence(expr: &Expr, depth: usize) -> Option<Dependence> {
 }
 
 /// Whether a worker can evaluate the expression.
-pub(in super::super) fn is_portable(expr: &Expr) -> bool {
+pub(crate) fn is_portable(expr: &Expr) -> bool {
     dependence(expr, DEPTH_MAX).is_some()
 }
 

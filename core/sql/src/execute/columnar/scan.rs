@@ -1,5 +1,8 @@
 //! Scans a table in column blocks. Cached blocks are used if their spans have not changed. Workers read and decode the
 //! others.
+//!
+//! A block belongs to one shard, so a new leader or a split of another shard does not affect it. Only small tables and
+//! plans that need the order of the keys have blocks with the rows of all shards.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use shardforge_base::codec::to_versioned;
 use shardforge_base::error::SqlError;
 use shardforge_base::format::ClusterVersion;
 use shardforge_base::id::IndexId;
+use shardforge_base::key::HashRange;
 use shardforge_base::key::Key;
 use shardforge_base::key::Span;
 use shardforge_base::routing::IndexRef;
@@ -39,20 +43,26 @@ const CACHED_BLOCKS_MAX: usize = 32;
 /// The first block is smaller by this factor, so that the first row comes early.
 const FIRST_BLOCK_DIVISOR: usize = 8;
 
+/// A part of the cache, and the number of a scan.
+type CachePlace = (TableShape, u64);
+
 struct BlockScan {
     scan: Rc<TableScan>,
     counters: Rc<ScanCounters>,
     access: Rc<TableAccess>,
     index_ref: IndexRef,
     decoder: Arc<RowDecoder>,
+    /// The current shard, its unread keys, and the further shards.
+    hashes: HashRange,
     rest: Span,
+    later: Vec<HashRange>,
     times: WriteTimes,
     /// Set once the scan has met a block that has changed.
     written: Option<WrittenKeys>,
-    /// The table and the number of this scan, unless the transaction has changed the catalog.
-    cache: Option<(TableShape, u64)>,
-    /// The block that a worker decodes while the next one is read, and whether it may be cached.
-    decoding: Option<(Pending<'static, ColumnBlock>, bool)>,
+    /// The hash of the columns' definitions and the number of this scan, unless its blocks are private.
+    cache: Option<(u128, u64)>,
+    /// The block that a worker decodes while the next one is read, and its place if it may be cached.
+    decoding: Option<(Pending<'static, ColumnBlock>, Option<CachePlace>)>,
     is_first: bool,
 }
 
@@ -68,6 +78,20 @@ pub(in super::super) fn block_scan(scan: &Rc<TableScan>) -> BoxOperator {
     }
 }
 
+/// Returns the hashes for which a scan has separate blocks.
+fn scanned_hashes(scan: &TableScan, access: &TableAccess, run: &PlanState) -> Vec<HashRange> {
+    let (txn, services) = (&run.context.open.txn, &run.context.services);
+    let shards = txn.shard_hashes(access.rows());
+    let rows = services.statistics.current(scan.table.oid).map_or(0, |known| known.rows as usize);
+    if run.plan.needs_order
+        || rows < shards.len() * services.analytic().block_rows / 2
+        || txn.may_have_written(&access.span(IndexId(0)))
+    {
+        return vec![HashRange::ALL];
+    }
+    shards.into_iter().map(|(_, hashes)| hashes).collect()
+}
+
 impl BlockScan {
     fn new(scan: Rc<TableScan>, run: &PlanState) -> Self {
         let (table, context) = (&scan.table, &run.context);
@@ -78,18 +102,22 @@ impl BlockScan {
         });
         let definition =
             (&table.columns, has_user_types.then(|| context.open.txn.catalog_version()));
-        let shape =
-            (table.id, xxhash_rust::xxh3::xxh3_128(&to_versioned(format::TABLE, &definition)));
-        let cache =
-            (!context.open.has_own_catalog() && !context.open.is_new(table.id)).then(|| {
-                (shape, context.services.columns.borrow_mut().begin_scan(shape, &scan.needed))
-            });
+        let shape = xxhash_rust::xxh3::xxh3_128(&to_versioned(format::TABLE, &definition));
+        let mut later = scanned_hashes(&scan, &access, run);
+        let is_private =
+            has_user_types && context.open.has_own_catalog() || context.open.is_new(table.id);
+        let cache = (!is_private).then(|| {
+            let parts = later.iter().map(|hashes| (table.id, shape, *hashes));
+            (shape, context.services.columns.borrow_mut().begin_scan(parts, &scan.needed))
+        });
         let counters = context.services.statistics.scans(table.oid);
         counters.add(1, 0);
         Self {
             counters,
             index_ref: access.rows(),
+            hashes: later.pop().unwrap_or(HashRange::ALL),
             rest: access.span(IndexId(0)),
+            later,
             decoder: Arc::new(access.decoder.clone()),
             access,
             times: WriteTimes::default(),
@@ -99,6 +127,21 @@ impl BlockScan {
             is_first: true,
             scan,
         }
+    }
+
+    /// Returns the place of the current shard's blocks in the cache, and the number of this scan.
+    fn place(&self) -> Option<CachePlace> {
+        self.cache.map(|(shape, scan)| ((self.scan.table.id, shape, self.hashes), scan))
+    }
+
+    /// Turns to the next shard at the end of one. Returns false after the last one.
+    fn has_rest(&mut self) -> bool {
+        if self.rest.is_empty()
+            && let Some(hashes) = self.later.pop()
+        {
+            (self.hashes, self.rest, self.written) = (hashes, self.access.span(IndexId(0)), None);
+        }
+        !self.rest.is_empty()
     }
 
     fn batch(&self, block: &ColumnBlock) -> Option<ColumnBatch> {
@@ -125,7 +168,7 @@ impl BlockScan {
     fn is_current(&self, span: &Span, at: Timestamp, run: &PlanState) -> bool {
         // B82: a cached block is used although it was written after it was read.
         let at = bug!(run.context.services.config.faults, 82, self.times.at, at);
-        self.times.is_unchanged(&span.start, &span.end, at)
+        self.times.is_unchanged(span, self.hashes, at)
             && !run.context.open.txn.may_have_written(span)
     }
 
@@ -147,11 +190,12 @@ impl BlockScan {
             .context
             .open
             .txn
-            .read_block(
+            .read_block_of(
                 self.index_ref,
-                Span { start: self.rest.start.clone(), end: end.clone() },
+                (Span { start: self.rest.start.clone(), end: end.clone() }, self.hashes),
                 rows_max.max(1),
                 run.command,
+                &|key| self.access.has_hash(key, self.hashes),
             )
             .await?;
         let mut columns = self.scan.table.columns.iter().zip(&self.scan.needed);
@@ -204,20 +248,21 @@ impl BlockScan {
         let (txn, services) = (&run.context.open.txn, &run.context.services);
         let written = match &self.written {
             Some(known) => known,
-            None => self
-                .written
-                .insert(txn.written_keys(self.index_ref, &self.rest, run.command).await?),
+            None => self.written.insert(
+                txn.written_keys(self.index_ref, (&self.rest, self.hashes), run.command).await?,
+            ),
         };
         let is_worth = |keys: &Vec<Key>| {
             keys.len() <= 4 + old.rows / 8 && old.rows < 2 * services.analytic().block_rows
         };
-        let Some(changed) = written
+        let Some(mut changed) = written
             .since(&old.span, old.at)
             .filter(is_worth)
             .filter(|_| old.keys.is_some() && self.batch(old).is_some())
         else {
             return Ok(None);
         };
+        changed.retain(|key| self.access.has_hash(key, self.hashes));
         let found = txn
             .read_routed(
                 self.index_ref,
@@ -264,7 +309,7 @@ impl BlockScan {
         // With the earliest timestamp, the block also serves readers that began before this one.
         let at = self
             .times
-            .unchanged_since(&span.start, &span.end)
+            .unchanged_since(&span, self.hashes)
             .filter(|_| !is_outdated)
             .unwrap_or(self.times.at);
         let decoder = Arc::clone(&self.decoder);
@@ -311,11 +356,11 @@ impl BlockScan {
     }
 
     async fn finish_decoding(&mut self, run: &PlanState) -> Result<Option<ColumnBatch>, SqlError> {
-        let Some((job, is_shared)) = self.decoding.take() else { return Ok(None) };
+        let Some((job, place)) = self.decoding.take() else { return Ok(None) };
         let (block, services) = (job.await?, &run.context.services);
         let batch = self.batch(&block);
         self.counters.add(0, block.rows);
-        if let Some(cache) = self.cache.filter(|_| is_shared) {
+        if let Some(cache) = place {
             services.columns.borrow_mut().insert(cache, block, services.analytic().cache_bytes);
         }
         Ok(batch)
@@ -325,18 +370,23 @@ impl BlockScan {
 impl BatchSource for BlockScan {
     fn next<'a>(&'a mut self, run: &'a PlanState) -> Pending<'a, Option<Vec<ColumnBatch>>> {
         Box::pin(async move {
-            if self.rest.is_empty() {
+            if !self.has_rest() {
                 return Ok(self.finish_decoding(run).await?.map(|batch| vec![batch]));
             }
             let txn = &run.context.open.txn;
             if self.is_first || self.times.at != txn.timestamp_of(run.command) {
-                self.times = txn.write_times(self.index_ref, &self.rest, run.command).await?;
+                let unread = if self.later.is_empty() {
+                    self.rest.clone()
+                } else {
+                    self.access.span(IndexId(0))
+                };
+                self.times = txn.write_times(self.index_ref, &unread, run.command).await?;
                 self.written = None;
             }
             let (mut batches, mut started) = (Vec::new(), None);
-            while started.is_none() && !self.rest.is_empty() && batches.len() < CACHED_BLOCKS_MAX {
+            while started.is_none() && self.has_rest() && batches.len() < CACHED_BLOCKS_MAX {
                 run.context.tick(4).await;
-                let next = self.cache.and_then(|(table, _)| {
+                let next = self.place().and_then(|(table, _)| {
                     run.context.services.columns.borrow().block_from(table, &self.rest.start)
                 });
                 match next
@@ -352,7 +402,10 @@ impl BatchSource for BlockScan {
                         batches.push(batch);
                         self.rest.start = end;
                     }
-                    None => started = Some(self.read(next, run).await?),
+                    None => {
+                        let (job, is_shared) = self.read(next, run).await?;
+                        started = Some((job, self.place().filter(|_| is_shared)));
+                    }
                 }
                 if self.is_first {
                     break;

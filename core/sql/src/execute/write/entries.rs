@@ -30,7 +30,7 @@ impl TableWriter<'_> {
         let access = Rc::clone(&self.access);
         let index = &access.descriptor.indexes[at];
         if index.options.is_inverted {
-            return Box::pin(self.change_terms(at, None, Some((row, key)))).await;
+            Box::pin(self.change_terms(at, None, Some((row, key)))).await?;
         }
         let Some(entry) = constraints::entry(&access, self.context, index, (row, key)).await?
         else {
@@ -191,7 +191,8 @@ impl TableWriter<'_> {
         {
             if index.options.is_inverted {
                 Box::pin(self.change_terms(at, Some(row), None)).await?;
-            } else if let Some(entry) = self.old_entry(index, old).await? {
+            }
+            if let Some(entry) = self.old_entry(index, old).await? {
                 self.remove_entry(at, entry.key, entry.hash);
             }
         }
@@ -230,20 +231,12 @@ impl TableWriter<'_> {
             for (key, term) in
                 terms[side].iter().filter(|own| !(keeps_common && terms[1 - side].contains(own)))
             {
-                let entry = access.term_entry((index.id, *key), term, row_key)?;
+                let (id, tag) = (index.term_id(), self.tags.get(at).copied().unwrap_or_default());
+                let IndexEntry { key, hash, row } = access.term_entry((id, *key), term, row_key)?;
                 match side {
-                    0 => self.remove_entry(at, entry.key, entry.hash),
-                    _ if self.is_bulk => {
-                        self.bulk_put(at, index.id, entry.key, entry.hash, entry.row)?
-                    }
-                    _ => self.push(
-                        access.index_ref(index.id),
-                        entry.hash,
-                        entry.key,
-                        WriteKind::Put(entry.row),
-                        None,
-                        self.tags[at],
-                    ),
+                    0 => self.push(access.index_ref(id), hash, key, WriteKind::Delete, None, tag),
+                    _ if self.is_bulk => self.bulk_put(at, id, key, hash, row)?,
+                    _ => self.push(access.index_ref(id), hash, key, WriteKind::Put(row), None, tag),
                 }
                 context.tick(2).await;
                 // Other entries of the row may be missing, so no constraint is checked yet.

@@ -38,3 +38,35 @@ fn a_schema_change_that_has_lost_its_locks_reports_a_conflict_and_no_violation()
     );
     assert_eq!(writer.rows(&mut world, "TABLE early").len(), 2);
 }
+
+/// The check of a foreign key did not find the row that its own transaction had moved, and reported 23503.
+#[test]
+fn a_transaction_whose_spilled_rows_were_aborted_cannot_read_on() {
+    for query in [
+        "SELECT v FROM t WHERE id = 1",
+        "SELECT v FROM t",
+        "SELECT v FROM t WHERE id = 1 FOR KEY SHARE",
+    ] {
+        let mut cluster = Cluster::of(3);
+        cluster.config.spill_bytes = 1;
+        let mut world = World::new(1, &cluster, &FaultPlan::none(), Trace::default());
+        world.init();
+        let [other, _, loser] = [(); 3].map(|()| Remote::of(&mut world));
+        world.run_for(Duration::from_secs(1));
+        for sql in [
+            "CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)",
+            "SET transaction_retry = off",
+            "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET v = 1",
+        ] {
+            loser.rows(&mut world, sql);
+        }
+        inject(&mut world, Fault::Pause(NodeId::machine(3), Duration::from_secs(4)));
+        world.run_for(Duration::from_secs(3));
+        other.rows(&mut world, "SELECT FROM t FOR UPDATE");
+        let outcome = loser.ask(&mut world, query);
+        assert!(
+            matches!(&outcome, Outcome::Failed { error, .. } if error.message.contains("was lost") || format!("{:?}", error.detail).contains("was lost")),
+            "{query}: {outcome:?}"
+        );
+    }
+}

@@ -74,6 +74,7 @@ impl Replica {
         if self.config.row_cache_bytes == 0
             || self.latched([read.key], read.at).is_some()
             || self.is_spilled(read.key, read.at)
+            || self.has_lost_writes(read.reader)
         {
             return None;
         }
@@ -94,6 +95,7 @@ impl Replica {
         self.check_age(read.at).ok()?;
         if self.latched_in(read.span, read.at).is_some()
             || self.is_spilled(&read.span.start, read.at)
+            || self.has_lost_writes(read.reader)
         {
             return None;
         }
@@ -118,6 +120,7 @@ impl Replica {
         if self.config.row_cache_bytes == 0
             || self.latched([key], at).is_some()
             || self.is_spilled(key, body.at)
+            || self.has_lost_writes(body.txn.id)
             || (locking
                 && self.guard_of(body.txn.id, [key].into_iter(), LockMode::Exclusive).is_some())
         {

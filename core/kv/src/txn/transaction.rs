@@ -30,6 +30,7 @@ use super::source::TxnSource;
 use super::spill::{SpillProgress, WRITES_LOST};
 use super::types::CountedReads;
 use super::types::{CommandNumber, Isolation, LockWait, TxnOptions};
+use crate::replica::request::CommitOutcome;
 use crate::replica::request::{
     Expect, Grant, LockMode, LockToken, LockedKey, RefreshBody, RefreshSpan, RequestBody,
     ShardResponse, TxnRef,
@@ -548,7 +549,11 @@ pub(super) fn covered(buffer: &Buffer, span: &Span, valid_to: Timestamp) -> bool
     }
 }
 
-pub(super) fn unexpected(_: &ShardResponse) -> TxnError {
+pub(super) fn unexpected(response: &ShardResponse) -> TxnError {
+    // A shard that has aborted the spilled writes of a reader answers as it would to its commit.
+    if let ShardResponse::Commit(CommitOutcome::Changed(_)) = response {
+        return super::spill::WRITES_LOST;
+    }
     TxnError::Unavailable("unexpected response from a shard".to_owned())
 }
 

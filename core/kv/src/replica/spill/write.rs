@@ -191,6 +191,17 @@ impl Replica {
         self.ports.machine.spills().record(txn).map(|record| record.phase)
     }
 
+    /// Whether this shard has aborted the batches of a transaction. Its reads would lack its own writes.
+    #[inline]
+    pub(in crate::replica) fn has_lost_writes(&self, txn: TxnId) -> bool {
+        self.phase_of(txn) == Some(SpillPhase::Aborted)
+    }
+
+    /// Returns the response to a read, unless the reader has lost its writes.
+    pub(in crate::replica) fn unless_lost(&self, txn: TxnId, rows: ShardResponse) -> ShardResponse {
+        if self.has_lost_writes(txn) { ShardResponse::Commit(LOST) } else { rows }
+    }
+
     /// Whether a transaction has spilled here and has not ended.
     pub(super) fn is_running(&self, txn: TxnId) -> bool {
         matches!(self.phase_of(txn), Some(SpillPhase::Open | SpillPhase::Detached))

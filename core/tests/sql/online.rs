@@ -249,6 +249,8 @@ fn a_validation_and_a_refresh_end_with_a_cancel_and_continue_without_their_sessi
 fn a_primary_key_from_an_index_writes_no_row() {
     let (mut world, [client, ..]) = start();
     world.query(&client, "create table h as table t; create unique index i on h (id)");
+    let twice = "create unique index j on h (v, v); alter table h add primary key using index j";
+    assert!(world.query(&client, twice).contains("42701"));
     let before = world.row_versions();
     assert_eq!(
         world.query(&client, "alter table h add primary key using index i"),

@@ -415,6 +415,12 @@ async fn adopt_index(
         return Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)
             .detail("Cannot create a primary key or unique constraint using such an index."));
     }
+    let index = &change.new.indexes[at];
+    let columns = index
+        .columns
+        .iter()
+        .map(|key| Name::new(&index.key_name(&change.new, key.column), true, name.position));
+    create_table::key_columns(&change.new, &Vec::from_iter(columns))?;
     let name = &constraint.name.as_ref().unwrap_or(name).text;
     if constraint.kind == TableConstraintKind::PrimaryKey {
         adopt_primary_key(change, at)?;

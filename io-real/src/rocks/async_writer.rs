@@ -38,6 +38,8 @@ const FULL_BYTES_MAX: usize = 1 << 30;
 /// Loads of this size or number are written together. They do not count as waiting.
 const GATHERED_BYTES_MAX: usize = 24 << 20;
 const GATHERED_MAX: usize = 1_024;
+/// A smaller batch is written at once, because it is probably the whole load.
+const LOAD_BYTES_MIN: usize = 256 << 10;
 /// How long a load waits for its next batch.
 const LOAD_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Time between two attempts to write to a full disk.
@@ -206,7 +208,7 @@ fn run(inbox: &Receiver<Step>, progress: &Progress, jobs: &Sender<Job>) {
         match step {
             Step::Apply(store, batch, bytes) => {
                 let mut batches = vec![(store, batch)];
-                if batches[0].1.is_load() {
+                if LOAD_BYTES_MIN <= bytes && batches[0].1.is_load() {
                     gather_loads(&mut batches, inbox, &mut received, progress);
                     let ingested = catch_unwind(AssertUnwindSafe(|| ingest::ingest(&mut batches)));
                     if let Err((store, error)) =

@@ -124,7 +124,7 @@ mod tests {
         for is_encrypted in [false, true] {
             let dir = TempDir::new("ingest");
             let [data, key, copy] = ["data", "key", "copy"].map(|name| dir.path().join(name));
-            fs::create_dir_all(&data).unwrap();
+            fs::create_dir_all(data.join("cluster/security/keys")).unwrap();
             fs::write(&key, "ab".repeat(32)).unwrap();
             fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
             let keys = DataKeys::open(&data, is_encrypted.then_some(&*key), true).unwrap();

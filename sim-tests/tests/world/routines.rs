@@ -32,7 +32,10 @@ fn the_audits_read_through_the_partial_indexes() {
     let queries = routines::schema().into_iter().chain(explained);
     let plans =
         format!("{:?}", queries.map(|sql| client.ask(&mut world, &sql)).collect::<Vec<_>>());
-    for index in ["purses_rich", "members_name"] {
-        assert_eq!(plans.matches(index).count(), 2, "{index}: {plans}");
+    // The inlined function reads through `purses_rich`, too.
+    for (index, count) in
+        [("purses_rich", 4), ("members_name", 2), ("Only Scan using purses_changes", 2)]
+    {
+        assert_eq!(plans.matches(index).count(), count, "{index}: {plans}");
     }
 }

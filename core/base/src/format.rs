@@ -44,8 +44,10 @@ impl ClusterVersion {
     pub const PARTITIONS: Self = Self(8);
     /// Tables have jobs, index entries with included values, and primary keys in secondary indexes. Adds version 7 of [`TABLE`].
     pub const JOBS: Self = Self(9);
+    /// Descriptors have named properties. Adds [`PROPERTIES`].
+    pub const PROPERTIES: Self = Self(10);
     /// The newest version that this program supports.
-    pub const NEWEST: Self = Self::JOBS;
+    pub const NEWEST: Self = Self::PROPERTIES;
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -181,6 +183,8 @@ formats! {
     STATISTICS: "statistics", version 1, oldest 1;
     /// The sources of a copied table. Earlier programs do not read its system table.
     LINEAGE: "lineage", version 1, oldest 1;
+    /// A descriptor with named properties: `planner::catalog::property`.
+    PROPERTIES: "properties", version 1, oldest 1;
 
     /// A chunk of a snapshot: `storage::chunk`. Chunks are sent, and stored until the snapshot is installed.
     SNAPSHOT_CHUNK: "snapshot-chunk", version 2, oldest 2;

@@ -14,6 +14,7 @@ pub mod inline_partition;
 pub mod lookup;
 pub mod objects;
 pub mod partition;
+pub mod property;
 pub mod routine;
 pub mod security;
 pub mod snapshot;

@@ -102,11 +102,11 @@ impl Described for RoutineDescriptor {
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, &((self, self.domain), resolutions(self)))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         let (version, parts) = split_version(Self::FORMAT, row)?;
         match version {
             1 => decode_resolved(parts, false, |own: Self| own),

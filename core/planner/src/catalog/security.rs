@@ -105,11 +105,11 @@ impl Described for Protection {
         Self::TABLE.key(&[database, object, schema, kind].map(u32::to_be_bytes).concat())
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, &(self, resolutions(self)))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         let (version, parts) = split_version(Self::FORMAT, row)?;
         decode_resolved(parts, 1 < version, |own: Self| own)
     }

@@ -16,6 +16,7 @@ use super::objects::{
     TypeDescriptor, ViewDescriptor,
 };
 use super::partition::Partitioning;
+use super::property::Properties;
 use super::stored::Resolutions;
 use super::stored::{decode_resolved, resolutions};
 use shardforge_base::auth::principal::Principal;
@@ -141,7 +142,7 @@ pub fn schema_key(database: u32, name: &str) -> Key {
 }
 
 /// A descriptor that is stored as a row of a system table.
-pub trait Described: Serialize + DeserializeOwned {
+pub trait Described: Clone + Serialize + DeserializeOwned {
     /// The system table that contains it.
     const TABLE: SystemTable;
     /// The format of its row.
@@ -149,8 +150,18 @@ pub trait Described: Serialize + DeserializeOwned {
     /// The key of its row.
     fn key(&self) -> Key;
 
+    /// Lists the fields that are stored under a name.
+    fn properties(&mut self, _all: &mut Properties) {}
+
     /// Encodes it as a row.
     fn encode(&self) -> Bytes {
+        let mut all = Properties::default();
+        self.clone().properties(&mut all);
+        all.join(self.encode_fields())
+    }
+
+    /// Encodes it without its properties.
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, self)
     }
 
@@ -160,6 +171,20 @@ pub trait Described: Serialize + DeserializeOwned {
     ///
     /// [`CodecError`] if the bytes are not a descriptor of this kind.
     fn decode(row: &[u8]) -> Result<Self, CodecError> {
+        let Some((mut all, fields)) = Properties::split(row)? else {
+            return Self::decode_fields(row);
+        };
+        let mut descriptor = Self::decode_fields(&fields)?;
+        descriptor.properties(&mut all);
+        all.finish().map(|()| descriptor)
+    }
+
+    /// Decodes the result of [`Self::encode_fields`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::decode`].
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         from_versioned(Self::FORMAT, row)
     }
 }
@@ -179,13 +204,13 @@ impl Described for TableDescriptor {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, table) => first_table::decode(table),
             (2, table) => from_postcard(table),
             (7, parts) => {
                 let (flags, jobs, rest): (Vec<_>, _, Vec<u8>) = from_postcard(parts)?;
-                let mut table = Self { jobs, ..Self::decode(&[&[6], &rest[..]].concat())? };
+                let mut table = Self { jobs, ..Self::decode_fields(&[&[6], &rest[..]].concat())? };
                 for (index, own) in table.indexes.iter_mut().zip(flags) {
                     (index.options.is_covering, index.options.is_adopted_key) = own;
                 }
@@ -202,11 +227,15 @@ impl Described for TableDescriptor {
                     own.key.options = options;
                     own
                 });
-                Ok(Self { partitioning, parent, ..Self::decode(&[&[5], &rest[..]].concat())? })
+                Ok(Self {
+                    partitioning,
+                    parent,
+                    ..Self::decode_fields(&[&[5], &rest[..]].concat())?
+                })
             }
             (5, parts) => {
                 let (states, rest): (Vec<_>, Vec<u8>) = from_postcard(parts)?;
-                let mut table = Self::decode(&[&[4], &rest[..]].concat())?;
+                let mut table = Self::decode_fields(&[&[4], &rest[..]].concat())?;
                 table.indexes.iter_mut().zip(states).for_each(|(index, state)| {
                     (index.options.is_inverted, index.options.build) = state
                 });
@@ -235,7 +264,7 @@ impl Described for TableDescriptor {
 
     /// The fields of each version follow those of the version before. Versions 5 to 7 contain the version before. A table has the
     /// oldest version that can describe it, so that the previous program can read it.
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         let rules: Vec<_> = self.columns.iter().map(|column| column.rules).collect();
         let options: Vec<_> = self.indexes.iter().map(|index| &index.options).collect();
         let kinds = (&self.materialized, InlinePartitions::of(self));
@@ -279,11 +308,11 @@ impl Described for SequenceDescriptor {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, &(self, self.sets))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, sequence) => from_postcard(sequence),
             (_, sequence_and_sets) => {
@@ -310,11 +339,11 @@ impl Described for TypeDescriptor {
         Self::TABLE.key_in(self.database, &names)
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, &(self, &self.shape, resolutions(self)))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, ty) => from_postcard(ty),
             (version, parts) => {
@@ -349,11 +378,11 @@ impl Described for ViewDescriptor {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, &(self, resolutions(self)))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         let (version, parts) = split_version(Self::FORMAT, row)?;
         decode_resolved(parts, 1 < version, |own: Self| own)
     }
@@ -383,11 +412,11 @@ impl Described for Principal {
         Self::TABLE.key_of_name(&self.name)
     }
 
-    fn encode(&self) -> Bytes {
+    fn encode_fields(&self) -> Bytes {
         to_versioned(Self::FORMAT, &(self, &self.options))
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, role) => from_postcard(role),
             (_, parts) => from_postcard(parts).map(|(role, options)| Self { options, ..role }),

@@ -56,7 +56,7 @@ impl Described for PreparedTransaction {
         Self::key_of(&self.gid)
     }
 
-    fn decode(row: &[u8]) -> Result<Self, CodecError> {
+    fn decode_fields(row: &[u8]) -> Result<Self, CodecError> {
         match split_version(Self::FORMAT, row)? {
             (1, fields) => from_postcard(fields).map(|(gid, name, database, prepared_us, txn)| {
                 Self { gid, owner: PreparedOwner::Named(name), database, prepared_us, txn }

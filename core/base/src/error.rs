@@ -214,6 +214,21 @@ pub struct ErrorFields {
     /// Whether RAISE has created it. A role has then chosen its SQLSTATE and its texts.
     #[serde(skip)]
     pub is_raised: bool,
+    /// The schema of the object that the error is about.
+    #[serde(skip)]
+    pub schema: Option<String>,
+    /// The data type that the error is about.
+    #[serde(skip)]
+    pub data_type: Option<String>,
+    /// CONTEXT: one line for each activity around the error, the innermost first.
+    #[serde(skip)]
+    pub context: Option<String>,
+    /// Whether `context` contains the calls of routines.
+    #[serde(skip)]
+    pub is_traced: bool,
+    /// QUERY: the statement of a routine that contains the mistake, and the position in it.
+    #[serde(skip)]
+    pub query: Option<(String, u32)>,
 }
 
 /// The message of a prepared statement whose columns have changed.
@@ -232,6 +247,11 @@ impl SqlError {
             column: None,
             constraint: None,
             is_raised: false,
+            schema: None,
+            data_type: None,
+            context: None,
+            is_traced: false,
+            query: None,
         }))
     }
 
@@ -257,7 +277,13 @@ impl SqlError {
     /// Returns the length of its texts, in bytes.
     pub fn size_bytes(&self) -> usize {
         let texts = [&self.detail, &self.hint, &self.table, &self.column, &self.constraint];
-        self.message.len() + texts.into_iter().flatten().map(String::len).sum::<usize>()
+        let texts = texts.into_iter().chain([&self.schema, &self.data_type, &self.context]);
+        self.message.len()
+            + texts
+                .flatten()
+                .chain(self.query.as_ref().map(|(text, _)| text))
+                .map(String::len)
+                .sum::<usize>()
     }
 
     /// Removes the position. Use this if it refers to another text than the client's statement.
@@ -275,6 +301,14 @@ impl SqlError {
     #[must_use]
     pub fn detail(mut self, detail: impl Into<String>) -> Self {
         self.detail = Some(detail.into());
+        self
+    }
+
+    /// Adds a line to CONTEXT.
+    #[must_use]
+    pub fn context(mut self, line: &str) -> Self {
+        let inner = self.context.take();
+        self.context = Some(inner.map_or_else(|| line.to_owned(), |inner| inner + "\n" + line));
         self
     }
 

@@ -52,15 +52,7 @@ pub fn codes(error: &SqlError) -> (Code, u16) {
 impl From<SqlError> for v1::Error {
     fn from(error: SqlError) -> Self {
         let ErrorFields {
-            state,
-            message,
-            detail,
-            hint,
-            position,
-            table,
-            column,
-            constraint,
-            is_raised: _,
+            state, message, detail, hint, position, table, column, constraint, ..
         } = error.into_fields();
         Self {
             code: state.to_string(),

@@ -186,6 +186,9 @@ fn error_fields(out: &mut BytesMut, kind: u8, severity: &str, error: &SqlError) 
             (b'D', &error.detail),
             (b'H', &error.hint),
             (b'P', &position),
+            (b'W', &error.context),
+            (b's', &error.schema),
+            (b'd', &error.data_type),
             (b't', &error.table),
             (b'c', &error.column),
             (b'n', &error.constraint),
@@ -194,6 +197,10 @@ fn error_fields(out: &mut BytesMut, kind: u8, severity: &str, error: &SqlError) 
             if let Some(text) = text {
                 field(code, text);
             }
+        }
+        if let Some((text, position)) = &error.query {
+            field(b'p', &position.to_string());
+            field(b'q', text);
         }
         // asyncpg, pgjdbc and Rails prepare a statement again only if the error names this function of PostgreSQL.
         if error.message == RESULT_CHANGED && !error.is_raised {

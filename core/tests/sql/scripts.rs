@@ -330,6 +330,11 @@ fn compound() {
 }
 
 #[test]
+fn jsonb_keys() {
+    run(include_str!("../slt/jsonb_keys.slt"));
+}
+
+#[test]
 fn dimensions() {
     run(include_str!("../slt/dimensions.slt"));
 }

@@ -6,6 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shardforge_value::types::DataType;
 
 use super::descriptor::{DatabaseDescriptor, SequenceDescriptor, TableDescriptor};
 use super::first_table;
@@ -153,10 +154,16 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
     /// Lists the fields that are stored under a name.
     fn properties(&mut self, _all: &mut Properties) {}
 
+    /// Whether it uses a data type in a way that programs before cluster version 10 would misread.
+    fn has_new_types(&self) -> bool {
+        false
+    }
+
     /// Encodes it as a row.
     fn encode(&self) -> Bytes {
         let mut all = Properties::default();
         self.clone().properties(&mut all);
+        all.feature("types", self.has_new_types());
         all.join(self.encode_fields())
     }
 
@@ -176,6 +183,7 @@ pub trait Described: Clone + Serialize + DeserializeOwned {
         };
         let mut descriptor = Self::decode_fields(&fields)?;
         descriptor.properties(&mut all);
+        all.feature("types", true);
         all.finish().map(|()| descriptor)
     }
 
@@ -200,6 +208,16 @@ impl Described for DatabaseDescriptor {
 impl Described for TableDescriptor {
     const TABLE: SystemTable = SystemTable::Tables;
     const FORMAT: Format = format::TABLE;
+
+    fn has_new_types(&self) -> bool {
+        let mut keys = self
+            .indexes
+            .iter()
+            .filter(|index| index.unique || index.constraint)
+            .flat_map(|index| index.columns.iter().map(|key| index.key_type(self, key.column)));
+        keys.any(|ty| *ty == DataType::Jsonb)
+    }
+
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }

@@ -34,7 +34,7 @@ pub(super) fn describe(
             return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
         }
     }
-    let columns = describe_keys(&create.columns, (table, create.unique), &mut options, context)?;
+    let columns = describe_keys(&create.columns, table, &mut options, context)?;
     if let Some(source) = &create.predicate {
         let (stored, (bound, _)) = resolve(source, StoredKind::Predicate(table), context)?;
         check_expression(source, (&bound, true), table)?;
@@ -49,7 +49,7 @@ pub(super) fn describe(
 /// Returns the keys of an index or of a partitioned table, and adds their expressions to `options`.
 pub(super) fn describe_keys(
     keys: &[IndexElement],
-    (table, is_unique): (&Rc<TableDescriptor>, bool),
+    table: &Rc<TableDescriptor>,
     options: &mut IndexOptions,
     context: &ExecContext,
 ) -> Result<Vec<IndexColumn>, SqlError> {
@@ -58,8 +58,7 @@ pub(super) fn describe_keys(
 
     for key in keys {
         let (stored, (bound, ty)) = resolve(&key.value, StoredKind::Key(table), context)?;
-        // The keys of `jsonb` values sort as their texts, so they cannot decide whether two are equal.
-        if options.has_entries() && (is_unique || ty != DataType::Jsonb) || ty.is_transient() {
+        if options.has_entries() || ty.is_transient() {
             check_type(&ty)?;
         }
 
@@ -213,7 +212,7 @@ pub(super) fn check_count(keys: usize) -> Result<(), SqlError> {
 }
 
 pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
-    if !matches!(ty, DataType::Json | DataType::Jsonb | DataType::Xid) && !ty.is_transient() {
+    if !matches!(ty, DataType::Json | DataType::Xid) && !ty.is_transient() {
         return Ok(());
     }
     let message =
@@ -225,9 +224,7 @@ pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
 pub(super) fn check_keys(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), SqlError> {
     for (at, key) in index.columns.iter().enumerate() {
         let ty = index.key_type(table, key.column);
-        if index.unique || index.constraint || *ty != DataType::Jsonb {
-            check_type(ty)?;
-        }
+        check_type(ty)?;
         match index.options.operators.get(at).map(String::as_str) {
             None | Some("=" | "<>") => {}
             Some("&&" | "-|-") if range::subtype(ty.oid()).is_some() => {}

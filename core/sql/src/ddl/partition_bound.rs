@@ -39,10 +39,13 @@ pub(super) fn key(
     }
     let mut options = IndexOptions::default();
     let columns =
-        super::index::describe_keys(keys, (&Rc::new(table.clone()), true), &mut options, context)?;
+        super::index::describe_keys(keys, &Rc::new(table.clone()), &mut options, context)?;
     let own = Partitioning::new(*strategy, columns, options);
     for ty in own.key.columns.iter().map(|key| own.key.key_type(table, key.column)) {
-        if matches!(ty, DataType::Compound(_) | DataType::Row(_) | DataType::Array(_)) {
+        if matches!(
+            ty,
+            DataType::Compound(_) | DataType::Row(_) | DataType::Array(_) | DataType::Jsonb
+        ) {
             return Err(SqlError::unsupported(format!("a partition key of type {ty}")));
         }
     }

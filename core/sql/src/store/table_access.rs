@@ -10,6 +10,7 @@
 //! The entry of a unique index contains the row's key columns only if one of its columns is NULL. So two rows with
 //! the same values have the same entry key, and the second one is a duplicate.
 
+use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -287,7 +288,7 @@ impl TableAccess {
     pub(crate) fn index_prefix(&self, index: &IndexDescriptor, values: &[Datum]) -> Vec<u8> {
         let mut key = self.prefix(index.id);
         for (column, value) in index.columns.iter().zip(values) {
-            encode_key_column(&mut key, value, column.descending);
+            encode_key_column(&mut key, &keyed(index, value), column.descending);
         }
         key
     }
@@ -300,7 +301,7 @@ impl TableAccess {
         values
             .first()
             .filter(|_| !index.options.is_one_group())
-            .map_or(Route::All, |first| Route::Hash(hash16(std::slice::from_ref(first))))
+            .map_or(Route::All, |first| Route::Hash(hash_in(index, first)))
     }
 
     /// Returns the entry of a row in a secondary index.
@@ -328,7 +329,7 @@ impl TableAccess {
         let mut has_null = false;
         for (column, value) in index.columns.iter().zip(values.clone()) {
             has_null |= value.is_null() && !index.options.nulls_equal;
-            encode_key_column(&mut key, value, column.descending);
+            encode_key_column(&mut key, &keyed(index, value), column.descending);
         }
         let suffix = row_key.0.slice(PREFIX_BYTES..);
         if !index.unique || has_null {
@@ -337,12 +338,8 @@ impl TableAccess {
         if index.options.is_covering {
             included::append(&mut key, (&self.descriptor, index), row);
         }
-        let hash = hash16(
-            values
-                .next()
-                .filter(|_| !index.options.is_one_group())
-                .map_or(&[], std::slice::from_ref),
-        );
+        let first = values.next().filter(|_| !index.options.is_one_group());
+        let hash = first.map_or_else(|| hash16(&[]), |first| hash_in(index, first));
         Ok(IndexEntry { key: checked(key, "index row")?, hash, row: suffix })
     }
 
@@ -477,6 +474,17 @@ impl TableAccess {
         }
         Ok(row)
     }
+}
+
+/// Returns a value in the form that the entries of an index contain.
+#[inline]
+fn keyed<'v>(index: &IndexDescriptor, value: &'v Datum) -> Cow<'v, Datum> {
+    if index.unique || index.constraint { Cow::Borrowed(value) } else { value.as_written() }
+}
+
+#[inline]
+fn hash_in(index: &IndexDescriptor, first: &Datum) -> u16 {
+    hash16(std::slice::from_ref(&*keyed(index, first)))
 }
 
 /// Returns the values of columns that are missing in a stored row. Empty if they are all NULL.

@@ -23,6 +23,8 @@
 //! interval, the sign of a zero, the padding of a `bpchar`. If a column needs them,
 //! the row's value contains it, too.
 
+use crate::types::json;
+use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::datum::{Array, DAY_MICROS, Datum, Text};
@@ -89,11 +91,9 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             out.extend_from_slice(&flipped.to_be_bytes());
         }
         Datum::Numeric(number) => encode_numeric(out, number),
-        // `jsonb` values do not sort like their text. But they are equal if their texts are, except for
-        // trailing zeros.
-        Datum::Text(text) | Datum::Char(text, _) | Datum::Json(text) => {
-            encode_bytes(out, text.as_bytes())
-        }
+        Datum::Text(text) | Datum::Char(text, _) => encode_bytes(out, text.as_bytes()),
+        // These keys decide equality, but they do not sort like the values.
+        Datum::Json(text) => encode_json(out, text),
         Datum::Bytea(bytes) => encode_bytes(out, bytes),
         Datum::Interval(interval) => {
             let flipped = (interval.span() as u128) ^ (1 << 127);
@@ -104,7 +104,7 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
         Datum::Array(array) => {
             for item in &array.items {
                 out.push(ARRAY_MORE);
-                encode(out, item);
+                encode(out, &item.as_written());
             }
             if !array.lengths.is_empty() {
                 out.extend([ARRAY_MORE, TAG_SHAPE, array.lengths.len() as u8]);
@@ -113,7 +113,26 @@ fn encode(out: &mut Vec<u8>, datum: &Datum) {
             out.push(ARRAY_END);
         }
         Datum::Compound(value) => value.compared().iter().for_each(|part| encode(out, part)),
-        Datum::Record(record) => record.values.iter().for_each(|value| encode(out, value)),
+        Datum::Record(record) => {
+            record.values.iter().for_each(|value| encode(out, &value.as_written()))
+        }
+    }
+}
+
+#[inline(never)]
+fn encode_json(out: &mut Vec<u8>, text: &str) {
+    encode_bytes(out, &json::without_zeros(text));
+}
+
+impl Datum {
+    /// Returns a `jsonb` value as text, so that its key keeps trailing zeros. Other values do not change. Earlier programs
+    /// have stored such keys for elements, for fields and in indexes without a constraint.
+    #[inline]
+    pub fn as_written(&self) -> Cow<'_, Self> {
+        match self {
+            Self::Json(text) => Cow::Owned(Self::Text(text.clone())),
+            _ => Cow::Borrowed(self), // has one form of keys
+        }
     }
 }
 

@@ -120,6 +120,17 @@ fn write_number(out: &mut String, text: &str) -> Result<(), Fault> {
 /// Hashes a canonical text. Equal values have equal hashes: as in [`super::compare`], trailing zeros of a
 /// fraction are ignored.
 pub fn hash<H: Hasher>(text: &str, state: &mut H) {
+    significant_parts(text, |part| state.write(part));
+}
+
+/// Returns a canonical text without the trailing zeros of fractions. Equal values have the same result.
+pub(crate) fn without_zeros(text: &str) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len());
+    significant_parts(text, |part| out.extend_from_slice(part));
+    out
+}
+
+fn significant_parts(text: &str, mut write: impl FnMut(&[u8])) {
     charge(text);
     let mut rest = text.as_bytes();
     let in_number = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'.');
@@ -135,7 +146,7 @@ pub fn hash<H: Hasher>(text: &str, state: &mut H) {
             part = &part[..part.len() - zeros];
             part = part.strip_suffix(b".").unwrap_or(part);
         }
-        state.write(part);
+        write(part);
         rest = tail;
     }
 }

@@ -16,6 +16,7 @@ mod tree;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use canon::without_zeros;
 pub use canon::{canonical, hash};
 pub use edit::{Change, Entries, follow, pretty, without_nulls};
 pub use scan::{JsonKind, JsonLiteral, OwnedParts, Parts, check, kind, parts, quote, scalar_text};

@@ -145,6 +145,10 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
         list(":1,2A", " "),
         list("=>b", ","),
         repeated("10", size),
+        repeated("1,2,3,5,", size / 4) + "0,0",
+        "1e308,NaN".to_owned(),
+        "0,0,1".to_owned(),
+        "0,0,1e308,-1".to_owned(),
         repeated("a:* & ", 300) + "!b",
     ];
     let short = "::/0|255.255.255.255|ffffffffffff|-92233720368547758|23:59+15|english|FFFFFFFF/FFFFFFFF|empty|(,)|[0,9223372036854775807)|a|$.**";

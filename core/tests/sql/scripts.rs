@@ -335,6 +335,11 @@ fn jsonb_keys() {
 }
 
 #[test]
+fn geometry() {
+    run(include_str!("../slt/geometry.slt"));
+}
+
+#[test]
 fn dimensions() {
     run(include_str!("../slt/dimensions.slt"));
 }

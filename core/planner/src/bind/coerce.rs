@@ -158,6 +158,10 @@ fn limits_length(ty: &DataType) -> bool {
 
 /// Whether the text form of a type means the same in every session.
 fn is_session_independent(ty: &DataType) -> bool {
+    if let DataType::Compound(own) = ty {
+        return ty.is_geometric()
+            || matches!(own.oid, oid::MONEY | oid::INET | oid::CIDR | oid::MACADDR | oid::PG_LSN);
+    }
     matches!(
         ty,
         DataType::Bool

@@ -58,7 +58,10 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
-        if let Some(compare) = comparison(op) {
+        if let Some(compare) = comparison(op)
+            && !left.ty.is_geometric()
+            && !right.ty.is_geometric()
+        {
             return self.compare(op, compare, left, right, position);
         }
         if op != "||" {
@@ -169,6 +172,9 @@ fn is_integer_pair(from: &DataType, to: &DataType) -> bool {
 pub(super) fn comparison_type(left: &DataType, right: &DataType) -> Option<DataType> {
     use DataType::{Char, Float4, Float8, InternalChar, Name, Oid, Text, Unknown, Varchar};
     if left.is_pseudo() && *left != Unknown || right.is_pseudo() && *right != Unknown {
+        return None;
+    }
+    if left.is_geometric() || right.is_geometric() {
         return None;
     }
     match (left, right) {

@@ -40,7 +40,7 @@ fn compares_in(common: &DataType, operand: &Typed, items: &[Typed]) -> bool {
     let may_differ = matches!(common, DataType::Float4 | DataType::Varchar(_) | DataType::Char(_))
         || matches!(operand.ty, DataType::Char(_));
     if !may_differ {
-        return true;
+        return !common.is_geometric();
     }
     let is_fixed = |item: &&Typed| item.expr.columns().is_empty();
     let is_list = 1 < items.iter().filter(is_fixed).count();
@@ -215,7 +215,8 @@ impl Binder<'_> {
     ) -> Result<Typed, SqlError> {
         let left = self.expr(left)?;
         let right = self.expr(right)?;
-        let Some(compare) = super::operator::comparison(op) else {
+        let Some(compare) = super::operator::comparison(op).filter(|_| !left.ty.is_geometric())
+        else {
             return self.any_element(op, all, left, right, position);
         };
         let (left, array) = match right.ty.element() {

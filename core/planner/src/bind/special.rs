@@ -183,6 +183,9 @@ impl Binder<'_> {
         right: Typed,
         position: u32,
     ) -> Result<Typed, SqlError> {
+        if left.ty.is_geometric() || right.ty.is_geometric() {
+            return self.binary_typed(op, left, right, position);
+        }
         if let (DataType::Row(one), DataType::Row(other)) = (&left.ty, &right.ty)
             && !one.types().map(stored_as).eq(other.types().map(stored_as))
         {

@@ -38,6 +38,13 @@ impl Binder<'_> {
             let base = i32::from(matches!(value.ty, DataType::Array(_)) && !is_argument);
             return self.part_of_array(value, element, &brackets, base);
         }
+        if let Some(part) = value.ty.geometric_part() {
+            if brackets.iter().any(|own| matches!(own, Bracket::Range(..))) {
+                let message = "slices of fixed-length arrays not implemented";
+                return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+            }
+            return self.part_of_array(value, part, &brackets, 0);
+        }
         while let Some(bracket) = brackets.pop() {
             value = match bracket {
                 Bracket::Index(index) if value.ty == DataType::Name => {

@@ -97,6 +97,10 @@ impl Described for RoutineDescriptor {
     const TABLE: SystemTable = SystemTable::Routines;
     const FORMAT: Format = format::ROUTINE;
 
+    fn has_new_types(&self) -> bool {
+        self.returns.is_new() || self.parameters.iter().any(|own| own.ty.is_new())
+    }
+
     fn key(&self) -> Key {
         let types: Vec<_> = self.signature().map(|ty| ty.oid().to_string()).collect();
         Self::TABLE.key_in(self.database, &[&self.schema, &self.name, &types.join(",")])

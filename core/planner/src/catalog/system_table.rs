@@ -3,6 +3,7 @@
 //! A key consists of `table id u32be, index id 0 u32be` and a number (u32be) or a name. Every relation's name
 //! has a row of its own, so two transactions that create the same name conflict.
 
+use super::objects::TypeShape;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -215,7 +216,11 @@ impl Described for TableDescriptor {
             .iter()
             .filter(|index| index.unique || index.constraint)
             .flat_map(|index| index.columns.iter().map(|key| index.key_type(self, key.column)));
+        let computed = self.indexes.iter().flat_map(|index| &index.options.expressions);
         keys.any(|ty| *ty == DataType::Jsonb)
+            || self.columns.iter().any(|own| own.ty.is_new())
+            || self.dropped.iter().any(|own| own.ty.is_new())
+            || computed.map(|(_, ty)| ty).any(DataType::is_new)
     }
 
     fn key(&self) -> Key {
@@ -352,6 +357,15 @@ impl Described for SchemaDescriptor {
 impl Described for TypeDescriptor {
     const TABLE: SystemTable = SystemTable::Types;
     const FORMAT: Format = format::TYPE;
+
+    fn has_new_types(&self) -> bool {
+        match &self.shape {
+            TypeShape::Enum => false,
+            TypeShape::Domain(domain) => domain.base.is_new(),
+            TypeShape::Composite(fields) => fields.iter().any(|(_, ty)| ty.is_new()),
+        }
+    }
+
     fn key(&self) -> Key {
         let names = [self.definition.schema.as_str(), self.definition.name.as_str()];
         Self::TABLE.key_in(self.database, &names)
@@ -392,6 +406,11 @@ impl Described for TableLineage {
 impl Described for ViewDescriptor {
     const TABLE: SystemTable = SystemTable::Views;
     const FORMAT: Format = format::VIEW;
+
+    fn has_new_types(&self) -> bool {
+        self.columns.iter().any(|own| own.ty.is_new())
+    }
+
     fn key(&self) -> Key {
         Self::TABLE.key(&self.oid.to_be_bytes())
     }

@@ -212,7 +212,7 @@ pub(super) fn check_count(keys: usize) -> Result<(), SqlError> {
 }
 
 pub(super) fn check_type(ty: &DataType) -> Result<(), SqlError> {
-    if !matches!(ty, DataType::Json | DataType::Xid) && !ty.is_transient() {
+    if ty.is_sortable() && *ty != DataType::Xid && !ty.is_transient() {
         return Ok(());
     }
     let message =

@@ -63,7 +63,7 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
     let element = if *ty == DataType::Name {
         oid::INTERNAL_CHAR
     } else {
-        ty.element().map_or(0, |element| element.oid())
+        ty.element().or(ty.geometric_part()).map_or(0, |element| element.oid())
     };
     let array =
         Some(DataType::array_of(ty.clone()).oid()).filter(|_| kind != "c" || !ty.is_pseudo());
@@ -79,7 +79,7 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
         .text("typcategory", &if kind == "c" { 'C' } else { char::from(ty.category()) }.to_string())
         .bool("typispreferred", ty.is_preferred())
         .bool("typisdefined", true)
-        .text("typdelim", ",")
+        .text("typdelim", &ty.delimiter().to_string())
         .oid("typrelid", if kind == "c" { ty.oid() } else { 0 })
         .oid("typelem", element)
         .oid("typarray", array.unwrap_or(0))

@@ -193,7 +193,7 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
             | DataType::Timestamp
             | DataType::Interval
     );
-    let styled_text = is_styled && to.is_string();
+    let styled_text = (is_styled || from.is_geometric()) && to.is_string();
     let words = from.is_string() && reads_words(to);
     // The text of these types contains dates or times.
     let has_times = |ty: &DataType| {

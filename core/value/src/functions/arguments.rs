@@ -8,6 +8,7 @@ use crate::expr::EvalContext;
 use crate::types::compound::Compound;
 use crate::types::compound::network::InetAddress;
 use crate::types::compound::range::RangeValue;
+use crate::types::geometry::shape::Shape;
 use crate::types::interval::Interval;
 use crate::types::numeric::Numeric;
 use shardforge_base::error::{SqlError, sqlstate};
@@ -139,6 +140,7 @@ from_datum! {
     &'a Array { Datum::Array(value) => value }
     &'a Compound { Datum::Compound(value) => value }
     InetAddress { Datum::Compound(value) => Self::of(value) }
+    Shape { Datum::Compound(value) => Self::of(value)? }
     RangeValue { Datum::Compound(value) => Self::of(value) }
 }
 

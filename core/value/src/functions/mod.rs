@@ -25,6 +25,8 @@ mod datetime_operators;
 mod datetime_parse;
 mod digest;
 mod enumeration;
+mod geometry;
+mod geometry_predicates;
 mod hook;
 mod hstore;
 mod json;

@@ -167,6 +167,8 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::datetime_parse::FUNCTIONS,
     super::digest::FUNCTIONS,
     super::enumeration::FUNCTIONS,
+    super::geometry::FUNCTIONS,
+    super::geometry_predicates::FUNCTIONS,
     super::hstore::FUNCTIONS,
     super::json::FUNCTIONS,
     super::json_creation::FUNCTIONS,

@@ -81,12 +81,6 @@ impl DataType {
 /// Returns the error for an unsupported type name: 0A000 if PostgreSQL has the type, otherwise 42704.
 fn no_such_type(name: &str) -> SqlError {
     const LATER: &[&str] = &[
-        "point",
-        "line",
-        "box",
-        "path",
-        "polygon",
-        "circle",
         "macaddr8",
         "int4multirange",
         "int8multirange",

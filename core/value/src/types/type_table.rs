@@ -47,6 +47,13 @@ pub mod oid {
     pub const REGNAMESPACE: u32 = 4089;
     pub const REGROLE: u32 = 4096;
     pub const XML: u32 = 142;
+    pub const POINT: u32 = 600;
+    pub const LSEG: u32 = 601;
+    pub const PATH: u32 = 602;
+    pub const BOX: u32 = 603;
+    pub const POLYGON: u32 = 604;
+    pub const LINE: u32 = 628;
+    pub const CIRCLE: u32 = 718;
     pub const CIDR: u32 = 650;
     pub const MONEY: u32 = 790;
     pub const MACADDR: u32 = 829;
@@ -126,10 +133,17 @@ pub const TYPES: &[TypeRow] = &[
     row(30, 1013, "oidvector", "oidvector", -1, b'A', false),
     row(114, 199, "json", "json", -1, b'U', false),
     row(142, 143, "xml", "xml", -1, b'U', false),
+    row(600, 1017, "point", "point", 16, b'G', false),
+    row(601, 1018, "lseg", "lseg", 32, b'G', false),
+    row(602, 1019, "path", "path", -1, b'G', false),
+    row(603, 1020, "box", "box", 32, b'G', false),
+    row(604, 1027, "polygon", "polygon", -1, b'G', false),
+    row(628, 629, "line", "line", 24, b'G', false),
     row(650, 651, "cidr", "cidr", -1, b'I', false),
     row(700, 1021, "float4", "real", 4, b'N', false),
     row(701, 1022, "float8", "double precision", 8, b'N', true),
     row(705, 0, "unknown", "unknown", -2, b'X', false),
+    row(718, 719, "circle", "circle", 24, b'G', false),
     row(790, 791, "money", "money", 8, b'N', false),
     row(829, 1040, "macaddr", "macaddr", 6, b'U', false),
     row(869, 1041, "inet", "inet", -1, b'I', true),
@@ -195,10 +209,14 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (25, 14001, Assignment), (26, 20, Assignment), (26, 23, Assignment), (26, 24, Implicit),
     (26, 2205, Implicit), (26, 2206, Implicit), (26, 4089, Implicit), (26, 4096, Implicit),
     (114, 3802, Assignment), (142, 25, Assignment), (142, 1042, Assignment), (142, 1043, Assignment),
-    (650, 25, Assignment), (650, 869, Implicit), (650, 1042, Assignment), (650, 1043, Assignment),
+    (600, 603, Assignment), (601, 600, Explicit), (602, 604, Assignment), (603, 600, Explicit),
+    (603, 601, Explicit), (603, 604, Assignment), (603, 718, Explicit), (604, 600, Explicit),
+    (604, 602, Assignment), (604, 603, Explicit), (604, 718, Explicit), (650, 25, Assignment),
+    (650, 869, Implicit), (650, 1042, Assignment), (650, 1043, Assignment),
     (700, 20, Assignment), (700, 21, Assignment), (700, 23, Assignment), (700, 701, Implicit),
     (700, 1700, Assignment), (701, 20, Assignment), (701, 21, Assignment), (701, 23, Assignment),
-    (701, 700, Assignment), (701, 1700, Assignment), (790, 1700, Assignment), (869, 25, Assignment),
+    (701, 700, Assignment), (701, 1700, Assignment), (718, 600, Explicit), (718, 603, Explicit),
+    (718, 604, Explicit), (790, 1700, Assignment), (869, 25, Assignment),
     (869, 650, Assignment), (869, 1042, Assignment), (869, 1043, Assignment), (869, 14001, Assignment),
     (1042, 18, Assignment), (1042, 19, Implicit), (1042, 25, Implicit), (1042, 142, Explicit),
     (1042, 1043, Implicit), (1042, 14001, Assignment), (1043, 18, Assignment), (1043, 19, Implicit),

@@ -8,6 +8,8 @@ use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::bounds::check_size;
 use crate::types::datetime::{parse_time, parse_timestamp, parse_timestamptz, write_time};
+use crate::types::geometry::format::is_geometric;
+use crate::types::geometry::shape::Shape;
 use crate::types::numeric::Numeric;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, SqlState, sqlstate};
@@ -151,6 +153,9 @@ pub(crate) fn cast_into(
         (Datum::Compound(same), ..) if same.oid == to.oid => value.clone(),
         (Datum::Compound(address), _, oid::INET | oid::CIDR) if address.oid != oid::CITEXT => {
             InetAddress::of(address).datum(to.oid)
+        }
+        (Datum::Compound(own), _, to) if is_geometric(own.oid) && is_geometric(to) => {
+            value.get::<Shape>()?.converted(to)?.datum()
         }
         (_, Some(number), oid::BIT) => {
             let bit = |at: u32| if number >> at.min(63) & 1 == 1 { '1' } else { '0' };

@@ -10,6 +10,8 @@ use crate::datum::Datum;
 use crate::expr::EvalContext;
 use crate::types::DataType;
 use crate::types::datetime::Zone;
+use crate::types::geometry::format::is_geometric;
+use crate::types::geometry::shape::Shape;
 use crate::types::type_table::oid;
 use shardforge_base::error::{SqlError, sqlstate};
 use std::sync::Arc;
@@ -50,6 +52,7 @@ impl CompoundType {
             oid::MONEY => vec![Int8],
             oid::PG_LSN => vec![Int8, Int8],
             oid::MACADDR => vec![Bytea],
+            ty if is_geometric(ty) => vec![Bytea],
             oid::TIMETZ => vec![Int8, Int4],
             oid::INET | oid::CIDR => vec![Bool, Uuid, Int2, Uuid],
             oid::HSTORE => vec![DataType::array_of(Text); 2],
@@ -74,6 +77,7 @@ impl CompoundType {
             oid::TIMETZ => simple::parse_timetz(text, context),
             oid::PG_LSN => position::parse(text),
             oid::MACADDR => network::parse_mac(text),
+            ty if is_geometric(ty) => Shape::parse(ty, text),
             oid::INET | oid::CIDR => network::parse(self.oid, text),
             oid::HSTORE => hstore::parse(text),
             oid::REGCONFIG => {
@@ -102,6 +106,7 @@ impl CompoundType {
             }
             (oid::PG_LSN, _) => bytes.try_into().ok().map(u64::from_be_bytes).map(position::datum),
             (oid::TIMETZ, _) => simple::receive_timetz(bytes),
+            (ty, _) if is_geometric(ty) => Shape::receive(ty, bytes),
             (oid::MACADDR, _) => (bytes.len() == 6)
                 .then(|| Compound::datum(self.oid, vec![Datum::Bytea(bytes.into())])),
             (oid::INET | oid::CIDR, _) => {
@@ -158,6 +163,9 @@ impl Compound {
             (oid::MONEY, _) => simple::write_money(self.number(0), out),
             (oid::PG_LSN, _) => out.push_str(&format!("{:X}/{:X}", self.number(0), self.number(1))),
             (oid::TIMETZ, _) => simple::write_timetz(self, out),
+            (ty, _) if is_geometric(ty) => {
+                out.extend(Shape::of(self).map(|own| own.text(options.style.extra_float_digits)))
+            }
             (oid::MACADDR, [Datum::Bytea(bytes)]) => {
                 let bytes: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
                 out.push_str(&bytes.join(":"));

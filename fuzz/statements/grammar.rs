@@ -328,7 +328,9 @@ impl Writer<'_> {
         let chosen = match (ty, *element) {
             (oid::ANYENUM, _) => return self.rule("enum_value"),
             (oid::RECORD, _) => return self.rule("row_value"),
-            (oid::ANYRANGE, None) => self.pick(ranges).expect("there are ranges").oid,
+            (oid::ANYRANGE | oid::ANYMULTIRANGE, None) => {
+                self.pick(ranges).expect("there are ranges").oid
+            }
             (oid::ANY, _) | (_, None) => self.any_type(),
             (_, Some(chosen)) => chosen,
         };

@@ -87,6 +87,9 @@ fn values(oid: u32, size: usize) -> Vec<Datum> {
         1021 => vec![Datum::array(DataType::Float4, vec![Datum::Float4(0.0); 4])],
         22 | 30 => vec![Datum::array(DataType::Oid, vec![Datum::Oid(23)])],
         3831 => compounds(3926, size),
+        4537 => compounds(4536, size),
+        // A variadic function gets the elements of these arrays.
+        3905 | 3907 | 3909 | 3911 | 3913 | 3927 => compounds(oid - 1, size),
         _ if matches!(DataType::from_oid(oid, -1), Some(DataType::Compound(_))) => {
             compounds(oid, size)
         }
@@ -147,6 +150,11 @@ fn compounds(oid: u32, size: usize) -> Vec<Datum> {
         repeated("10", size),
         repeated("1,2,3,5,", size / 4) + "0,0",
         "1e308,NaN".to_owned(),
+        "{(,)}".to_owned(),
+        format!(
+            "{{{}}}",
+            Vec::from_iter((0..size / 12).map(|at| format!("[{at}0,{at}5)"))).join(",")
+        ),
         "0,0,1".to_owned(),
         "0,0,1e308,-1".to_owned(),
         repeated("a:* & ", 300) + "!b",

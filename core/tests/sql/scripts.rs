@@ -340,6 +340,11 @@ fn geometry() {
 }
 
 #[test]
+fn multiranges() {
+    run(include_str!("../slt/multiranges.slt"));
+}
+
+#[test]
 fn dimensions() {
     run(include_str!("../slt/dimensions.slt"));
 }

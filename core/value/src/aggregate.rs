@@ -12,6 +12,7 @@ mod moving;
 mod ordered;
 mod pairs;
 
+use crate::types::compound::multirange::RangeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::datum::Datum;
@@ -107,6 +108,10 @@ pub enum AggregateKind {
         /// Whether it is the standard deviation instead of the variance.
         root: bool,
     },
+    /// Combines all values by the built-in function with this OID.
+    Reduce(u16),
+    /// `range_agg`.
+    RangeAgg,
 }
 
 impl AggregateKind {
@@ -210,6 +215,7 @@ impl Accumulator {
             | Kind::BoolOr
             | Kind::BitAnd
             | Kind::BitOr
+            | Kind::Reduce(_)
             | Kind::BitXor => State::Datum(Datum::Null),
             Kind::AvgInterval => State::Intervals { count: 0, sum: Datum::Null },
             Kind::StringAgg | Kind::JsonAgg { .. } | Kind::JsonObjectAgg { .. } => {
@@ -218,7 +224,7 @@ impl Accumulator {
             Kind::Pairs(_) => State::Pairs(PairSums::default()),
             Kind::Percentile { .. } => State::Percentile(Box::default()),
             Kind::Mode => State::Mode(Box::default()),
-            Kind::ArrayAgg => State::Items { items: Vec::new(), bytes: 0 },
+            Kind::RangeAgg | Kind::ArrayAgg => State::Items { items: Vec::new(), bytes: 0 },
         };
         let element = call.args.first().cloned().unwrap_or(DataType::Unknown);
         Self { kind: call.kind, element, state }
@@ -448,6 +454,7 @@ impl Accumulator {
                 }),
             },
             State::Items { items, .. } if items.is_empty() => Datum::Null,
+            State::Items { items, .. } if self.kind == Kind::RangeAgg => RangeSet::union(0, items)?,
             State::Items { items, bytes } => {
                 work::charge_bytes(*bytes);
                 stacked(&self.element, items.clone())?
@@ -521,6 +528,7 @@ fn combine(kind: AggregateKind, best: &mut Datum, value: &Datum) -> Result<(), S
         Kind::BoolAnd if value.as_bool() == Some(false) => *best = Datum::Bool(false),
         Kind::BoolOr if value.as_bool() == Some(true) => *best = Datum::Bool(true),
         Kind::BitAnd | Kind::BitOr | Kind::BitXor => *best = bits(best),
+        Kind::Reduce(function) => *best = ordered::interval_call(function.into(), best, value)?,
         Kind::SumInterval => {
             if let (Datum::Interval(left), Datum::Interval(right)) = (&*best, value) {
                 *best = Datum::Interval(add_intervals(left, right)?);

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::types::compound::{CompoundType, range};
+use crate::types::compound::CompoundType;
 use crate::types::enums::{EnumType, USER_TYPES_START, shown_name};
 use crate::types::record::RowType;
 use crate::types::type_table::{CASTS, TYPES, TypeRow, oid};
@@ -467,8 +467,8 @@ pub fn can_cast(from: &DataType, to: &DataType, context: CastContext) -> bool {
         (_, DataType::Any | DataType::AnyElement) => return true,
         (_, DataType::AnyNonArray) => return !matches!(from, DataType::Array(_)),
         (_, DataType::AnyArray) => return from.element().is_some(),
-        (_, DataType::Compound(ty)) if ty.oid == oid::ANYRANGE => {
-            return range::subtype(from.oid()).is_some();
+        (_, DataType::Compound(ty)) if matches!(ty.oid, oid::ANYRANGE | oid::ANYMULTIRANGE) => {
+            return from.range_kind() == Some(ty.oid);
         }
         (DataType::Row(_), DataType::Record) | (DataType::Record, DataType::Row(_)) => return true,
         (DataType::Row(from), DataType::Row(to)) => {

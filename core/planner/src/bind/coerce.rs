@@ -158,6 +158,9 @@ fn limits_length(ty: &DataType) -> bool {
 
 /// Whether the text form of a type means the same in every session.
 fn is_session_independent(ty: &DataType) -> bool {
+    if let Some(own) = ty.range_family() {
+        return own.bound.is_string() || is_session_independent(&own.bound);
+    }
     if let DataType::Compound(own) = ty {
         return ty.is_geometric()
             || matches!(own.oid, oid::MONEY | oid::INET | oid::CIDR | oid::MACADDR | oid::PG_LSN);

@@ -7,7 +7,7 @@
 use crate::catalog::routine::RoutineDescriptor;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_value::functions::{self, FunctionDef};
-use shardforge_value::types::compound::range;
+use shardforge_value::types::compound::range::RangeFamily;
 use shardforge_value::types::type_table::oid;
 use shardforge_value::types::{CastContext, DataType, can_cast};
 use std::rc::Rc;
@@ -52,7 +52,7 @@ pub(super) fn choose_operator(op: &str, types: &[DataType]) -> Choice {
     let general = if assumed[0].element().is_some() {
         Some(DataType::AnyArray)
     } else {
-        range::subtype(assumed[0].oid()).map(|_| DataType::compound(oid::ANYRANGE))
+        assumed[0].range_kind().map(DataType::compound)
     };
     let is_general =
         |candidate: &Candidate| candidate.args.iter().all(|arg| Some(arg) == general.as_ref());
@@ -68,15 +68,13 @@ fn polymorphs_agree(args: &[DataType], types: &[DataType]) -> bool {
         let mut pairs = args.iter().zip(types).filter(|(arg, _)| *arg == wanted);
         pairs.next().map(|(_, ty)| ty)
     };
-    if let Some(own) =
-        of(&DataType::compound(oid::ANYRANGE)).and_then(|ty| range::subtype(ty.oid()))
-    {
+    if let Some(own) = family_of(args, types) {
         // A literal beside a range is a range.
         let agrees = |(arg, ty): (&DataType, &DataType)| match arg {
             DataType::AnyElement => {
-                *ty != DataType::Unknown && can_cast(ty, &own, CastContext::Implicit)
+                *ty != DataType::Unknown && can_cast(ty, &own.bound, CastContext::Implicit)
             }
-            _ => range::subtype(ty.oid()).is_none_or(|other| other == own),
+            _ => ty.range_family().is_none_or(|other| other == own),
         };
         return args.iter().zip(types).all(agrees);
     }
@@ -84,6 +82,12 @@ fn polymorphs_agree(args: &[DataType], types: &[DataType]) -> bool {
         (Some(element), Some(held)) => !matches!(element, DataType::Array(_)) || *element == held,
         _ => true, // only one of the two, or an array without a type
     }
+}
+
+/// Returns the family of the first argument for `anyrange` or `anymultirange` that has a type.
+fn family_of(args: &[DataType], types: &[DataType]) -> Option<RangeFamily> {
+    let is_range = |arg: &DataType| matches!(arg.oid(), oid::ANYRANGE | oid::ANYMULTIRANGE);
+    args.iter().zip(types).filter(|(arg, _)| is_range(arg)).find_map(|(_, ty)| ty.range_family())
 }
 
 /// Chooses the overload of function `name` for these argument types.
@@ -233,19 +237,16 @@ impl Candidate {
     ///
     /// 42704 if a type would be an array of arrays.
     pub(super) fn settle(&mut self, types: &[DataType]) -> Result<(), SqlError> {
-        let own_range = self
-            .args
-            .iter()
-            .zip(types)
-            .find(|(arg, ty)| arg.oid() == oid::ANYRANGE && **ty != DataType::Unknown)
-            .map(|(_, ty)| ty);
-        let mut element = own_range.and_then(|ty| range::subtype(ty.oid()));
-        if let Some(own) = own_range {
-            self.args
-                .iter_mut()
-                .chain([&mut self.returns])
-                .filter(|ty| ty.oid() == oid::ANYRANGE)
-                .for_each(|ty| *ty = own.clone());
+        let mut element = None;
+        if let Some(own) = family_of(&self.args, types) {
+            for ty in self.args.iter_mut().chain([&mut self.returns]) {
+                match ty.oid() {
+                    oid::ANYRANGE => *ty = own.range.clone(),
+                    oid::ANYMULTIRANGE => *ty = own.multirange.clone(),
+                    _ => {}
+                }
+            }
+            element = Some(own.bound);
         }
         for (arg, ty) in self.args.iter().zip(types) {
             if *ty == DataType::Unknown {

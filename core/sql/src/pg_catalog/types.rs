@@ -57,6 +57,7 @@ fn line(source: &Source<'_>, ty: &DataType, schema: &str, owner: u32) -> Line {
         _ if matches!(ty, DataType::Row(_)) => "c",
         b'P' | b'X' => "p",
         b'E' => "e",
+        b'R' if ty.range_kind() == Some(oid::ANYMULTIRANGE) => "m",
         b'R' => "r",
         _ => "b",
     };
@@ -258,7 +259,14 @@ pub(super) fn check_definition(
 /// `pg_range`
 pub(super) fn ranges(source: &Source<'_>) -> Vec<Row> {
     RANGES
-        .map(|(range, bound)| source.line().oid("rngtypid", range).oid("rngsubtype", bound).done())
+        .map(|[range, bound, multirange]| {
+            source
+                .line()
+                .oid("rngtypid", range)
+                .oid("rngsubtype", bound)
+                .oid("rngmultitypid", multirange)
+                .done()
+        })
         .into()
 }
 

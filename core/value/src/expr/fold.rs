@@ -197,7 +197,8 @@ fn is_immutable_cast(from: &DataType, to: &DataType) -> bool {
     let words = from.is_string() && reads_words(to);
     // The text of these types contains dates or times.
     let has_times = |ty: &DataType| {
-        matches!(ty, DataType::Row(_)) || matches!(ty.oid(), 1266 | 3908 | 3910 | 3912)
+        matches!(ty, DataType::Row(_))
+            || matches!(ty.oid(), 1266 | 3908 | 3910 | 3912 | 4533..=4535)
     };
     let changing =
         depends(from) || has_times(from) || has_times(to) || depends(to) || styled_text || words;

@@ -31,6 +31,13 @@ declarations! {
     #[sql(6165 bit_xor(INT4) -> INT4, Immutable)]
     #[sql(6166 bit_xor(INT8) -> INT8, Immutable)]
     => Aggregate(Kind::BitXor);
+    #[sql(4301 range_agg(ANYRANGE) -> ANYMULTIRANGE, Immutable)]
+    #[sql(6227 range_agg(ANYMULTIRANGE) -> ANYMULTIRANGE, Immutable)]
+    => Aggregate(Kind::RangeAgg);
+    #[sql(4450 range_intersect_agg(ANYRANGE) -> ANYRANGE, Immutable)]
+    => Aggregate(Kind::Reduce(3868));
+    #[sql(4389 range_intersect_agg(ANYMULTIRANGE) -> ANYMULTIRANGE, Immutable)]
+    => Aggregate(Kind::Reduce(4272));
     #[sql(2517 bool_and(BOOL) -> BOOL, Immutable)]
     #[sql(2519 every(BOOL) -> BOOL, Immutable)]
     => Aggregate(Kind::BoolAnd);

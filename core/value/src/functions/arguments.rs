@@ -6,6 +6,7 @@ use super::FunctionDef;
 use crate::datum::{Array, Datum, Text};
 use crate::expr::EvalContext;
 use crate::types::compound::Compound;
+use crate::types::compound::multirange::RangeSet;
 use crate::types::compound::network::InetAddress;
 use crate::types::compound::range::RangeValue;
 use crate::types::geometry::shape::Shape;
@@ -141,6 +142,7 @@ from_datum! {
     &'a Compound { Datum::Compound(value) => value }
     InetAddress { Datum::Compound(value) => Self::of(value) }
     Shape { Datum::Compound(value) => Self::of(value)? }
+    RangeSet { Datum::Compound(value) => Self::of(value) }
     RangeValue { Datum::Compound(value) => Self::of(value) }
 }
 

@@ -37,6 +37,7 @@ mod json_path_run;
 mod json_rows;
 mod math;
 mod money;
+mod multirange;
 mod network;
 mod number_format;
 mod pattern_matching;

@@ -176,6 +176,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::json_rows::FUNCTIONS,
     super::math::FUNCTIONS,
     super::money::FUNCTIONS,
+    super::multirange::FUNCTIONS,
     super::network::FUNCTIONS,
     super::number_format::FUNCTIONS,
     super::pattern_matching::FUNCTIONS,

@@ -78,14 +78,10 @@ impl Record {
         text: &str,
         context: &ParseContext<'_>,
     ) -> Result<Datum, SqlError> {
-        let inner = text.trim().strip_prefix('(').and_then(|text| text.strip_suffix(')'));
-        let fields =
-            inner.and_then(|inner| split_fields(inner, ty.fields.len())).ok_or_else(|| {
-                SqlError::new(
-                    sqlstate::INVALID_TEXT_REPRESENTATION,
-                    format!("malformed record literal: \"{text}\""),
-                )
-            })?;
+        let fields = split_fields(text, ty.fields.len()).map_err(|detail| {
+            let message = format!("malformed record literal: \"{text}\"");
+            SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message).detail(detail)
+        })?;
         let mut size = InputSize::default();
         let values = ty.types().zip(fields).map(|(ty, text)| {
             text.map_or(Ok(Datum::Null), |text| size.counted(parse_text(ty, &text, context)?))
@@ -100,24 +96,9 @@ impl Record {
             if 0 < at {
                 out.push(',');
             }
-            if value.is_null() {
-                continue;
+            if !value.is_null() {
+                write_field(&value.to_text(ty, options), "()", out);
             }
-            let text = value.to_text(ty, options);
-            let special =
-                |c: char| matches!(c, '"' | '\\' | '(' | ')' | ',') || c.is_ascii_whitespace();
-            if !text.is_empty() && !text.contains(special) {
-                out.push_str(&text);
-                continue;
-            }
-            out.push('"');
-            for c in text.chars() {
-                if matches!(c, '"' | '\\') {
-                    out.push(c);
-                }
-                out.push(c);
-            }
-            out.push('"');
         }
         out.push(')');
     }
@@ -160,17 +141,48 @@ pub fn compare(op: CompareOp, left: &Datum, right: &Datum) -> Option<bool> {
     }
 }
 
-/// Splits the text of a record or range at its commas. An empty field is null. `None` unless there are `count`.
-pub(crate) fn split_fields(mut rest: &str, count: usize) -> Option<Vec<Option<String>>> {
+/// Appends a field of a record or a bound of a range, in quotes if it needs them.
+pub(crate) fn write_field(text: &str, brackets: &str, out: &mut String) {
+    let special =
+        |c: char| matches!(c, '"' | '\\' | ',') || brackets.contains(c) || c.is_ascii_whitespace();
+    if text.is_empty() || text.contains(special) {
+        out.extend(["\"", &text.replace('\\', "\\\\").replace('"', "\"\""), "\""]);
+    } else {
+        out.push_str(text);
+    }
+}
+
+/// Splits the text of a record into `count` fields. Fails with the detail of the error.
+fn split_fields(text: &str, count: usize) -> Result<Vec<Option<String>>, &'static str> {
+    let mut rest = text.trim_ascii().strip_prefix('(').ok_or("Missing left parenthesis.")?;
     let mut fields = Vec::with_capacity(count);
     for at in 0..count {
         if 0 < at {
-            rest = rest.strip_prefix(',')?;
+            rest = rest.strip_prefix(',').ok_or("Too few columns.")?;
         }
-        let is_null = rest.is_empty() || rest.starts_with(',');
-        fields.push(Some(take_quoted(&mut rest, '"', |c| c == ',')?).filter(|_| !is_null));
+        fields.push(take_field(&mut rest, ",)").ok_or("Unexpected end of input.")?);
     }
-    rest.is_empty().then_some(fields)
+    let junk = rest.strip_prefix(')').ok_or("Too many columns.")?;
+    junk.is_empty().then_some(fields).ok_or("Junk after right parenthesis.")
+}
+
+/// Removes a field or bound, which is null if it has no characters. Returns `None` if no character of `ends` follows it.
+pub(crate) fn take_field(rest: &mut &str, ends: &str) -> Option<Option<String>> {
+    let (mut field, mut is_quoted, mut chars) = (None::<String>, false, rest.chars());
+    loop {
+        *rest = chars.as_str();
+        let kept = match chars.next()? {
+            '\\' => chars.next(),
+            '"' if is_quoted && chars.as_str().starts_with('"') => chars.next(),
+            '"' => {
+                is_quoted = !is_quoted;
+                None
+            }
+            c if !is_quoted && ends.contains(c) => return Some(field),
+            c => Some(c),
+        };
+        field.get_or_insert_default().extend(kept);
+    }
 }
 
 /// Removes the text before the first delimiter outside of quotes, and returns it without quotes and escapes.

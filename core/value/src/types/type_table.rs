@@ -54,6 +54,13 @@ pub mod oid {
     pub const POLYGON: u32 = 604;
     pub const LINE: u32 = 628;
     pub const CIRCLE: u32 = 718;
+    pub const INT4MULTIRANGE: u32 = 4451;
+    pub const NUMMULTIRANGE: u32 = 4532;
+    pub const TSMULTIRANGE: u32 = 4533;
+    pub const TSTZMULTIRANGE: u32 = 4534;
+    pub const DATEMULTIRANGE: u32 = 4535;
+    pub const INT8MULTIRANGE: u32 = 4536;
+    pub const ANYMULTIRANGE: u32 = 4537;
     pub const CIDR: u32 = 650;
     pub const MONEY: u32 = 790;
     pub const MACADDR: u32 = 829;
@@ -76,6 +83,12 @@ pub mod oid {
     pub const TSTZRANGE: u32 = 3910;
     pub const DATERANGE: u32 = 3912;
     pub const INT8RANGE: u32 = 3926;
+    pub const INT4RANGE_ARRAY: u32 = 3905;
+    pub const NUMRANGE_ARRAY: u32 = 3907;
+    pub const TSRANGE_ARRAY: u32 = 3909;
+    pub const TSTZRANGE_ARRAY: u32 = 3911;
+    pub const DATERANGE_ARRAY: u32 = 3913;
+    pub const INT8RANGE_ARRAY: u32 = 3927;
     pub const NAME_ARRAY: u32 = 1003;
     pub const INT4_ARRAY: u32 = 1007;
     pub const TEXT_ARRAY: u32 = 1009;
@@ -184,6 +197,13 @@ pub const TYPES: &[TypeRow] = &[
     row(4072, 4073, "jsonpath", "jsonpath", -1, b'U', false),
     row(4089, 4090, "regnamespace", "regnamespace", 4, b'N', false),
     row(4096, 4097, "regrole", "regrole", 4, b'N', false),
+    row(4451, 6150, "int4multirange", "int4multirange", -1, b'R', false),
+    row(4532, 6151, "nummultirange", "nummultirange", -1, b'R', false),
+    row(4533, 6152, "tsmultirange", "tsmultirange", -1, b'R', false),
+    row(4534, 6153, "tstzmultirange", "tstzmultirange", -1, b'R', false),
+    row(4535, 6155, "datemultirange", "datemultirange", -1, b'R', false),
+    row(4536, 6157, "int8multirange", "int8multirange", -1, b'R', false),
+    row(4537, 0, "anymultirange", "anymultirange", -1, b'P', false),
     row(14001, 14002, "citext", "citext", -1, b'S', false),
     row(14201, 14202, "hstore", "hstore", -1, b'U', false),
 ];
@@ -230,7 +250,9 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (2205, 20, Assignment), (2205, 23, Assignment), (2205, 26, Implicit), (2206, 20, Assignment),
     (2206, 23, Assignment), (2206, 26, Implicit), (3802, 16, Explicit), (3802, 20, Explicit),
     (3802, 21, Explicit), (3802, 23, Explicit), (3802, 114, Assignment), (3802, 700, Explicit),
-    (3802, 701, Explicit), (3802, 1700, Explicit), (4072, 25, Implicit), (4089, 20, Assignment),
+    (3802, 701, Explicit), (3802, 1700, Explicit), (3904, 4451, Explicit), (3906, 4532, Explicit),
+    (3908, 4533, Explicit), (3910, 4534, Explicit), (3912, 4535, Explicit), (3926, 4536, Explicit),
+    (4072, 25, Implicit), (4089, 20, Assignment),
     (4089, 23, Assignment), (4089, 26, Implicit), (4096, 20, Assignment), (4096, 23, Assignment),
     (4096, 26, Implicit), (14001, 25, Implicit), (14001, 1042, Assignment), (14001, 1043, Implicit),
 ];

@@ -10,17 +10,60 @@ use crate::codec::text::{ParseContext, RenderOptions, parse_text};
 use crate::datum::Datum;
 use crate::types::DataType;
 use crate::types::datetime::date_in_range;
-use crate::types::record::split_fields;
+use crate::types::record::{take_field, write_field};
+use crate::types::type_table::oid;
 use shardforge_base::codec::Reader;
 use shardforge_base::error::{SqlError, sqlstate};
 
-/// The range types, each with the type of its bounds.
-pub const RANGES: [(u32, u32); 6] =
-    [(3904, 23), (3906, 1700), (3908, 1114), (3910, 1184), (3912, 1082), (3926, 20)];
+/// The OIDs of the built-in range types, each with those of its bounds and its multiranges.
+pub const RANGES: [[u32; 3]; 6] = [
+    [3904, 23, 4451],
+    [3906, 1700, 4532],
+    [3908, 1114, 4533],
+    [3910, 1184, 4534],
+    [3912, 1082, 4535],
+    [3926, 20, 4536],
+];
 
-/// Returns the type of the bounds, or `None` if the OID is no range type.
+/// Returns the type of the bounds, or `None` if the OID is no built-in range type.
 pub fn subtype(oid: u32) -> Option<DataType> {
-    DataType::from_oid(RANGES.iter().find(|(range, _)| *range == oid)?.1, -1)
+    DataType::from_oid(RANGES.iter().find(|own| own[0] == oid)?[1], -1)
+}
+
+/// Returns the OID of the ranges in a multirange, or `None` if the OID is that of another value.
+pub(crate) fn member_oid(multirange: u32) -> Option<u32> {
+    let built_in = RANGES.iter().find(|own| own[2] == multirange).map(|own| own[0]);
+    built_in.or((multirange == oid::ANYMULTIRANGE).then_some(oid::ANYRANGE))
+}
+
+/// A range type with its related types.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RangeFamily {
+    /// The type of the bounds.
+    pub bound: DataType,
+    /// The type of the ranges.
+    pub range: DataType,
+    /// The type of the multiranges.
+    pub multirange: DataType,
+}
+
+impl DataType {
+    /// Returns the family of a range or multirange type, or `None` for another type.
+    pub fn range_family(&self) -> Option<RangeFamily> {
+        let Self::Compound(ty) = self else { return None };
+        let [range, bound, multirange] =
+            *RANGES.iter().find(|own| own[0] == ty.oid || own[2] == ty.oid)?;
+        Some(RangeFamily {
+            bound: Self::from_oid(bound, -1)?,
+            range: Self::compound(range),
+            multirange: Self::compound(multirange),
+        })
+    }
+
+    /// Returns the OID of `anyrange` or `anymultirange` if that pseudo-type accepts this type.
+    pub fn range_kind(&self) -> Option<u32> {
+        Some(if self.range_family()?.range == *self { oid::ANYRANGE } else { oid::ANYMULTIRANGE })
+    }
 }
 
 /// A position between the values of a type.
@@ -62,6 +105,7 @@ impl RangeEdge {
 }
 
 /// The values between two positions. An empty range reaches from `End` to `Start`.
+#[derive(Clone)]
 pub struct RangeValue {
     pub low: RangeEdge,
     pub high: RangeEdge,
@@ -78,11 +122,18 @@ impl RangeValue {
         }
     }
 
+    /// Returns a range, or the smallest range that contains a multirange.
     pub fn of(value: &Compound) -> Self {
         match value.parts.as_slice() {
             [Datum::Int2(1..), low, Datum::Bool(excludes), high, Datum::Bool(includes)] => {
                 Self::between((low.clone(), !excludes), (high.clone(), *includes))
             }
+            [Datum::Array(all)] => match (all.items.first(), all.items.last()) {
+                (Some(Datum::Compound(first)), Some(Datum::Compound(last))) => {
+                    Self { low: Self::of(first).low, high: Self::of(last).high }
+                }
+                _ => Self::EMPTY,
+            },
             _ => Self::EMPTY,
         }
     }
@@ -120,12 +171,15 @@ impl RangeValue {
         if self.is_empty() {
             return out.push_str("empty");
         }
-        let [low, high] = [self.low.value(), self.high.value()].map(|bound| {
-            let text = bound.to_text(&bound.natural_type(), options);
-            if text.contains(' ') { format!("\"{text}\"") } else { text }
-        });
+        let write = |edge: &RangeEdge, out: &mut String| {
+            if let RangeEdge::Beside(bound, _) = edge {
+                write_field(&bound.to_text(&bound.natural_type(), options), "()[]", out);
+            }
+        };
         out.push(if self.includes().0 { '[' } else { '(' });
-        out.push_str(&format!("{low},{high}"));
+        write(&self.low, out);
+        out.push(',');
+        write(&self.high, out);
         out.push(if self.includes().1 { ']' } else { ')' });
     }
 
@@ -150,37 +204,64 @@ pub(crate) fn checked(
         let message = "range lower bound must be less than or equal to range upper bound";
         return Err(SqlError::new(sqlstate::DATA_EXCEPTION, message));
     }
-    let RangeValue { low, high } = RangeValue::between(low, high);
+    let range = RangeValue::between(low, high);
+    if range.is_empty() {
+        return Ok(range.datum(oid));
+    }
+    let RangeValue { low, high } = range;
     Ok(RangeValue { low: low.canonical()?, high: high.canonical()? }.datum(oid))
 }
 
-pub(super) fn parse(oid: u32, text: &str, context: &ParseContext<'_>) -> Result<Datum, SqlError> {
-    let wrong = || {
-        SqlError::new(
-            sqlstate::INVALID_TEXT_REPRESENTATION,
-            format!("malformed range literal: \"{text}\""),
-        )
+/// Converts text to a range with bounds of type `ty`.
+pub(super) fn parse(
+    oid: u32,
+    ty: &DataType,
+    whole: &str,
+    context: &ParseContext<'_>,
+) -> Result<Datum, SqlError> {
+    let wrong = |detail: &str| {
+        let message = format!("malformed range literal: \"{whole}\"");
+        SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message).detail(detail)
     };
-    let (ty, text) = (subtype(oid).ok_or_else(wrong)?, text.trim());
-    if text.eq_ignore_ascii_case("empty") {
-        return Ok(RangeValue::EMPTY.datum(oid));
+    let text = whole.trim_ascii();
+    match after_empty(text) {
+        Some("") => return Ok(RangeValue::EMPTY.datum(oid)),
+        Some(_) => return Err(wrong("Junk after \"empty\" key word.")),
+        None => {}
     }
-    let inner = text.strip_prefix(['[', '(']).and_then(|text| text.strip_suffix([']', ')']));
-    let bounds = inner.and_then(|inner| split_fields(inner, 2)).ok_or_else(wrong)?;
-    let bound = |at: usize| {
-        bounds[at].as_ref().map_or(Ok(Datum::Null), |text| parse_text(&ty, text, context))
-    };
-    checked(oid, (bound(0)?, text.starts_with('[')), (bound(1)?, text.ends_with(']')))
+    let mut rest = text
+        .strip_prefix(['[', '('])
+        .ok_or_else(|| wrong("Missing left parenthesis or bracket."))?;
+    let take =
+        |rest: &mut &str| take_field(rest, ",)]").ok_or_else(|| wrong("Unexpected end of input."));
+    let low = take(&mut rest)?;
+    rest = rest.strip_prefix(',').ok_or_else(|| wrong("Missing comma after lower bound."))?;
+    let high = take(&mut rest)?;
+    let bound =
+        |text: Option<String>| text.map_or(Ok(Datum::Null), |text| parse_text(ty, &text, context));
+    match rest {
+        ")" | "]" => {
+            checked(oid, (bound(low)?, text.starts_with('[')), (bound(high)?, rest == "]"))
+        }
+        _ if rest.starts_with(',') => Err(wrong("Too many commas.")),
+        _ => Err(wrong("Junk after right parenthesis or bracket.")),
+    }
 }
 
-pub(super) fn receive(oid: u32, bytes: &[u8]) -> Option<Result<Datum, SqlError>> {
-    let (ty, mut reader) = (subtype(oid)?, Reader::new(bytes));
+/// Returns the rest of a text that begins with the word `empty`.
+pub(super) fn after_empty(text: &str) -> Option<&str> {
+    let (word, rest) = text.split_at_checked("empty".len())?;
+    word.eq_ignore_ascii_case("empty").then_some(rest)
+}
+
+pub(super) fn receive(oid: u32, ty: &DataType, bytes: &[u8]) -> Option<Result<Datum, SqlError>> {
+    let mut reader = Reader::new(bytes);
     let flags = reader.u8().ok()?;
     if flags & 1 != 0 {
         return reader.is_empty().then(|| Ok(RangeValue::EMPTY.datum(oid)));
     }
     let mut bound = |infinite: u8| {
-        if flags & infinite != 0 { Some(Datum::Null) } else { read_sized(&ty, &mut reader).ok() }
+        if flags & infinite != 0 { Some(Datum::Null) } else { read_sized(ty, &mut reader).ok() }
     };
     let (lower, upper) = ((bound(8)?, flags & 2 != 0), (bound(16)?, flags & 4 != 0));
     reader.is_empty().then(|| checked(oid, lower, upper))

@@ -1,6 +1,8 @@
 //! Formats and casts of `citext`, bit strings, `money` and `timetz`.
 
+use super::multirange::RangeSet;
 use super::network::InetAddress;
+use super::range::member_oid;
 use super::{Compound, CompoundType};
 use crate::codec::text::{ParseContext, RenderOptions, invalid};
 use crate::datum::{DAY_MICROS, Datum};
@@ -156,6 +158,9 @@ pub(crate) fn cast_into(
         }
         (Datum::Compound(own), _, to) if is_geometric(own.oid) && is_geometric(to) => {
             value.get::<Shape>()?.converted(to)?.datum()
+        }
+        (Datum::Compound(own), _, to) if member_oid(to) == Some(own.oid) => {
+            RangeSet::of(own).datum()?
         }
         (_, Some(number), oid::BIT) => {
             let bit = |at: u32| if number >> at.min(63) & 1 == 1 { '1' } else { '0' };

@@ -1,5 +1,6 @@
 //! The table of compound types, and their values.
 
+use super::multirange;
 use super::network::InetAddress;
 use super::range::RangeValue;
 use super::tsvector::TextConfiguration;
@@ -38,7 +39,7 @@ impl CompoundType {
     /// Returns the type with an OID, or `None` if it is no compound type.
     pub fn of(oid: u32) -> Option<Self> {
         let ty = Self { oid, length: None };
-        (oid == oid::ANYRANGE || !ty.parts().is_empty()).then_some(ty)
+        (matches!(oid, oid::ANYRANGE | oid::ANYMULTIRANGE) || !ty.parts().is_empty()).then_some(ty)
     }
 
     /// Returns the types of the parts. They are part of the format of stored rows.
@@ -57,6 +58,9 @@ impl CompoundType {
             oid::INET | oid::CIDR => vec![Bool, Uuid, Int2, Uuid],
             oid::HSTORE => vec![DataType::array_of(Text); 2],
             oid::TSVECTOR => vec![DataType::array_of(Text), DataType::array_of(Bytea)],
+            ty if let Some(member) = range::member_oid(ty) => {
+                vec![DataType::array_of(DataType::compound(member))]
+            }
             other => range::subtype(other)
                 .map_or_else(Vec::new, |ty| vec![Int2, ty.clone(), Bool, ty, Bool]),
         }
@@ -86,7 +90,7 @@ impl CompoundType {
             }
             oid::TSVECTOR => tsvector::datum(tsvector::parse(text)?),
             oid::TSQUERY => Ok(tsquery::datum(tsquery::parse(text, None)?)),
-            other => range::parse(other, text, context),
+            _ => multirange::parse(&DataType::Compound(self), text, context),
         }
     }
 
@@ -120,7 +124,7 @@ impl CompoundType {
                     DataType::Compound(self)
                 )));
             }
-            (other, _) => range::receive(other, bytes).transpose()?,
+            _ => multirange::receive(&DataType::Compound(self), bytes).transpose()?,
         };
         value.ok_or_else(|| {
             SqlError::new(sqlstate::INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
@@ -176,6 +180,7 @@ impl Compound {
             (oid::HSTORE, _) => hstore::write(self, out),
             (oid::TSVECTOR, _) => tsvector::write(self, out),
             (_, [.., Datum::Text(text)]) => out.push_str(text),
+            (ty, _) if range::member_oid(ty).is_some() => multirange::write(self, options, out),
             _ => RangeValue::of(self).write(options, out),
         }
     }
@@ -189,6 +194,7 @@ impl Compound {
                 self.parts[1].write_binary(&DataType::Int4, out);
             }
             (oid::INET | oid::CIDR, _) => network::send(self, out),
+            (ty, _) if range::member_oid(ty).is_some() => multirange::send(self, out),
             (oid::PG_LSN, _) => out.extend(position::of(self).to_be_bytes()),
             (oid::HSTORE, _) => hstore::send(self, out),
             (oid::TSVECTOR, _) => tsvector::send(self, out),

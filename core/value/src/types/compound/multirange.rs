@@ -1,0 +1,161 @@
+//! Multiranges. The part of a value is an array of ranges in ascending order. They are not empty and do not touch.
+
+use super::Compound;
+use super::range::{self, RANGES, RangeEdge, RangeValue, after_empty, member_oid};
+use crate::codec::binary::read_sized;
+use crate::codec::text::{ParseContext, RenderOptions};
+use crate::datum::Datum;
+use crate::types::DataType;
+use crate::types::bounds::{ArrayBuilder, InputSize};
+use crate::types::record::take_field;
+use crate::types::type_table::oid;
+use shardforge_base::codec::Reader;
+use shardforge_base::error::{SqlError, sqlstate};
+use shardforge_base::work;
+
+/// The values of a range or a multirange.
+pub(crate) struct RangeSet {
+    /// The OID of a single range.
+    pub(crate) member: u32,
+    pub(crate) ranges: Vec<RangeValue>,
+}
+
+impl RangeSet {
+    /// Converts a range or a multirange.
+    pub(crate) fn of(value: &Compound) -> Self {
+        let Some(member) = member_oid(value.oid) else {
+            let range = Some(RangeValue::of(value)).filter(|own| !own.is_empty());
+            return Self { member: value.oid, ranges: Vec::from_iter(range) };
+        };
+        work::charge(value.items(0).len() as u64);
+        Self { member, ranges: value.items(0).iter().filter_map(|own| own.get().ok()).collect() }
+    }
+
+    /// Returns the union of ranges or multiranges. `member` matters only if there are none.
+    pub(crate) fn union(mut member: u32, values: &[Datum]) -> Result<Datum, SqlError> {
+        let mut ranges = Vec::new();
+        for value in values {
+            let own = Self::of(value.get()?);
+            member = own.member;
+            ranges.extend(own.ranges);
+        }
+        work::charge(ranges.len() as u64 * u64::from(ranges.len().max(2).ilog2()) / 4);
+        ranges.sort_by(|a, b| a.low.cmp(&b.low));
+        ranges.dedup_by(|next, kept| {
+            let touches = next.low <= kept.high;
+            if touches && kept.high < next.high {
+                kept.high = next.high.clone();
+            }
+            touches
+        });
+        Self { member, ranges }.datum()
+    }
+
+    pub(crate) fn intersection(&self, with: &Self) -> Self {
+        let (mut mine, mut theirs, mut ranges) = (&self.ranges[..], &with.ranges[..], Vec::new());
+        while let ([a, after_a @ ..], [b, after_b @ ..]) = (mine, theirs) {
+            let both = RangeValue {
+                low: (&b.low).max(&a.low).clone(),
+                high: (&a.high).min(&b.high).clone(),
+            };
+            ranges.extend(Some(both).filter(|own| !own.is_empty()));
+            if a.high < b.high { mine = after_a } else { theirs = after_b }
+        }
+        Self { member: self.member, ranges }
+    }
+
+    pub(crate) fn without(&self, removed: &Self) -> Self {
+        let lows =
+            [RangeEdge::Start].into_iter().chain(removed.ranges.iter().map(|own| own.high.clone()));
+        let highs = removed.ranges.iter().map(|own| own.low.clone()).chain([RangeEdge::End]);
+        let gaps = lows.zip(highs).map(|(low, high)| RangeValue { low, high });
+        self.intersection(&Self { member: self.member, ranges: gaps.collect() })
+    }
+
+    /// Creates a multirange. Fails with 54000 if it is too large.
+    pub(crate) fn datum(self) -> Result<Datum, SqlError> {
+        let mut items = ArrayBuilder::default();
+        self.ranges.into_iter().try_for_each(|own| items.push(own.datum(self.member)))?;
+        let oid = RANGES
+            .iter()
+            .find(|own| own[0] == self.member)
+            .map_or(oid::ANYMULTIRANGE, |own| own[2]);
+        Ok(Compound::datum(oid, vec![items.into_array(DataType::compound(self.member))]))
+    }
+}
+
+/// Converts text to a value of a range or multirange type.
+pub(crate) fn parse(
+    ty: &DataType,
+    whole: &str,
+    context: &ParseContext<'_>,
+) -> Result<Datum, SqlError> {
+    let Some(family) = ty.range_family() else {
+        let message = format!("cannot accept a value of type {ty}");
+        return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    };
+    let member = family.range.oid();
+    if family.range == *ty {
+        return range::parse(member, &family.bound, whole, context);
+    }
+    let wrong = |detail: &str| {
+        let message = format!("malformed multirange literal: \"{whole}\"");
+        SqlError::new(sqlstate::INVALID_TEXT_REPRESENTATION, message).detail(detail)
+    };
+    let ended = || wrong("Unexpected end of input.");
+    let mut rest = whole
+        .trim_ascii()
+        .strip_prefix('{')
+        .ok_or_else(|| wrong("Missing left brace."))?
+        .trim_ascii();
+    let (mut ranges, mut size) = (Vec::new(), InputSize::default());
+    while !rest.starts_with('}') {
+        if !ranges.is_empty() && !rest.is_empty() {
+            rest = rest
+                .strip_prefix(',')
+                .ok_or_else(|| wrong("Expected comma or end of multirange."))?
+                .trim_ascii();
+        }
+        let start = rest;
+        if rest.is_empty() || rest.starts_with(['[', '(']) {
+            take_field(&mut rest, ")]").ok_or_else(ended)?;
+            rest = &rest[1..];
+        } else {
+            rest = after_empty(rest).ok_or_else(|| wrong("Expected range start."))?;
+        }
+        let text = &start[..start.len() - rest.len()];
+        ranges.push(size.counted(range::parse(member, &family.bound, text, context)?)?);
+        work::charge(work::ROW);
+        rest = rest.trim_ascii();
+    }
+    if rest != "}" {
+        return Err(wrong("Junk after closing right brace."));
+    }
+    RangeSet::union(member, &ranges)
+}
+
+/// Converts the binary format to a value of a range or multirange type. Returns `None` if it is malformed.
+pub(crate) fn receive(ty: &DataType, bytes: &[u8]) -> Option<Result<Datum, SqlError>> {
+    let family = ty.range_family()?;
+    let member = family.range.oid();
+    if family.range == *ty {
+        return range::receive(member, &family.bound, bytes);
+    }
+    let (count, rest) = bytes.split_first_chunk()?;
+    let (mut reader, mut size) = (Reader::new(rest), InputSize::default());
+    let next = |_| size.counted(read_sized(&family.range, &mut reader)?);
+    match (0..u32::from_be_bytes(*count)).map(next).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if !reader.is_empty() || all.iter().any(Datum::is_null) => None,
+        all => Some(all.and_then(|all| RangeSet::union(member, &all))),
+    }
+}
+
+pub(super) fn write(value: &Compound, options: &RenderOptions<'_>, out: &mut String) {
+    let texts = value.items(0).iter().map(|own| own.to_text(&own.natural_type(), options));
+    out.extend(["{", &Vec::from_iter(texts).join(","), "}"]);
+}
+
+pub(super) fn send(value: &Compound, out: &mut Vec<u8>) {
+    out.extend((value.items(0).len() as u32).to_be_bytes());
+    value.items(0).iter().for_each(|own| own.write_sized(&own.natural_type(), out));
+}

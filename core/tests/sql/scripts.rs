@@ -345,6 +345,11 @@ fn multiranges() {
 }
 
 #[test]
+fn small_types() {
+    run(include_str!("../slt/small_types.slt"));
+}
+
+#[test]
 fn dimensions() {
     run(include_str!("../slt/dimensions.slt"));
 }

@@ -380,9 +380,9 @@ impl DataType {
         self.element().as_ref().unwrap_or(self).category() == b'P'
     }
 
-    /// Whether no column or domain can have this type. Earlier programs could not read a descriptor with `pg_lsn`.
+    /// Whether no column or domain can have this type.
     pub fn is_transient(&self) -> bool {
-        self.is_pseudo() || self.element().as_ref().unwrap_or(self).oid() == oid::PG_LSN
+        self.is_pseudo()
     }
 
     /// The same type without its modifier.

@@ -53,6 +53,14 @@ impl Binder<'_> {
                 all.map(|arg| binder.expr(arg)).collect::<Result<Vec<_>, _>>()
             })?;
         let types = types_of(&args);
+        // `name('literal')` is a cast if a type has that name.
+        if is_built_in
+            && is_plain(call)
+            && types == [DataType::Unknown]
+            && matches!(DataType::from_sql_name(name, &[]), Ok(ty) if ty.is_geometric() || ty.oid() == oid::PG_LSN)
+        {
+            return cast_call(self, &call.name, args, &types, position);
+        }
         let own = routines.into_iter().filter_map(|own| routine::candidate(own, &call.args));
         let candidates = built_in
             .iter()

@@ -163,7 +163,10 @@ fn is_session_independent(ty: &DataType) -> bool {
     }
     if let DataType::Compound(own) = ty {
         return ty.is_geometric()
-            || matches!(own.oid, oid::MONEY | oid::INET | oid::CIDR | oid::MACADDR | oid::PG_LSN);
+            || matches!(
+                own.oid,
+                oid::MONEY | oid::INET | oid::CIDR | oid::MACADDR | oid::MACADDR8 | oid::PG_LSN
+            );
     }
     matches!(
         ty,

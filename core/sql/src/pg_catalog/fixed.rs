@@ -26,7 +26,7 @@ const TYPE_FUNCTIONS: &[(u32, [u32; 4])] = &[
     (602, [121, 122, 2482, 2483]), (603, [123, 124, 2484, 2485]), (604, [347, 348, 2486, 2487]),
     (628, [1490, 1491, 2488, 2489]), (650, [1267, 1427, 2498, 2499]), (700, [200, 201, 2424, 2425]),
     (701, [214, 215, 2426, 2427]), (705, [109, 110, 2416, 2417]), (718, [1450, 1451, 2490, 2491]),
-    (790, [886, 887, 2492, 2493]),
+    (774, [4110, 4111, 3446, 3447]), (790, [886, 887, 2492, 2493]),
     (829, [436, 437, 2494, 2495]), (869, [910, 911, 2496, 2497]), (1042, [1044, 1045, 2430, 2431]),
     (1043, [1046, 1047, 2432, 2433]), (1082, [1084, 1085, 2468, 2469]), (1083, [1143, 1144, 2470, 2471]),
     (1114, [1312, 1313, 2474, 2475]), (1184, [1150, 1151, 2476, 2477]), (1186, [1160, 1161, 2478, 2479]),
@@ -43,7 +43,7 @@ const TYPE_FUNCTIONS: &[(u32, [u32; 4])] = &[
     (4089, [4084, 4085, 4087, 4088]), (4096, [4098, 4092, 4094, 4095]), (4451, [4231, 4232, 4233, 4234]),
     (4532, [4231, 4232, 4233, 4234]), (4533, [4231, 4232, 4233, 4234]), (4534, [4231, 4232, 4233, 4234]),
     (4535, [4231, 4232, 4233, 4234]), (4536, [4231, 4232, 4233, 4234]), (4537, [4229, 4230, 0, 0]),
-    (14001, [46, 47, 2414, 2415]),
+    (5069, [5070, 5081, 5082, 5083]), (14001, [46, 47, 2414, 2415]),
     (14201, [46, 47, 2414, 2415]),
 ];
 
@@ -100,7 +100,8 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (2898, "xml_recv"), (2899, "xml_send"), (2952, "uuid_in"), (2953, "uuid_out"),
     (2961, "uuid_recv"), (2962, "uuid_send"), (3120, "void_recv"), (3121, "void_send"),
     (3229, "pg_lsn_in"), (3230, "pg_lsn_out"), (3238, "pg_lsn_recv"), (3239, "pg_lsn_send"),
-    (3504, "anyenum_in"), (3505, "anyenum_out"), (3610, "tsvectorin"), (3611, "tsvectorout"),
+    (3446, "macaddr8_recv"), (3447, "macaddr8_send"), (3504, "anyenum_in"), (3505, "anyenum_out"),
+    (3610, "tsvectorin"), (3611, "tsvectorout"),
     (3612, "tsqueryin"), (3613, "tsqueryout"), (3638, "tsvectorsend"), (3639, "tsvectorrecv"),
     (3640, "tsquerysend"), (3641, "tsqueryrecv"), (3736, "regconfigin"), (3737, "regconfigout"),
     (3738, "regconfigrecv"), (3739, "regconfigsend"), (3803, "jsonb_send"), (3804, "jsonb_out"),
@@ -109,12 +110,16 @@ const TYPE_FUNCTION_NAMES: &[(u32, &str)] = &[
     (4001, "jsonpath_in"), (4002, "jsonpath_recv"), (4003, "jsonpath_out"), (4004, "jsonpath_send"),
     (4084, "regnamespacein"), (4085, "regnamespaceout"), (4087, "regnamespacerecv"), (4088, "regnamespacesend"),
     (4092, "regroleout"), (4094, "regrolerecv"), (4095, "regrolesend"), (4098, "regrolein"),
-    (4229, "anymultirange_in"),
+    (4110, "macaddr8_in"), (4111, "macaddr8_out"), (4229, "anymultirange_in"),
     (4230, "anymultirange_out"),
     (4231, "multirange_in"),
     (4232, "multirange_out"),
     (4233, "multirange_recv"),
     (4234, "multirange_send"),
+    (5070, "xid8in"),
+    (5081, "xid8out"),
+    (5082, "xid8recv"),
+    (5083, "xid8send"),
 ];
 
 /// Operator classes of `btree`: OID, name, family, type, whether it is the default.

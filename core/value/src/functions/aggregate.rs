@@ -31,6 +31,14 @@ declarations! {
     #[sql(6165 bit_xor(INT4) -> INT4, Immutable)]
     #[sql(6166 bit_xor(INT8) -> INT8, Immutable)]
     => Aggregate(Kind::BitXor);
+    #[sql(2242 bit_and(BIT) -> BIT, Immutable)]
+    => Aggregate(Kind::Reduce(1673));
+    #[sql(2243 bit_or(BIT) -> BIT, Immutable)]
+    => Aggregate(Kind::Reduce(1674));
+    #[sql(6167 bit_xor(BIT) -> BIT, Immutable)]
+    => Aggregate(Kind::Reduce(1675));
+    #[sql(2112 sum(MONEY) -> MONEY, Immutable)]
+    => Aggregate(Kind::Reduce(894));
     #[sql(4301 range_agg(ANYRANGE) -> ANYMULTIRANGE, Immutable)]
     #[sql(6227 range_agg(ANYMULTIRANGE) -> ANYMULTIRANGE, Immutable)]
     => Aggregate(Kind::RangeAgg);
@@ -81,6 +89,7 @@ declarations! {
     #[sql(3526 max(ANYENUM) -> ANYENUM, Immutable, bind(BindHook::SameType))]
     #[sql(3564 max(INET) -> INET, Immutable, bind(BindHook::SameType))]
     #[sql(4189 max(PG_LSN) -> PG_LSN, Immutable)]
+    #[sql(5099 max(XID8) -> XID8, Immutable)]
     #[sql(14003 max(CITEXT) -> CITEXT, Immutable)]
     // PostgreSQL 15 lacks these overloads. Stored views can call them.
     #[sql(9216 max(JSONB) -> JSONB, Immutable, bind(BindHook::SameType))]
@@ -109,6 +118,7 @@ declarations! {
     #[sql(3527 min(ANYENUM) -> ANYENUM, Immutable, bind(BindHook::SameType))]
     #[sql(3565 min(INET) -> INET, Immutable, bind(BindHook::SameType))]
     #[sql(4190 min(PG_LSN) -> PG_LSN, Immutable)]
+    #[sql(5100 min(XID8) -> XID8, Immutable)]
     #[sql(14004 min(CITEXT) -> CITEXT, Immutable)]
     // The least value is as good as any other, and does not depend on the order of the rows.
     #[sql(6291 any_value(ANYELEMENT) -> ANYELEMENT, Immutable, bind(BindHook::SameType))]

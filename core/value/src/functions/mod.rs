@@ -35,6 +35,7 @@ mod json_path;
 pub(crate) mod json_path_parse;
 mod json_path_run;
 mod json_rows;
+mod log_position;
 mod math;
 mod money;
 mod multirange;

@@ -1,8 +1,9 @@
-//! Functions and operators for IP addresses.
+//! Functions and operators for IP and MAC addresses.
 
+use crate::types::compound::Compound;
 use shardforge_base::error::{SqlError, sqlstate};
 
-use super::registry::{FunctionDef, Outcome, beyond};
+use super::registry::{FunctionDef, Outcome, beyond, invalid, text};
 use crate::datum::Datum;
 use crate::types::compound::network::InetAddress;
 use crate::types::type_table::oid;
@@ -86,6 +87,109 @@ functions!(
     fn minus(value: InetAddress, count: i64) -> Outcome {
         offset(value, -i128::from(count))
     }
+
+    #[sql(2631 int8pl_inet(INT8, INET) -> INET as "+", Immutable)]
+    fn plus_reversed(count: i64, value: InetAddress) -> Outcome {
+        plus(value, count)
+    }
+
+    #[sql(2633 inetmi(INET, INET) -> INT8 as "-", Immutable)]
+    fn difference(a: InetAddress, b: InetAddress) -> Outcome {
+        check_sizes(a, b, "subtract")?;
+        let difference = a.address.wrapping_sub(b.address).cast_signed();
+        difference.try_into().map(Datum::Int8).map_err(|_| beyond("result is out of range"))
+    }
+
+    #[sql(1362 hostmask(INET) -> INET, Immutable)]
+    fn hostmask(value: InetAddress) -> Outcome {
+        Ok(InetAddress { address: value.host_mask(), prefix: value.width(), ..value }
+            .datum(oid::INET))
+    }
+
+    #[sql(598 abbrev(INET) -> TEXT, Immutable)]
+    fn abbreviated(value: InetAddress) -> Outcome {
+        text(value.text(false))
+    }
+
+    /// Omits the bytes or words after the prefix.
+    #[sql(599 abbrev(CIDR) -> TEXT, Immutable)]
+    fn abbreviated_network(value: InetAddress) -> Outcome {
+        let mut host = InetAddress { prefix: value.width(), ..value }.text(false);
+        let words = value.prefix.div_ceil(16);
+        if !value.is_v6 {
+            host = Vec::from_iter(host.split('.').take(value.prefix.div_ceil(8).max(1) as usize))
+                .join(".");
+        } else if (2..8).contains(&words)
+            && host.ends_with("::")
+            && host.matches(':').count() == words as usize + 1
+        {
+            host.truncate(host.len() - 2);
+        }
+        text(format!("{host}/{}", value.prefix))
+    }
+
+    #[sql(2627 inetnot(INET) -> INET as "~", Immutable)]
+    fn not(value: InetAddress) -> Outcome {
+        let address = value.address ^ InetAddress { prefix: 0, ..value }.host_mask();
+        Ok(InetAddress { address, ..value }.datum(oid::INET))
+    }
+
+    #[sql(2628 inetand(INET, INET) -> INET as "&", Immutable)]
+    fn and(a: InetAddress, b: InetAddress) -> Outcome {
+        check_sizes(a, b, "AND")?;
+        Ok(InetAddress { address: a.address & b.address, prefix: a.prefix.max(b.prefix), ..a }
+            .datum(oid::INET))
+    }
+
+    #[sql(2629 inetor(INET, INET) -> INET as "|", Immutable)]
+    fn or(a: InetAddress, b: InetAddress) -> Outcome {
+        check_sizes(a, b, "OR")?;
+        Ok(InetAddress { address: a.address | b.address, prefix: a.prefix.max(b.prefix), ..a }
+            .datum(oid::INET))
+    }
+
+    #[sql(4071 inet_same_family(INET, INET) -> BOOL, Immutable)]
+    fn same_family(a: InetAddress, b: InetAddress) -> Outcome {
+        Ok(Datum::Bool(a.is_v6 == b.is_v6))
+    }
+
+    #[sql(4063 inet_merge(INET, INET) -> CIDR, Immutable)]
+    fn merge(a: InetAddress, b: InetAddress) -> Outcome {
+        if a.is_v6 != b.is_v6 {
+            return Err(invalid("cannot merge addresses from different families"));
+        }
+        let common = (a.address ^ b.address).leading_zeros() - (128 - a.width());
+        Ok(InetAddress { prefix: common.min(a.prefix).min(b.prefix), ..a }.datum(oid::CIDR))
+    }
+
+    #[sql(753 trunc(MACADDR) -> MACADDR, Immutable)]
+    #[sql(4112 trunc(MACADDR8) -> MACADDR8, Immutable)]
+    fn manufacturer(a: &Compound) -> Outcome {
+        bytewise(a, a, |at, a, _| if at < 3 { a } else { 0 })
+    }
+
+    #[sql(4125 macaddr8_set7bit(MACADDR8) -> MACADDR8, Immutable)]
+    fn set_seventh_bit(a: &Compound) -> Outcome {
+        bytewise(a, a, |at, a, _| if at == 0 { a | 2 } else { a })
+    }
+
+    #[sql(3144 macaddr_not(MACADDR) -> MACADDR as "~", Immutable)]
+    #[sql(4120 macaddr8_not(MACADDR8) -> MACADDR8 as "~", Immutable)]
+    fn mac_not(a: &Compound) -> Outcome {
+        bytewise(a, a, |_, a, _| !a)
+    }
+
+    #[sql(3145 macaddr_and(MACADDR, MACADDR) -> MACADDR as "&", Immutable)]
+    #[sql(4121 macaddr8_and(MACADDR8, MACADDR8) -> MACADDR8 as "&", Immutable)]
+    fn mac_and(a: &Compound, b: &Compound) -> Outcome {
+        bytewise(a, b, |_, a, b| a & b)
+    }
+
+    #[sql(3146 macaddr_or(MACADDR, MACADDR) -> MACADDR as "|", Immutable)]
+    #[sql(4122 macaddr8_or(MACADDR8, MACADDR8) -> MACADDR8 as "|", Immutable)]
+    fn mac_or(a: &Compound, b: &Compound) -> Outcome {
+        bytewise(a, b, |_, a, b| a | b)
+    }
 );
 
 fn offset(value: InetAddress, count: i128) -> Outcome {
@@ -95,4 +199,18 @@ fn offset(value: InetAddress, count: i128) -> Outcome {
         .filter(|sum| value.is_v6 || sum >> 32 == 0)
         .ok_or_else(|| beyond("result is out of range"))?;
     Ok(InetAddress { address, ..value }.datum(oid::INET))
+}
+
+fn check_sizes(a: InetAddress, b: InetAddress, verb: &str) -> Result<(), SqlError> {
+    if a.is_v6 == b.is_v6 {
+        return Ok(());
+    }
+    Err(invalid(&format!("cannot {verb} inet values of different sizes")))
+}
+
+/// Combines the bytes of two MAC addresses at each position.
+fn bytewise(a: &Compound, b: &Compound, combine: fn(usize, u8, u8) -> u8) -> Outcome {
+    let pairs = a.parts[0].get::<&[u8]>()?.iter().zip(b.parts[0].get::<&[u8]>()?);
+    let bytes = Vec::from_iter(pairs.enumerate().map(|(at, (a, b))| combine(at, *a, *b)));
+    Ok(Compound::datum(a.oid, vec![Datum::Bytea(bytes.into())]))
 }

@@ -174,6 +174,7 @@ static SUBJECTS: &[&[&[FunctionDef]]] = &[
     super::json_creation::FUNCTIONS,
     super::json_path::FUNCTIONS,
     super::json_rows::FUNCTIONS,
+    super::log_position::FUNCTIONS,
     super::math::FUNCTIONS,
     super::money::FUNCTIONS,
     super::multirange::FUNCTIONS,

@@ -78,12 +78,7 @@ impl DataType {
     }
 }
 
-/// Returns the error for an unsupported type name: 0A000 if PostgreSQL has the type, otherwise 42704.
 fn no_such_type(name: &str) -> SqlError {
-    const LATER: &[&str] = &["macaddr8"];
-    if LATER.contains(&name.strip_prefix("pg_catalog.").unwrap_or(name)) {
-        return SqlError::unsupported(format!("type {name}"));
-    }
     SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))
 }
 

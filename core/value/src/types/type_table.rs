@@ -61,6 +61,8 @@ pub mod oid {
     pub const DATEMULTIRANGE: u32 = 4535;
     pub const INT8MULTIRANGE: u32 = 4536;
     pub const ANYMULTIRANGE: u32 = 4537;
+    pub const MACADDR8: u32 = 774;
+    pub const XID8: u32 = 5069;
     pub const CIDR: u32 = 650;
     pub const MONEY: u32 = 790;
     pub const MACADDR: u32 = 829;
@@ -157,6 +159,7 @@ pub const TYPES: &[TypeRow] = &[
     row(701, 1022, "float8", "double precision", 8, b'N', true),
     row(705, 0, "unknown", "unknown", -2, b'X', false),
     row(718, 719, "circle", "circle", 24, b'G', false),
+    row(774, 775, "macaddr8", "macaddr8", 8, b'U', false),
     row(790, 791, "money", "money", 8, b'N', false),
     row(829, 1040, "macaddr", "macaddr", 6, b'U', false),
     row(869, 1041, "inet", "inet", -1, b'I', true),
@@ -204,6 +207,7 @@ pub const TYPES: &[TypeRow] = &[
     row(4535, 6155, "datemultirange", "datemultirange", -1, b'R', false),
     row(4536, 6157, "int8multirange", "int8multirange", -1, b'R', false),
     row(4537, 0, "anymultirange", "anymultirange", -1, b'P', false),
+    row(5069, 271, "xid8", "xid8", 8, b'U', false),
     row(14001, 14002, "citext", "citext", -1, b'S', false),
     row(14201, 14202, "hstore", "hstore", -1, b'U', false),
 ];
@@ -236,7 +240,7 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (700, 20, Assignment), (700, 21, Assignment), (700, 23, Assignment), (700, 701, Implicit),
     (700, 1700, Assignment), (701, 20, Assignment), (701, 21, Assignment), (701, 23, Assignment),
     (701, 700, Assignment), (701, 1700, Assignment), (718, 600, Explicit), (718, 603, Explicit),
-    (718, 604, Explicit), (790, 1700, Assignment), (869, 25, Assignment),
+    (718, 604, Explicit), (774, 829, Implicit), (790, 1700, Assignment), (829, 774, Implicit), (869, 25, Assignment),
     (869, 650, Assignment), (869, 1042, Assignment), (869, 1043, Assignment), (869, 14001, Assignment),
     (1042, 18, Assignment), (1042, 19, Implicit), (1042, 25, Implicit), (1042, 142, Explicit),
     (1042, 1043, Implicit), (1042, 14001, Assignment), (1043, 18, Assignment), (1043, 19, Implicit),
@@ -254,5 +258,5 @@ pub const CASTS: &[(u32, u32, CastContext)] = &[
     (3908, 4533, Explicit), (3910, 4534, Explicit), (3912, 4535, Explicit), (3926, 4536, Explicit),
     (4072, 25, Implicit), (4089, 20, Assignment),
     (4089, 23, Assignment), (4089, 26, Implicit), (4096, 20, Assignment), (4096, 23, Assignment),
-    (4096, 26, Implicit), (14001, 25, Implicit), (14001, 1042, Assignment), (14001, 1043, Implicit),
+    (4096, 26, Implicit), (5069, 28, Explicit), (14001, 25, Implicit), (14001, 1042, Assignment), (14001, 1043, Implicit),
 ];

@@ -1,4 +1,4 @@
-//! The types `inet`, `cidr` and `macaddr`.
+//! The types `inet`, `cidr`, `macaddr` and `macaddr8`.
 
 use core::net::IpAddr;
 
@@ -59,15 +59,16 @@ impl InetAddress {
 
     /// Returns the text. The prefix of a single host is only included if `with_prefix`.
     pub(crate) fn text(self, with_prefix: bool) -> String {
-        let host = if self.is_v6 {
-            IpAddr::V6(self.address.into())
-        } else {
-            IpAddr::V4((self.address as u32).into())
+        let short = IpAddr::V4((self.address as u32).into());
+        let host = match (self.is_v6, self.address) {
+            (false, _) => short.to_string(),
+            (true, 0x1_0000..=0xffff_ffff) => format!("::{short}"),
+            (true, address) => IpAddr::V6(address.into()).to_string(),
         };
         if with_prefix || self.prefix < self.width() {
             format!("{host}/{}", self.prefix)
         } else {
-            host.to_string()
+            host
         }
     }
 }
@@ -76,21 +77,28 @@ pub(super) fn parse(ty: u32, text: &str) -> Result<Datum, SqlError> {
     let wrong = || invalid(if ty == oid::CIDR { "cidr" } else { "inet" }, text);
     let (host, prefix) =
         text.split_once('/').map_or((text, None), |(host, prefix)| (host, Some(prefix)));
-    // With a prefix, the last bytes may be left out.
-    let missing = if prefix.is_none() || host.contains(':') {
-        0
-    } else {
-        4usize.saturating_sub(host.split('.').count())
+    let mut value = match host.parse::<core::net::Ipv6Addr>() {
+        Ok(host) => InetAddress { is_v6: true, address: host.to_bits(), prefix: 128 },
+        Err(_) => parse_v4(host).ok_or_else(wrong)?,
     };
-    let mut value = match format!("{host}{}", ".0".repeat(missing)).parse().map_err(|_| wrong())? {
-        IpAddr::V4(host) => {
-            InetAddress { is_v6: false, address: host.to_bits().into(), prefix: 32 }
-        }
-        IpAddr::V6(host) => InetAddress { is_v6: true, address: host.to_bits(), prefix: 128 },
-    };
+    let given = value.prefix;
     if let Some(prefix) = prefix {
         value.prefix =
             prefix.parse().ok().filter(|prefix| *prefix <= value.width()).ok_or_else(wrong)?;
+    } else if ty == oid::CIDR && !value.is_v6 {
+        // The first byte determines the class of the network.
+        value.prefix = match value.address >> 24 {
+            224..240 if given == 8 => 4,
+            0..128 | 224..240 => given,
+            128..192 => given.max(16),
+            192..224 => given.max(24),
+            _ => 32,
+        };
+    } else {
+        value.prefix = value.width();
+    }
+    if ty == oid::INET && given / 8 < value.prefix / 8 {
+        return Err(wrong());
     }
     if ty == oid::CIDR && value.address & value.host_mask() != 0 {
         let message = format!("invalid cidr value: \"{text}\"");
@@ -98,6 +106,17 @@ pub(super) fn parse(ty: u32, text: &str) -> Result<Datum, SqlError> {
             .detail("Value has bits set to right of mask."));
     }
     Ok(value.datum(ty))
+}
+
+/// Parses up to four bytes with dots between them. The prefix of the result covers these bytes.
+fn parse_v4(host: &str) -> Option<InetAddress> {
+    let mut value = InetAddress { is_v6: false, address: 0, prefix: 0 };
+    for part in host.split('.') {
+        let byte: u8 = part.parse().ok().filter(|_| value.prefix < 32 && !part.starts_with('+'))?;
+        value.prefix += 8;
+        value.address |= u128::from(byte) << (32 - value.prefix);
+    }
+    Some(value)
 }
 
 pub(super) fn send(value: &Compound, out: &mut Vec<u8>) {
@@ -122,11 +141,51 @@ pub(super) fn receive(bytes: &[u8]) -> Option<String> {
     Some(format!("{host}/{}", bytes[1]))
 }
 
+/// Creates a MAC address from six or eight bytes. Returns `None` if the type cannot represent them.
+pub(crate) fn mac(ty: u32, bytes: &[u8]) -> Option<Datum> {
+    let bytes = match (ty, bytes) {
+        (oid::MACADDR, [_, _, _, 0xff, 0xfe, _, _, _]) => [&bytes[..3], &bytes[5..]].concat(),
+        (oid::MACADDR8, [_, _, _, _, _, _]) => [&bytes[..3], &[0xff, 0xfe], &bytes[3..]].concat(),
+        _ if bytes.len() == if ty == oid::MACADDR { 6 } else { 8 } => bytes.to_vec(),
+        _ => return None,
+    };
+    Some(Compound::datum(ty, vec![Datum::Bytea(bytes.into())]))
+}
+
+/// Casts a MAC address to the other length.
+pub(super) fn cast_mac(value: &Compound, to: u32) -> Result<Datum, SqlError> {
+    mac(to, value.parts[0].get()?).ok_or_else(|| {
+let message = "macaddr8 data out of range to convert to macaddr";
+SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message).hint(
+"Only addresses that have FF and FE as values in the 4th and 5th bytes from the left, \
+             for example xx:xx:xx:ff:fe:xx:xx:xx, are eligible to be converted from macaddr8 to macaddr.")
+})
+}
+
+/// Returns the first separator of a MAC address, and the groups of digits between such separators.
+fn groups(text: &str) -> (char, Vec<&str>) {
+    let separator = text.chars().find(|c| ":-.".contains(*c)).unwrap_or(':');
+    (separator, text.trim_ascii().splitn(9, separator).collect())
+}
+
 pub(super) fn parse_mac(text: &str) -> Result<Datum, SqlError> {
-    let bytes =
-        decode_hex(&text.replace([':', '-', '.'], "")).ok().filter(|bytes| bytes.len() == 6);
-    Ok(Compound::datum(
-        oid::MACADDR,
-        vec![Datum::Bytea(bytes.ok_or_else(|| invalid("macaddr", text))?.into())],
-    ))
+    let (separator, all) = groups(text);
+    let bytes: Option<Vec<u8>> =
+        match (separator, Vec::from_iter(all.iter().map(|own| own.len())).as_slice()) {
+            (':' | '-', [_, _, _, _, _, _]) => {
+                all.iter().map(|own| u8::from_str_radix(own, 16).ok()).collect()
+            }
+            (':' | '-', [6, 6] | [12]) | ('.' | '-', [4, 4, 4]) => decode_hex(&all.concat()).ok(),
+            _ => None,
+        };
+    bytes.and_then(|bytes| mac(oid::MACADDR, &bytes)).ok_or_else(|| invalid("macaddr", text))
+}
+
+pub(super) fn parse_long_mac(text: &str) -> Result<Datum, SqlError> {
+    let (_, all) = groups(text);
+    let is_whole = |own: &&str| {
+        !own.is_empty() && own.len().is_multiple_of(2) && own.bytes().all(|c| c.is_ascii_hexdigit())
+    };
+    let bytes = decode_hex(&all.concat()).ok().filter(|_| all.iter().all(is_whole));
+    bytes.and_then(|bytes| mac(oid::MACADDR8, &bytes)).ok_or_else(|| invalid("macaddr8", text))
 }

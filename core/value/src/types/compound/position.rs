@@ -1,4 +1,4 @@
-//! Formats of `pg_lsn`, a position in PostgreSQL's log. Monitoring tools compute with it. No column can have this type.
+//! Formats of `pg_lsn`, a position in PostgreSQL's log. `xid8` has the same parts.
 
 use super::Compound;
 use crate::codec::text::invalid;
@@ -7,9 +7,9 @@ use crate::types::type_table::oid;
 use shardforge_base::error::SqlError;
 
 /// Creates a value. Its parts are the upper and the lower 32 bits.
-pub(super) fn datum(position: u64) -> Datum {
+pub(crate) fn datum(ty: u32, position: u64) -> Datum {
     let parts = [position >> 32, position & 0xffff_ffff];
-    Compound::datum(oid::PG_LSN, parts.map(|part| Datum::Int8(part.cast_signed())).into())
+    Compound::datum(ty, parts.map(|part| Datum::Int8(part.cast_signed())).into())
 }
 
 /// Returns the position of a value.
@@ -25,5 +25,23 @@ pub(super) fn parse(text: &str) -> Result<Datum, SqlError> {
     };
     let position =
         text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
-    position.map(datum).ok_or_else(|| invalid("pg_lsn", text))
+    position.map(|own| datum(oid::PG_LSN, own)).ok_or_else(|| invalid("pg_lsn", text))
+}
+
+/// Parses an `xid8` as C's `strtoull` does: in any radix, and up to the first character that is no digit.
+pub(super) fn parse_xid(text: &str) -> Datum {
+    let text = text.trim_ascii();
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let (radix, digits): (u32, _) = match digits.as_bytes() {
+        [b'0', b'x' | b'X', ..] => (16, &digits[2..]),
+        [b'0', ..] => (8, digits),
+        _ => (10, digits),
+    };
+    let append =
+        |sum: u64, digit: u32| sum.checked_mul(u64::from(radix))?.checked_add(digit.into());
+    let number = digits.chars().map_while(|c| c.to_digit(radix)).try_fold(0, append);
+    datum(
+        oid::XID8,
+        number.map_or(u64::MAX, |own| if text.starts_with('-') { own.wrapping_neg() } else { own }),
+    )
 }

@@ -79,12 +79,11 @@ fn money(amount: &Numeric) -> Result<Datum, SqlError> {
 
 pub(super) fn parse_money(text: &str) -> Result<Datum, SqlError> {
     let plain = text.replace(['$', ',', ' ', ')'], "").replace('(', "-");
-    money(
-        &Numeric::parse(&plain)
-            .ok()
-            .filter(Numeric::is_finite)
-            .ok_or_else(|| invalid("money", text))?,
-    )
+    let amount = Numeric::parse(&plain).ok().filter(|_| !plain.contains(char::is_alphabetic));
+    money(&amount.ok_or_else(|| invalid("money", text))?).map_err(|_| {
+        let message = format!("value \"{text}\" is out of range for type money");
+        SqlError::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message)
+    })
 }
 
 pub(super) fn write_money(cents: i64, out: &mut String) {
@@ -162,6 +161,9 @@ pub(crate) fn cast_into(
         (Datum::Compound(own), _, to) if member_oid(to) == Some(own.oid) => {
             RangeSet::of(own).datum()?
         }
+        (Datum::Compound(own), _, oid::MACADDR | oid::MACADDR8) if own.oid != oid::CITEXT => {
+            super::network::cast_mac(own, to.oid)?
+        }
         (_, Some(number), oid::BIT) => {
             let bit = |at: u32| if number >> at.min(63) & 1 == 1 { '1' } else { '0' };
             parse_bits(to, &(0..to.length.unwrap_or(1)).rev().map(bit).collect::<String>(), true)?
@@ -186,6 +188,7 @@ pub(crate) fn cast_into(
 pub(crate) fn cast_through(value: &Compound, to: &DataType) -> Result<Option<Datum>, SqlError> {
     Ok(Some(match (value.oid, to) {
         (oid::CITEXT, _) => Datum::text(value.text()),
+        (oid::XID8, DataType::Xid) => Datum::Oid(value.number(1) as u32),
         (oid::INET, _) => Datum::text(&InetAddress::of(value).text(true)),
         (oid::MONEY, DataType::Numeric { .. }) => {
             Datum::Numeric(Numeric::parse(&format!("{}e-2", value.number(0)))?)

@@ -51,8 +51,8 @@ impl CompoundType {
             }
             oid::CITEXT => vec![Text, Text],
             oid::MONEY => vec![Int8],
-            oid::PG_LSN => vec![Int8, Int8],
-            oid::MACADDR => vec![Bytea],
+            oid::XID8 | oid::PG_LSN => vec![Int8, Int8],
+            oid::MACADDR8 | oid::MACADDR => vec![Bytea],
             ty if is_geometric(ty) => vec![Bytea],
             oid::TIMETZ => vec![Int8, Int4],
             oid::INET | oid::CIDR => vec![Bool, Uuid, Int2, Uuid],
@@ -80,7 +80,9 @@ impl CompoundType {
             oid::MONEY => simple::parse_money(text),
             oid::TIMETZ => simple::parse_timetz(text, context),
             oid::PG_LSN => position::parse(text),
+            oid::XID8 => Ok(position::parse_xid(text)),
             oid::MACADDR => network::parse_mac(text),
+            oid::MACADDR8 => network::parse_long_mac(text),
             ty if is_geometric(ty) => Shape::parse(ty, text),
             oid::INET | oid::CIDR => network::parse(self.oid, text),
             oid::HSTORE => hstore::parse(text),
@@ -108,11 +110,13 @@ impl CompoundType {
             (oid::MONEY, _) => {
                 Some(Compound::datum(self.oid, vec![read_binary(&DataType::Int8, bytes)?]))
             }
-            (oid::PG_LSN, _) => bytes.try_into().ok().map(u64::from_be_bytes).map(position::datum),
+            (oid::PG_LSN | oid::XID8, _) => {
+                bytes.try_into().ok().map(|own| position::datum(self.oid, u64::from_be_bytes(own)))
+            }
             (oid::TIMETZ, _) => simple::receive_timetz(bytes),
             (ty, _) if is_geometric(ty) => Shape::receive(ty, bytes),
-            (oid::MACADDR, _) => (bytes.len() == 6)
-                .then(|| Compound::datum(self.oid, vec![Datum::Bytea(bytes.into())])),
+            (oid::MACADDR, _) if bytes.len() != 6 => None,
+            (oid::MACADDR | oid::MACADDR8, _) => network::mac(self.oid, bytes),
             (oid::INET | oid::CIDR, _) => {
                 network::receive(bytes).as_deref().map(parse).transpose()?
             }
@@ -170,7 +174,8 @@ impl Compound {
             (ty, _) if is_geometric(ty) => {
                 out.extend(Shape::of(self).map(|own| own.text(options.style.extra_float_digits)))
             }
-            (oid::MACADDR, [Datum::Bytea(bytes)]) => {
+            (oid::XID8, _) => out.push_str(&position::of(self).to_string()),
+            (oid::MACADDR | oid::MACADDR8, [Datum::Bytea(bytes)]) => {
                 let bytes: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
                 out.push_str(&bytes.join(":"));
             }
@@ -195,7 +200,7 @@ impl Compound {
             }
             (oid::INET | oid::CIDR, _) => network::send(self, out),
             (ty, _) if range::member_oid(ty).is_some() => multirange::send(self, out),
-            (oid::PG_LSN, _) => out.extend(position::of(self).to_be_bytes()),
+            (oid::PG_LSN | oid::XID8, _) => out.extend(position::of(self).to_be_bytes()),
             (oid::HSTORE, _) => hstore::send(self, out),
             (oid::TSVECTOR, _) => tsvector::send(self, out),
             (oid::TSQUERY, _) => tsquery::send(self, out),

@@ -30,7 +30,7 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.stream = self.socket.makefile("rb")
         options = {"user": os.environ.get("PGUSER", "postgres"), "database": database, "client_encoding": "UTF8"}
-        options["default_transaction_isolation"] = "serializable"  # as ShardForge
+        options["default_transaction_isolation"] = "serializable"  # as core/tests/sql/harness.rs
         body = b"".join(f"{name}\0{value}\0".encode() for name, value in options.items()) + b"\0"
         self.socket.sendall(struct.pack("!ii", len(body) + 8, 196608) + body)
         for kind, body in self.messages():

@@ -56,13 +56,14 @@ impl Server {
     /// Starts a cluster with this many nodes and data shards, and connects the client.
     pub(crate) fn start(nodes: u32, shards: u32) -> Self {
         let member = |number: u32| {
-            let config = CoreConfig {
+            let mut config = CoreConfig {
                 single_node: nodes == 1,
                 peer_addr: number.to_string(),
                 join: (1..=nodes).filter(|_| 1 < nodes).map(|peer| peer.to_string()).collect(),
                 initial_shard_count: shards,
                 ..CoreConfig::default()
             };
+            config.tuning.sql.default_isolation = Some("serializable".to_owned());
             let seed = Seed(u64::from(number));
             let node = Node::new(NodeId::machine(number), config, seed, Now::default());
             Member { node, stores: MemoryStores::new(Faults::default()), is_serving: false }

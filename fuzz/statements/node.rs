@@ -95,7 +95,8 @@ pub(crate) struct MeasuredNode {
 impl MeasuredNode {
     /// Starts a node. It searches all replies for `canaries`.
     pub(crate) fn start(canaries: &'static [&'static [u8]]) -> Checked<Self> {
-        let config = CoreConfig { single_node: true, ..CoreConfig::default() };
+        let mut config = CoreConfig { single_node: true, ..CoreConfig::default() };
+        config.tuning.sql.default_isolation = Some("serializable".to_owned());
         let now = Now { mono: Mono::ZERO, wall: Wall(WALL) };
         let mut node = Self {
             node: Node::new(NodeId::machine(1), config, Seed(7), now),

@@ -6,13 +6,14 @@ use shardforge_io_real::config::schema::{Change, KEYS, Kind};
 use shardforge_io_real::config::{Layer, Places, load};
 
 /// The keys that apply at once, but only from a file.
-const ONLY_IN_FILES: [&str; 8] = [
+const ONLY_IN_FILES: [&str; 9] = [
     "cluster.name",
     "network.max_connections",
     "raft.max_log_entries",
     "raft.snapshot_interval_entries",
     "replication.consistency_level",
     "sharding.rebalance_threshold",
+    "sql.default_isolation",
     "security.denied_identities",
     "monitoring.log_level",
 ];

@@ -56,9 +56,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Returns a cluster of `nodes` nodes with the default configuration.
+    /// Returns a cluster of `nodes` nodes with the default configuration, except that sessions are serializable.
     pub fn of(nodes: u32) -> Self {
-        let config = CoreConfig { segment_bytes: 1 << 20, ..CoreConfig::default() };
+        let mut config = CoreConfig { segment_bytes: 1 << 20, ..CoreConfig::default() };
+        config.tuning.sql.default_isolation = Some("serializable".to_owned());
         Self { nodes, config, faults: Faults::default(), real_times: false }
     }
 }

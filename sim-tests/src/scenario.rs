@@ -297,6 +297,10 @@ fn adapt(run: &Run, ids: &[NodeId], cluster: &mut Cluster, plan: &mut FaultPlan)
         cluster.real_times = true;
         plan.add_degradations(run.seed, ids, SAFETY_PHASE);
     }
+    if run.application.is_some() {
+        // An application gets the level of a new cluster.
+        cluster.config.tuning.sql.default_isolation = None;
+    }
     if plan.classes.contains(&FaultClass::DamagedStore) {
         cluster.config.tuning.scrub_every = Duration::from_secs(2);
     }

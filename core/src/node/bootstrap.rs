@@ -206,7 +206,8 @@ pub(super) async fn serve(shared: &Rc<Shared>) {
         let prepared = async {
             topology?;
             source.set_lacks_majority(false);
-            bootstrap(&source, record.superuser.clone()).await?;
+            let isolation = shared.config.tuning.sql.default_isolation.as_deref();
+            bootstrap(&source, record.superuser.clone(), isolation).await?;
             Ok::<_, SqlError>(upgrade_definitions(&source).await?)
         };
         match prepared.await {

@@ -66,7 +66,13 @@ impl World {
         Self::with(CoreConfig { row_cache_bytes: 0, ..CoreConfig::default() })
     }
 
-    pub fn with(config: CoreConfig) -> Self {
+    /// Creates a node whose sessions are serializable unless they choose another level.
+    pub fn with(mut config: CoreConfig) -> Self {
+        config.tuning.sql.default_isolation = Some("serializable".to_owned());
+        Self::as_configured(config)
+    }
+
+    pub fn as_configured(config: CoreConfig) -> Self {
         let config = CoreConfig { single_node: true, ..config };
         let node = Node::new(NodeId::machine(1), config, Seed(7), now_at(Mono::ZERO));
         let mut world = Self {

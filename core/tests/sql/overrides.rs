@@ -120,3 +120,29 @@ fn wrong_names_values_roles_and_blocks_are_refused() {
     let (new, sql) = (world.client(), "select name from pg_settings where source = 'ALTER SYSTEM'");
     assert_eq!(world.query(&new, sql), "SELECT 0\n");
 }
+
+#[test]
+fn a_new_cluster_has_read_committed_until_a_default_replaces_it() {
+    let mut world = World::as_configured(CoreConfig::default());
+    let mut level_after = |sql: &str| {
+        let old = world.client();
+        world.query(&old, sql);
+        let new = world.client();
+        world.query(&new, "show transaction_isolation")
+    };
+    for target in ["system", "role postgres", "role all"] {
+        let set = format!("alter {target} set default_transaction_isolation = serializable");
+        assert!(level_after(&set).starts_with("serializable"), "{target}");
+        assert!(level_after(&format!("alter {target} reset all")).starts_with("read committed"));
+    }
+}
+
+/// Such a cluster has the same catalog as one of an earlier program.
+#[test]
+fn a_cluster_that_began_serializable_remains_so_without_the_key() {
+    let (mut world, _) = start();
+    world.input(Input::Reconfigured(Box::new(Ok(tuning()))));
+    world.run();
+    let new = world.client();
+    assert!(world.query(&new, "show transaction_isolation").starts_with("serializable"));
+}

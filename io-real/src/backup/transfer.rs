@@ -172,7 +172,7 @@ pub async fn backup(client: &Client, target: &Target, base: &[Manifest]) -> Fall
 pub async fn restore(client: &Client, target: &Target, chain: &[Manifest]) -> Fallible<()> {
     target.verify(chain).await?;
     let import = client.prepare("SELECT shardforge_import($1)").await?;
-    client.batch_execute("BEGIN").await?;
+    client.batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE").await?;
     let (mut state, mut rows) = (State::of(target, chain), 0);
     loop {
         let mut block = BlockWriter::default();

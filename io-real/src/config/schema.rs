@@ -123,6 +123,7 @@ pub const KEYS: &[Key] = &[
     key("sharding.rebalance_threshold", Kind::Number(0.0, 1.0), "0.1", Change::AtOnce),
     key("sharding.leaders_follow_clients", Kind::Flag, "true", Change::AtOnce),
     key("sql.query_timeout_sec", Kind::Integer(0, 86_400), "0", Change::AtOnce),
+    key("sql.default_isolation", Kind::Text(&["read committed", "serializable"]), "", Change::AtOnce),
     key("sql.workers", Kind::Integer(0, 1_024), "0", Change::AtRestart),
     key("sql.query_memory_size", Kind::Bytes(MIB, 16 << 30), "128MB", Change::AtOnce),
     key("sql.total_memory_size", Kind::Bytes(MIB, TIB), "512MB", Change::AtOnce),

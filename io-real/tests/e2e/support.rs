@@ -7,7 +7,8 @@ use shardforge_launcher::{Cluster, Node};
 
 /// Returns nodes with metrics and without passwords. They are not started yet.
 pub(crate) fn prepared(count: usize) -> Cluster {
-    let cluster = Cluster::temporary(env!("CARGO_BIN_EXE_shardforge"), count);
+    let mut cluster = Cluster::temporary(env!("CARGO_BIN_EXE_shardforge"), count);
+    cluster.set_variable("SHARDFORGE_SQL_DEFAULT_ISOLATION", "serializable");
     cluster.nodes.iter().for_each(Node::enable_metrics);
     cluster
 }

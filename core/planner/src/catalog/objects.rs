@@ -191,7 +191,7 @@ pub struct MaterializedView {
 /// The value that a setting has when a session begins.
 #[derive(Clone, Debug, Eq, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct DefaultSetting {
-    /// OID of the role, 0 for all, or [`Self::SYSTEM`].
+    /// OID of the role, 0 for all, [`Self::SYSTEM`] or [`Self::CLUSTER`].
     pub role: u32,
     /// OID of the database, or 0 for all.
     pub database: u32,
@@ -204,6 +204,14 @@ pub struct DefaultSetting {
 impl DefaultSetting {
     /// Stands for the role in a value of ALTER SYSTEM. No role has this OID, so earlier programs ignore the row.
     pub const SYSTEM: u32 = 1;
+    /// Stands for the role in a default that the cluster has got at its creation. No statement changes it.
+    pub const CLUSTER: u32 = 2;
+
+    /// Returns the row that makes READ COMMITTED the default of a cluster. Without it the default is SERIALIZABLE.
+    pub fn read_committed() -> Self {
+        let (name, value) = ("default_transaction_isolation".into(), "read committed".into());
+        Self { role: Self::CLUSTER, database: 0, name, value }
+    }
 
     /// Whether ALTER SYSTEM has set it.
     pub fn is_of_system(&self) -> bool {

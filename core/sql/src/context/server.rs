@@ -64,6 +64,8 @@ pub struct SegmentFile {
 pub struct ServerSettings {
     /// The `statement_timeout` of new sessions.
     pub statement_timeout: Duration,
+    /// The `default_transaction_isolation` of new sessions. `None` is the default of the cluster.
+    pub default_isolation: Option<String>,
     /// Most statements in the plan cache.
     pub plans_max: usize,
     /// All keys, for SHOW, `pg_settings` and `status`.
@@ -92,6 +94,7 @@ impl Default for ServerSettings {
     fn default() -> Self {
         Self {
             statement_timeout: Duration::ZERO,
+            default_isolation: None,
             plans_max: 4_096,
             analytic: AnalyticSettings::default(),
             sessions_max: 1_000,

@@ -139,7 +139,7 @@ async fn import(block: &Bytes, context: &ExecContext) -> Result<i64, SqlError> {
         let row = stored_row(row).map_err(invalid)?;
         count += 1;
         if row.index_ref.table == SystemTable::Databases.index_ref().table && !txn.has_writes() {
-            restore::remove_databases(txn, &catalog).await?;
+            restore::remove_first_rows(txn, &catalog).await?;
         }
         match row.index_ref.is_system() {
             true if restore::is_object_counter(&row.key) => {

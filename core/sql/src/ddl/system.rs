@@ -20,10 +20,11 @@ const OF_SESSIONS_ONLY: [&str; 4] = [
 ];
 
 /// Names whose value has another way to be changed at run time.
-const REPLACED: [(&str, &str); 4] = [
+const REPLACED: [(&str, &str); 5] = [
     ("max_connections", "sql.max_connections"),
     ("network.max_connections", "sql.max_connections"),
     ("replication.consistency_level", "consistency_level"),
+    ("sql.default_isolation", "default_transaction_isolation"),
     ("replication.factor", "the command \"shardforge cluster set-factor\""),
 ];
 

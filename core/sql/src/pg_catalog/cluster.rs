@@ -165,7 +165,8 @@ pub(super) fn default_settings(source: &Source<'_>) -> Vec<Row> {
             .set("setconfig", Datum::array(DataType::Text, values.collect()))
             .done()
     };
-    let settings: Vec<_> =
-        source.catalog.settings.values().filter(|own| !own.is_of_system()).cloned().collect();
+    let is_shown =
+        |own: &&DefaultSetting| !own.is_of_system() && own.role != DefaultSetting::CLUSTER;
+    let settings: Vec<_> = source.catalog.settings.values().filter(is_shown).cloned().collect();
     settings.chunk_by(|a, b| (a.role, a.database) == (b.role, b.database)).map(line).collect()
 }

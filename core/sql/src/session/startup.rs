@@ -90,6 +90,7 @@ impl Session {
         if is_client {
             self.check_admission(catalog).map_err(End::Fatal)?;
         }
+        self.settings.use_isolation(catalog, is_client);
         // Stored defaults were authorized when they were set.
         self.settings.use_system(catalog).map_err(End::Fatal)?;
         for own in catalog.settings.values().filter(|own| {

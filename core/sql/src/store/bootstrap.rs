@@ -10,6 +10,7 @@ use shardforge_kv::txn::error::TxnError;
 use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::types::TxnOptions;
 use shardforge_planner::catalog::descriptor::{DatabaseDescriptor, FIRST_USER_OID};
+use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::system_table::SystemTable;
 use std::rc::Rc;
 
@@ -19,7 +20,7 @@ const DATABASES: [(u32, &str); 2] = [(5, "postgres"), (16, "shardforge")];
 pub(super) const OBJECT_COUNTER: &[u8] = b"oid";
 
 /// Writes the databases `postgres` and `shardforge` and the superuser. If there is a catalog already, upgrades its
-/// keys.
+/// keys. `isolation` is the configured default level.
 ///
 /// # Errors
 ///
@@ -27,6 +28,7 @@ pub(super) const OBJECT_COUNTER: &[u8] = b"oid";
 pub async fn bootstrap(
     source: &Rc<TxnSource>,
     superuser: Option<ScramVerifier>,
+    isolation: Option<&str>,
 ) -> Result<(), TxnError> {
     let txn = source.begin(TxnOptions::default());
     txn.begin_statement().await?;
@@ -47,6 +49,9 @@ pub async fn bootstrap(
         server_key: given.server_key,
     });
     rows::insert_described(&txn, &Principal::superuser(verifier)).await?;
+    if isolation != Some("serializable") {
+        rows::insert_described(&txn, &DefaultSetting::read_committed()).await?;
+    }
     let first = u64::from(FIRST_USER_OID).to_be_bytes();
     let table = SystemTable::Counters;
     rows::insert(&txn, table, table.key(OBJECT_COUNTER), first.to_vec().into()).await?;

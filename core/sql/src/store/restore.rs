@@ -17,6 +17,7 @@ use shardforge_kv::txn::source::TxnSource;
 use shardforge_kv::txn::transaction::Transaction;
 use shardforge_kv::txn::types::{BulkRow, LockWait, RowWrite, TxnOptions, WriteKind};
 use shardforge_planner::catalog::descriptor::FIRST_USER_OID;
+use shardforge_planner::catalog::objects::DefaultSetting;
 use shardforge_planner::catalog::snapshot::Catalog;
 use shardforge_planner::catalog::system_table::{Described, SystemTable};
 
@@ -84,8 +85,14 @@ pub(crate) async fn restore_row(
     .await
 }
 
-/// Removes the databases of the new cluster. The backup may have them under other names.
-pub(crate) async fn remove_databases(txn: &Transaction, catalog: &Catalog) -> Result<(), TxnError> {
+/// Removes the databases and the default isolation level of the new cluster. The backup has its own.
+pub(crate) async fn remove_first_rows(
+    txn: &Transaction,
+    catalog: &Catalog,
+) -> Result<(), TxnError> {
+    for own in catalog.settings.values().filter(|own| own.role == DefaultSetting::CLUSTER) {
+        rows::remove(txn, DefaultSetting::TABLE, own.key(), LockWait::Forever).await?;
+    }
     for database in catalog.databases() {
         rows::remove(txn, SystemTable::Databases, database.key(), LockWait::Forever).await?;
     }

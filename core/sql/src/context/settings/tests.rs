@@ -63,10 +63,10 @@ fn rollback_undoes_set_and_commit_ends_set_local() {
 #[test]
 fn start_up_options_are_split_and_unescaped() {
     let mut s = Settings::new("postgres");
-    let options = "-c default_transaction_isolation=read\\ committed --lock-timeout=5s";
+    let options = "-c default_transaction_isolation=repeatable\\ read --lock-timeout=5s";
     s.start_up_options(options, Authority { catalog: &Default::default(), database: 0, role: 0 })
         .unwrap();
-    assert_eq!(s.hot().modes.isolation(), Isolation::ReadCommitted);
+    assert_eq!(s.hot().modes.isolation(), Isolation::RepeatableRead);
     assert_eq!(s.hot().lock_timeout, Duration::from_secs(5));
     s.set("lock_timeout", "1", Scope::Session, false).unwrap();
     s.reset("lock_timeout", Scope::Session, false).unwrap();

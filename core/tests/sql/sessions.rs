@@ -98,6 +98,11 @@ fn changes_and_checks_find_rows_that_have_moved() {
 }
 
 #[test]
+fn serializable_workers_share_a_queue() {
+    run(include_str!("../sessions/queues.txt"));
+}
+
+#[test]
 fn prepared_transactions() {
     run(include_str!("../sessions/two_phase.txt"));
 }

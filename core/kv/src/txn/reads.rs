@@ -4,7 +4,7 @@
 //! A commit at timestamp `c` requires that all reads are valid at `c`. A read that is not known to be valid at `c` is
 //! refreshed: its shard checks that nothing has changed up to `c`, and refuses later changes at or below `c`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::replica::request::{LockToken, RefreshSpan};
 use shardforge_base::id::{ShardId, TableId};
@@ -56,6 +56,15 @@ impl Reads {
     pub(super) fn forget_since(&mut self, mark: ReadMark) {
         if mark.era == self.era {
             self.pieces.truncate(usize::try_from(mark.pieces).unwrap_or(usize::MAX));
+        }
+    }
+
+    /// As [`Self::forget_since`], only for some tables.
+    pub(super) fn remove_since(&mut self, mark: ReadMark, tables: &BTreeSet<TableId>) {
+        if mark.era == self.era {
+            let later = self.pieces.split_off(self.pieces.len().min(mark.pieces as usize));
+            self.pieces
+                .extend(later.into_iter().filter(|own| !tables.contains(&own.index_ref.table)));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Operations of a transaction's statements: reads and locks.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use super::waits::Slices;
 use crate::mvcc::version;
 use crate::replica::error::ReplicaError;
 use crate::replica::request::{GetBody, LockMode, RequestBody, ShardResponse, StoredVersion, Wait};
-use shardforge_base::id::{SYSTEM_SHARD, ShardId};
+use shardforge_base::id::{SYSTEM_SHARD, ShardId, TableId};
 use shardforge_base::key::{Key, Span};
 use shardforge_base::routing::{IndexRef, Route};
 use shardforge_base::timestamp::Timestamp;
@@ -168,6 +169,22 @@ impl Transaction {
     /// Returns a mark that separates earlier reads from later ones.
     pub fn mark_reads(&self) -> ReadMark {
         self.state.borrow_mut().reads.mark()
+    }
+
+    /// Replaces the reads of tables since a mark by reads of some locked rows. Changes of other rows are then no conflict.
+    pub fn narrow_reads(
+        &self,
+        since: ReadMark,
+        tables: &BTreeSet<TableId>,
+        keys: impl Iterator<Item = Key>,
+    ) {
+        let state = &mut *self.state.borrow_mut();
+        state.reads.remove_since(since, tables);
+        for key in keys {
+            if let Some(lock) = state.locked.get(&key) {
+                state.reads.note(lock.shard, lock.index_ref, Span::point(key), state.at);
+            }
+        }
     }
 
     /// Locks rows and returns their newest versions in the requested order, or `None` for rows that do not exist. The

@@ -8,6 +8,7 @@
 //!
 //! PostgreSQL 15: `ExecLockRows`. It evaluates only the changed row again, not the whole query.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::build::{build, build_lazy};
@@ -20,7 +21,7 @@ use crate::store::table_access::TableAccess;
 use shardforge_base::error::{SqlError, sqlstate};
 use shardforge_base::limit;
 use shardforge_kv::txn::error::TxnError;
-use shardforge_kv::txn::types::CommandNumber;
+use shardforge_kv::txn::types::{CommandNumber, Isolation, ReadMark};
 use shardforge_parser::ast::LockWait as WaitClause;
 use shardforge_planner::plan::{LockedTable, PhysicalPlan, RowLock};
 use shardforge_value::datum::Row;
@@ -69,11 +70,47 @@ impl LockOp {
         for _ in 0..RUNS_MAX {
             let look = run.begin_look();
             if let Ok(rows) = self.run_once(wanted, run).await? {
+                if run.context.open.isolation == Isolation::Serializable {
+                    self.exempt_skipped(&rows, look.reads, run)?;
+                }
                 return Ok(rows);
             }
             run.look_again(look).await?;
         }
         Err(TxnError::Serialization("rows kept changing before they were locked").into())
+    }
+
+    /// Of a table with SKIP LOCKED, only the locked rows count as read. Otherwise each worker of a queue would conflict with all others.
+    fn exempt_skipped(
+        &self,
+        rows: &[Row],
+        since: ReadMark,
+        run: &PlanState,
+    ) -> Result<(), SqlError> {
+        let skipping =
+            || self.tables.iter().filter(|table| table.lock.wait == WaitClause::SkipLocked);
+        if skipping().next().is_some() {
+            let catalog = run.context.catalog()?;
+            let tables =
+                skipping().flat_map(|table| catalog.partition_tree(&table.access.descriptor));
+            let mut tables: BTreeSet<_> = tables.map(|own| own.id).collect();
+            // A subquery or a join that also reads the table keeps its guarantee.
+            let mut open = Vec::from_iter(run.plan.ctes.iter().chain([&self.input]));
+            while let Some(node) = open.pop() {
+                open.extend(node.inputs());
+                if let PhysicalPlan::Scan(scan) = node
+                    && !scan.row_ids
+                {
+                    catalog.partition_tree(&scan.table).for_each(|own| _ = tables.remove(&own.id));
+                }
+            }
+            let ids = rows
+                .iter()
+                .flat_map(|row| self.tables.iter().filter_map(move |table| row.get(table.column)));
+            let keys = ids.filter_map(named_row).map(|(_, key)| key);
+            run.context.open.txn.narrow_reads(since, &tables, keys);
+        }
+        Ok(())
     }
 
     async fn run_once(

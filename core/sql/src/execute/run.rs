@@ -83,7 +83,7 @@ pub(crate) struct PlanState {
 /// The state before a statement reads its rows. It allows to read them again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadCheckpoint {
-    reads: ReadMark,
+    pub(super) reads: ReadMark,
     memory_bytes: usize,
     write_count: u64,
 }
